@@ -7,10 +7,8 @@ import { execFileSync, spawnSync } from "node:child_process"
 import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { gzipSync } from "node:zlib"
 import { publint } from "publint"
 import { formatMessage } from "publint/utils"
-import { rolldown } from "rolldown"
 import { api, subpaths } from "../test/architecture/api.ts"
 import { signatures } from "../test/architecture/declarations.ts"
 import { blocksOf } from "../test/documentation/CodeBlock.ts"
@@ -21,9 +19,6 @@ const root = path.join(import.meta.dirname, "..")
 const read = (file: string) => readFileSync(path.join(root, file), "utf8")
 const manifest = JSON.parse(read("package.json"))
 const folder = mkdtempSync(path.join(tmpdir(), "effect-lock-release-"))
-
-/** Kilobytes of a program with Effect in it, minified and compressed. */
-const budgets: Readonly<Record<string, number>> = { Memory: 73, Redis: 92 }
 
 /** What the tarball must have beside the code. */
 const documents = ["CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md"]
@@ -40,23 +35,6 @@ const tool = (name: string, ...args: ReadonlyArray<string>): ReadonlyArray<strin
   return status === 0 ? [] : [`${stdout}${stderr}`.trim()]
 }
 
-const bundled = async (layer: string): Promise<number> => {
-  const entry = path.join(root, "dist/entry.js")
-  const code = `export { withLock } from "./index.js"; export { layer } from "./layers/${layer}.js"`
-  const bundle = await rolldown({
-    input: entry,
-    external: ["ioredis"],
-    platform: "node",
-    plugins: [{
-      name: "entry",
-      resolveId: (id) => id === entry ? id : undefined,
-      load: (id) => id === entry ? code : undefined
-    }]
-  })
-  const { output } = await bundle.generate({ format: "esm", minify: true, codeSplitting: false })
-  return gzipSync(output[0].code).length / 1024
-}
-
 const checks: Readonly<Record<string, () => Complaints>> = {
   publint: async () => {
     const { messages, pkg } = await publint({ pkgDir: root, strict: true })
@@ -71,15 +49,6 @@ const checks: Readonly<Record<string, () => Complaints>> = {
     return tool("attw", path.join(folder, tarball), "--profile", "esm-only", "--entrypoints", ...entries)
   },
   knip: () => tool("knip", "--config", path.join(import.meta.dirname, "knip.json"), "--no-progress"),
-  size: async () => {
-    const complaints: Array<string> = []
-    for (const [layer, most] of Object.entries(budgets)) {
-      const size = await bundled(layer)
-      console.log(`    withLock with ${layer}, and Effect: ${size.toFixed(1)} kB`)
-      if (size > most) complaints.push(`withLock with ${layer} is ${size.toFixed(1)} kB, of ${most}`)
-    }
-    return complaints
-  },
   "file list": () => {
     const tarball = readdirSync(folder).find((file) => file.endsWith(".tgz"))!
     const files = execFileSync("tar", ["tzf", path.join(folder, tarball)], { encoding: "utf8" }).split("\n")

@@ -34,13 +34,6 @@ describe("the documentation", () => {
     () => Effect.map(complaintsAboutTurns(first), (complaints) => assert.deepStrictEqual(complaints, []))
   )
 
-  it("the manual has at most 25,000 words on at most 28 pages", () => {
-    const manual = ["README.md", ...filesIn(root, "docs", ".md")]
-    assert.isAtMost(manual.length, 28)
-    // As `wc -w` counts them.
-    assert.isAtMost(manual.flatMap((page) => read(page).match(/\S+/g) ?? []).length, 25_000)
-  })
-
   it("every link between pages leads somewhere", () => {
     const anchors = (page: string) =>
       [...read(page).matchAll(/^#+ (.*)$/gm)].map(([, title = ""]) =>

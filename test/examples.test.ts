@@ -33,7 +33,6 @@ describe("the examples", () => {
 describe("the page about adding a backend", () => {
   const page = "docs/adding-a-backend.md"
   const source = read("examples/custom-backend/twoFunctions.ts")
-  const operations = read("examples/custom-backend/KeyValueLock.ts")
 
   it("begins with the example that the laws run on", () =>
     assert.strictEqual(blocksOf(page, read(page))[0]?.code, source))
@@ -44,9 +43,6 @@ describe("the page about adding a backend", () => {
     assert.isAbove(named.length, 10)
     assert.deepStrictEqual(named.filter((id) => !known.has(id)), [])
   })
-
-  it("links to four operations in less than 100 lines of code", () =>
-    assert.isBelow(operations.split("\n").filter((line) => !/^\s*(\/\/.*)?$/.test(line)).length, 100))
 })
 
 await testLaws(

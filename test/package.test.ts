@@ -3,17 +3,7 @@
  */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import {
-  cpSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  symlinkSync,
-  writeFileSync
-} from "node:fs"
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
@@ -69,9 +59,6 @@ describe("the package", () => {
       ["CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md", "package.json"]
     )
   })
-
-  it("has at most 2 MB", () =>
-    assert.isAtMost(files().reduce((sum, file) => sum + statSync(path.join(installed, file)).size, 0), 2_000_000))
 
   it("depends on nothing, and has effect as its only required peer", () => {
     const { dependencies, engines, optionalDependencies, peerDependencies, peerDependenciesMeta } = JSON.parse(

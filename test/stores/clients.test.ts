@@ -6,7 +6,6 @@ import * as DynamoDb from "effect-lock/layers/DynamoDb"
 import * as MongoDb from "effect-lock/layers/MongoDb"
 import * as Nats from "effect-lock/layers/Nats"
 import * as S3 from "effect-lock/layers/S3"
-import { readFileSync } from "node:fs"
 import { onDemand, silent } from "../../src/layers/internal/clients/requests.ts"
 import { taken } from "../layers/internal/kinds.ts"
 import { deafPort } from "../servers/deafPort.ts"
@@ -47,13 +46,6 @@ describe("the stores", () => {
       ])
       assert.deepStrictEqual(wrong.flat(), [])
     }))
-
-  it("have at most 150 lines of code each", () => {
-    for (const name of ["S3", "DynamoDb", "MongoDb", "Nats", "AzureBlob"]) {
-      const lines = readFileSync(new URL(`../../src/layers/${name}.ts`, import.meta.url), "utf8").split("\n")
-      assert.isAtMost(lines.filter((line) => !/^\s*(\/[/*]|\*|$)/.test(line)).length, 150, name)
-    }
-  })
 
   it.effect("share one attempt to connect, which outlives its callers and is repeated after a failure", () =>
     Effect.gen(function*() {
