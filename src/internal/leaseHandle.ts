@@ -10,7 +10,7 @@ import * as Queue from "effect/Queue"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type * as Lease from "../Lease.ts"
-import { LockBackend } from "../LockBackend.ts"
+import { type HandOver, LockBackend } from "../LockBackend.ts"
 import type { InvalidLockRequest, LockBackendError, LockLost } from "../LockError.ts"
 import { resolveDuration } from "../LockOptions.ts"
 import type { HeldLease } from "./heldLease.ts"
@@ -36,6 +36,10 @@ export class LeaseHandle implements Lease.Lease {
 
   get [LockBackend.giver](): LockBackend["Service"] {
     return this.held.grant.instance.backend
+  }
+
+  get [LockBackend.handOver](): HandOver {
+    return this.held
   }
 
   get state(): Effect.Effect<Lease.LeaseState> {

@@ -5,8 +5,8 @@
  * it, where it would wait for ever.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Duration, Effect, Exit, Fiber, Latch, Option, type Scope } from "effect"
-import { LockBackend, withLock } from "effect-lock"
+import { Cause, Duration, Effect, Exit, Fiber, Latch, Metric, Option, type Scope } from "effect"
+import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import * as Sql from "effect-lock/layers/Sql"
 import * as SqlClient from "effect/sql/SqlClient"
@@ -226,6 +226,23 @@ describe("a guard on SQLite", () => {
         assert.match(failure.message, /lock "k" belongs to the backend "memory", and this transaction is on sqlite/)
       }
     }).pipe(Effect.scoped, Effect.provide(Memory.layer())))
+
+  it.live("it leaves no fiber behind, however often the lease is looked up", () =>
+    Effect.gen(function*() {
+      const { fenced, mine } = yield* ground(sqliteDatabase)
+      let fibers = 0
+      const guard = Effect.flatMap(Lock.current("k"), (lease) => fenced(Option.getOrThrow(lease))(Effect.void))
+      const left = yield* Effect.replicateEffect(guard, 5).pipe(
+        Effect.provideService(Metric.FiberRuntimeMetrics, {
+          recordFiberStart: () => void fibers++,
+          recordFiberEnd: () => void fibers--
+        }),
+        Effect.map((outcomes) => ({ outcomes: new Set(outcomes), fibers })),
+        Lock.guard("k"),
+        Effect.provideService(LockBackend, mine.backend)
+      )
+      assert.deepStrictEqual(left, { outcomes: new Set(["committed"]), fibers: 0 })
+    }))
 
   it.live("one whose savepoint was rolled back lets others in, but nothing is written behind their backs", () =>
     Effect.gen(function*() {

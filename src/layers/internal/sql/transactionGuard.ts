@@ -10,6 +10,7 @@ import * as Option from "effect/Option"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Lease } from "../../../Lease.ts"
+import { LockBackend } from "../../../LockBackend.ts"
 import { LockLost } from "../../../LockError.ts"
 import { type Dialect, isInTransaction, lockingNow, type Row } from "./client.ts"
 import { ownerOf, sqliteNow, textOf, tokensPerGrant } from "./record.ts"
@@ -61,20 +62,18 @@ export const fenced = <A, E, R>(
 // internal
 // -----------------------------------------------------------------------------
 
-const withoutHandOver = new WeakSet<Guarded>()
-
 /**
  * A hand-over keeps the same row, so the next caller would not wait for the transaction. A lease that guards a
- * transaction is therefore marked as in use until it ends, which makes it go back to the database.
+ * transaction therefore goes back to the database when it ends.
  */
 const preventHandOver = (lease: Guarded): Effect.Effect<void, LockLost> => {
-  const { guard, key, ownerId, state } = lease
-  if (guard === undefined || state === undefined) return Effect.void
+  const { key, ownerId, state } = lease
+  if (state === undefined) return Effect.void
   return Effect.flatMap(state, (now) => {
     if (now === "Released") return Effect.fail(new LockLost({ key, ownerId, reason: "Released" }))
-    if (withoutHandOver.has(lease)) return Effect.void
-    withoutHandOver.add(lease)
-    return Effect.asVoid(Effect.forkDetach(Effect.ignore(guard(Effect.never)), { startImmediately: true }))
+    const handOver = LockBackend.handOverOf(lease)
+    if (handOver !== undefined) handOver.mayHandOver = false
+    return Effect.void
   })
 }
 
