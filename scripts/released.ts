@@ -13,7 +13,7 @@ import { rolldown } from "rolldown"
 import { freeze as keepPrograms } from "../test/released/programs.ts"
 import { capture, captureNotes } from "../test/released/records.ts"
 import { freeze as keepRights } from "../test/released/rights.ts"
-import { places } from "../test/released/stores.ts"
+import { everyPlace } from "../test/released/stores.ts"
 import { freeze as keepTables } from "../test/released/tables.ts"
 import { startVersion } from "../test/released/versions.ts"
 
@@ -26,8 +26,11 @@ const write = (file: string, value: unknown): void => writeFileSync(file, `${JSO
 /** What a process needs that locks on every server. */
 const drivers = [
   ...["effect", "@effect/platform-node", "@effect/sql-mysql2", "@effect/sql-pg", "@effect/sql-sqlite-node"],
-  "ioredis"
+  ...["ioredis", "@aws-sdk/client-dynamodb", "@nats-io/kv", "@nats-io/transport-node"]
 ]
+
+/** For the servers that only `npm run test:servers` installs. They are `devDependencies`, which `npm test` leaves out. */
+const furtherDrivers = ["@aws-sdk/client-s3", "@azure/storage-blob", "mongodb"]
 
 /** Files of the commit, installed as they were, and built. */
 const checkOut = (commit: string, checkout: string): void => {
@@ -60,14 +63,16 @@ const pack = async (checkout: string, folder: string, commit: string): Promise<v
 
   cpSync(path.join(checkout, "package-lock.json"), path.join(folder, "package-lock.json"))
   const { packages } = JSON.parse(readFileSync(path.join(checkout, "package-lock.json"), "utf8"))
-  const versions = drivers.flatMap((name) => {
-    const found = packages[`node_modules/${name}`]
-    return found === undefined ? [] : [[name, found.version]]
-  })
-  const dependencies = Object.fromEntries([...versions, ["effect-lock", "file:effect-lock.tgz"]].sort())
-  write(path.join(folder, "package.json"), { private: true, type: "module", dependencies })
+  const versionsOf = (names: ReadonlyArray<string>) =>
+    names.flatMap((name) => {
+      const found = packages[`node_modules/${name}`]
+      return found === undefined ? [] : [[name, found.version]]
+    })
+  const dependencies = Object.fromEntries([...versionsOf(drivers), ["effect-lock", "file:effect-lock.tgz"]].sort())
+  const devDependencies = Object.fromEntries(versionsOf(furtherDrivers))
+  write(path.join(folder, "package.json"), { private: true, type: "module", dependencies, devDependencies })
   // Drops what is not needed, and leaves all else at the version that it has.
-  run(folder, "npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error")
+  run(folder, "npm", "install", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error")
 }
 
 /** What the version leaves on each server that this machine has, in fences and in marks. */
@@ -77,11 +82,13 @@ const writeRecords = (folder: string) =>
     mkdirSync(records)
     const version = yield* startVersion(folder)
     write(path.join(records, "notes.json"), yield* captureNotes(version))
-    yield* Effect.forEach(places, ({ isInstalled, scheme, store }) =>
+    yield* Effect.forEach(everyPlace, ({ isInstalled, scheme, store }) =>
       Effect.gen(function*() {
-        if (!isInstalled) return yield* Effect.die(new Error(`${scheme}: no server is installed: npm run setup`))
+        if (!isInstalled) {
+          return yield* Effect.die(new Error(`${scheme}: no server is installed: npm run setup -- servers`))
+        }
         write(path.join(records, `${scheme}.json`), yield* capture(version, yield* store))
-      }), { concurrency: 4, discard: true })
+      }), { concurrency: 2, discard: true })
   }).pipe(Effect.scoped, Effect.provide(NodeServices.layer))
 
 const [given] = process.argv.slice(2)

@@ -33,25 +33,31 @@ const packagesOf = (file) => {
 }
 
 /** Whether node_modules is what package-lock.json says; npm keeps its own record of what it installed there. */
-const dependenciesAreInstalled = (folder = root) => {
+const dependenciesAreInstalled = (folder = root, withDev = true) => {
   const wanted = packagesOf(path.join(folder, "package-lock.json"))
   const installed = packagesOf(path.join(folder, "node_modules/.package-lock.json"))
   if (wanted === undefined) throw new SetupError("package-lock.json is missing or is not JSON: restore it from git.")
   if (installed === undefined) return false
   return Object.keys(wanted).every((name) => {
-    const { devOptional, integrity, optional, version } = /** @type {Record<string, unknown>} */ (wanted[name])
+    const { dev, devOptional, integrity, optional, version } = /** @type {Record<string, unknown>} */ (wanted[name])
     const found = installed[name]
     if (name === "") return true
     // npm leaves out an optional package that is not for this platform.
-    if (found === undefined) return optional === true || devOptional === true
+    if (found === undefined) return optional === true || devOptional === true || (dev === true && !withDev)
     return found.version === version && found.integrity === integrity
   })
 }
 
-const installDependencies = (folder = root) => {
+const installDependencies = (folder = root, withDev = true) => {
   console.log(`setup: installing the dependencies${folder === root ? "" : ` of ${path.basename(folder)}`} (npm ci)`)
   // `npm pack --dry-run` says so to each npm that is run below it.
-  const options = ["--include=dev", "--dry-run=false", "--no-audit", "--no-fund", "--loglevel=error"]
+  const options = [
+    withDev ? "--include=dev" : "--omit=dev",
+    "--dry-run=false",
+    "--no-audit",
+    "--no-fund",
+    "--loglevel=error"
+  ]
   const npm = run("npm", ["ci", ...options], "inherit", folder)
   if (npm.error !== undefined) throw new SetupError(`npm could not be run: ${npm.error.message}`)
   if (npm.status !== 0) {
@@ -238,12 +244,13 @@ const dependenciesOf = (name) => () => {
   if (!dependenciesAreInstalled(folder)) installDependencies(folder)
 }
 
-// Released versions that the tests run beside this one, each with what it was released with.
-const releasedVersions = () => {
+// Released versions that the tests run beside this one, each with what it was released with. Their `devDependencies`
+// are the drivers of the servers that `installStores` installs.
+const releasedVersions = (withDev = false) => {
   const folder = path.join(root, "test/released")
   const versions = existsSync(folder) ? readdirSync(folder).map((name) => path.join(folder, name)) : []
   for (const version of versions.filter((version) => existsSync(path.join(version, "package-lock.json")))) {
-    if (!dependenciesAreInstalled(version)) installDependencies(version)
+    if (!dependenciesAreInstalled(version, withDev)) installDependencies(version, withDev)
   }
 }
 
@@ -255,7 +262,7 @@ const releasedVersions = () => {
 const needs = {
   start: [dependencies],
   test: [dependencies, releasedVersions, installServers],
-  servers: [dependencies, releasedVersions, installServers, installStores],
+  servers: [dependencies, () => releasedVersions(true), installServers, installStores],
   site: [dependencies, dependenciesOf("site")],
   browser: [dependencies, dependenciesOf("site"), installBrowser],
   release: [dependencies, dependenciesOf("release")],

@@ -7,15 +7,14 @@
 //   npm run torture -- --seed S                   the same faults at the same times
 //   npm run torture -- --permits 4                permits, readers and writers on one name, on each backend that has parts,
 //                                                 one after the other
-//       [--beside 6233748]                        a process of this released version takes all of the lock too
+//       [--beside ec0fc1f]                        a process of this released version takes part too
 //       [--flaw generous|lasting]                 a control that must fail: one permit too many, or parts that end late
 //       [--workers 3] [--keys 4]
 import { Effect } from "effect"
-import { released } from "../test/released/versions.ts"
+import { isEarly, released } from "../test/released/versions.ts"
 import { isInstalled } from "../test/servers/ServerProcess.ts"
 import { stores } from "../test/servers/stores.ts"
 import { furtherGrounds, type Ground, grounds, separateGrounds } from "../test/torture/arenas.ts"
-import { releasedWorker } from "../test/torture/copies.ts"
 import { flaws } from "../test/torture/messages.ts"
 import { showProgress, showReplay, showReport } from "../test/torture/report.ts"
 import { shortRun } from "../test/torture/shortRun.ts"
@@ -54,8 +53,8 @@ const main = async (): Promise<number> => {
   }
   const suits = ({ freesPartsIn, name }: Ground) =>
     permits === undefined
-    // No released version has the stores.
-    || freesPartsIn !== undefined && (beside === undefined || stores.every((store) => store.name !== name))
+    || freesPartsIn !== undefined &&
+      (beside === undefined || !isEarly(beside) || stores.every((store) => store.name !== name))
   const usual = (values.short === true ? grounds : [...grounds, ...furtherGrounds]).filter(suits)
   const names = values.backend?.split(",") ?? usual.map(({ name }) => name)
   const all = [...grounds, ...furtherGrounds, ...separateGrounds].filter(suits)
@@ -86,8 +85,7 @@ const main = async (): Promise<number> => {
     Effect.scoped(Effect.gen(function*() {
       const report = yield* torture({
         ...shortRun,
-        ...{ ground, seed, permits, flaw },
-        beside: beside === undefined ? undefined : yield* releasedWorker(beside),
+        ...{ ground, seed, permits, flaw, beside },
         millis: seconds * 1000,
         workers: Number(values.workers ?? 3),
         keys: Number(values.keys ?? (values.short === true ? shortRun.keys : 4)),

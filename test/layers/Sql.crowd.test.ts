@@ -8,7 +8,7 @@ import { Lock, LockBackend, Permits } from "effect-lock"
 import type * as Sql from "effect-lock/layers/Sql"
 import { reader } from "../../src/LockPart.ts"
 import { databaseOf } from "../released/stores.ts"
-import { has, released, startVersion } from "../released/versions.ts"
+import { isEarly, released, startVersion } from "../released/versions.ts"
 import { urls } from "../servers/urls.ts"
 import { sized } from "../size.ts"
 import { inTime, tokenOf, until } from "./internal/redis/redisLocks.ts"
@@ -110,7 +110,7 @@ if (sized({ whole: true, sample: false })) {
 const schemes = ["sqlite", "postgres", "mysql"]
 const versions = sized({ whole: released("tables.json"), sample: [] })
 
-for (const [commit, folder] of versions.filter(([, folder]) => has(folder, "effect-lock/fromUrl"))) {
+for (const [commit, folder] of versions.filter(([commit]) => isEarly(commit))) {
   describe(`parts beside ${commit}`, () => {
     for (const place of urls.filter(({ isInstalled, scheme }) => isInstalled && schemes.includes(scheme))) {
       it.live(`on ${place.scheme}: it finds the lock held, can't break it, and its own grant ends the parts`, () =>

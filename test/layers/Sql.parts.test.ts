@@ -11,6 +11,7 @@ import { maxHolders } from "../../src/layers/internal/sql/partList.ts"
 import { reader } from "../../src/LockPart.ts"
 import { logged } from "../messages/Said.ts"
 import { releases } from "../released/tables.ts"
+import { isEarly } from "../released/versions.ts"
 import { hasPostgres, postgresServer } from "../servers/PostgresServer.ts"
 import { sized } from "../size.ts"
 import { failureOf, inTime, refused, tokenOf, until } from "./internal/redis/redisLocks.ts"
@@ -44,7 +45,7 @@ const append = (root: SqlClient, text: string) =>
 
 const older = (database: Database) => {
   for (const [version, { locks: tables }] of releases) {
-    it.live(`a table of ${version} serves plain locks as it is, and parts after migrate`, () =>
+    it.live(`a table of ${version} serves plain locks as it is, and parts ${isEarly(version) ? "after migrate" : "too"}`, () =>
       Effect.gen(function*() {
         const root = yield* yield* database.database
         for (const statement of tables[dialectOf(root)!]) yield* root.unsafe(statement).unprepared
@@ -57,10 +58,12 @@ const older = (database: Database) => {
         assert.lengthOf(yield* Stream.runCollect(locks.backend.list!("")), 1)
         assert.strictEqual(yield* locks.break("b", true), "NotHeld")
         assert.strictEqual(yield* locks.gives(alone), "Released")
-        const { message, outcome, reason } = yield* failureOf(locks.attempt("c", one))
-        assert.deepStrictEqual([reason._tag, outcome], ["Misconfigured", "none"])
-        assert.match(message, /out of date.*: run migrate of effect-lock\/layers\/Sql/)
-        yield* on(root)(Sql.migrate())
+        if (isEarly(version)) {
+          const { message, outcome, reason } = yield* failureOf(locks.attempt("c", one))
+          assert.deepStrictEqual([reason._tag, outcome], ["Misconfigured", "none"])
+          assert.match(message, /out of date.*: run migrate of effect-lock\/layers\/Sql/)
+          yield* on(root)(Sql.migrate())
+        }
         assert.isTrue(tokenOf(yield* locks.take("c", one)) >= tokenOf(alone) + 64n)
       }))
   }

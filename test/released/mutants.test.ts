@@ -8,15 +8,16 @@ import { Effect } from "effect"
 import { copyFileSync, readFileSync } from "node:fs"
 import * as path from "node:path"
 import { type Change, withChange } from "../simulation/changedSources.ts"
-import { complaintsAbout, type Records } from "./records.ts"
+import { everyNth } from "../size.ts"
+import { complaintsAbout, complaintsAboutNotes, type Records } from "./records.ts"
 import { places } from "./stores.ts"
-import { present, released, startVersion } from "./versions.ts"
+import { present, startVersion } from "./versions.ts"
 
 interface Mutant extends Change {
   readonly name: string
   /** Which lock finds it out, on which server, and what is told then. */
   readonly scheme: string
-  readonly state: "fence" | "held"
+  readonly state: string
   readonly complaint: RegExp
 }
 
@@ -68,24 +69,88 @@ const mutants: ReadonlyArray<Mutant> = [
     scheme: "redis",
     state: "held",
     complaint: /the lock of a live holder is given to another one: two holders/
+  },
+  {
+    name: "the escapes in a key of NATS",
+    file: "layers/Nats.ts",
+    find: `name.replaceAll("%", "=")`,
+    replace: `name.replaceAll("%", "_")`,
+    scheme: "nats",
+    state: "given up",
+    complaint: /an attempt that was given up takes the lock/
+  },
+  {
+    name: "an attribute of DynamoDB",
+    file: "layers/DynamoDb.ts",
+    find: "({ at, name, text, version }: Item",
+    replace: "({ at, name, body: text, version }: Item",
+    scheme: "dynamodb",
+    state: "held",
+    complaint: /is not a lock record/
+  },
+  {
+    name: "a waiter's reservation in a record",
+    file: "layers/internal/records/record.ts",
+    find: `"draining", "wanted"]`,
+    replace: `"draining", "reserved"]`,
+    scheme: "nats",
+    state: "reserved",
+    complaint: /is not a lock record/
+  },
+  {
+    name: "a waiter's reservation in a database",
+    file: "layers/internal/sql/partList.ts",
+    find: "= /^\\|([\\w%-]*) ",
+    replace: "= /^#([\\w%-]*) ",
+    scheme: "sqlite",
+    state: "reserved",
+    complaint: /permits that are kept for a waiter are given to another caller/
+  },
+  {
+    name: "the set of parts in Redis",
+    file: "layers/internal/redis/partScripts.ts",
+    find: `":s:"`,
+    replace: `":parts:"`,
+    scheme: "redis",
+    state: "readers",
+    complaint: /an operator is told/
+  },
+  {
+    name: "the tick in a job's owner id",
+    file: "internal/jobStandby.ts",
+    find: "job-",
+    everywhere: true,
+    replace: "tick-",
+    scheme: "notes",
+    state: "job",
+    complaint: /a job's run that is cut short is answered with 0 runs/
   }
 ]
 
-const [, folder] = released("records").at(-1)!
+const folder = path.join(import.meta.dirname, "ec0fc1f")
 
 describe("a version that renames", { concurrent: true }, () => {
-  for (const { complaint, name, scheme, state, ...change } of mutants) {
-    const place = places.find((place) => place.scheme === scheme)!
-    it.live.skipIf(!place.isInstalled)(
+  for (const { complaint, name, scheme, state, ...change } of everyNth(2, mutants)) {
+    const place = places.find((place) => place.scheme === scheme)
+    // A store that the tests leave out.
+    if (place === undefined && scheme !== "notes") continue
+    it.live.skipIf(place?.isInstalled === false)(
       `${name} is noticed`,
       () =>
         Effect.promise(() =>
           withChange(change, (_, copy) => {
             copyFileSync(path.join(present, "package.json"), path.join(copy, "package.json"))
             const found = Effect.gen(function*() {
-              const records: Records = JSON.parse(readFileSync(path.join(folder, "records", `${scheme}.json`), "utf8"))
-              const one = { ...records, locks: { [state]: records.locks[state]! } }
-              return yield* complaintsAbout(yield* startVersion(copy), yield* place.store, one)
+              const kept = JSON.parse(readFileSync(path.join(folder, "records", `${scheme}.json`), "utf8"))
+              const version = yield* startVersion(copy)
+              if (place === undefined) return yield* complaintsAboutNotes(version, kept)
+              const { locks, parts = {}, ...rest }: Records = kept
+              const only = <A>(all: Readonly<Record<string, A>>) => state in all ? { [state]: all[state]! } : {}
+              return yield* complaintsAbout(version, yield* place.store, {
+                ...rest,
+                locks: only(locks),
+                parts: only(parts)
+              })
             })
             return Effect.runPromise(Effect.scoped(Effect.provide(found, NodeServices.layer))).then((complaints) =>
               assert.match(complaints.join("\n"), complaint)

@@ -1,4 +1,5 @@
 /** What a version is asked by others that have another one: plain data, over the standard streams of `worker.ts`. */
+import type { Part } from "../../src/LockPart.ts"
 
 interface OnLock {
   readonly url: string
@@ -9,6 +10,7 @@ export interface Holder {
   readonly ownerId: string
   readonly token: string | undefined
   readonly metadata: Readonly<Record<string, string>>
+  readonly part?: Part | undefined
 }
 
 /** Whoever shows a fencing token. */
@@ -20,7 +22,7 @@ export interface Shown {
 /** The orders, by their names. Times in milliseconds. */
 export interface Asked {
   /** Takes a lock, and holds it until it is told otherwise. It waits for a slow server as long as for a holder. */
-  readonly take: OnLock & { readonly ttl: number; readonly wait: number }
+  readonly take: OnLock & { readonly ttl: number; readonly wait: number; readonly part?: Part | "reader" | undefined }
   /** Gives it back; answers in what state the lease was. */
   readonly give: OnLock
   /** Answers when the lease was lost: why. */
@@ -39,7 +41,17 @@ export interface Asked {
     readonly handle?: string
     readonly unanswered?: boolean
     readonly closedFor?: number
+    readonly part?: Part | undefined
+    readonly willWait?: boolean
   }
+  /** Schedules a job whose only tick is at that whole second. Its run lasts until it is told to end. */
+  readonly schedule: OnLock & { readonly due: number }
+  /** Answers when this process runs the job, or has left the tick to others. */
+  readonly outcome: OnLock
+  /** Lets the job's run succeed, or interrupts the job. */
+  readonly end: OnLock & { readonly how: "finish" | "stop" }
+  /** Plays a job's tick in memory and in virtual time. The owner id `found` holds its lock then, and is cut short. */
+  readonly tick: { readonly due: number; readonly found?: string }
   /** Shows a token to the register in a database or a Redis, for a resource of that name. */
   readonly claim: Shown & { readonly url: string; readonly resource: string }
   /** The same where the store keeps a text beside the value: `found`, if there is one. */
@@ -64,13 +76,24 @@ export interface Answers {
   readonly inspect: ReadonlyArray<Holder>
   readonly list: ReadonlyArray<string> | "can't"
   readonly break: void
-  readonly can: { readonly close: boolean; readonly drain: boolean; readonly refuseLateWrites: boolean }
+  readonly can: {
+    readonly close: boolean
+    readonly drain: boolean
+    readonly refuseLateWrites: boolean
+    readonly parts: boolean
+  }
   readonly verb: {
     readonly said: string
     readonly handle?: string
     readonly token?: string | undefined
     readonly holders?: ReadonlyArray<Holder>
   }
+  /** Whether the tick was still to come. */
+  readonly schedule: { readonly isInTime: boolean }
+  readonly outcome: "runs" | "skips"
+  readonly end: void
+  /** The owner id of each run. */
+  readonly tick: ReadonlyArray<string>
   /** `"accepted"`, or the tag of the error. */
   readonly claim: string
   readonly claimBeside: { readonly said: string; readonly left: string }

@@ -5,9 +5,11 @@ import { Effect } from "effect"
 import { existsSync, readFileSync } from "node:fs"
 import * as path from "node:path"
 import { lasting } from "../servers/lasting.ts"
-import { complaintsAbout, complaintsAboutNotes } from "./records.ts"
+import { sized } from "../size.ts"
+import { reserved } from "./partRecords.ts"
+import { capture, captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
 import { places } from "./stores.ts"
-import { present, released, startVersion } from "./versions.ts"
+import { isEarly, present, released, startVersion } from "./versions.ts"
 
 const version = lasting(Effect.provide(startVersion(present), NodeServices.layer))
 const read = (folder: string, name: string) =>
@@ -25,10 +27,36 @@ for (const [commit, folder] of released("records")) {
     }
 
     if (isThere("notes")) {
-      it.live("in stores of the user's, and over HTTP", () =>
+      it.live("in stores of the user's, over HTTP, and in a job's owner id", () =>
         Effect.gen(function*() {
           assert.deepStrictEqual(yield* complaintsAboutNotes(yield* version, read(folder, "notes")), [])
         }))
     }
+  })
+}
+
+// As after a deployment that is rolled back.
+for (const [commit, folder] of released("records").filter(([commit]) => !isEarly(commit))) {
+  describe(`what this version leaves is understood by ${commit}`, { concurrent: true }, () => {
+    const old = lasting(Effect.provide(startVersion(folder), NodeServices.layer))
+
+    for (const { isInstalled, scheme, store } of sized({ whole: places, sample: [] })) {
+      it.live.skipIf(!isInstalled)(`on ${scheme}`, () =>
+        Effect.gen(function*() {
+          const records = yield* Effect.scoped(Effect.gen(function*() {
+            return yield* capture(yield* version, yield* store)
+          }))
+          // On a busy machine a reservation is over before it is read.
+          const parts = Object.fromEntries(
+            Object.entries(records.parts ?? {}).filter(([key]) => !key.includes(reserved))
+          )
+          assert.deepStrictEqual(yield* complaintsAbout(yield* old, yield* store, { ...records, parts }), [])
+        }))
+    }
+
+    it.live("in stores of the user's, over HTTP, and in a job's owner id", () =>
+      Effect.gen(function*() {
+        assert.deepStrictEqual(yield* complaintsAboutNotes(yield* old, yield* captureNotes(yield* version)), [])
+      }))
   })
 }

@@ -3,6 +3,7 @@
  * come later.
  */
 import { Cause, Effect } from "effect"
+import { type Callers, captureParts, judgeParts, reserved } from "./partRecords.ts"
 import type { Store, Stored } from "./stores.ts"
 import type { Version } from "./versions.ts"
 
@@ -18,14 +19,17 @@ export interface Records {
   readonly at: number
   /** By its state, which is the lock's key too. */
   readonly locks: Readonly<Record<string, Known>>
+  /** The same for locks of parts, if the version and the server have them. */
+  readonly parts?: Readonly<Record<string, Callers>>
   readonly stored: Stored
 }
 
 const long = 120_000
 
 /** Brings a lock into each state that the backend knows, and reads what lies there then. */
-export const capture = ({ ask }: Version, { read, url }: Store): Effect.Effect<Records> =>
+export const capture = (version: Version, { read, url }: Store): Effect.Effect<Records> =>
   Effect.gen(function*() {
+    const { ask } = version
     const can = yield* ask("can", { url })
     const take = (key: string, ttl?: number) =>
       Effect.gen(function*() {
@@ -64,7 +68,8 @@ export const capture = ({ ask }: Version, { read, url }: Store): Effect.Effect<R
     if (hasFence(url)) {
       yield* ask("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
     }
-    return { at: yield* Effect.sync(Date.now), locks, stored: yield* read }
+    const parts = can.parts ? { parts: yield* captureParts(version, url) } : {}
+    return { at: yield* Effect.sync(Date.now), locks, ...parts, stored: yield* read }
   })
 
 const hasFence = (url: string): boolean => /^(redis|postgres|mysql|sqlite):/.test(url)
@@ -78,6 +83,8 @@ export interface Notes {
   readonly refusal: string
   /** What is remembered of steps that are done once, by key: one that was done, and one that failed. */
   readonly marks: Readonly<Record<string, string>>
+  /** The owner id of a scheduled job's run, which tells other machines its tick. Early versions have none. */
+  readonly job?: { readonly due: number; readonly ownerId: string }
 }
 
 const [earlier, shown, later] = [41, 42, 43].map((token) => ({ token: String(token), ownerId: `owner of ${token}` }))
@@ -92,13 +99,15 @@ export const captureNotes = ({ ask }: Version): Effect.Effect<Notes> =>
     const step = { fingerprint: "1", found: {} }
     const done = yield* ask("step", { ...step, key: "done" })
     const failed = yield* ask("step", { ...step, key: "failed", fails: true })
-    return { beside, header, refusal, marks: { ...done.left, ...failed.left } }
+    const due = Date.UTC(2027, 0, 1, 2)
+    const [ownerId] = yield* ask("tick", { due })
+    return { beside, header, refusal, marks: { ...done.left, ...failed.left }, job: { due, ownerId: ownerId! } }
   })
 
 /** Lets a version read the texts of another; answers what goes wrong then, and for whom. */
 export const complaintsAboutNotes = (
   { ask }: Version,
-  { beside, header, marks, refusal }: Notes
+  { beside, header, job, marks, refusal }: Notes
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
     const before = (yield* ask("request", earlier!)).header
@@ -124,12 +133,21 @@ export const complaintsAboutNotes = (
         "a step that failed"
       ]
     ] as const
-    return outcomes.flatMap(([wanted, seen, what]) =>
+    const runsAt = (due: number) =>
+      Effect.map(ask("tick", { due, found: job!.ownerId }), ({ length }) => `${length} runs`)
+    const ticks = job === undefined ? [] : [
+      ["1 runs", yield* runsAt(job.due), "a job's run that is cut short"],
+      ["0 runs", yield* runsAt(job.due - 1000), "a job's run of a later tick"]
+    ] as const
+    return [...outcomes, ...ticks].flatMap(([wanted, seen, what]) =>
       seen === wanted ? [] : [`${what} is answered with ${seen}, and not with ${wanted}`]
     )
   })
 
-/** As if everything had happened so many whole seconds later: times are told as dates and as milliseconds since 1970. */
+/**
+ * As if everything had happened so many whole seconds later. Times are told as dates and as milliseconds since 1970. The end
+ * of a part or reservation in a database is in microseconds; so are tokens, which stay.
+ */
 export const moved = (stored: Stored, seconds: number): Stored => {
   const date = /(\d{4}-\d\d-\d\d)([ T])(\d\d:\d\d:\d\d)/g
   const later = (_: string, day: string, between: string, time: string) =>
@@ -138,17 +156,41 @@ export const moved = (stored: Stored, seconds: number): Stored => {
     JSON.stringify(stored)
       .replace(date, later)
       .replace(/(?<!\d)1[789]\d{11}(?!\d)/g, (millis) => String(Number(millis) + seconds * 1000))
+      .replace(
+        /(?<= (?:held|ends) 00)\d{16}|(?<='\|[\w%-]+ )\d{16}(?= \d+ \d+\|')/g,
+        (micros) => String(Number(micros) + seconds * 1e6)
+      )
   )
 }
+
+/** A reservation lasts seconds, and a busy machine may need longer. So its lock gets two minutes more. */
+const prolonged = (stored: Stored): Stored =>
+  stored.map((item) => {
+    const text = JSON.stringify(item)
+    if (!text.includes(reserved)) return item
+    return text.includes("wanted")
+      ? JSON.parse(text.replace(/(?<=ttl\\":)5000\b/, String(long)))
+      : moved([JSON.parse(text.replace(/(?<="PX",")\d{1,4}(?=")/, String(long)))], long / 1000)[0]
+  })
+
+/** A database ignores a reservation that lasts longer than 10 seconds. These statements write that of a lock again. */
+const reservationsIn = (stored: Stored, key: string): Stored =>
+  stored.flatMap((item) => {
+    const [, kept] = (typeof item === "string" && item.includes(`'${key}'`) && /('\|\S+ \d+ \d+ \d+\|')/.exec(item)) ||
+      []
+    return kept === undefined ? [] : [`UPDATE effect_lock SET kept = ${kept} WHERE name = '${key}'`]
+  })
 
 /** Lets a version find what another has left; answers what goes wrong then, and for whom. */
 export const complaintsAbout = (
   version: Version,
   { url, write }: Store,
-  { at, locks, stored }: Records
+  { at, locks, parts = {}, stored }: Records
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
-    yield* write(moved(stored, Math.floor((Date.now() - at) / 1000)))
+    const secondsSince = () => Math.floor((Date.now() - at) / 1000)
+    yield* write(moved(prolonged(stored), secondsSince()))
+    const refresh = (key: string) => Effect.suspend(() => write(moved(reservationsIn(stored, key), secondsSince() + 4)))
     const complaints: Array<string> = []
     const check = (isSo: boolean, complaint: string) => {
       if (!isSo) complaints.push(complaint)
@@ -231,11 +273,17 @@ export const complaintsAbout = (
           check(next === "accepted", `fence: the next holder is told ${next}`)
         })
     }
-    const judge = ([state, known]: readonly [string, Known]) =>
+    const trials = [
+      ...Object.entries(locks).map(([state, known]) => [state, judges[state]!(known)] as const),
+      ...Object.entries(parts).map(([state, all]) =>
+        [state, judgeParts(version, url, state, all, check, refresh(state))] as const
+      )
+    ]
+    const judge = ([state, trial]: readonly [string, Effect.Effect<void>]) =>
       Effect.catchCause(
-        judges[state]!(known),
+        trial,
         (cause) => Effect.sync(() => void complaints.push(`${state}: ${Cause.prettyErrors(cause)[0]?.message}`))
       )
-    yield* Effect.forEach(Object.entries(locks), judge, { concurrency: "unbounded", discard: true })
+    yield* Effect.forEach(trials, judge, { concurrency: "unbounded", discard: true })
     return complaints
   })

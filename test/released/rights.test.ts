@@ -3,13 +3,18 @@
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Layer, Option, Redacted, type Scope, Stream } from "effect"
+import { Duration, Effect, Fiber, Layer, Option, Redacted, Schedule, type Scope, Stream } from "effect"
 import type { LockBackend, LockBackendError } from "effect-lock"
+import * as AzureBlob from "effect-lock/layers/AzureBlob"
+import * as DynamoDb from "effect-lock/layers/DynamoDb"
 import * as Etcd from "effect-lock/layers/Etcd"
 import * as Gcs from "effect-lock/layers/Gcs"
 import * as Kubernetes from "effect-lock/layers/Kubernetes"
+import * as MongoDb from "effect-lock/layers/MongoDb"
+import * as Nats from "effect-lock/layers/Nats"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
+import * as S3 from "effect-lock/layers/S3"
 import * as Sql from "effect-lock/layers/Sql"
 import { TestClock } from "effect/testing"
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
@@ -26,6 +31,8 @@ import { kubernetesServer } from "../servers/KubernetesServer.ts"
 import { hasPostgres, postgresServer } from "../servers/PostgresServer.ts"
 import { redisServer } from "../servers/RedisServer.ts"
 import { isInstalled } from "../servers/ServerProcess.ts"
+import * as Stores from "../servers/stores.ts"
+import { isTried } from "./recordStores.ts"
 import { freeze, frozen, type Page, rightsOf } from "./rights.ts"
 
 type Service = LockBackend["Service"]
@@ -51,9 +58,33 @@ const redisWith = (rule: string) =>
     return `redis://locks:secret@127.0.0.1:${port}`
   })
 
+/** The actions that a command of the AWS SDK needs, where their names differ. */
+const actions: Readonly<Record<string, string>> = { ListObjectsV2: "ListBucket" }
+
+/** The emulators have no policies, so the client itself refuses each command that the policy does not allow. */
+const underPolicy = <
+  Client extends { readonly middlewareStack: { add: (...args: Array<never>) => void }; destroy(): void }
+>(
+  rule: string,
+  make: () => Promise<Client>
+) =>
+  Effect.tap(
+    Effect.acquireRelease(Effect.promise(make), (client) => Effect.sync(() => client.destroy())),
+    (client) =>
+      Effect.sync(() => {
+        const refuse = (next: unknown, { commandName }: { readonly commandName: string }) => {
+          const command = commandName.replace(/Command$/, "")
+          const denied = Object.assign(new Error(command), { name: "AccessDenied", $metadata: { httpStatusCode: 403 } })
+          return rule.includes(`:${actions[command] ?? command}"`) ? next : () => Promise.reject(denied)
+        }
+        client.middlewareStack.add(refuse as never)
+      })
+  )
+
 interface Backend {
   readonly user: string
-  readonly isThere: boolean
+  /** Or the server of a store, whose test is left out where `test/stores` leaves it out. */
+  readonly isThere: boolean | Stores.Store
   readonly hasParts?: boolean
   readonly start: (rule: string) => Effect.Effect<Make, unknown, Scope.Scope>
 }
@@ -143,6 +174,79 @@ const backends: Readonly<Record<Page, Backend>> = {
         const endpoint = yield* server.listen
         return Effect.provideContext(Gcs.make({ bucket: "locks", endpoint }), client)
       })
+  },
+  s3: {
+    user: "A role of AWS",
+    hasParts: true,
+    isThere: Stores.minio,
+    start: (rule) =>
+      Effect.gen(function*() {
+        const options = { ...Stores.awsOptions((yield* Stores.minio.start).port), forcePathStyle: true }
+        const client = yield* underPolicy(rule, async () => new (await import("@aws-sdk/client-s3")).S3Client(options))
+        return S3.make({ bucket: "my-locks", objectPrefix: "locks/", client })
+      })
+  },
+  dynamodb: {
+    user: "A role of AWS",
+    hasParts: true,
+    isThere: Stores.dynalite,
+    start: (rule) =>
+      Effect.gen(function*() {
+        const options = Stores.awsOptions((yield* Stores.dynalite.start).port)
+        const make = async () => new (await import("@aws-sdk/client-dynamodb")).DynamoDBClient(options)
+        return DynamoDb.make({ table: "locks", client: yield* underPolicy(rule, make) })
+      })
+  },
+  mongodb: {
+    user: "A user of MongoDB",
+    hasParts: true,
+    isThere: Stores.mongodb,
+    start: (rule) =>
+      Effect.gen(function*() {
+        const { port } = yield* Stores.mongodb.start
+        const { createRole: updateRole, ...role } = JSON.parse(rule)
+        yield* Effect.promise(() => Stores.mongoCommand(Stores.mongoAdmin(port), "app", { updateRole, ...role }))
+        return MongoDb.make({ url: Stores.mongodb.url(port) })
+      })
+  },
+  nats: {
+    user: "A user of NATS",
+    hasParts: true,
+    isThere: Stores.nats,
+    start: (rule) =>
+      Effect.gen(function*() {
+        const users = [
+          { user: "admin", password: "admin" },
+          { user: "locks", password: "secret", permissions: JSON.parse(rule) }
+        ]
+        const admin = Stores.natsAdmin((yield* Stores.natsServer({ authorization: { users } })).port)
+        const create = Effect.tryPromise(async () => {
+          const connection = await (await import("@nats-io/transport-node")).connect(admin)
+          const buckets = new (await import("@nats-io/kv")).Kvm(connection as never)
+          await buckets.create("locks").finally(() => connection.close())
+        })
+        yield* Effect.retry(create, { schedule: Schedule.spaced(200), times: 100 })
+        return Nats.make({ bucket: "locks", options: { ...admin, user: "locks", pass: "secret" } })
+      })
+  },
+  "azure-blob": {
+    user: "A shared access signature of Azure",
+    hasParts: true,
+    isThere: Stores.azurite,
+    start: (rule) =>
+      Effect.gen(function*() {
+        const { port } = yield* Stores.azurite.start
+        const { BlobServiceClient, ContainerSASPermissions } = yield* Effect.promise(() =>
+          import("@azure/storage-blob")
+        )
+        const account = BlobServiceClient.fromConnectionString(Stores.azureAdmin(port))
+        const signature = account.getContainerClient("locks").generateSasUrl({
+          permissions: ContainerSASPermissions.parse(quoted(rule)[0]!),
+          expiresOn: new Date("2999-01-01")
+        })
+        const { search } = new URL(yield* Effect.promise(() => signature))
+        return AzureBlob.make({ container: "locks", client: new BlobServiceClient(`${account.url}${search}`) })
+      })
   }
 }
 
@@ -213,10 +317,11 @@ const rules = (Object.keys(backends) as ReadonlyArray<Page>).flatMap((page) => {
   return [...byRule].map(([rule, of]) => ({ page, rule, of: of.join(", ") }))
 })
 
-describe.concurrent("who has set the access rule of a page of", () => {
-  for (const { of, page, rule } of rules) {
+const canDoEverything = (some: typeof rules) => () => {
+  for (const { of, page, rule } of some) {
     const { hasParts = false, isThere, start, user } = backends[page]
-    it.live.skipIf(!isThere)(
+    if (typeof isThere === "object" && !isTried(isThere)) continue
+    it.live.skipIf(isThere === false)(
       `${of} can do everything on ${page}`,
       () =>
         Effect.gen(function*() {
@@ -229,7 +334,13 @@ describe.concurrent("who has set the access rule of a page of", () => {
         })
     )
   }
-})
+}
+
+const isStore = ({ page }: (typeof rules)[number]) => typeof backends[page].isThere === "object"
+
+describe.concurrent("who has set the access rule of a page of", canDoEverything(rules.filter((rule) => !isStore(rule))))
+// One at a time: while this process loads a store's driver, it answers and awaits nothing else.
+describe("who has set the access rule of a store's page of", canDoEverything(rules.filter(isStore)))
 
 describe("a service account of Kubernetes with the rule of the page of", () => {
   for (const { of, rule } of rules.filter(({ page }) => page === "kubernetes")) {

@@ -8,13 +8,20 @@ import { released } from "./versions.ts"
 
 const file = "rights.json"
 
+const json = /(?<=\n## Rights\n[^#]*```json\n)[^`]*/
+
 const rules = {
   redis: { layer: "Redis", rule: /^ACL SETUSER .*$/m },
   redlock: { layer: "Redlock", rule: /^ACL SETUSER .*$/m },
   etcd: { layer: "Etcd", rule: /^etcdctl role grant-permission .*$/m },
   sql: { layer: "Sql", rule: /A user needs `[^.]*\./ },
   kubernetes: { layer: "Kubernetes", rule: /^apiVersion: rbac.*\nkind: Role\n(?:.+\n)*? *verbs: .*$/m },
-  gcs: { layer: "Gcs", rule: /`storage\.objects\.[a-z]+`(?:, `\.[a-z]+`)*/ }
+  gcs: { layer: "Gcs", rule: /`storage\.objects\.[a-z]+`(?:, `\.[a-z]+`)*/ },
+  s3: { layer: "S3", rule: json },
+  dynamodb: { layer: "DynamoDb", rule: json },
+  mongodb: { layer: "MongoDb", rule: json },
+  nats: { layer: "Nats", rule: json },
+  "azure-blob": { layer: "AzureBlob", rule: /signature with the permissions `\w+`/ }
 } as const
 
 /** The name of a page of `docs/backends` that has a rule. */

@@ -14,6 +14,7 @@ import type { StoredObject } from "../servers/gcsObjects.ts"
 import { GcsServer } from "../servers/GcsServer.ts"
 import { kubernetesServer } from "../servers/KubernetesServer.ts"
 import { urls } from "../servers/urls.ts"
+import { isTried, recordStores } from "./recordStores.ts"
 
 /** What a store holds: lines of text, or pieces of them. */
 export type Stored = ReadonlyArray<unknown>
@@ -76,7 +77,9 @@ const redis = (url: string): Store => {
       (driver) => Effect.sync(() => driver.disconnect())
     )
   const commandOf = async (driver: Driver, key: string): Promise<Command> => {
-    if (await driver.type(key) === "hash") return ["HSET", key, ...Object.entries(await driver.hgetall(key)).flat()]
+    const type = await driver.type(key)
+    if (type === "hash") return ["HSET", key, ...Object.entries(await driver.hgetall(key)).flat()]
+    if (type === "zset") return ["ZADD", key, ...(await driver.zrange(key, "0", "-1", "WITHSCORES")).toReversed()]
     return ["SET", key, await driver.get(key) ?? "", "PX", String(await driver.pttl(key))]
   }
   return {
@@ -284,8 +287,7 @@ const stores: Readonly<Record<string, (url: string) => Store | Effect.Effect<Sto
   mysql: sql
 }
 
-/** Each kind of server that locks can be on. */
-export const places: ReadonlyArray<Place> = [
+const otherPlaces: ReadonlyArray<Place> = [
   ...urls.flatMap(({ isInstalled, scheme, url }) => {
     const storeOf = stores[scheme]
     if (storeOf === undefined) return []
@@ -298,3 +300,9 @@ export const places: ReadonlyArray<Place> = [
   { scheme: "gs", isInstalled: true, ttl: 10_000, store: bucket },
   { scheme: "k8s", isInstalled: true, ttl: 6000, store: cluster }
 ]
+
+/** Each kind of server that locks can be on. */
+export const everyPlace: ReadonlyArray<Place> = [...otherPlaces, ...recordStores]
+
+/** Those that the tests run on. */
+export const places: ReadonlyArray<Place> = [...otherPlaces, ...recordStores.filter(({ server }) => isTried(server))]

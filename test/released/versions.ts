@@ -24,6 +24,9 @@ export const has = (folder: string, module: string): boolean => {
   }
 }
 
+/** Whether a version is from before parts, the five stores, and jobs that stand by for each other. */
+export const isEarly = (commit: string): boolean => ["56c3c74", "6233748"].includes(commit)
+
 /** A process that has one version. Whatever it fails with is a defect. */
 export interface Version {
   readonly ask: <Name extends keyof Asked>(name: Name, asked: Asked[Name]) => Effect.Effect<Answers[Name]>

@@ -3,7 +3,7 @@
  * `worker.ts FOLDER`, where FOLDER is any folder that finds it.
  *
  * Each line that it is told is an order as JSON, `{ id, do, … }`, and so is each answer: `{ id, answer }` or `{ id, failure }`.
- * Whatever it does is done by functions that every released version has.
+ * A version is asked only for what it has.
  */
 import type * as HttpClient from "@effect/platform-node/NodeHttpClient"
 import type * as Effects from "effect"
@@ -14,6 +14,7 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { createInterface } from "node:readline"
 import { pathToFileURL } from "node:url"
+import { answeringJobs } from "./jobs.ts"
 import { answeringNotes } from "./notes.ts"
 import type { Answering, Asked, Order, Reply } from "./orders.ts"
 
@@ -23,7 +24,7 @@ const load = <Module>(name: string): Promise<Module> => import(pathToFileURL(fou
 
 const effect = await load<typeof Effects>("effect")
 const { Duration, Effect, Exit, Layer, Logger, ManagedRuntime, Option, Schedule, Scope, Stream } = effect
-const { Lock, LockBackend, LockBackendError, withLock } = await load<typeof Package>("effect-lock")
+const { Lock, LockBackend, LockBackendError, Permits, withLock } = await load<typeof Package>("effect-lock")
 
 // -----------------------------------------------------------------------------
 // locks
@@ -74,7 +75,7 @@ const patiently = <A, R>(
   })
 
 const held = new Map<string, { readonly lease: Package.Lease; readonly scope: Effects.Scope.Closeable }>()
-const leaseOf = ({ key, url }: { readonly key: string; readonly url: string }) => {
+const leaseOf = ({ key, url }: Asked["give"]) => {
   const one = held.get(`${url} ${key}`)
   if (one === undefined) throw new Error(`${key} is not held here`)
   return one
@@ -84,7 +85,8 @@ const digits = (token: Effects.Option.Option<bigint>) => Option.getOrUndefined(O
 const holderOf = (holder: Package.Holder.Holder) => ({
   ownerId: holder.ownerId,
   token: digits(holder.fencingToken),
-  metadata: holder.metadata
+  metadata: holder.metadata,
+  part: holder.part
 })
 
 // -----------------------------------------------------------------------------
@@ -93,9 +95,15 @@ const holderOf = (holder: Package.Holder.Holder) => ({
 
 const orders: Answering<keyof Asked> = {
   ...await answeringNotes(load),
-  take: async ({ key, ttl, url, wait }) => {
+  ...await answeringJobs(load, async (url, self) => (await locksOf(url)).runPromise(self)),
+  take: async ({ key, part, ttl, url, wait }) => {
     const scope = Scope.makeUnsafe()
-    const taken = withLock(key, { ttl, wait, outageBudget: wait })
+    const options = { ttl, wait, outageBudget: wait }
+    const taken = part === undefined
+      ? withLock(key, options)
+      : part === "reader"
+      ? Lock.withReadLock(key, options)
+      : Permits.make(key, part.limit, options).takeScoped(part.permits)
     const lease = await (await locksOf(url)).runPromise(Scope.provide(taken, scope))
     held.set(`${url} ${key}`, { lease, scope })
     return { ownerId: lease.ownerId, token: digits(lease.fencingToken) }
@@ -119,10 +127,11 @@ const orders: Answering<keyof Asked> = {
     await locks.runPromise(patiently(Lock.break(key, ownerId, { now: now || !drain })))
   },
   can: async ({ url }) => {
-    const { closes = false, drain, lateWrites } = (await (await locksOf(url)).runPromise(LockBackend)).capabilities
-    return { close: closes, drain, refuseLateWrites: lateWrites === "refused" }
+    const { capabilities } = await (await locksOf(url)).runPromise(LockBackend)
+    const { closes = false, drain, lateWrites, parts = false } = capabilities
+    return { close: closes, drain, refuseLateWrites: lateWrites === "refused", parts }
   },
-  verb: async ({ key, ownerId, url, verb, ...rest }) => {
+  verb: async ({ key, ownerId, part, url, verb, willWait = false, ...rest }) => {
     const locks = await locksOf(url)
     const backend = await locks.runPromise(LockBackend)
     const budget = Duration.seconds(20)
@@ -131,7 +140,7 @@ const orders: Answering<keyof Asked> = {
       case "tryAcquire": {
         const metadata = { job: "books" }
         const reply = await locks.runPromise(
-          patiently(backend.tryAcquire({ key, ownerId, ttl, budget, metadata, willWait: false }))
+          patiently(backend.tryAcquire({ key, ownerId, ttl, budget, metadata, part, willWait }))
         )
         return reply._tag === "Acquired"
           ? { said: reply._tag, handle: reply.handle, token: digits(reply.fencingToken) }
@@ -139,7 +148,7 @@ const orders: Answering<keyof Asked> = {
       }
       case "renew": {
         const { handle = "" } = rest
-        const reply = await locks.runPromise(patiently(backend.renew({ key, ownerId, ttl, budget, handle })))
+        const reply = await locks.runPromise(patiently(backend.renew({ key, ownerId, ttl, budget, handle, part })))
         return { said: reply._tag, ...(reply._tag === "Renewed" ? { handle: reply.handle } : {}) }
       }
       case "release": {
@@ -147,7 +156,7 @@ const orders: Answering<keyof Asked> = {
         const handle = Option.fromUndefinedOr(rest.handle)
         const unanswered = rest.unanswered ?? false
         return {
-          said: await locks.runPromise(backend.release({ key, ownerId, handle, unanswered, closedFor, budget }))
+          said: await locks.runPromise(backend.release({ key, ownerId, handle, unanswered, closedFor, part, budget }))
         }
       }
     }

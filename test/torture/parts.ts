@@ -58,7 +58,7 @@ interface Scene {
   readonly arena: Arena
   readonly crew: Crew
   readonly everybody: ReadonlyArray<number>
-  readonly isBeside: (worker: number) => boolean
+  readonly takesAll: (worker: number) => boolean
   readonly limit: number
   /** The processes that have stopped all of their lanes. */
   readonly stopped: ReadonlySet<string>
@@ -76,7 +76,7 @@ const underWay = 2000
  */
 export const count = (scene: Scene): Effect.Effect<Returns> =>
   Effect.gen(function*() {
-    const { arena, crew, everybody, history, isBeside, limit, stopped } = scene
+    const { arena, crew, everybody, history, takesAll, limit, stopped } = scene
     // Where there is no queue, the caller that asks most often wins.
     const schedule = Schedule.spaced("50 millis")
     const permits = Permits.make(key, limit, { ttl: "1 minute", schedule, wait: slack, outageBudget: slack })
@@ -93,7 +93,7 @@ export const count = (scene: Scene): Effect.Effect<Returns> =>
 
     const keeping: Lane = { work: "kept parts", keys: [key], parts: [{ permits: 1, limit }] }
     const lanes = Array.from({ length: limit }, () => keeping)
-    for (const each of everybody) if (!isBeside(each)) crew.send(each, { tag: "lanes", lanes })
+    for (const each of everybody) if (!takesAll(each)) crew.send(each, { tag: "lanes", lanes })
     const areTaken = () => spansOf(history()).filter(({ to }) => to > hostTime()).length >= limit - 1
     yield* until(areTaken, slack)
     yield* Effect.forEach(everybody, crew.kill, { concurrency: "unbounded" })

@@ -4,7 +4,6 @@ import { Effect } from "effect"
 import { isInstalled } from "../servers/ServerProcess.ts"
 import { sized } from "../size.ts"
 import { forgottenJobs, grounds } from "./arenas.ts"
-import { releasedWorker } from "./copies.ts"
 import { mutant, mutantRun } from "./mutant.ts"
 import { showReplay, showReport } from "./report.ts"
 import { shortRun } from "./shortRun.ts"
@@ -57,14 +56,16 @@ whole("torture of jobs", { timeout: 600_000 }, () => {
 whole("torture of parts", { concurrent: true, timeout: 600_000 }, () => {
   const run = { ...shortRun, ground: grounds.find(({ name }) => name === "redis")!, seed, permits: 4 }
 
-  it.live("redis keeps to the limit under fire, with a released version beside it", () =>
-    Effect.gen(function*() {
-      const report = yield* torture({ ...run, beside: yield* releasedWorker("6233748") })
-      const { parts, violations } = report
-      process.stdout.write(`${showReport(report)}\n`)
-      const replay = showReplay(report, run.millis / 1000, " --beside 6233748")
-      assert.isTrue(violations.length === 0 && parts!.heldBeside! > 0, `${showReport(report)}\n${replay}`)
-    }))
+  for (const beside of ["6233748", "ec0fc1f"]) {
+    it.live(`redis keeps to the limit under fire, with ${beside} beside it`, () =>
+      Effect.gen(function*() {
+        const report = yield* torture({ ...run, beside })
+        const { parts, violations } = report
+        process.stdout.write(`${showReport(report)}\n`)
+        const replay = showReplay(report, run.millis / 1000, ` --beside ${beside}`)
+        assert.isTrue(violations.length === 0 && parts!.heldBeside! > 0, `${showReport(report)}\n${replay}`)
+      }))
+  }
 
   it.live("a backend that gives one permit too many is caught", () =>
     Effect.gen(function*() {

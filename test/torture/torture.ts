@@ -9,7 +9,9 @@ import * as path from "node:path"
 import { judgeAftermath } from "../../src/cli/drill/checker.ts"
 import { type CounterServer, counterServer, type Counts } from "../../src/cli/drill/counterServer.ts"
 import { hostTime, until } from "../../src/cli/drill/time.ts"
+import { isEarly } from "../released/versions.ts"
 import type { Arena, Ground } from "./arenas.ts"
+import { releasedWorker } from "./copies.ts"
 import { type Crew, crew as makeCrew, slack } from "./crew.ts"
 import type { Flaw, WorkerSetup } from "./messages.ts"
 import { heal, strike } from "./nemesis.ts"
@@ -32,7 +34,7 @@ export interface Options {
   readonly worker?: string
   /** The limit of a semaphore: workers take parts of one lock, and `keys` is not used. */
   readonly permits?: number | undefined
-  /** The worker of a released version: one more process runs it, and takes all of the lock of `permits`. */
+  /** A released commit: one more process runs it. If it knows no parts, it takes all of the lock of `permits`. */
   readonly beside?: string | undefined
   readonly flaw?: Flaw | undefined
   /** End at the first violation of this rule. */
@@ -71,6 +73,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     const { beside, flaw, ground, millis, permits, seed } = options
     const workers = options.workers + (beside === undefined ? 0 : 1)
     const isBeside = (worker: number) => worker === options.workers
+    const takesAll = (worker: number) => beside !== undefined && isEarly(beside) && isBeside(worker)
     const rules: ReadonlyArray<Rule> = permits === undefined ? ground.rules : [...ground.rules, "P1", "P2", "P3"]
     const plain = Array.from({ length: options.keys }, (_, index): Lane => ({ work: "lock", keys: [`key ${index}`] }))
     const lanes = permits === undefined ? ground.lanes ?? plain : Parts.lanesOf(permits, true)
@@ -78,13 +81,14 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     const counter = yield* counterServer
     const arena = yield* ground.open(workers)
     const stopped = new Set<string>()
+    const older = beside === undefined ? undefined : yield* releasedWorker(beside)
     const crew = yield* makeCrew(
-      (index) => (isBeside(index) ? beside : options.worker) ?? worker,
+      (index) => (isBeside(index) ? older : options.worker) ?? worker,
       (worker, name): WorkerSetup => ({
         name,
         socket: counter.socket,
         seed: `${seed} ${name}`,
-        lanes: isBeside(worker) ? Parts.writing : lanes,
+        lanes: takesAll(worker) ? Parts.writing : lanes,
         ttl: ground.ttl,
         backend: arena.setupFor(worker),
         flaw
@@ -131,7 +135,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     // From now on callers are patient, so each size of a part has to get its turn.
     if (permits !== undefined) {
       const order = { tag: "lanes", lanes: Parts.lanesOf(permits, false) } as const
-      for (const each of everybody) if (!isBeside(each)) crew.send(each, order)
+      for (const each of everybody) if (!takesAll(each)) crew.send(each, order)
     }
     const healedAt = hostTime()
     const recovered = (key: string) => {
@@ -150,7 +154,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     if (permits !== undefined && options.untilCaught === undefined) {
       phase = "counting permits"
       const history = historySoFar
-      returns = yield* Parts.count({ ground, arena, crew, everybody, isBeside, limit: permits, stopped, history })
+      returns = yield* Parts.count({ ground, arena, crew, everybody, takesAll, limit: permits, stopped, history })
       // The new processes work on what the dead ones have left.
       const diedAt = hostTime()
       yield* startAll

@@ -1,0 +1,166 @@
+/** Permits and readers as a version left them on a server. A part of `records.ts`. */
+import { Effect } from "effect"
+import { type Part, reader } from "../../src/LockPart.ts"
+import type { Answers, Asked } from "./orders.ts"
+import type { Known } from "./records.ts"
+import type { Version } from "./versions.ts"
+
+/** The callers of one lock, by the roles that they have in its state. */
+export type Callers = Readonly<Record<string, Known & { readonly part?: Part }>>
+
+/** In the keys of the locks that keep permits for a waiter. */
+export const reserved = "reserved"
+
+const long = 120_000
+
+const of = (permits: number, limit: number): Part => ({ permits, limit })
+
+/** Without PostgreSQL's wake-ups a waiter has a reservation, and no place in the queue. */
+const urlOf = (url: string, key: string): string =>
+  key.endsWith("by polling") ? url.replace("wakeUp=listen", "wakeUp=poll") : url
+
+/** Brings a lock of parts into each state. Read the store at once: a reservation lasts 2 seconds on Redis. */
+export const captureParts = ({ ask }: Version, base: string): Effect.Effect<Readonly<Record<string, Callers>>> =>
+  Effect.gen(function*() {
+    const locks: Record<string, Record<string, Callers[string]>> = {}
+    const attempt = (key: string, role: string, part: Part | undefined, said: string, more: Partial<Asked["verb"]>) =>
+      Effect.gen(function*() {
+        const caller = { ownerId: `${role} of ${key}`, ...(part && { part }) }
+        const reply = yield* ask("verb", { url: urlOf(base, key), key, verb: "tryAcquire", ...caller, ...more })
+        if (reply.said !== said) throw new Error(`${caller.ownerId} is answered with ${reply.said}`)
+        const { handle, token } = reply
+        return (locks[key] ??= {})[role] = { ...caller, ...(handle && { handle }), ...(token && { token }) }
+      })
+    const take = (key: string, role: string, part: Part, ttl = long) => attempt(key, role, part, "Acquired", { ttl })
+    // Twice: the first refusal only opens the connection for wake-ups.
+    const wait = (key: string, part: Part | undefined) => {
+      const once = attempt(key, "waiter", part, "Held", { ttl: long, willWait: true })
+      return Effect.andThen(once, Effect.delay(once, "500 millis"))
+    }
+
+    yield* take("expired part", "living", of(1, 2))
+    yield* take("expired part", "dead", of(1, 2), 2000)
+    yield* take("permits", "two", of(2, 5))
+    yield* take("permits", "one", of(1, 4))
+    yield* take("readers", "first", reader)
+    yield* take("readers", "second", reader)
+    yield* take("draining part", "living", of(1, 2))
+    const { ownerId } = yield* take("draining part", "broken", of(1, 2))
+    yield* ask("break", { url: base, key: "draining part", ownerId, now: false })
+    yield* take("awaited", "reader", reader)
+    yield* wait("awaited", undefined)
+    yield* Effect.sleep("3 seconds")
+
+    const keys = [reserved, ...(base.includes("wakeUp=listen") ? [`${reserved} by polling`] : [])]
+    yield* Effect.forEach(keys, (key) =>
+      Effect.gen(function*() {
+        yield* take(key, "living", of(1, 3))
+        const gone = yield* take(key, "gone", of(2, 3))
+        yield* wait(key, of(2, 3))
+        yield* ask("verb", { url: urlOf(base, key), key, verb: "release", ...gone })
+      }), { concurrency: "unbounded" })
+    return locks
+  })
+
+/**
+ * Lets a version use a lock of parts that another has left in the state `key`; tells `check` what should be so.
+ * `refresh` makes its reservation last 5 seconds at least.
+ */
+export const judgeParts = (
+  { ask }: Version,
+  base: string,
+  key: string,
+  callers: Callers,
+  check: (isSo: boolean, complaint: string) => void,
+  refresh: Effect.Effect<void>
+): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const at = { url: urlOf(base, key), key }
+    const verb = (verb: Asked["verb"]["verb"], caller: Callers[string]) =>
+      ask("verb", { ...at, verb, ttl: long, ...caller })
+    const answers = (role: string, name: "release" | "renew", wanted: string) =>
+      Effect.map(
+        verb(name, callers[role]!),
+        ({ said }) => check(said === wanted, `${key}: "${name}" of the holder "${role}" is answered with ${said}`)
+      )
+    const shows = (...roles: ReadonlyArray<string>) =>
+      Effect.map(ask("inspect", at), (holders) => {
+        const isShown = ({ ownerId, part, token }: Callers[string]) =>
+          holders.some((holder) =>
+            holder.ownerId === ownerId && holder.token === token && holder.metadata["job"] === "books" &&
+            holder.part?.permits === part?.permits && holder.part?.limit === part?.limit
+          )
+        const isSo = holders.length === roles.length && roles.every((role) => isShown(callers[role]!))
+        check(isSo, `${key}: an operator is told ${JSON.stringify(holders)} of its holders`)
+      })
+    let others = 0
+    const other = (part: Part | undefined) => ({ ownerId: `other ${++others}`, ...(part && { part }) })
+    const refused = (part: Part | undefined, what: string) =>
+      Effect.map(verb("tryAcquire", other(part)), ({ said }) => check(said === "Held", `${key}: ${what}`))
+    /** A caller gets it, sooner or later, with a larger token than all before. Then it gives it back. */
+    const granted = (caller: () => Callers[string], what: string) =>
+      Effect.gen(function*() {
+        const until = performance.now() + 60_000
+        let [last, reply]: [Callers[string] | undefined, Answers["verb"] | undefined] = [undefined, undefined]
+        while (reply?.said !== "Acquired" && performance.now() < until) {
+          if (reply !== undefined) yield* Effect.sleep("200 millis")
+          reply = yield* verb("tryAcquire", last = caller())
+        }
+        if (reply?.said !== "Acquired") return check(false, `${key}: ${what}`)
+        const { handle = "", token = "0" } = reply
+        const isLargest = Object.values(callers).every((each) => BigInt(token) > BigInt(each.token ?? 0))
+        check(isLargest, `${key}: the token ${token} is not above all earlier ones: a fence refuses its holder`)
+        yield* verb("release", { ...last!, handle })
+      })
+    const gets = (part: Part | undefined, what: string) => granted(() => other(part), what)
+    /** The holders keep the whole lock from others, renew, and leave it free. */
+    const end = (...roles: ReadonlyArray<string>) =>
+      Effect.gen(function*() {
+        for (const role of roles) {
+          yield* refused(undefined, "the whole lock is given away beside a part: two holders")
+          yield* answers(role, "renew", "Renewed")
+          yield* answers(role, "release", "Released")
+        }
+        yield* gets(undefined, "nobody gets the whole lock after its parts")
+      })
+    /** A grant that came after the reservation may have ended proves nothing. */
+    const isKept: Effect.Effect<boolean> = Effect.gen(function*() {
+      const [since, caller] = [performance.now(), other(of(1, 3))]
+      yield* refresh
+      const { handle = "", said } = yield* verb("tryAcquire", caller)
+      if (said === "Held") return true
+      const wasLate = performance.now() - since > 5000
+      yield* verb("release", { ...caller, handle })
+      return wasLate && (yield* isKept)
+    })
+
+    switch (key) {
+      case "permits":
+        yield* shows("two", "one")
+        yield* refused(of(2, 5), "more permits are given than a holder's limit allows")
+        yield* gets(of(1, 5), "nobody gets a free permit")
+        return yield* end("two", "one")
+      case "readers":
+        yield* shows("first", "second")
+        yield* gets(reader, "no further reader gets in")
+        return yield* end("first", "second")
+      case "expired part":
+        yield* gets(of(1, 2), "nobody gets the permit of a dead holder")
+        yield* answers("dead", "renew", "Lost")
+        yield* shows("living")
+        return yield* end("living")
+      case "draining part":
+        yield* refused(of(1, 2), "a permit that drains is given away before its holder has left")
+        yield* answers("broken", "renew", "Lost")
+        yield* answers("broken", "release", "Released")
+        return yield* end("living")
+      // Its waiter has died, and holds nobody up for ever.
+      case "awaited":
+        yield* shows("reader")
+        return yield* end("reader")
+      default:
+        check(yield* isKept, `${key}: permits that are kept for a waiter are given to another caller`)
+        yield* granted(() => callers["waiter"]!, "a waiter does not get the permits that were kept for it")
+        return yield* end("living")
+    }
+  })

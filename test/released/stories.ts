@@ -1,0 +1,172 @@
+/** What happens to a lock in the middle of a deployment, while two versions use it. */
+import { Effect, Fiber, Option, type Scope } from "effect"
+import { type Part, reader } from "../../src/LockPart.ts"
+import type { Version } from "./versions.ts"
+
+/** A version as it is told of. */
+export interface Named extends Version {
+  readonly name: string
+}
+
+/** Whatever happens to a lock in a deployment, and has to end well; answers what does not. Two of a `part` do not fit together. */
+export type Story = (
+  at: { readonly url: string; readonly ttl: number; readonly part?: Part | undefined },
+  one: Named,
+  other: Named
+) => Effect.Effect<ReadonlyArray<string>, never, Scope.Scope>
+
+export const longEnough = 120_000
+
+export const keyOf = (key: string, part: Part | undefined): string => part === undefined ? key : `permits ${key}`
+
+export const tokensGrow = (
+  one: Named,
+  before: { readonly token: string | undefined },
+  other: Named,
+  after: { readonly token: string | undefined }
+): ReadonlyArray<string> =>
+  before.token === undefined || after.token === undefined || BigInt(after.token) > BigInt(before.token) ? [] : [
+    `${other.name} gives the token ${after.token} after ${before.token} of ${one.name}: whatever has a fence refuses it`
+  ]
+
+/** Nobody else gets a lock while its holder renews it; whoever waits gets it when it is given back. */
+const staysInOnce = ({ part, ttl, url }: Parameters<Story>[0], one: Named, other: Named) =>
+  Effect.gen(function*() {
+    const at = { url, part, key: keyOf(`held by ${one.name}`, part) }
+    const first = yield* one.ask("take", { ...at, ttl, wait: longEnough })
+    const waiting = yield* Effect.forkScoped(other.ask("take", { ...at, ttl, wait: longEnough }))
+    yield* Effect.sleep(1.4 * ttl)
+    const isTaken = waiting.pollUnsafe() !== undefined
+    const complaints = isTaken
+      ? [`${other.name} takes the lock while ${one.name} holds and renews it: two holders`]
+      : []
+    const [shown, listed] = [yield* other.ask("inspect", at), yield* other.ask("list", at)]
+    const state = yield* one.ask("give", at)
+    if (state !== "Held") complaints.push(`${one.name} had the lease in the state ${state} while ${other.name} waited`)
+    // A lease in jeopardy is still trusted, so nobody else may have had the lock.
+    const wasLate = state === "InJeopardy" ? !isTaken : state === "Lost" && (yield* one.ask("lost", at)) === "Expired"
+    const second = yield* Fiber.join(waiting)
+    yield* other.ask("give", at)
+    return { complaints, wasLate, first, second, shown, isListed: listed === "can't" || listed.includes(at.key) }
+  })
+
+/**
+ * A holder that could not renew in time proves nothing, so it tries again with twice the ttl. The last try counts as it
+ * is. A lease that was taken from its holder ends as `Taken` or `Gone`, and counts at once.
+ */
+export const staysIn = (at: Parameters<Story>[0], one: Named, other: Named): ReturnType<typeof staysInOnce> =>
+  Effect.flatMap(
+    staysInOnce(at, one, other),
+    (seen) => seen.wasLate && at.ttl < 40_000 ? staysIn({ ...at, ttl: 2 * at.ttl }, one, other) : Effect.succeed(seen)
+  )
+
+export const holdsOn: Story = (at, one, other) =>
+  Effect.map(staysIn(at, one, other), ({ complaints, first, isListed, second, shown }) => {
+    const isShown = shown.some(({ ownerId }) => ownerId === first.ownerId)
+    return [
+      ...complaints,
+      ...(isShown ? [] : [`${other.name} does not show that ${one.name} has the lock`]),
+      ...(isListed ? [] : [`${other.name} does not list the lock that ${one.name} has`]),
+      ...tokensGrow(one, first, other, second)
+    ]
+  })
+
+export const breaks: Story = ({ part, ttl, url }, one, other) =>
+  Effect.gen(function*() {
+    const at = { url, part, key: keyOf(`broken by ${other.name}`, part) }
+    const complaints: Array<string> = []
+    for (const now of [false, true]) {
+      const { ownerId } = yield* one.ask("take", { ...at, ttl, wait: longEnough })
+      const told = yield* Effect.forkScoped(one.ask("lost", at))
+      yield* other.ask("break", { ...at, ownerId, now })
+      yield* other.ask("take", { ...at, ttl, wait: longEnough })
+      const reason = yield* Effect.timeoutOption(Fiber.join(told), longEnough)
+      if (Option.isNone(reason)) complaints.push(`${one.name} never learns that ${other.name} has broken its lock`)
+      yield* one.ask("give", at)
+      yield* other.ask("give", at)
+    }
+    return complaints
+  })
+
+/** Parts of both versions hold together, and count against one limit. */
+export const shares: Story = ({ url }, one, other) =>
+  Effect.gen(function*() {
+    const at = { url, key: `shared by ${one.name}` }
+    const held = { ...at, ttl: longEnough, wait: longEnough }
+    const complaints: Array<string> = []
+    const refused = (part: Part | undefined, what: string) =>
+      Effect.forEach([one, other], ({ ask, name }) =>
+        Effect.map(
+          ask("verb", { ...at, verb: "tryAcquire", ownerId: crypto.randomUUID(), part }),
+          ({ said }) => said === "Held" || complaints.push(`${name} gives ${what}`)
+        ))
+    const together = (first: Part | "reader", second: Part | "reader", further: Part, what: string) =>
+      Effect.gen(function*() {
+        const leases = [
+          yield* one.ask("take", { ...held, part: first }),
+          yield* other.ask("take", { ...held, part: second })
+        ]
+        complaints.push(...tokensGrow(one, leases[0]!, other, leases[1]!))
+        yield* refused(further, what)
+        yield* refused(undefined, "the whole lock beside parts")
+        for (const { ask, name } of [one, other]) {
+          const shown = (yield* ask("inspect", at)).map(({ ownerId }) => ownerId)
+          if (shown.length !== 2 || leases.some(({ ownerId }) => !shown.includes(ownerId))) {
+            complaints.push(`${name} does not show the parts of both versions`)
+          }
+        }
+        yield* one.ask("give", at)
+        yield* refused(undefined, `the whole lock after ${one.name} has given back only its own part`)
+        yield* other.ask("give", at)
+      })
+    yield* together(
+      { permits: 2, limit: 3 },
+      { permits: 1, limit: 3 },
+      { permits: 1, limit: 3 },
+      "a fourth of 3 permits"
+    )
+    yield* together("reader", "reader", { permits: 1, limit: 2 }, "a permit of 2 beside two readers")
+    yield* one.ask("take", held)
+    yield* refused(reader, "a reader its part beside a writer")
+    yield* one.ask("give", at)
+    return complaints
+  })
+
+/** Schedules a job in both, for the same tick. If one of them hears of it too late, it tries a tick that is further off. */
+const schedule = (url: string, name: string, both: ReadonlyArray<Named>, lead = 1000): Effect.Effect<string> =>
+  Effect.gen(function*() {
+    const at = { url, key: `${name} ${lead}` }
+    const due = 1000 * Math.ceil(((yield* Effect.sync(Date.now)) + lead) / 1000)
+    const answers = yield* Effect.forEach(both, ({ ask }) => ask("schedule", { ...at, due }), { concurrency: 2 })
+    if (answers.every(({ isInTime }) => isInTime)) return at.key
+    yield* Effect.forEach(both, ({ ask }) => ask("end", { ...at, how: "stop" }))
+    return yield* schedule(url, name, both, 2 * lead)
+  })
+
+/**
+ * One of the two runs a tick. Where a lock can be left closed, the other one stands by: it takes over a run that is stopped,
+ * and not one that has finished.
+ */
+export const ticks = (how: "finish" | "stop"): Story => ({ url }, one, other) =>
+  Effect.gen(function*() {
+    const { close } = yield* one.ask("can", { url })
+    const at = { url, key: yield* schedule(url, `job that ${one.name} may ${how}`, [one, other]) }
+    const outcomes = yield* Effect.forEach([one, other], ({ ask }) => Effect.forkScoped(ask("outcome", at)))
+    if (!close) {
+      const both = yield* Effect.forEach(outcomes, Fiber.join)
+      yield* Effect.forEach([one, other], ({ ask }) => ask("end", { ...at, how }))
+      return both[0] === both[1] ? [`${one.name} ${both[0]} the tick, and so does ${other.name}`] : []
+    }
+    const index = yield* Effect.raceAll(outcomes.map((fiber, index) => Effect.as(Fiber.join(fiber), index)))
+    const [first, second] = index === 0 ? [one, other] : [other, one]
+    const [begun, standby] = [outcomes[index]!, outcomes[1 - index]!]
+    if ((yield* Fiber.join(begun)) === "skips") return [`${first.name} does not stand by for ${second.name}`]
+    // A chance to go wrong. If it has not asked by then, the story still has to end well.
+    const early = yield* Effect.timeoutOption(Fiber.join(standby), "2 seconds")
+    if (Option.isSome(early)) return [`${second.name} ${early.value} the tick while ${first.name} runs it`]
+    yield* first.ask("end", { ...at, how })
+    const outcome = yield* Fiber.join(standby)
+    yield* second.ask("end", { ...at, how: "finish" })
+    if (how === "stop") return outcome === "runs" ? [] : [`${second.name} does not take over from ${first.name}`]
+    return outcome === "skips" ? [] : [`${second.name} runs a tick that ${first.name} has finished`]
+  })
