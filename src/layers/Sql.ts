@@ -247,6 +247,11 @@ export interface GuardOptions extends Pick<Options, "table" | "namespace"> {
  * A lease, or just its `key`, `ownerId` and `fencingToken`, as another process would receive them. In that case, pass
  * the layer's `table` and `namespace` to the guard.
  *
+ * **Gotchas**
+ *
+ * The database does not see a hand-over. It refuses the fields of the earlier holder only from the later holder's first
+ * guard on. So guard the later holder's reads too, or take the lock with `handOver: false`.
+ *
  * @category models
  */
 export type Guarded = Guard.Guarded
@@ -266,14 +271,21 @@ export type Guarded = Guard.Guarded
  * still work; the next holder comes after the transaction. The reason of `LockLost` is `Taken`, `Gone`, `Expired` or
  * `Released`.
  *
+ * The first guard of a lease that was handed over records its token in the lock's row. It waits for the open
+ * transactions of earlier tokens, and from then on those tokens are `Taken`.
+ *
  * **Gotchas**
  *
+ * - `fenced` records that token before its transaction begins. `assertHeld` comes too late for what the transaction has
+ *   already read. On PostgreSQL it records on a second connection; if none is free within 2 seconds, renewals wait for
+ *   this transaction. To avoid both, run `fenced(lease)(Effect.void)` once before.
  * - It dies outside a transaction of the `SqlClient` in its context, where it would prove nothing.
  * - It fails with `Misconfigured` for the lease of a permit or a reader, or of another backend.
  * - A guard ends with its savepoint. If a nested transaction is rolled back and the failure is caught, the rest of the
  *   outer transaction is unguarded. Put the guard outermost.
  * - With REPEATABLE READ or SERIALIZABLE, a takeover after the transaction's first statement fails it with a
- *   `SerializationError`. A retry fails with `LockLost`.
+ *   `SerializationError`. A retry fails with `LockLost`. On PostgreSQL, recording a token can cause that error too, and
+ *   then the retry passes.
  * - On MySQL and MariaDB, only `wait_timeout` (eight hours by default) ends the transaction of a paused process.
  *
  * @category guards
@@ -359,7 +371,7 @@ const open = (
     const table = yield* Effect.fromResult(Table.parse(options.table))
     const send = rows(sql)
     const wakeUps = wakeUp === "listen" ? yield* WakeUps.make(client, send) : undefined
-    const home = new Home(known, namespace, table)
+    const home = new Home(known, namespace, table, send)
     return {
       home,
       found: Table.located(known, send, table, (found) => {

@@ -16,6 +16,7 @@ import { sized } from "../size.ts"
 import { inTime, refused, until, verbs } from "./internal/redis/redisLocks.ts"
 import { astray, locksOn, on, type Open, rewriting } from "./internal/sql/clients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "./internal/sql/databases.ts"
+import { outcome } from "./internal/sql/outcome.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
 
@@ -44,17 +45,6 @@ const ground = (database: Database) =>
         <A, E, R>(self: Effect.Effect<A, E, R>) => outcome(on(user)(Sql.fenced(lease, options)(self))),
       assertHeld: (lease: Parameters<typeof Sql.fenced>[0]) => on(user)(Sql.assertHeld(lease))
     }
-  })
-
-/** How a transaction ended: the reason of a lost lease, or what the database says. */
-const outcome = <A, E, R>(self: Effect.Effect<A, E, R>) =>
-  Effect.map(Effect.exit(inTime("the transaction ends", self)), (exit): string => {
-    if (Exit.isSuccess(exit)) return "committed"
-    const error = Option.getOrUndefined(Exit.findErrorOption(exit)) as
-      | { readonly _tag: string; readonly reason: string | { readonly _tag: string } }
-      | undefined
-    if (error === undefined) return Cause.pretty(exit.cause)
-    return typeof error.reason === "string" ? `${error._tag} ${error.reason}` : error.reason._tag
   })
 
 const everywhere = (database: Database) => {

@@ -8,7 +8,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import { LockBackend } from "../../../LockBackend.ts"
 import type { Misconfigured } from "../../../LockError.ts"
 import { checkNames, checkNamespace, misconfigured } from "../layerOptions.ts"
-import { type Dialect, dialectOf } from "./client.ts"
+import { type Dialect, dialectOf, type Send } from "./client.ts"
 import * as Table from "./table.ts"
 import type { Guarded, Location } from "./transactionGuard.ts"
 
@@ -24,11 +24,14 @@ export class Home {
    * SQLite, where each connection has its own names for the files.
    */
   table: Table.Table
+  /** Sends a statement on the layer's client. */
+  readonly send: Send
 
-  constructor(dialect: Dialect, namespace: string, table: Table.Table) {
+  constructor(dialect: Dialect, namespace: string, table: Table.Table, send: Send) {
     this.dialect = dialect
     this.namespace = namespace
     this.table = table
+    this.send = send
   }
 }
 
@@ -50,10 +53,10 @@ export const locationOf = (
     const sql = yield* SqlClient
     const dialect = yield* knownDialect(dialectOf(sql))
     const given = yield* Effect.fromResult(Table.parse(options.table))
-    const { namespace, table } = yield* locate(lease, dialect, options, given)
+    const { namespace, send, table } = yield* locate(lease, dialect, options, given)
     if (Option.isNone(lease.fencingToken)) return yield* noToken(lease.key)
     const idleLimit = yield* idleLimitOf(options)
-    return { sql, location: { dialect, table: Table.quote(dialect, table), namespace, idleLimit } }
+    return { sql, location: { dialect, table: Table.quote(dialect, table), namespace, idleLimit, sendAtHome: send } }
   })
 
 /** Fails if the client is for an unsupported database. */
@@ -84,7 +87,7 @@ const locate = (
   dialect: Dialect,
   options: Options,
   given: Table.Table
-): Effect.Effect<Pick<Home, "namespace" | "table">, Misconfigured> => {
+): Effect.Effect<Pick<Home, "namespace" | "table"> & Partial<Pick<Home, "send">>, Misconfigured> => {
   const backend = LockBackend.giverOf(lease)
   const fromOptions = { namespace: options.namespace ?? "", table: given }
   if (backend === undefined) return Effect.succeed(fromOptions)
@@ -115,7 +118,7 @@ const locate = (
   const table = Table.reconcile(dialect, home.table, given)
   return table === undefined
     ? mismatch("table", Table.show(home.table), Table.show(given))
-    : Effect.succeed({ namespace: home.namespace, table })
+    : Effect.succeed({ namespace: home.namespace, table, send: home.send })
 }
 
 const idleLimitOf = ({ idleLimit }: Options): Effect.Effect<number | undefined, Misconfigured> => {

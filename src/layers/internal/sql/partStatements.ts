@@ -12,14 +12,12 @@ import { reservedFor } from "../freePermits.ts"
 import { changes, type Dialect, type Row, rows, rowsWithoutWaiting } from "./client.ts"
 import { type Failure, wasRolledBack } from "./errors.ts"
 import * as Mysql from "./mysql.ts"
+import { compile, type Compiled, type Values } from "./namedParameters.ts"
 import { notifying } from "./notify.ts"
 import { width } from "./partList.ts"
 import * as Postgres from "./postgresStatements.ts"
 import { sqliteNow, turnDuration } from "./record.ts"
 import * as Sqlite from "./sqlite.ts"
-
-/** A statement's parameters: `:name` stands for a text, `#name` for an integer. */
-export type Values = Readonly<Record<string, string | number | bigint>>
 
 /** Sends a statement for a key's row. A change returns one row if its condition held, and none otherwise. */
 export type Run = (
@@ -39,12 +37,8 @@ export const make = (sql: SqlClient, dialect: Dialect, namespace: string, table:
   const compiled = new Map<string, Compiled>()
   return (statement, key, values) => {
     if (!compiled.has(statement)) compiled.set(statement, compile(dialect, statements[statement], table))
-    const { names, notifies, text } = compiled.get(statement)!
-    const all: Values = { namespace, key, ...values }
-    const params = names.map((name) => {
-      const value = String(all[name.slice(1)])
-      return dialect === "mysql" && name.startsWith(":") ? Mysql.bytes(value) : value
-    })
+    const { notifies, paramsOf, text } = compiled.get(statement)!
+    const params = paramsOf({ namespace, key, ...values })
     const sent = dialect === "mysql" && statement !== "read"
       ? Effect.map(change(text, params), (count) => count > 0 ? [{}] : [])
       : notifies
@@ -219,26 +213,4 @@ WHERE ${at} AND ${isShared} AND ${start} > 0${returning}`,
 WHERE ${at} AND NOT (${isDead}) RETURNING ${Postgres.first} AS first`,
     wakeNext: `SELECT ${wakeFirst} FROM {table} l WHERE ${at} AND ${isShared}`
   }
-}
-
-interface Compiled {
-  readonly text: string
-  /** Its parameters in order, each with its `:` or `#`. */
-  readonly names: ReadonlyArray<string>
-  /** Whether one more parameter follows, which `notifying` adds. */
-  readonly notifies: boolean
-}
-
-const compile = (dialect: Dialect, statement: string, table: string): Compiled => {
-  const names: Array<string> = []
-  const numbered = statement.replace(/(?<!:)[:#][a-z]\w*/g, (name) => {
-    if (dialect === "mysql" || !names.includes(name)) names.push(name)
-    const [number, isText] = [names.indexOf(name) + 1, name.startsWith(":")]
-    if (dialect === "pg") return `$${number}::${isText ? "text" : "bigint"}`
-    if (dialect === "mysql") return isText ? "?" : "CAST(? AS SIGNED)"
-    return isText ? `?${number}` : `CAST(?${number} AS INTEGER)`
-  })
-  // The table is filled in last, because its name may contain anything.
-  const text = numbered.replace("{notifies}", () => `$${names.length + 1}`).replaceAll("{table}", () => table)
-  return { text, names, notifies: statement.includes("{notifies}") }
 }

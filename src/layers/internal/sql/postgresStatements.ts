@@ -4,7 +4,7 @@
  * The queue of waiters (oldest first) and the dead owner ids are stored in the row itself. After waiting for a row
  * lock, a statement reads only that row again; it sees everything else as it was when the statement began.
  *
- * A grant locks its row `FOR UPDATE`, because a guard (`transactionGuard.ts`) holds it `FOR KEY SHARE`. So renewals and
+ * A grant locks its row `FOR UPDATE`, because a guard (`guardStatements.ts`) holds it `FOR KEY SHARE`. So renewals and
  * releases pass a guard, but a grant to another owner does not.
  */
 import { maxDeadLength, tokensPerGrant, tombstoneLife, turnDuration } from "./record.ts"
