@@ -63,7 +63,9 @@ const invalidName = (
     return new InvalidLockRequest({ field, received: "a string with an unpaired surrogate", allowed })
   }
   if (controlCharacter.test(name)) {
-    return new InvalidLockRequest({ field, received: `${JSON.stringify(name)}, with a control character`, allowed })
+    // With the wrong line ends, a variable takes in the rest of its env file, passwords included.
+    const received = `${name.includes("=") ? "a string" : `${JSON.stringify(name)},`} with a control character`
+    return new InvalidLockRequest({ field, received, allowed })
   }
   return undefined
 }

@@ -3,6 +3,7 @@
  * continues.
  */
 import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { invalid, InvalidLockRequest, isRecord, shape } from "./LockError.ts"
 
@@ -38,6 +39,18 @@ export const warnOnce = (
   warned.add(text)
   log(more === undefined ? text : `${text} ${more()}`)
 }
+
+/**
+ * Runs a check, and logs each of its warnings unless the process has logged it before.
+ *
+ * @category validation
+ */
+export const warning = <A>(check: (warn: Warn) => A): Effect.Effect<A> =>
+  Effect.withFiber((fiber) => {
+    const lines: Array<string> = []
+    const checked = check((...warning) => warnOnce(fiber, (line) => lines.push(line), ...warning))
+    return Effect.as(Effect.forEach(lines, (line) => Effect.logWarning(line), { discard: true }), checked)
+  })
 
 /**
  * Refuses anything but an object, and warns about each unknown option, which catches typos where no compiler does. An

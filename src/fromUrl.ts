@@ -5,9 +5,12 @@ import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
 import type { LockBackend } from "./LockBackend.ts"
 import { backendError, type LockBackendError } from "./LockError.ts"
 import type { LockOptions } from "./LockOptions.ts"
+import { readConfig } from "./LockVariable.ts"
+import { warning } from "./LockWarning.ts"
 import { open } from "./urls/openLayer.ts"
 import { parse } from "./urls/parse.ts"
 import type { Scheme } from "./urls/schemes.ts"
@@ -116,11 +119,41 @@ export const layer = (
 /**
  * Like `layer`, but reads the URL from the configuration. The default is the environment variable `EFFECT_LOCK_URL`.
  *
+ * **Gotchas**
+ *
+ * Only the command line reads `EFFECT_LOCK_NAMESPACE`. To share locks with it, put `?namespace=` into the URL.
+ *
  * @category layers
  */
 export const layerConfig = (
   options: ConfigOptions = {}
 ): Layer.Layer<LockBackend, LockBackendError | Config.ConfigError> =>
-  Layer.unwrap(
-    Effect.map(Config.Redacted(options.variable ?? "EFFECT_LOCK_URL"), (url) => layer(url, options))
+  Layer.unwrap(Effect.gen(function*() {
+    const variable = options.variable ?? urlVariable
+    const url = yield* readConfig(Config.Redacted(variable), Redacted.value)
+    if (variable === urlVariable && options.namespace === undefined) yield* warnOfUnreadNamespace(url)
+    return layer(url, options)
+  }))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const urlVariable = "EFFECT_LOCK_URL"
+
+/** One env file may serve a program and the command line, which would then have different locks. */
+const warnOfUnreadNamespace = Effect.fnUntraced(function*(url: Redacted.Redacted<string>) {
+  const unread = yield* Effect.orElseSucceed(Config.String("EFFECT_LOCK_NAMESPACE"), () => "")
+  const address = Result.getOrUndefined(parse(Redacted.value(url)))
+  if (unread === "" || address === undefined) return
+  const used = text(address, "namespace")
+  if (used === unread) return
+  yield* warning((warn) =>
+    warn(
+      `only the command line reads EFFECT_LOCK_NAMESPACE: this layer uses ${
+        used === undefined ? "no namespace" : "the URL's namespace"
+      }, so the two do not exclude each other. Write the namespace as ?namespace= in ${urlVariable}, in all processes `
+        + "together. To keep them apart, pass the option namespace to layerConfig"
+    )
   )
+})

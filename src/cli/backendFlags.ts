@@ -10,6 +10,7 @@ import * as Result from "effect/Result"
 import { randomBytes } from "node:crypto"
 import * as FromUrl from "../fromUrl.ts"
 import type { LockBackend } from "../LockBackend.ts"
+import { findMarked } from "../LockVariable.ts"
 import { type Address, parse, schemes } from "../urls/parse.ts"
 import { text } from "../urls/urlOptions.ts"
 import { missingDrivers } from "./drivers.ts"
@@ -77,13 +78,33 @@ export const selectBackend = (given: Given): Effect.Effect<Selection, CommandLin
   Effect.gen(function*() {
     const { address, url } = yield* serverOf(given.url)
     const namespace = Option.getOrElse(given.namespace, () => variable("EFFECT_LOCK_NAMESPACE"))
-    const space = namespace ?? text(address, "namespace") ?? ""
+    const inUrl = text(address, "namespace")
+    const space = namespace ?? inUrl ?? ""
+    if (Option.isNone(given.namespace)) {
+      yield* refuseMarked("EFFECT_LOCK_NAMESPACE", ["", space])
+      if (inUrl !== undefined && inUrl !== space) yield* Effect.logWarning(twoNamespaces)
+    }
     return {
       ...{ address, url, namespace },
       env: { EFFECT_LOCK_URL: url, EFFECT_LOCK_NAMESPACE: namespace },
       ...{ space, where: whereIn(address, space) }
     }
   })
+
+const twoNamespaces =
+  "EFFECT_LOCK_NAMESPACE and the URL name different namespaces. The variable's is used, but programs "
+  + "use the URL's, so the two do not exclude each other. Keep only one of them, in all processes together, or "
+  + "choose with --namespace"
+
+/** Refuses a variable behind a mark, unless its value is one that makes no difference. */
+const refuseMarked = (name: string, harmless: ReadonlyArray<string> = []): Effect.Effect<void, CommandLineError> =>
+  Effect.flatMap(
+    findMarked(name),
+    (marked) =>
+      marked === undefined || harmless.some((value) => value === marked.value)
+        ? Effect.void
+        : Effect.fail(usage(marked.message))
+  )
 
 /** The options that select a server and a namespace. */
 export const whereIn = ({ shown }: Address, space: string): ReadonlyArray<string> => [
@@ -101,6 +122,7 @@ const serverOf = (given: Option.Option<string>): Effect.Effect<Pick<Selection, "
     const inVariable = process.env["EFFECT_LOCK_URL"]
     const url = Option.getOrElse(given, () => inVariable ?? defaultUrl())
     const address = yield* read(url)
+    if (Option.isNone(given) || isMasked(address)) yield* refuseMarked("EFFECT_LOCK_URL")
     if (!isMasked(address)) return { address, url }
     const known = inVariable === undefined ? undefined : Result.getOrUndefined(parse(inVariable))
     return inVariable !== undefined && known?.shown === address.shown && !isMasked(known)

@@ -6,6 +6,7 @@ import * as Runtime from "effect/Runtime"
 import * as Schema from "effect/Schema"
 import * as Holder from "../Holder.ts"
 import type { InvalidLockRequest, LockBackendError, LockContended, LockLost } from "../LockError.ts"
+import { isMarkedVariable } from "../LockVariable.ts"
 import { partsSummary } from "./format.ts"
 import { breakCommand, operands, printed } from "./shellCommands.ts"
 
@@ -72,6 +73,7 @@ export const toCommandLineError = (error: Failure, where: ReadonlyArray<string>)
     case "LockContended":
       return new CommandLineError({ code: codes.waitOver, text: contended(error, where) })
     case "LockBackendError":
+      if (isMarkedVariable(error.reason)) return usage(error.message)
       return new CommandLineError({ code: backendCodes[error.reason._tag] ?? codes.unavailable, text: error.message })
     case "LockLost":
       return new CommandLineError({ code: codes.lost, text: error.message })

@@ -47,6 +47,7 @@ import {
   refuseNames
 } from "./internal/layerOptions.ts"
 import * as Observations from "./internal/observations.ts"
+import { warnOfSpelling } from "./internal/spelling.ts"
 import { tokensPerGrant } from "./internal/tokenBlocks.ts"
 import * as Tombstones from "./internal/tombstones.ts"
 
@@ -234,6 +235,7 @@ const open = (
     const freshPath = () => path.join(directories.temporary, `${name}-${++files}`)
     const granularity = yield* checkFileSystem(setup, directories, freshPath())
     yield* checkDefaults(options.defaults, { minTtl: minTtl(granularity), granularity })
+    yield* warnOfSpelling("directory", directory, directories.root)
     yield* Directory.collectTemporary(setup, directories)
     return {
       fs,

@@ -6,6 +6,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import { Misconfigured } from "../LockError.ts"
+import { refuseMarked } from "../LockVariable.ts"
 import type { Address } from "./parse.ts"
 import { mongoDriver } from "./schemes.ts"
 import { inLists, pemOf } from "./tls.ts"
@@ -63,6 +64,7 @@ export const azblob: Open = (address, common) =>
   Effect.gen(function*() {
     const AzureBlob = yield* Effect.promise(() => import("../layers/AzureBlob.ts"))
     const variable = "AZURE_STORAGE_CONNECTION_STRING"
+    if (!("connectionString" in address.options)) yield* refuseMarked([variable])
     const connectionString = secret(address, "connectionString") ?? (yield* Effect.mapError(
       Config.Redacted(variable),
       () => new Misconfigured({ detail: `azblob: needs the variable ${variable}, or the option connectionString` })

@@ -11,7 +11,14 @@ import { type Implementation, LockBackend } from "../../LockBackend.ts"
 import { backendError, type BackendReason, type LockBackendError, Misconfigured, shape } from "../../LockError.ts"
 import { invalidNamespace } from "../../LockName.ts"
 import { type LockOptions, resolve, type ResolvedOptions, type TimeLimits } from "../../LockOptions.ts"
-import { checkFields, refuseFields, type Warn, warnOnce } from "../../LockWarning.ts"
+import { readConfig } from "../../LockVariable.ts"
+import { checkFields, refuseFields, warning } from "../../LockWarning.ts"
+import { warnOfSpelling } from "./spelling.ts"
+
+export {
+  /** Runs a check, and logs its warnings. */
+  warning
+}
 
 // -----------------------------------------------------------------------------
 // options
@@ -24,14 +31,6 @@ export const misconfigured = (detail: string): Effect.Effect<never, Misconfigure
 /** Fails with "option is received; allowed: …". `received` must show no secret. */
 export const refused = (option: string, received: string, allowed: string): Effect.Effect<never, Misconfigured> =>
   misconfigured(`${option} is ${received}; allowed: ${allowed}`)
-
-/** Runs a check, and logs its warnings. */
-export const warning = <A>(check: (warn: Warn) => A): Effect.Effect<A> =>
-  Effect.withFiber((fiber) => {
-    const lines: Array<string> = []
-    const checked = check((...warning) => warnOnce(fiber, (line) => lines.push(line), ...warning))
-    return Effect.as(Effect.forEach(lines, (line) => Effect.logWarning(line), { discard: true }), checked)
-  })
 
 /** Checks that `options` is an object, and warns of fields that are not `known`. */
 export const checkNames = (
@@ -137,7 +136,20 @@ export const build = <E, Opened, R>(
   Effect.flatMap(
     // Background fibers that start here inherit the annotation.
     Effect.annotateLogs(Effect.mapError(opened, errorOf(backend, "build")), "effect_lock.backend", backend.name),
-    (opened) => LockBackend.make(implement(backend, withProcessMetadata(operationsOf(opened))))
+    (opened) => makeBackend(implement(backend, withProcessMetadata(operationsOf(opened))))
+  )
+
+/** Makes the service, and warns if its namespace is spelled oddly. Every layer passes here. */
+export const makeBackend = (
+  implementation: Implementation
+): Effect.Effect<LockBackend["Service"], never, Scope.Scope> =>
+  Effect.andThen(
+    Effect.annotateLogs(
+      warnOfSpelling("namespace", implementation.namespace),
+      "effect_lock.backend",
+      implementation.name
+    ),
+    LockBackend.make(implementation)
   )
 
 /** A layer from `make`, with options from configuration. */
@@ -145,7 +157,7 @@ export const fromConfig = <Options, E, R>(
   options: Config.Wrap<Options>,
   make: (options: Options) => Effect.Effect<LockBackend["Service"], E, R>
 ): Layer.Layer<LockBackend, E | Config.ConfigError, Exclude<R, Scope.Scope>> =>
-  Layer.effect(LockBackend, Effect.flatMap(Config.unwrap(options), make))
+  Layer.effect(LockBackend, Effect.flatMap(readConfig(Config.unwrap(options), withoutDefaults), make))
 
 // -----------------------------------------------------------------------------
 // internal
@@ -156,6 +168,9 @@ type FailingWith<E, T> = T extends (request: infer Request) => Effect.Effect<inf
   : T extends (request: infer Request) => Stream.Stream<infer A, LockBackendError>
     ? (request: Request) => Stream.Stream<A, E>
   : T
+
+// The defaults of locks never decide where they are.
+const withoutDefaults = (options: unknown): object => ({ ...Object(options), defaults: undefined })
 
 type Operation = LockBackendError["operation"]
 

@@ -7,9 +7,11 @@ import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import type { LockBackend } from "../../../LockBackend.ts"
 import { type BackendReason, isRecord, type LockBackendError, Misconfigured, shape } from "../../../LockError.ts"
+import { refuseMarked } from "../../../LockVariable.ts"
 import { checkNames, misconfigured, refused, refuseNames } from "../layerOptions.ts"
 import * as Records from "../records/backend.ts"
 import { recordsIn, type TextStore } from "../records/textStore.ts"
+import { warnOfSpelling } from "../spelling.ts"
 
 export type { Options, PruneOptions } from "../records/backend.ts"
 
@@ -26,6 +28,7 @@ export interface Rule {
  * - `rules`: one for each option except `namespace` and `defaults`.
  * - `withoutClient`: the options that configure a new client. They are refused alongside `client`, and required only
  *   without it.
+ * - `variables`: those of the environment by which a new client chooses the place of the locks.
  * - `open`: sends nothing.
  */
 export interface Service<Options> {
@@ -33,6 +36,7 @@ export interface Service<Options> {
   readonly minTtl: number
   readonly rules: Readonly<Record<Exclude<keyof Options, keyof Records.Options>, Rule>>
   readonly withoutClient: ReadonlyArray<string>
+  readonly variables?: (options: Options) => ReadonlyArray<string>
   readonly open: (options: Options) => Effect.Effect<TextStore, BackendReason, Scope.Scope>
 }
 
@@ -65,6 +69,17 @@ export const load = <Module>(name: string, module: () => Promise<Module>): Effec
 /** Makes a client. The library's error may quote a password, so `detail` is reported instead. */
 export const construct = <Client>(client: () => Client, detail: string): Effect.Effect<Client, Misconfigured> =>
   Effect.try({ try: client, catch: () => new Misconfigured({ detail }) })
+
+/** The variables by which the AWS SDK finds what the options leave out: the endpoint, the region and the account. */
+export const awsVariables =
+  (service: "S3" | "DYNAMODB") =>
+  (
+    { options }: { readonly options?: Partial<Record<"endpoint" | "region" | "credentials", unknown>> | undefined }
+  ): ReadonlyArray<string> => [
+    ...options?.endpoint === undefined ? ["AWS_ENDPOINT_URL", `AWS_ENDPOINT_URL_${service}`] : [],
+    ...options?.region === undefined ? ["AWS_REGION"] : [],
+    ...options?.credentials === undefined ? ["AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] : []
+  ]
 
 /** A text that may be wrapped, so that no log shows it. */
 export type Secret = string | Redacted.Redacted<string>
@@ -126,5 +141,10 @@ const open = Effect.fnUntraced(function*<Options>(service: Service<Options>, opt
       return yield* refused(name, received, makesClient ? `${allowed}; or pass client` : allowed)
     }
   }
-  return recordsIn(yield* service.open(options))
+  if (given["client"] === undefined) yield* refuseMarked(service.variables?.(options) ?? [])
+  const store = yield* service.open(options)
+  if ("objectPrefix" in service.rules) {
+    yield* warnOfSpelling("objectPrefix", given["objectPrefix"] as string | undefined)
+  }
+  return recordsIn(store)
 })

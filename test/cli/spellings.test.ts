@@ -1,0 +1,101 @@
+/** The command line with env files as editors save them. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { existsSync, writeFileSync } from "node:fs"
+import * as path from "node:path"
+import { files, folder, program, run, start } from "./commandLine.ts"
+
+const withFile = (content: string | Uint8Array, args: ReadonlyArray<string>, env: Record<string, string> = {}) =>
+  Effect.gen(function*() {
+    const file = path.join(yield* folder, "locks.env")
+    writeFileSync(file, content)
+    const [node, ...script] = program
+    const running = yield* start([node, `--env-file=${file}`, ...script, ...args], { env, stdin: "" })
+    return { code: yield* running.ended, said: running.said(), complained: running.complained() }
+  })
+
+const refusal = (name: string): RegExp =>
+  new RegExp(`^effect-lock: .*the variable ${name} has a byte order mark before its name.*\n$`)
+
+describe("a variable behind a byte order mark", { concurrent: true }, () => {
+  const commands = [["run", "k", "--", "echo"], ["inspect", "k"], ["list"], ["break", "k", "o"], ["verify"], ["drill"]]
+  for (const args of commands) {
+    it.live(`is refused by ${args[0]}`, () =>
+      Effect.gen(function*() {
+        const { code, complained, said } = yield* withFile(
+          "\ufeffEFFECT_LOCK_URL=redis://:s3cr3t@127.0.0.1:1\r\n",
+          args
+        )
+        assert.deepStrictEqual([code, said], [64, ""])
+        assert.match(complained, refusal("EFFECT_LOCK_URL"))
+        assert.notInclude(complained, "s3cr3t")
+      }))
+  }
+
+  it.live("is refused if it is the namespace, or one that a backend reads", () =>
+    Effect.gen(function*() {
+      const urls = {
+        EFFECT_LOCK_NAMESPACE: "memory:?namespace=other",
+        AZURE_STORAGE_CONNECTION_STRING: "azblob://locks"
+      }
+      for (const [name, url] of Object.entries(urls)) {
+        const { code, complained } = yield* withFile(`\ufeffexport ${name}=app\n`, ["list", "--url", url])
+        assert.strictEqual(code, 64)
+        assert.match(complained, refusal(name))
+      }
+    }))
+
+  it.live("is refused if the file is UTF-16, of which Node reads nothing", () =>
+    Effect.gen(function*() {
+      const { code, complained } = yield* withFile(Buffer.from("\ufeffEFFECT_LOCK_URL=memory:\r\n", "utf16le"), [
+        "list"
+      ])
+      assert.strictEqual(code, 64)
+      assert.include(complained, "the byte order mark of UTF-16")
+    }))
+
+  const harmless: ReadonlyArray<readonly [why: string, line: string, args: Array<string>, Record<string, string>]> = [
+    ["--url is given", "EFFECT_LOCK_URL=memory:", ["--url", "memory:"], {}],
+    ["it is set properly too", "EFFECT_LOCK_URL=other:", [], { EFFECT_LOCK_URL: "memory:" }],
+    ["--namespace is given", "EFFECT_LOCK_NAMESPACE=app", ["--url", "memory:", "--namespace", "b"], {}],
+    ["the URL has the same namespace", "EFFECT_LOCK_NAMESPACE=app", ["--url", "memory:?namespace=app"], {}]
+  ]
+  for (const [why, line, args, env] of harmless) {
+    it.live(`is ignored if ${why}`, () =>
+      Effect.gen(function*() {
+        const ended = yield* withFile(`\ufeff${line}\n`, ["list", "--json", ...args], env)
+        assert.deepStrictEqual(ended, { code: 0, said: "", complained: "" })
+      }))
+  }
+})
+
+describe("an odd namespace", { concurrent: true }, () => {
+  it.live("keeps its place, with one line on standard error and none on standard output", () =>
+    Effect.gen(function*() {
+      const env = { ...yield* files, EFFECT_LOCK_NAMESPACE: "\"app\"" }
+      const [json, quiet] = [yield* run(["inspect", "--json", "k"], { env }), yield* run(["list", "--quiet"], { env })]
+      assert.deepStrictEqual([json.code, JSON.parse(json.said)], [0, { key: "k", holders: [] }])
+      assert.deepStrictEqual([quiet.code, quiet.said], [1, ""])
+      for (const { complained } of [json, quiet]) {
+        assert.match(complained, /^effect-lock: namespace .* has quotes\..*\n$/)
+      }
+      assert.isTrue(existsSync(path.join(env.EFFECT_LOCK_URL.slice("file://".length), "n-%22app%22")))
+    }))
+
+  it.live("gets no warning once it is accepted", () =>
+    Effect.gen(function*() {
+      const env = { ...yield* files, EFFECT_LOCK_ACCEPT_SPELLING: "namespace" }
+      const ended = yield* run(["run", "--namespace", "app/", "k", "--", "true"], { env })
+      assert.deepStrictEqual(ended, { code: 0, said: "", complained: "" })
+    }))
+
+  it.live("that differs from the URL's gets a warning, and is used", () =>
+    Effect.gen(function*() {
+      const env = { EFFECT_LOCK_URL: "memory:?namespace=other", EFFECT_LOCK_NAMESPACE: "app" }
+      const { complained } = yield* run(["list"], { env })
+      assert.match(
+        complained,
+        /^effect-lock: EFFECT_LOCK_NAMESPACE and the URL name different .*\n.*namespace "app"\n$/
+      )
+    }))
+})
