@@ -231,5 +231,6 @@ const service: StoreLayer.Service<Options> = {
     client: StoreLayer.client("send", "a DynamoDBClient of @aws-sdk/client-dynamodb")
   },
   withoutClient: ["options"],
+  variables: StoreLayer.awsVariables("DYNAMODB"),
   open
 }

@@ -32,6 +32,7 @@ import {
   misconfigured,
   refuseNames
 } from "./internal/layerOptions.ts"
+import { warnOfSpelling } from "./internal/spelling.ts"
 import { everywhere } from "./internal/sql/allNamespaces.ts"
 import { type Dialect, dialectOf, rows, rowsWithoutWaiting, warnInside } from "./internal/sql/client.ts"
 import { type Failure, reasonOf } from "./internal/sql/errors.ts"
@@ -369,6 +370,7 @@ const open = (
     yield* checkWord("wakeUp", wakeUp, ["poll", "listen"])
     const known = yield* knownDialect(dialect)
     const table = yield* Effect.fromResult(Table.parse(options.table))
+    yield* warnOfSpelling("table", options.table)
     const send = rows(sql)
     const wakeUps = wakeUp === "listen" ? yield* WakeUps.make(client, send) : undefined
     const home = new Home(known, namespace, table, send)

@@ -10,6 +10,7 @@ import * as ConfigProvider from "effect/ConfigProvider"
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import { Misconfigured } from "../../../LockError.ts"
+import { refuseMarked } from "../../../LockVariable.ts"
 import { fromContent, type Kubeconfig, merged } from "./kubeconfig.ts"
 
 /** The part of `@kubernetes/client-node` that reads files. */
@@ -22,6 +23,7 @@ export const read = (library: Library, path: string | undefined): Effect.Effect<
       const text = yield* textOf(path)
       return text === undefined ? yield* unreadable(path, "there is no such file") : yield* parse(library, path, text)
     }
+    yield* refuseMarked(["KUBECONFIG"])
     // Read the environment itself: the program's ConfigProvider may be older, or may not use the environment.
     const variable = Config.withDefault(Config.String("KUBECONFIG"), "")
     const named = yield* Effect.orDie(variable.parse(ConfigProvider.fromEnv()))

@@ -10,6 +10,7 @@ import * as LockBackend from "../../../LockBackend.ts"
 import type { BackendReason, Misconfigured } from "../../../LockError.ts"
 import * as LockOptions from "../../../LockOptions.ts"
 import { type Backend, check, type InnerOperations, mergeDefaults, misconfigured } from "../layerOptions.ts"
+import { warnOfSpelling } from "../spelling.ts"
 import type { RedisClient } from "./client.ts"
 import * as Keys from "./keys.ts"
 import { everywhere, list } from "./list.ts"
@@ -36,6 +37,7 @@ export const open = (
     if (typeof acceptEviction !== "boolean") return yield* misconfigured("acceptEviction must be true or false")
     yield* check(options, { minTtl, granularity: 1 })
     const client = yield* connect
+    yield* warnOfSpelling("keyPrefix", client.keyPrefix)
     const names = Keys.make(namespace, client.keyPrefix)
     return Operations.make(client, names, new ServerCheck(client, acceptEviction), yield* Effect.context<Scope.Scope>())
   })

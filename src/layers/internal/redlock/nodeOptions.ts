@@ -8,6 +8,7 @@ import type { Redis, RedisOptions } from "ioredis"
 import { Misconfigured } from "../../../LockError.ts"
 import type { Connection } from "../redis/connectionOptions.ts"
 import { connect } from "../redis/ioredis.ts"
+import { warnOfSpelling } from "../spelling.ts"
 import type { QuorumNode } from "./node.ts"
 import * as RedlockNode from "./redisNode.ts"
 
@@ -55,6 +56,7 @@ export const open = (
         return yield* new Misconfigured({ detail })
       }
       addresses.set(address, index)
+      yield* warnOfSpelling("keyPrefix", client.keyPrefix)
       nodes.push(RedlockNode.make(client, namespace))
     }
     return nodes
