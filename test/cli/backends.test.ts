@@ -10,7 +10,8 @@ describe("locks by the URL of", { concurrent: true }, () => {
   for (const { isInstalled, scheme, url } of sized({ whole: urls, sample: some })) {
     it.live.skipIf(!isInstalled)(`${scheme}: are one command's at a time`, () =>
       Effect.gen(function*() {
-        const env = { EFFECT_LOCK_URL: yield* url }
+        // The prefix of the gs: URL has no slash at its end.
+        const env = { EFFECT_LOCK_URL: yield* url, EFFECT_LOCK_ACCEPT_SPELLING: "objectPrefix" }
         const holder = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; read line"], { env })
         yield* until("it runs", () => holder.said() !== "" || holder.complained() !== "")
         assert.strictEqual(holder.complained(), "")

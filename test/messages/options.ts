@@ -48,6 +48,7 @@ const redis = refused(Redis.make, [
   ["a url with another scheme", { url: "http://one" }],
   ["a client that is not from ioredis", { client: {} }],
   ["acceptEviction as text", { url: "redis://one", acceptEviction: "yes" }],
+  ["a namespace with the quotes of an env file", { url: "redis://one", namespace: "\"billing\"" }],
   ...common({ url: "redis://one" })
 ])
 
@@ -85,6 +86,7 @@ const memcached = refused(Memcached.make, [
 const gcs = overHttp(refused(Gcs.make, [
   ["no bucket", {}],
   ["an invalid bucket name", { bucket: "My Locks" }],
+  ["a prefix without its slash", { bucket: "gs://locks/app", endpoint: "http://127.0.0.1:9000" }],
   ["an endpoint without a scheme", { bucket: "locks", endpoint: "127.0.0.1:9000" }],
   ["an unknown value of onRelease", { bucket: "locks", onRelease: "Keep" }],
   ["a storage that is not a Storage", { bucket: "locks", storage: {} }],
