@@ -19,7 +19,7 @@ export const warnOfSpelling = (option: PlaceOption, value = "", resolved?: strin
     const odd = examine(option, value)
     return odd === undefined ? Effect.void : Effect.flatMap(
       isAccepted(option),
-      (isAccepted) => isAccepted ? Effect.void : warning((warn) => warn(message(option, value, odd, resolved)))
+      (isAccepted) => isAccepted ? Effect.void : report(option, value, odd, resolved)
     )
   })
 
@@ -122,7 +122,7 @@ const quoted = (text: string): string =>
 
 const escaped = (character: string): string => `\\u{${character.codePointAt(0)?.toString(16)}}`
 
-const message = (option: PlaceOption, value: string, odd: Odd, resolved: string | undefined): string => {
+const report = (option: PlaceOption, value: string, odd: Odd, resolved: string | undefined): Effect.Effect<void> => {
   const isShown = canShow(value)
   const place = !isShown
     ? ""
@@ -136,9 +136,11 @@ const message = (option: PlaceOption, value: string, odd: Odd, resolved: string 
     : odd.meant === ""
     ? "Leave it out instead"
     : `Write ${isShown ? odd.meant : "the plain value"} instead`
-  return `${option}${isShown ? ` ${quoted(value)}` : ""} has ${
-    odd.oddities.join(" and ")
-  }. It is used as written${place}. `
-    + `${remedy}, in all processes together: two spellings do not exclude each other. `
-    + `To keep it, set ${acceptVariable}=${option}`
+  const subject = isShown ? `${option} ${quoted(value)}` : option
+  return warning((warn) =>
+    warn(
+      `${subject} has ${odd.oddities.join(" and ")}. It is used as written${place}. ${remedy}, in all processes `
+        + `together: two spellings do not exclude each other. To keep it, set ${acceptVariable}=${option}`
+    )
+  )
 }
