@@ -11,6 +11,7 @@ import * as Schema from "../../src/layers/internal/sql/schema.ts"
 import { kubernetesServer } from "../servers/KubernetesServer.ts"
 import { lasting } from "../servers/lasting.ts"
 import { type ServerUrl, urls } from "../servers/urls.ts"
+import { sized } from "../size.ts"
 import { besideParts } from "./parts.ts"
 import { isTried, recordStores } from "./recordStores.ts"
 import { databaseOf } from "./stores.ts"
@@ -100,7 +101,10 @@ describe("beside each other", { concurrent: true }, () => {
     const [commit, folder] of released("package-lock.json").filter(([, folder]) => has(folder, "effect-lock/fromUrl"))
   ) {
     describe(`${commit} and this version`, () => {
-      const places = isEarly(commit) ? common : [...common, ...stores]
+      // The sample leaves the servers without parts to the early version.
+      const places = isEarly(commit)
+        ? common
+        : [...sized({ whole: common, sample: common.filter((place) => sharing.includes(place)) }), ...stores]
       /** Where both have parts. */
       const shared = isEarly(commit) ? [] : [...sharing, ...stores]
 

@@ -1,7 +1,7 @@
 /** Permits and readers as a version left them on a server. A part of `records.ts`. */
 import { Effect } from "effect"
 import { type Part, reader } from "../../src/LockPart.ts"
-import type { Answers, Asked } from "./orders.ts"
+import type { Asked } from "./orders.ts"
 import type { Known } from "./records.ts"
 import type { Version } from "./versions.ts"
 
@@ -10,6 +10,9 @@ export type Callers = Readonly<Record<string, Known & { readonly part?: Part }>>
 
 /** In the keys of the locks that keep permits for a waiter. */
 export const reserved = "reserved"
+
+/** How often a caller tries, 200 milliseconds apart. Counted and not timed, because a busy machine may stand still. */
+export const mostTries = 300
 
 const long = 120_000
 
@@ -63,7 +66,7 @@ export const captureParts = ({ ask }: Version, base: string): Effect.Effect<Read
   })
 
 /**
- * Lets a version use a lock of parts that another has left in the state `key`; tells `check` what should be so.
+ * Lets a version use a lock of parts that another has left in the state `key`; tells what should be so.
  * `refresh` makes its reservation last 5 seconds at least.
  */
 export const judgeParts = (
@@ -71,10 +74,15 @@ export const judgeParts = (
   base: string,
   key: string,
   callers: Callers,
-  check: (isSo: boolean, complaint: string) => void,
+  tell: (isSo: boolean, complaint: string) => void,
   refresh: Effect.Effect<void>
 ): Effect.Effect<void> =>
   Effect.gen(function*() {
+    let isRight = true
+    const check = (isSo: boolean, complaint: string) => {
+      isRight &&= isSo
+      tell(isSo, complaint)
+    }
     const at = { url: urlOf(base, key), key }
     const verb = (verb: Asked["verb"]["verb"], caller: Callers[string]) =>
       ask("verb", { ...at, verb, ttl: long, ...caller })
@@ -100,17 +108,18 @@ export const judgeParts = (
     /** A caller gets it, sooner or later, with a larger token than all before. Then it gives it back. */
     const granted = (caller: () => Callers[string], what: string) =>
       Effect.gen(function*() {
-        const until = performance.now() + 60_000
-        let [last, reply]: [Callers[string] | undefined, Answers["verb"] | undefined] = [undefined, undefined]
-        while (reply?.said !== "Acquired" && performance.now() < until) {
-          if (reply !== undefined) yield* Effect.sleep("200 millis")
+        let last = caller()
+        let reply = yield* verb("tryAcquire", last)
+        // After a complaint, nothing is worth the wait.
+        for (let left = isRight ? mostTries : 0; reply.said !== "Acquired" && left > 0; left--) {
+          yield* Effect.sleep("200 millis")
           reply = yield* verb("tryAcquire", last = caller())
         }
-        if (reply?.said !== "Acquired") return check(false, `${key}: ${what}`)
+        if (reply.said !== "Acquired") return check(false, `${key}: ${what}`)
         const { handle = "", token = "0" } = reply
         const isLargest = Object.values(callers).every((each) => BigInt(token) > BigInt(each.token ?? 0))
         check(isLargest, `${key}: the token ${token} is not above all earlier ones: a fence refuses its holder`)
-        yield* verb("release", { ...last!, handle })
+        yield* verb("release", { ...last, handle })
       })
     const gets = (part: Part | undefined, what: string) => granted(() => other(part), what)
     /** The holders keep the whole lock from others, renew, and leave it free. */

@@ -3,7 +3,7 @@
  * come later.
  */
 import { Cause, Effect } from "effect"
-import { type Callers, captureParts, judgeParts, reserved } from "./partRecords.ts"
+import { type Callers, captureParts, judgeParts, mostTries, reserved } from "./partRecords.ts"
 import type { Store, Stored } from "./stores.ts"
 import type { Version } from "./versions.ts"
 
@@ -188,6 +188,8 @@ export const complaintsAbout = (
   { at, locks, parts = {}, stored }: Records
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
+    // It loads its driver first, so that no lease runs out meanwhile.
+    yield* version.ask("can", { url })
     const secondsSince = () => Math.floor((Date.now() - at) / 1000)
     yield* write(moved(prolonged(stored), secondsSince()))
     const refresh = (key: string) => Effect.suspend(() => write(moved(reservationsIn(stored, key), secondsSince() + 4)))
@@ -203,9 +205,8 @@ export const complaintsAbout = (
     /** Somebody else gets it, sooner or later, with a larger token. */
     const follow = (key: string) =>
       Effect.gen(function*() {
-        const until = performance.now() + 60_000
         let reply = yield* attempt(key)
-        while (reply.said !== "Acquired" && performance.now() < until) {
+        for (let left = mostTries; reply.said !== "Acquired" && left > 0; left--) {
           yield* Effect.sleep("200 millis")
           reply = yield* attempt(key)
         }
