@@ -339,16 +339,17 @@ for (const mysql of mysqls) {
     it.live("two transactions that both have to record their token with assertHeld do not deadlock", () =>
       Effect.gen(function*() {
         const { ann, bob, nth } = yield* ground(database)
-        const commit = yield* leftOpen(ann, nth(0))
+        // It has written the row, so both get it at the same moment.
+        const commit = yield* leftOpen(ann, nth(1))
         const both = yield* Effect.forkChild(
-          Effect.replicateEffect(assertedFirst(bob, nth(1)), 2, { concurrency: "unbounded" })
+          Effect.replicateEffect(assertedFirst(bob, nth(2)), 2, { concurrency: "unbounded" })
         )
         const waits = ann.unsafe<{ Value: string }>("SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'")
         const isDecided = Effect.map(waits.unprepared, ([row]) => Number(row?.Value) > 1 || !!both.pollUnsafe())
         yield* until("both wait", isDecided)
         assert.strictEqual(yield* commit, "committed")
         assert.deepStrictEqual(yield* Fiber.join(both), ["committed", "committed"])
-        assert.strictEqual(yield* fenced(ann, nth(0)), taken)
+        assert.strictEqual(yield* fenced(ann, nth(1)), taken)
       }))
 
     it.live("assertHeld goes by the row as it is, whatever the transaction's snapshot shows", () =>
