@@ -68,6 +68,8 @@ export interface Law {
  * - `budget`: the time limit of each request.
  * - `contenders`: how many callers compete. `acquisitions`: how often one key is granted. `positions`: the largest
  *   number of points at which a call is interrupted. Lower these for a slow or rate-limited server.
+ * - `races`: how often callers race for a lock. Default: a twentieth of `acquisitions`, and at least 3. A server that
+ *   checks a condition and writes later fails only some races, so `effect-lock verify` runs 200.
  *
  * @category services
  */
@@ -87,6 +89,7 @@ export class LawEnvironment extends Context.Service<LawEnvironment, {
   readonly contenders: number
   readonly acquisitions: number
   readonly positions: number
+  readonly races?: number | undefined
 }>()("effect-lock/testing/LawEnvironment") {
   /**
    * Fills in the defaults: real waits, the backend's shortest ttl but at least one second, two seconds of slack, 50
@@ -109,7 +112,8 @@ export class LawEnvironment extends Context.Service<LawEnvironment, {
     budget: options.budget ?? Duration.seconds(5),
     contenders: options.contenders ?? 50,
     acquisitions: options.acquisitions ?? 1000,
-    positions: options.positions ?? 200
+    positions: options.positions ?? 200,
+    races: options.races
   })
 }
 

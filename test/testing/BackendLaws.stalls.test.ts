@@ -59,4 +59,19 @@ describe("a machine that stands still breaks no law", () => {
         assert.deepStrictEqual(complaints, [])
       }).pipe(Effect.provide(Logger.layer([]))))
   }
+
+  for (const law of BackendLaws.leaseLaws.filter(({ id }) => id.startsWith("lease/lost-when-"))) {
+    it.effect(`${law.id}, if the lease expires before a renewal is answered`, () =>
+      Effect.gen(function*() {
+        const { environment } = yield* stalledAt(0)
+        let slowKey: string | undefined
+        const first = yield* LockBackend.make({
+          ...environment.first,
+          renew: (request) =>
+            (slowKey ??= request.key) === request.key ? Effect.never : environment.first.renew(request)
+        })
+        yield* Effect.provideService(law.check, BackendLaws.LawEnvironment, { ...environment, first })
+        assert.isDefined(slowKey)
+      }).pipe(Effect.provide(Logger.layer([]))))
+  }
 })

@@ -422,7 +422,12 @@ const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "looks first and takes later",
-    caughtBy: ["exclusion/one-of-many", "expiry/one-takes-over"],
+    caughtBy: [
+      "exclusion/one-of-many",
+      "expiry/one-takes-over",
+      "concurrency/race-for-a-new-key",
+      "concurrency/race-for-a-used-key"
+    ],
     mutate: (inner) => ({
       tryAcquire: (request) =>
         Effect.flatMap(inner.inspect({ key: request.key, budget }), (holders) =>

@@ -6,6 +6,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import { type Lease, LockBackend, type LockLost, type LockOptions, withLock } from "../../index.ts"
+import { Inconclusive } from "../Law.ts"
 import { mustSucceed } from "./drive.ts"
 import type { Check, Probe } from "./probe.ts"
 
@@ -30,8 +31,11 @@ export const hasLost = (exit: Exit.Exit<unknown, unknown>, reason: LockLost["rea
   return Option.isSome(error) && isLost(error.value) && error.value.reason === reason
 }
 
-/** Expects the exit to be a `LockLost` with this reason. */
+/** Expects the exit to be a `LockLost` with this reason. A lease that expired first is only inconclusive. */
 export const expectLost = (probe: Probe, exit: Exit.Exit<unknown, unknown>, reason: LockLost["reason"]): Check => {
+  if (reason !== "Expired" && hasLost(exit, "Expired")) {
+    return Effect.fail(new Inconclusive({ expected: `LockLost(${reason})` }))
+  }
   const error = Exit.findErrorOption(exit)
   const found = Option.isNone(error) ? "no failure" : String(error.value)
   return probe.expect(hasLost(exit, reason), `LockLost(${reason})`, found)

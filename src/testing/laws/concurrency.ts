@@ -9,6 +9,7 @@ import { driveContenders } from "./drive.ts"
 import { describe } from "./format.ts"
 import { law } from "./law.ts"
 import type { Check } from "./probe.ts"
+import { races } from "./races.ts"
 
 export const concurrency: ReadonlyArray<Law> = [
   law(
@@ -41,6 +42,22 @@ export const concurrency: ReadonlyArray<Law> = [
       yield* driveContenders(probe, contender)
       yield* probe.expect(maxInside === 1, "one caller inside at a time", `${maxInside} at once`)
       yield* probe.expect(counter === contenders, `a count of ${contenders}`, `${counter}`)
+    }
+  ),
+
+  law(
+    "concurrency/race-for-a-new-key",
+    "of callers that ask at the same moment for a lock that was never used, at most one gets it",
+    function*(probe) {
+      yield* races(probe, "new")
+    }
+  ),
+
+  law(
+    "concurrency/race-for-a-used-key",
+    "of callers that ask at the same moment for a lock that was released, at most one gets it",
+    function*(probe) {
+      yield* races(probe, "used")
     }
   ),
 

@@ -1,0 +1,64 @@
+/**
+ * Races for a free lock. They find a server that checks a write's condition first and applies the write later. Such a
+ * server refuses every write that comes after another, so only writes that overlap show its fault, and only by chance.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { LockBackendError } from "../../LockError.ts"
+import { Inconclusive, type Problem } from "../Law.ts"
+import type { Check, Probe } from "./probe.ts"
+
+/** Runs the environment's races, each for a new key, or all for one used key. Expects at most one winner of each. */
+export const races = (probe: Probe, keys: "new" | "used"): Check =>
+  Effect.gen(function*() {
+    const { acquisitions, races = Math.max(Math.ceil(acquisitions / 20), 3) } = probe.environment
+    const { first, second } = probe
+    let key = yield* probe.freshKey
+    let loser = second
+    let withoutWinner = 0
+    for (let round = 1; round <= races; round++) {
+      if (keys === "new") key = yield* probe.freshKey
+      // An instance that had the lock to itself may skip a read, and would win every race before the others write.
+      else yield* (yield* racer(probe, loser, key)).leave
+      const sentAt = yield* probe.elapsed
+      const racers = yield* Effect.forEach(
+        [first, second, first, second],
+        (service) => racer(probe, service, key),
+        { concurrency: "unbounded" }
+      )
+      const winners = racers.filter(({ hasWon }) => hasWon).length
+      if (winners > 1) {
+        // If the machine stood still, the first lease may have ended before the second began.
+        if ((yield* probe.elapsed) - sentAt >= Duration.toMillis(probe.longTtl)) return yield* inconclusive
+        return yield* probe.fail(
+          "at most one Acquired (the server must check a condition and write in one step)",
+          `${winners} of ${racers.length} Acquired, in race ${round} of ${races}`
+        )
+      }
+      withoutWinner = winners === 0 ? withoutWinner + 1 : 0
+      if (withoutWinner === Math.min(races, 10)) return yield* inconclusive
+      loser = racers.findIndex(({ hasWon }) => hasWon) % 2 === 0 ? second : first
+      for (const { leave } of racers) yield* leave
+    }
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const inconclusive = new Inconclusive({ expected: "races that are won in time" })
+
+// A correct server may throttle writers of one key. Such a caller has not won, but its attempt may have taken the lock.
+const racer = Effect.fnUntraced(function*(probe: Probe, service: Probe["first"], key: string) {
+  const ownerId = yield* probe.freshOwnerId
+  const reply = (yield* unlessBusy(probe.attempt(service, key, { ownerId })))?.reply
+  const handle = reply?._tag === "Acquired" ? Option.some(reply.handle) : Option.none()
+  const release: Check = Effect.asVoid(unlessBusy(Effect.suspend(() => probe.release(service, key, ownerId, handle))))
+  return { hasWon: reply?._tag === "Acquired", leave: reply?._tag === "Held" ? Effect.void : release }
+})
+
+const unlessBusy = <A>(check: Check<A>): Check<A | undefined> => Effect.catchIf(check, isBusy, () => Effect.undefined)
+
+const isBusy = (problem: Problem): boolean =>
+  problem._tag === "Inconclusive" || (problem.cause instanceof LockBackendError && problem.cause.isRetryable)
