@@ -41,6 +41,21 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
       assert.isAbove(Number(Option.getOrThrow(fencingToken)), Number(known))
     }))
 
+  it.live("lets a forgotten holder neither renew nor release a new grant with the same revision", () =>
+    Effect.gen(function*() {
+      const server = yield* etcdServer()
+      const restore = yield* keepEtcd(server)
+      const a = yield* backend({ endpoints: [server.url] })
+      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      yield* restore
+      const b = yield* backend({ endpoints: [server.url] })
+      assert.strictEqual(grantOf(yield* b.tryAcquire("b")).handle, handle)
+
+      assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Taken" })
+      assert.strictEqual(yield* a.release("a", handle, { closedFor: 60_000 }), "NotHeld")
+      assert.strictEqual((yield* b.renew("b", handle))._tag, "Renewed")
+    }))
+
   it.live("keeps the law of it", () =>
     Effect.gen(function*() {
       const server = yield* etcdServer()

@@ -61,6 +61,7 @@ export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope
       "the bucket is missing": xml(minio, 404, "NoSuchBucket"),
       "the bucket is in another region": xml(minio, 301, "PermanentRedirect"),
       "the service has no conditional writes": xml(minio, 501, "NotImplemented"),
+      "the service is an old SeaweedFS": answers(minio, 200, "{}", { server: "SeaweedFS 30GB 4.09" }),
       "the object is a replica": answers(minio, 200, "{}", { "x-amz-replication-status": "REPLICA" }),
       "the object expires": answers(minio, 200, "{}", { "x-amz-expiration": "expiry-date=\"\"" })
     }

@@ -57,9 +57,12 @@ export const programOf = (name: string): string => {
   return own(name).find((place) => existsSync(place)) ?? name
 }
 
+/** Where that program is; empty if the machine has none. */
+export const pathOf = (name: string): string =>
+  folders.map((folder) => path.resolve(folder, programOf(name))).find((place) => existsSync(place)) ?? ""
+
 /** Whether the machine has a program: suites that need it are skipped by name where it is missing. */
-export const isInstalled = (name: string): boolean =>
-  folders.some((folder) => existsSync(path.resolve(folder, programOf(name))))
+export const isInstalled = (name: string): boolean => pathOf(name) !== ""
 
 /**
  * A port of loopback that nobody listens on at this moment. Below those that the system hands out by itself, or a

@@ -5,11 +5,12 @@
  * made-up credentials, and no server reports to its makers.
  */
 import { Effect, Schedule, type Scope } from "effect"
+import { execFileSync } from "node:child_process"
 import { createHmac } from "node:crypto"
 import { readFileSync, writeFileSync } from "node:fs"
 import { devNull } from "node:os"
 import * as path from "node:path"
-import { freePort, isInstalled, type ServerProcess, serverProcess } from "./ServerProcess.ts"
+import { freePort, isInstalled, pathOf, type ServerProcess, serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
 
 export interface Store {
@@ -86,17 +87,22 @@ const withBucket = prepared(async (port) => {
     .finally(() => client.destroy())
 })
 
-export const minio: Store = {
-  ...{ name: "minio", program: "minio", isDurable: true, ...aws("s3", "my-locks/locks/") },
-  start: serverProcess({
+/** Each pool is a folder, or several such as `a{1...4}`. */
+export const minioServer = (...pools: ReadonlyArray<string>) =>
+  serverProcess({
     name: "minio",
-    command: ({ port }) => ["minio", "server", "--certs-dir", "certs", "--address", `${host}:${port}`, "data"],
+    command: ({ port }) => ["minio", "server", "--certs-dir", "certs", "--address", `${host}:${port}`, ...pools],
     env: {
       ...{ MINIO_UPDATE: "off", MINIO_CALLHOME_ENABLE: "off", MINIO_BROWSER: "off" },
-      ...{ MINIO_ROOT_USER: user, MINIO_ROOT_PASSWORD: secret }
+      // Folders count as drives.
+      ...{ MINIO_CI_CD: "on", MINIO_ROOT_USER: user, MINIO_ROOT_PASSWORD: secret }
     },
     answers: speaksHttp
   }).pipe(withBucket)
+
+export const minio: Store = {
+  ...{ name: "minio", program: "minio", isDurable: true, ...aws("s3", "my-locks/locks/") },
+  start: minioServer("data")
 }
 
 const weedPorts = ["master", "volume", "filer"].flatMap((part) => [`${part}.port`, `${part}.port.grpc`])
@@ -205,7 +211,7 @@ export const mongodb: Store = {
 export const natsAdmin = (port: number) => ({ servers: `${host}:${port}`, user: "admin", pass: "admin" })
 
 /** With more settings of the server. */
-export const natsServer = (settings: object) =>
+export const natsServer = (settings: object, hasJetStream = true) =>
   serverProcess({
     name: "nats",
     command: ({ directory, port }) => {
@@ -214,19 +220,62 @@ export const natsServer = (settings: object) =>
         path.join(directory, "nats.conf"),
         JSON.stringify({ authorization: { users }, ...settings }, null, 2)
       )
-      return ["nats-server", "-c", "nats.conf", "-a", host, "-p", String(port), "-js", "-sd", directory]
+      const storage = hasJetStream ? ["-js", "-sd", directory] : []
+      return ["nats-server", "-c", "nats.conf", "-a", host, "-p", String(port), ...storage]
     },
     answers: (port) => Effect.map(tcpAnswer(port, ""), (answer) => answer.startsWith("INFO"))
   })
 
-export const nats: Store = {
-  ...{ name: "nats", program: "nats-server", backend: "nats", isDurable: true, lateBy: 0 },
-  start: natsServer({}).pipe(prepared(async (port) => {
-    const connection = await (await import("@nats-io/transport-node")).connect(natsAdmin(port))
+/** Makes a bucket, if it is missing, and returns the name of its leader. */
+export const natsBucket = async (port: number, name: string, replicas = 1) => {
+  const connection = await (await import("@nats-io/transport-node")).connect(natsAdmin(port))
+  try {
     const buckets = new (await import("@nats-io/kv")).Kvm(connection as never)
     // The page's rights allow no direct read, so a lock that tried one would fail.
-    await buckets.create("locks", { allow_direct: true }).finally(() => connection.close())
-  })),
+    const bucket = await buckets.create(name, { allow_direct: true, replicas })
+    return (await bucket.status()).streamInfo.cluster?.leader
+  } finally {
+    await connection.close()
+  }
+}
+
+// Needed at both ends of a leaf node's connection.
+const passesJetStreamOn = { default_js_domain: { $G: "" } }
+
+/** Three servers `s0` to `s2` with the bucket `locks` on all of them. A leaf node connects to the first at `leafPort`. */
+export const natsCluster = Effect.gen(function*() {
+  const [leafPort, ...ports] = yield* Effect.all([freePort, freePort, freePort, freePort])
+  const routes = ports.map((port) => `nats://${host}:${port}`)
+  const servers = yield* Effect.forEach(ports, (port, index) =>
+    natsServer({
+      server_name: `s${index}`,
+      cluster: { name: "c", listen: `${host}:${port}`, routes },
+      ...(index === 0 && { leafnodes: { listen: `${host}:${leafPort}` }, ...passesJetStreamOn })
+    }))
+  yield* prepared((port) => natsBucket(port, "locks", 3))(Effect.succeed(servers[0]!))
+  return { leafPort, servers }
+})
+
+/** The server of that cluster that leads the bucket, once there is one. */
+export const natsLeader = (servers: ReadonlyArray<ServerProcess>): Effect.Effect<ServerProcess> =>
+  Effect.firstSuccessOf(
+    servers.map(({ port }) => Effect.tryPromise(async () => servers[Number((await natsBucket(port, "locks", 3))![1])]!))
+  ).pipe(Effect.retry(Schedule.spaced(200)), Effect.orDie)
+
+/** A leaf node of that cluster, which passes JetStream's requests on. */
+export const natsLeaf = (leafPort: number) =>
+  natsServer({
+    leafnodes: { remotes: [{ url: `nats://admin:admin@${host}:${leafPort}` }] },
+    ...passesJetStreamOn
+  }, false)
+
+/** Whether the machine's NATS is one whose replicated buckets are refused. */
+export const isOldNats = (): boolean =>
+  /v2\.9\.(1?\d|20)\b/.test(execFileSync(pathOf("nats-server"), ["-v"], { encoding: "utf8" }))
+
+export const nats: Store = {
+  ...{ name: "nats", program: "nats-server", backend: "nats", isDurable: true, lateBy: 0 },
+  start: natsServer({}).pipe(prepared((port) => natsBucket(port, "locks"))),
   url: (port, password) => `nats://${login(password)}@${host}:${port}/locks`,
   env: (port) => ({ NATS_URL: `nats://${host}:${port}`, NATS_USER: user, NATS_PASSWORD: secret })
 }

@@ -2,10 +2,12 @@
 import { Context, Effect, Layer, Logger, Redacted, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
+import * as Nats from "effect-lock/layers/Nats"
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http"
 import type { AddressInfo } from "node:net"
 import { inspect } from "node:util"
-import { secret } from "../servers/stores.ts"
+import type { ServerProcess } from "../servers/ServerProcess.ts"
+import { isOldNats, nats, natsAdmin, secret } from "../servers/stores.ts"
 
 export type Made = Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope>
 
@@ -51,6 +53,44 @@ export const answering = (answer: (response: ServerResponse, request: IncomingMe
     )
     return (server.address() as AddressInfo).port
   })
+
+/** An administrator's connection to NATS. */
+export const natsClient = (...ports: ReadonlyArray<number>) =>
+  Effect.acquireRelease(
+    Effect.promise(async () =>
+      (await import("@nats-io/transport-node")).connect({
+        ...natsAdmin(0),
+        servers: ports.map((port) => natsAdmin(port).servers),
+        maxReconnectAttempts: -1
+      })
+    ),
+    (client) => Effect.promise(() => client.close())
+  )
+
+/** Changes what this connection learns about a stream. */
+export const rewriteStreamInfo = (
+  client: Effect.Success<ReturnType<typeof natsClient>>,
+  change: (info: { config: { num_replicas: number }; cluster?: object }) => void
+): void => {
+  const request = client.request.bind(client)
+  client.request = async (subject, ...rest) => {
+    const answer = await request(subject, ...rest)
+    const info = subject.startsWith("$JS.API.STREAM.INFO.") ? answer.json<Parameters<typeof change>[0]>() : undefined
+    if (info?.config === undefined) return answer
+    change(info)
+    return Object.defineProperty(answer, "data", { value: new TextEncoder().encode(JSON.stringify(info)) })
+  }
+}
+
+/** A backend on a cluster. One that the layer would refuse, such as Debian 12's, seems to keep one replica. */
+export const onNatsCluster = (servers: ReadonlyArray<ServerProcess>): Made => {
+  const ports = servers.map(({ port }) => port)
+  if (!isOldNats()) return backendAt(nats.url(0).replace(":0/", `:${ports.join(",127.0.0.1:")}/`))
+  return Effect.flatMap(natsClient(...ports), (client) => {
+    rewriteStreamInfo(client, ({ config }) => config.num_replicas = 1)
+    return Nats.make({ client, bucket: "locks" })
+  })
+}
 
 /** DynamoDB's description of a table for locks. */
 export const table = {

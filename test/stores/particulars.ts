@@ -12,11 +12,11 @@ import { request } from "node:http"
 import { folder } from "../cli/commandLine.ts"
 import { certificateFor } from "../servers/certificate.ts"
 import { faultProxy } from "../servers/FaultProxy.ts"
-import { freePort, type ServerProcess } from "../servers/ServerProcess.ts"
+import type { ServerProcess } from "../servers/ServerProcess.ts"
 import * as Stores from "../servers/stores.ts"
 import { sized } from "../size.ts"
 import { settableClock } from "../torture/workerFaults.ts"
-import { answering, backendAt, type Made, patient, tried } from "./locks.ts"
+import { answering, backendAt, type Made, natsClient, onNatsCluster, patient, tried } from "./locks.ts"
 
 type Tests = (port: Effect.Effect<number>) => void
 
@@ -49,13 +49,13 @@ const eventually = <A>(ask: () => Promise<A>) => Effect.retry(Effect.tryPromise(
 const hostsOf = (servers: ReadonlyArray<ServerProcess>) => servers.map(({ port }) => `127.0.0.1:${port}`)
 
 /** A lock that is taken before a failover is held after it, and its holder can release it. */
-const outlives = Effect.fnUntraced(function*(failover: Effect.Effect<void>, url: string) {
-  const answer = Effect.repeat(tried(backendAt(url)), {
+const outlives = Effect.fnUntraced(function*(failover: Effect.Effect<void>, made: Made) {
+  const answer = Effect.repeat(tried(made), {
     schedule: Schedule.spaced(500),
     while: (said) => /Unreachable|TimedOut|Throttled/.test(said)
   })
   const held = Lock.guard(Effect.andThen(failover, answer), "k", patient)
-  assert.match(yield* Effect.provideServiceEffect(held, LockBackend, backendAt(url)), /is held by/)
+  assert.match(yield* Effect.provideServiceEffect(held, LockBackend, made), /is held by/)
   assert.strictEqual(yield* answer, "granted")
 })
 
@@ -202,7 +202,7 @@ const mongodb: Tests = (port) => {
       yield* promise(() => Stores.mongoCommand(Stores.mongoLocal(servers[0]!.port), "admin", { replSetInitiate }))
       const url = `mongodb://${hosts.join()}/app?replicaSet=locks`
       const { primary } = yield* eventually(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
-      yield* outlives(servers[hosts.indexOf(primary)]!.kill, url)
+      yield* outlives(servers[hosts.indexOf(primary)]!.kill, backendAt(url))
     }))
 
   it.live("prunes", () =>
@@ -216,15 +216,10 @@ const mongodb: Tests = (port) => {
 }
 
 const nats: Tests = (port) => {
-  const connectTo = Effect.fnUntraced(function*(port: number) {
-    const options = Stores.natsAdmin(port)
-    const client = yield* owned(
-      async () => (await import("@nats-io/transport-node")).connect(options),
-      (it) => it.close()
-    )
+  const connect = Effect.gen(function*() {
+    const client = yield* natsClient(yield* port)
     return { client, buckets: new (yield* promise(() => import("@nats-io/kv"))).Kvm(client as never) }
   })
-  const connect = Effect.flatMap(port, connectTo)
 
   it.live("refuses a bucket that is missing, forbidden, or can lose locks", () =>
     Effect.gen(function*() {
@@ -285,19 +280,8 @@ const nats: Tests = (port) => {
 
   whole("keeps a lock when the leader of three servers is killed", () =>
     Effect.gen(function*() {
-      const ports = yield* Effect.all([freePort, freePort, freePort])
-      const routes = ports.map((port) => `nats://127.0.0.1:${port}`)
-      const servers = yield* Effect.forEach(
-        ports,
-        (port, index) =>
-          Stores.natsServer({ server_name: `s${index}`, cluster: { name: "c", listen: `127.0.0.1:${port}`, routes } })
-      )
-      const { buckets } = yield* connectTo(servers[0]!.port)
-      const leader = yield* eventually(async () => {
-        const { streamInfo } = await (await buckets.create("locks", { replicas: 3 })).status()
-        return servers[Number(streamInfo.cluster!.leader!.slice(1))]!.kill
-      })
-      yield* outlives(leader, Stores.nats.url(0).replace("127.0.0.1:0", hostsOf(servers).join()))
+      const { servers } = yield* Stores.natsCluster
+      yield* outlives((yield* Stores.natsLeader(servers)).kill, onNatsCluster(servers))
     }))
 
   it.live("insists on TLS where the URL says so, and logs in with a token", () =>
