@@ -46,7 +46,7 @@ const layerOf = async (url: string): Promise<Effects.Layer.Layer<Package.LockBac
 
 /** A runtime remembers that its layer has failed, so each try has its own. A busy machine may miss a server's greeting. */
 const open = async (url: string, tries = 10): Promise<Locks> => {
-  const locks = ManagedRuntime.make(Layer.merge(await layerOf(url), Logger.layer([])))
+  const locks = ManagedRuntime.make(Layer.provideMerge(await layerOf(url), Logger.layer([])))
   try {
     await locks.runPromise(Effect.void)
     return locks
