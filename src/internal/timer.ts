@@ -131,19 +131,21 @@ export class Timer {
     if (Math.abs(lead - this.wallLead) > clockNoise) {
       this.wallLead = lead
       for (const entry of this.heap.slice()) {
-        if (entry.heapIndex >= 0) this.due(entry, now)
+        if (entry.heapIndex >= 0) this.due(entry)
       }
     }
     let first = this.heap[0]
     while (first !== undefined && first.dueAt <= now.monotonic + Lease.roundOff) {
-      this.due(first, now)
+      this.due(first)
       first = this.heap[0]
     }
     this.ticking = false
-    if (first !== undefined) this.arm(now)
+    if (first !== undefined) this.arm()
   }
 
-  private due(entry: TimerEntry, now: Lease.Stamp): void {
+  // Entries run finalizers and loggers, which may block the thread. So no reading of the clock is used twice.
+  private due(entry: TimerEntry): void {
+    const now = this.now()
     const done = Result.try(() => entry.onDue(now))
     if (entry.heapIndex < 0) return
     // Whatever the entry did, the loop in `tick` must end.
@@ -160,14 +162,15 @@ export class Timer {
     this.isArmPending = true
     this.dispatcher.scheduleTask(() => {
       this.isArmPending = false
-      this.arm(this.readClock())
+      this.arm()
     }, 0)
   }
 
   // The timer never sleeps longer than `tickEvery`, because a step of the wall clock wakes nothing. A timer that is too
   // early is kept: it costs one clock reading. An empty timer stays armed briefly to serve the next entry. Otherwise
   // each lock in a loop would need a task, and wait for the next turn of the event loop.
-  private arm(now: Lease.Stamp): void {
+  private arm(): void {
+    const now = this.readClock()
     const [first] = this.heap
     this.isIdling = first === undefined
     const at = now.monotonic + (first === undefined ? idleFor : Math.min(first.dueAt - now.monotonic, this.tickEvery))

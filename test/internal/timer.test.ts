@@ -27,15 +27,16 @@ class FakeLease implements TimerEntry {
   }
 }
 
-/** A timer on the test clock, whose wall clock can be set and whose sleeps are counted. */
+/** A timer on the test clock, whose wall clock can be set, whose thread can be `blocked`, and whose sleeps are counted. */
 const makeTimer = Effect.gen(function*() {
   const clock = yield* Clock.Clock
   const fiber = yield* Effect.withFiber(Effect.succeed)
   const sleeps: Array<number> = []
-  const state = { wallAhead: 0, sleeping: 0 }
+  const state = { wallAhead: 0, blocked: 0, sleeping: 0 }
   const skewed: Clock.Clock = {
     ...clock,
-    currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe() + state.wallAhead,
+    currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe() + state.wallAhead + state.blocked,
+    monotonicTimeNanosUnsafe: () => clock.monotonicTimeNanosUnsafe() + BigInt(state.blocked) * 1_000_000n,
     sleep: (duration) =>
       Effect.suspend(() => {
         sleeps.push(Duration.toMillis(duration))
@@ -146,6 +147,19 @@ describe("what is due", () => {
       const other = once(10)
       yield* TestClock.adjust(10)
       assert.deepStrictEqual(other.calledAt, [10])
+    }))
+
+  it.effect("is called in time, and told the true time, after another has blocked the thread", () =>
+    Effect.gen(function*() {
+      const { timer, now, once, state } = yield* makeTimer
+      const blocking = new FakeLease(10, (lease) => {
+        timer.cancel(lease)
+        state.blocked += 900
+      })
+      timer.schedule(blocking, now())
+      const [together, meanwhile, afterwards] = [once(10), once(500), once(960)]
+      yield* TestClock.adjust(2000)
+      assert.deepStrictEqual([together.calledAt, meanwhile.calledAt, afterwards.calledAt], [[910], [910], [960]])
     }))
 
   it.effect("is called again soon if it threw, and nobody else waits for that", () =>
