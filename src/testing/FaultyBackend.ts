@@ -171,7 +171,8 @@ type Recorded = Request & { readonly at: number; readonly fault: Fault | undefin
 
 const makeNetwork = (backend: string) =>
   Effect.gen(function*() {
-    const scope = yield* Effect.scope
+    // It closes after the backend in front of it, which still sends releases then.
+    const scope = yield* Scope.fork(yield* Effect.scope)
     const calls: Array<Recorded> = []
     let rules: Array<Rule> = []
     let healed = Deferred.makeUnsafe<void>()

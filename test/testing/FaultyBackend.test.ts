@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Option } from "effect"
+import { Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { BackendLaws, FaultyBackend } from "effect-lock/testing"
@@ -227,6 +227,22 @@ describe("FaultyBackend", () => {
           ["inspect", 2000, "Hang", undefined, undefined]
         ]
       )
+    }))
+
+  it.effect("delivers the delayed release of a layer that closes", () =>
+    Effect.gen(function*() {
+      const inner = yield* Memory.make()
+      const holding = Effect.gen(function*() {
+        const { inject, service } = yield* FaultyBackend.make(inner)
+        yield* inject({ _tag: "Delay", by: 20 }, { operation: "release" })
+        return service
+      })
+      const scope = yield* Scope.make()
+      yield* Effect.provideService(withLock(key), LockBackend, yield* Scope.provide(holding, scope))
+      const closing = yield* start(Scope.close(scope, Exit.void))
+      yield* TestClock.adjust("20 seconds")
+      yield* Fiber.join(closing)
+      assert.isEmpty(yield* inner.inspect({ key, budget }))
     }))
 
   it.effect("layer gives the backend and its controls", () =>
