@@ -265,20 +265,28 @@ export class LockLost extends Schema.TaggedError<LockLost>("effect-lock/LockLost
   cause: Schema.optional(Schema.Defect())
 }) {
   override get message(): string {
-    const why = {
-      Expired: "no renewal was confirmed in time, so another holder may have the lock by now",
-      Taken: "the backend reports that another holder has the lock",
-      Gone: "the backend reports that the lock is no longer held: an operator broke it, or the server lost its data",
-      Released: "it was released while still in use",
-      BackendClosed: "the layer of its backend was closed too early: provide it around everything that uses its locks"
-    }[this.reason]
-    const lost = `lease ${this.ownerId} of lock ${JSON.stringify(this.key)} was lost: ${this.detail ?? why}`
-    return this.reason === "Released" ? lost : `${lost}. The work under it may be incomplete`
+    return this.reason === "Released" ? lossText(this) : `${lossText(this)}. The work under it may be incomplete`
   }
   /** Prints the message first, like any other error. */
   override [NodeInspectSymbol](): unknown {
     return shown(this)
   }
+}
+
+/**
+ * Which lease was lost and why, without what that means for the work.
+ *
+ * @internal
+ */
+export const lossText = ({ detail, key, ownerId, reason }: LockLost): string => {
+  const why = {
+    Expired: "no renewal was confirmed in time, so another holder may have the lock by now",
+    Taken: "the backend reports that another holder has the lock",
+    Gone: "the backend reports that the lock is no longer held: an operator broke it, or the server lost its data",
+    Released: "it was released while still in use",
+    BackendClosed: "the layer of its backend was closed too early: provide it around everything that uses its locks"
+  }[reason]
+  return `lease ${ownerId} of lock ${JSON.stringify(key)} was lost: ${detail ?? why}`
 }
 
 /**

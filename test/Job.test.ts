@@ -1,7 +1,7 @@
 /** Jobs: one run for each tick over all machines, bounded, seen. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Exit, Fiber, Layer, Logger, Option, References, Schedule, Scope } from "effect"
-import { Job, Lock, LockBackend } from "effect-lock"
+import { Job, Lock, LockBackend, Permits } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { start, unreachable } from "./backends.ts"
@@ -305,5 +305,18 @@ describe("Job.assertGuarded", () => {
       assert.strictEqual(Option.getOrThrow(lease).key, "k")
       const error = yield* Effect.flip(on(Job.assertGuarded("k")))
       assert.instanceOf(error, Job.NotGuarded)
+    }))
+
+  it.effect("fails under a part that others can hold too, and passes under all permits", () =>
+    Effect.gen(function*() {
+      const { on } = yield* machine(Memory.makeStoreUnsafe())
+      const check = Job.assertGuarded("k")
+      const permits = Permits.make("k", 5)
+      for (const shared of [Lock.guardRead(check, "k"), permits.withPermit(check), permits.withPermits(4)(check)]) {
+        assert.instanceOf(yield* Effect.flip(on(shared)), Job.NotGuarded)
+      }
+      for (const alone of [permits.withPermits(5)(check), Permits.make("k", 1).withPermit(check)]) {
+        assert.strictEqual((yield* on(alone)).key, "k")
+      }
     }))
 })

@@ -7,6 +7,7 @@ import {
   LockBackendError,
   type LockContended,
   LockDefaults,
+  Permits,
   withLock,
   withLockIfAvailable
 } from "effect-lock"
@@ -387,6 +388,60 @@ describe("waiting for oneself", () => {
       assert.deepInclude(yield* leased.pipe(Effect.flip, provide), self)
       const scoped = Lock.scoped(Effect.andThen(withLock("k"), Effect.scoped(withLock("k"))))
       assert.deepInclude(yield* scoped.pipe(Effect.flip, provide), self)
+    }))
+
+  const permits = Permits.make("k", 3)
+  const asks = {
+    "Lock.guard": Lock.guard(Effect.void, "k"),
+    "Lock.guardAll": Lock.guardAll(Effect.void, ["j", "k"]),
+    "Lock.guard in the guard of another lock": Effect.void.pipe(Lock.guard("k"), Lock.guard("j")),
+    "withLock in the guard of another lock": Lock.guard(withLock("k"), "j")
+  }
+  const takes = {
+    withLock: withLock("k"),
+    withReadLock: Lock.withReadLock("k"),
+    takeScoped: permits.takeScoped(1),
+    "withLock in the guard of another lock": Lock.guard(withLock("k"), "j")
+  }
+  /** The error, or `undefined` if it still waits after a minute. */
+  const refusalOf = <A, E>(program: Effect.Effect<A, E, LockBackend | Scope.Scope>) =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const fiber = yield* program.pipe(Effect.scoped, Effect.flip, provide, Effect.forkChild(start))
+      yield* TestClock.adjust("1 minute")
+      return yield* fiber.pollUnsafe() ?? Effect.as(Fiber.interrupt(fiber), undefined)
+    })
+  for (const [taken, take] of Object.entries(takes)) {
+    it.effect(`in the plain scope of ${taken}`, () =>
+      Effect.gen(function*() {
+        for (const [asked, ask] of Object.entries(asks)) {
+          assert.deepInclude(yield* refusalOf(Effect.andThen(take, ask)), self, asked)
+        }
+      }))
+  }
+
+  it.effect("a reader or a permit in the plain scope of the whole lock", () =>
+    Effect.gen(function*() {
+      for (const ask of [Lock.guardRead(Effect.void, "k"), permits.withPermit(Effect.void)]) {
+        assert.deepInclude(yield* refusalOf(Effect.andThen(withLock("k"), ask)), self)
+      }
+    }))
+
+  it.effect("not in a plain scope for a fiber that was forked, or for detached code, which wait for an early release", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const again = Lock.guard(Effect.void, "k")
+      const forked = Effect.flatMap(Effect.forkChild(again), Fiber.join)
+      for (const ask of [forked, Lock.guard(forked, "j"), Lock.detached(again), Lock.detached(withLock("k"))]) {
+        const program = Effect.gen(function*() {
+          const lease = yield* withLock("k")
+          yield* Effect.forkChild(Effect.delay(lease.release, "1 second"))
+          yield* ask
+        })
+        const fiber = yield* program.pipe(Effect.scoped, provide, Effect.forkChild(start))
+        yield* TestClock.adjust("1 second")
+        yield* Fiber.join(fiber)
+      }
     }))
 
   it.effect("not for a bounded wait, another key, another backend, or detached work", () =>

@@ -41,6 +41,19 @@ describe("a lease is handed over", () => {
       assert.isTrue(next._tag === "Acquired" && tokenOf(next) > got[9]!.token)
     }))
 
+  it.effect("also to a caller with a short maxHold, which keeps its place in the line", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const order: Array<number> = []
+      const callers = [{}, { maxHold: "2 seconds" } as const, {}].map((options, index) =>
+        Lock.guard(Effect.map(Effect.sleep("5 millis"), () => order.push(index)), "k", options)
+      )
+      const all = yield* provide(Effect.all(callers, { concurrency: "unbounded" })).pipe(Effect.forkChild(start))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(all)
+      assert.deepStrictEqual([order, asked(sent)], [[0, 1, 2], "acquire release"])
+    }))
+
   it.effect("at most for a while, so that other processes get it too", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()

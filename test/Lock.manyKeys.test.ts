@@ -1,10 +1,10 @@
 /** Several locks at once: all of some keys, or any one of them. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Logger, Option } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger, Option, type Scope } from "effect"
 import { type Lease, Lock, LockBackend, LockContended, type LockOptions, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { start, steal } from "./backends.ts"
+import { backend, start, steal } from "./backends.ts"
 
 /** Programs that share a store, as processes share a server. */
 const programs = (count: number) =>
@@ -18,6 +18,21 @@ const programs = (count: number) =>
         holders: (key: string) => service.inspect({ key, budget: service.capabilities.minTtl })
       })))
   })
+
+describe("keys that are no list", () => {
+  it.effect("are refused, also a string, which would be taken for its characters", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      for (const keys of ["account/7", "a", "", Object("account/7"), 7, { key: "a" }, undefined, null]) {
+        for (const ask of [Lock.guardAll(Effect.void, keys), Lock.withLocks(keys), Lock.withLockOfAny(keys)]) {
+          const error = yield* Effect.flip(provide(Effect.asVoid<unknown, Error, LockBackend | Scope.Scope>(ask)))
+          assert.include<object>(error, { _tag: "InvalidLockRequest", field: "keys" })
+          assert.include(error.message, "put a single key in brackets")
+        }
+      }
+      assert.isEmpty(sent)
+    }))
+})
 
 describe("the locks of all keys", () => {
   it.effect("are taken in one order, so that nobody waits in a circle, and released together", () =>

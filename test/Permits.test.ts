@@ -353,6 +353,24 @@ describe("a caller that would wait for itself is told at once", () => {
     }))
 })
 
+describe("a reader that does not wait", () => {
+  it.effect("does not overtake a writer that waits in its process, behind a reader that is not answered yet", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), request.willWait ? 20 : 0)
+      }))
+      const hasty = provide(Lock.guardReadIfAvailable(Effect.void, "k"))
+      const reader = yield* fork(provide(Lock.guardRead(Effect.void, "k")))
+      assert.isTrue(Option.isSome(yield* hasty))
+      const writer = yield* fork(provide(Lock.guard(Effect.void, "k")))
+      assert.isTrue(Option.isNone(yield* hasty))
+      yield* Fiber.interrupt(writer)
+      assert.isTrue(Option.isSome(yield* hasty))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(reader)
+    }))
+})
+
 describe("nothing is sent", () => {
   const wrong: ReadonlyArray<readonly [field: string, limit: unknown, permits: unknown, options?: object]> = [
     ...[0, -1, 1.5, NaN, Infinity, 1_000_001, "5", undefined, null].map((limit) => ["limit", limit, 1] as const),

@@ -10,7 +10,7 @@ import * as KeyValueStore from "./KeyValueStore.ts"
 
 const program = Effect.gen(function*() {
   for (const turn of ["first", "second"]) {
-    yield* Effect.scoped(Effect.gen(function*() {
+    yield* Lock.scoped(Effect.gen(function*() {
       const lease = yield* withLock("invoices/2026-11", { metadata: { turn } })
       const [holder] = yield* Lock.inspect("invoices/2026-11")
       yield* Console.log(`held by the ${holder?.metadata["turn"]}, token ${Option.getOrThrow(lease.fencingToken)}`)

@@ -21,7 +21,7 @@ const move = (from: string, to: string, amount: number) =>
 const cards = ["gpu-0", "gpu-1"]
 let [running, peak] = [0, 0]
 
-const render = Effect.scoped(Effect.gen(function*() {
+const render = Lock.scoped(Effect.gen(function*() {
   const { key } = yield* Lock.withLockOfAny(cards)
   peak = Math.max(peak, ++running)
   yield* Effect.sleep("5 millis")

@@ -94,7 +94,7 @@ class Acquisition {
       return this.attemptAt(this.calledAt)
     }
     if (this.wait <= 0) {
-      if (place.part === undefined || queue.grant !== undefined || queue.isTurnRefused) return this.waitForRelease
+      if (place.part === undefined || queue.holdsBackParts) return this.waitForRelease
       // A part may fit alongside others, so it asks out of turn. A private queue keeps its replies from the waiters.
       this.queue = LocalQueue.of(new Map(), queue.key)
       return this.attemptAt(this.calledAt)
@@ -166,7 +166,8 @@ class Acquisition {
   // The process may have been paused since the hand-over. With too little trust left, release and start again.
   private handedOver(lease: HeldLease): Outcome {
     const { request, place, restore } = this
-    if (lease.remainingMillis() >= Lease.leastTrustOfGrant(request.options.ttl)) return Effect.succeed(lease)
+    const now = request.timer.now()
+    if (lease.remainingMillis(now) > 0 && lease.grant.renewal.isFresh(now)) return Effect.succeed(lease)
     return Effect.flatMap(lease.release, () => {
       this.received = undefined
       const wait = Math.max(place.until - this.monotonic(), 0)
@@ -217,6 +218,8 @@ class Acquisition {
 
   private onAcquired(reply: Acquired, sentAt: Lease.Stamp): Outcome {
     const { request, ownerId, place, unanswered } = this
+    // The backend began to close while the attempt was in flight: no work may start now.
+    if (request.instance.isClosed) return Effect.fail(closedError(this.call.backend, "acquire", request.key))
     const now = request.timer.now()
     const queue = place.state === "turn" ? this.queue : LocalQueue.of(request.instance.queues, request.key)
     const grant = new Grant(request, queue, place, { reply, ownerId, sentAt, unanswered }, now)

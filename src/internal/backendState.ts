@@ -224,8 +224,7 @@ export class BackendState {
       const quiet = Effect.sync(() => {
         for (const timer of this.timers) if (timer.size === 0) timer.disarm()
       })
-      // An attempt that was in flight may have become a grant meanwhile, so release again.
-      return Effect.andThen(Effect.andThen(Effect.andThen(released, idle), released), quiet)
+      return Effect.andThen(Effect.andThen(released, idle), quiet)
     })
   }
 }

@@ -23,7 +23,7 @@ export const guarded = <A, E, R>(
 ): Effect.Effect<A, E | LockLost, R> =>
   Effect.uninterruptibleMask((restore) =>
     Effect.flatMap(
-      Effect.forkChild(Effect.provideService(effect, CurrentRegion, region), { startImmediately: true }),
+      Effect.forkChild(inRegion(effect, region), { startImmediately: true }),
       (child): Effect.Effect<A, E | LockLost> => {
         const exit = child.pollUnsafe()
         if (exit !== undefined) return result(exit, trusted, false)
@@ -43,6 +43,12 @@ export const guarded = <A, E, R>(
       }
     )
   )
+
+const inRegion = <A, E, R>(effect: Effect.Effect<A, E, R>, region: Region): Effect.Effect<A, E, R> =>
+  Effect.withFiber((child) => {
+    region.fiberId = child.id
+    return Effect.provideService(effect, CurrentRegion, region)
+  })
 
 const result = <A, E>(exit: Exit.Exit<A, E>, trusted: Trusted, stopped: boolean): Effect.Effect<A, E | LockLost> => {
   // If the effect failed before the loss was noticed, its own failure is more informative.

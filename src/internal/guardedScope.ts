@@ -5,46 +5,19 @@ import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import type { LockLost } from "../LockError.ts"
 import { guarded } from "./guard.ts"
-import { CurrentRegion, leave, type Region, regionIn, type Trusted } from "./region.ts"
+import { leave, type Region, regionIn, type Trusted } from "./region.ts"
 
 /** Runs an effect in a new scope, which is also a region. */
 export const guardedScope = <A, E, R>(
   effect: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | LockLost, Exclude<R, Scope.Scope>> =>
   Effect.withFiber((fiber) => {
-    const around = fiber.getRef(CurrentRegion)
     let region: Region | undefined
     const inside = Effect.scopedWith((scope) => {
-      const leases = new Set<Trusted>()
-      let stop: (() => void) | undefined
-      const lost = (): LockLost | undefined => {
-        for (const lease of leases) {
-          const loss = lease.loss()
-          if (loss !== undefined && loss.reason !== "Released") return loss
-        }
-        return undefined
-      }
-      region = regionIn(around, {
-        scope,
-        leases,
-        join: (lease) => {
-          leases.add(lease)
-          lease.watch(() => {
-            if (lost() === undefined) leases.delete(lease)
-            else stop?.()
-          })
-        }
-      })
-      return guarded(Scope.provide(effect, scope), region, {
-        watch: (f) => {
-          stop = f
-          if (lost() !== undefined) f()
-          return () => {
-            stop = undefined
-          }
-        },
-        loss: lost
-      })
+      const leases = new WatchedLeases()
+      ofScopes.set(scope, leases)
+      region = regionIn(fiber, new Set(), scope)
+      return guarded(Scope.provide(effect, scope), region, leases)
     })
     // Leave the region only after the scope has closed: its finalizers still hold the leases.
     return Effect.onExitPrimitive(inside, () => {
@@ -52,3 +25,48 @@ export const guardedScope = <A, E, R>(
       return undefined
     })
   })
+
+/** The leases that `scope` watches; `undefined` unless it is the scope of a `Lock.scoped`. */
+export const watchedBy = (scope: Scope.Scope): WatchedLeases | undefined => ofScopes.get(scope)
+
+/** The leases of one scope. They are trusted until one is lost; a release is no loss. */
+export class WatchedLeases implements Trusted {
+  private readonly leases = new Set<Trusted>()
+  private stop: (() => void) | undefined
+
+  add(lease: Trusted): void {
+    this.leases.add(lease)
+    lease.watch(() => {
+      if (lossOf(lease) === undefined) this.leases.delete(lease)
+      else this.stop?.()
+    })
+  }
+
+  watch(stop: () => void): () => void {
+    this.stop = stop
+    if (this.loss() !== undefined) stop()
+    return () => {
+      this.stop = undefined
+    }
+  }
+
+  loss(): LockLost | undefined {
+    for (const lease of this.leases) {
+      const loss = lossOf(lease)
+      if (loss !== undefined) return loss
+    }
+    return undefined
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Kept by scope and not in the context: detached code, and any fiber that is given the scope, can acquire into it.
+const ofScopes = new WeakMap<Scope.Scope, WatchedLeases>()
+
+const lossOf = (lease: Trusted): LockLost | undefined => {
+  const loss = lease.loss()
+  return loss?.reason === "Released" ? undefined : loss
+}

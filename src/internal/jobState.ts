@@ -19,7 +19,7 @@ import type { BackendState } from "./backendState.ts"
 import type { HeldLease } from "./heldLease.ts"
 import type { Job } from "./jobOptions.ts"
 import { messageOf } from "./jobSchedule.ts"
-import { heldBy } from "./request.ts"
+import { heldAloneBy } from "./request.ts"
 import { annotate } from "./spans.ts"
 import { type Level, loggerFor } from "./telemetry.ts"
 
@@ -125,7 +125,7 @@ export class JobState {
 /** Leaves a tick to the lock's holder. */
 export const skipTick = ({ atMostFor, instance, key }: Job, { holders }: LockContended): Effect.Effect<void> =>
   Effect.withFiber((fiber) => {
-    const isOurs = heldBy(instance, key, fiber) !== undefined
+    const isOurs = heldAloneBy(instance, key, fiber) !== undefined
     return JobState.of(instance).skipped(fiber, key, holders[0], isOurs, atMostFor)
   })
 

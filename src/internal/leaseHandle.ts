@@ -64,10 +64,7 @@ export class LeaseHandle implements Lease.Lease {
   }
 
   get lost(): Effect.Effect<never, LockLost> {
-    return Effect.callback<never, LockLost>((resume) => {
-      const stop = this.held.watch(() => resume(Effect.fail(this.held.loss()!)))
-      return Effect.sync(stop)
-    })
+    return this.held.lost
   }
 
   get check(): Effect.Effect<void, LockLost> {
@@ -82,11 +79,7 @@ export class LeaseHandle implements Lease.Lease {
   }
 
   get guard(): <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.Effect<A, E | LockLost, R> {
-    return (effect) =>
-      Effect.suspend(() => {
-        const lost = this.held.loss()
-        return lost === undefined ? this.held.guard(effect) : Effect.fail(lost)
-      })
+    return (effect) => this.held.guard(effect)
   }
 
   get renew(): Effect.Effect<void, LockLost | LockBackendError> {

@@ -4,11 +4,12 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Predicate from "effect/Predicate"
 import * as Random from "effect/Random"
 import * as Result from "effect/Result"
 import * as Scope from "effect/Scope"
 import { type Lease, monotonic as now, roundOff } from "../Lease.ts"
-import { InvalidLockRequest, LockContended } from "../LockError.ts"
+import { invalid, InvalidLockRequest, LockContended } from "../LockError.ts"
 import { invalidKey } from "../LockName.ts"
 import { type LockOptions, type ResolvedOptions, resolveDuration } from "../LockOptions.ts"
 import type { AcquireError } from "./acquire.ts"
@@ -33,20 +34,21 @@ export type Resolve<R> = (
 ) => Effect.Effect<ResolvedOptions, TakeError, R>
 
 /**
- * Takes all `keys` one by one, in the same order in every process, so that callers can't deadlock. `wait` is one budget
- * for all. If one lock fails, the others are released at once.
+ * Takes all `keys` into `scope`, one by one, in the same order in every process, so that callers can't deadlock. `wait`
+ * is one budget for all. If one lock fails, the others are released at once.
  */
 export const takeAll = <R>(
   take: Take<R>,
   resolve: Resolve<R>,
   keys: Iterable<string>,
-  options: LockOptions | undefined
-): Effect.Effect<ReadonlyArray<Lease>, TakeError, R | Scope.Scope> =>
+  options: LockOptions | undefined,
+  scope: Scope.Scope
+): Effect.Effect<ReadonlyArray<Lease>, TakeError, R> =>
   Effect.uninterruptibleMask((restore) =>
     Effect.gen(function*() {
       const names = yield* namesOf(keys)
       const { wait } = yield* resolve("all", names, options)
-      const own = Scope.forkUnsafe(yield* Effect.scope)
+      const own = Scope.forkUnsafe(scope)
       const since = yield* now
       const until = since + wait
       const all = Effect.forEach(names, (key) =>
@@ -130,10 +132,16 @@ const mayContinue = (error: TakeError): boolean =>
 // Sorted by code units, never by locale: every machine must get the same order.
 const namesOf = (keys: Iterable<string>): Effect.Effect<ReadonlyArray<string>, InvalidLockRequest> =>
   Effect.suspend(() => {
+    // A string is an `Iterable<string>` too, of its characters.
+    if (typeof keys === "string" || keys instanceof String || !Predicate.isIterable(keys)) {
+      return Effect.fail(
+        invalid("keys", keys, "a list of keys, such as [\"a\", \"b\"]; put a single key in brackets too")
+      )
+    }
     const names = [...new Set(keys)]
     for (const name of names) {
-      const invalid = invalidKey(name)
-      if (invalid !== undefined) return Effect.fail(invalid)
+      const wrong = invalidKey(name)
+      if (wrong !== undefined) return Effect.fail(wrong)
     }
     return names.length === 0
       ? Effect.fail(new InvalidLockRequest({ field: "keys", received: "none", allowed: "one or more" }))

@@ -1,12 +1,13 @@
 /**
- * Tracks which leases the running code holds. Guards and `Lock.scoped` provide this, to detect a caller that would wait
- * for itself, and to interrupt a region whose lease is lost.
+ * Tracks which leases the running code holds. Guards and `Lock.scoped` provide this, for `Lock.current` and to detect a
+ * caller that would wait for itself.
  */
 import * as Context from "effect/Context"
+import type * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
 import type { LockLost } from "../LockError.ts"
 
-/** What a region watches: a lease, or several, whose trust ends. */
+/** What a guard watches: a lease, or several, whose trust ends. */
 export interface Trusted {
   /** Calls `stop` when trust ends, or at once if it has. Returns a function that unsubscribes. */
   watch(stop: () => void): () => void
@@ -17,25 +18,39 @@ export interface Trusted {
 /** Code that runs while it holds `leases`, inside `outer`. Fibers that outlive a region keep it in their context. */
 export interface Region {
   outer: Region | undefined
-  /** The scope that belongs to the region, if it has one: leases acquired into it join the region. */
+  /** The scope that belongs to the region, if it has one. */
   readonly scope: Scope.Scope | undefined
   readonly leases: Set<Trusted>
-  readonly join: ((lease: Trusted) => void) | undefined
+  /** The fiber that runs the region's code, and the caller that waits for it: see `callerOf`. */
+  fiberId: number
+  readonly callerId: number
+  /** The region of the innermost `Lock.detached` around it. */
+  detached: Region | undefined
   isOver: boolean
 }
 
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
 /**
- * A new region inside `around`. Finished regions are unlinked, or a daemon that restarts itself would keep them all.
+ * A new region inside that of `fiber`. Finished regions are unlinked, or a daemon that restarts itself would keep them
+ * all.
  */
-export const regionIn = (
-  around: Region | undefined,
-  of: { readonly scope?: Scope.Scope; readonly leases: Set<Trusted>; readonly join?: (lease: Trusted) => void }
-): Region => {
-  const region: Region = { outer: around, scope: of.scope, leases: of.leases, join: of.join, isOver: false }
+export const regionIn = (fiber: AnyFiber, leases: Set<Trusted>, scope?: Scope.Scope): Region => {
+  const outer = fiber.getRef(CurrentRegion)
+  const [fiberId, callerId] = [fiber.id, callerOf(fiber, outer)]
+  const region: Region = { outer, scope, leases, fiberId, callerId, detached: outer?.detached, isOver: false }
   // Check the whole chain: a scope begins before it waits for a lease, and outer regions may have ended since.
   for (let each: Region | undefined = region; each !== undefined; each = each.outer) {
     while (each.outer?.isOver === true) each.outer = each.outer.outer
   }
+  return region
+}
+
+/** A region that holds nothing of what `fiber` holds. */
+export const detachedFrom = (fiber: AnyFiber): Region => {
+  const region = regionIn(fiber, new Set())
+  region.outer = undefined
+  region.detached = region
   return region
 }
 
@@ -51,6 +66,13 @@ export const CurrentRegion: Context.Reference<Region | undefined> = Context.Refe
   { defaultValue: () => undefined }
 )
 
+/**
+ * The id of the fiber as its user sees it. A guard runs its effect in a child fiber and waits for it, so the two are one
+ * caller.
+ */
+export const callerOf = (fiber: AnyFiber, region = fiber.getRef(CurrentRegion)): number =>
+  region?.fiberId === fiber.id ? region.callerId : fiber.id
+
 /** Whether code in `region` holds a lease for which `is` is true. */
 export const holds = (region: Region | undefined, is: (lease: Trusted) => boolean): boolean => {
   for (let each = region; each !== undefined; each = each.outer) {
@@ -61,10 +83,10 @@ export const holds = (region: Region | undefined, is: (lease: Trusted) => boolea
   return false
 }
 
-/** The region whose own scope is `scope`, from the innermost outwards. */
+/** The region that holds a lease which code in `region` has acquired into the scope of a `Lock.scoped`. */
 export const ofScope = (region: Region | undefined, scope: Scope.Scope): Region | undefined => {
   for (let each = region; each !== undefined; each = each.outer) {
     if (each.scope === scope) return each
   }
-  return undefined
+  return region?.detached
 }

@@ -112,6 +112,11 @@ export const loss: Effect.Effect<Section, never, Scope.Scope> = Effect.gen(funct
       const [holder] = yield* real.inspect({ key, budget })
       yield* real.break!({ key, ownerId: holder!.ownerId, now: true, budget })
     })
+  const unguarded = yield* Effect.gen(function*() {
+    const made = yield* backend()
+    const work = Effect.all([withLock(key), broken(made), TestClock.adjust("1 minute")])
+    return (yield* logged(made.provide(Effect.scoped(work)))).lines.join("\n")
+  })
   return [
     ["no renewal was answered until the ttl was over", yield* losing(() => Effect.void, {}, silent)],
     ["it is not renewed", yield* losing(() => Effect.void, { renewEvery: false })],
@@ -119,7 +124,8 @@ export const loss: Effect.Effect<Section, never, Scope.Scope> = Effect.gen(funct
     ["another holder has it now", yield* losing(({ real }) => steal(real, key))],
     ["an operator broke it, or the server forgot it", yield* losing(broken)],
     ["it was already released", released],
-    ["the layer was already closed", closed]
+    ["the layer was already closed", closed],
+    ["the log line if it was taken under Effect.scoped", unguarded]
   ] as const
 }).pipe(Effect.orDie)
 
@@ -192,12 +198,18 @@ export const requests: Effect.Effect<Section, never, Scope.Scope> = Effect.gen(f
       (error): Said => [situation, error]
     ))
   const noOwner = yield* Effect.flip(Lock.break(key, "").pipe(provide))
+  const noList = yield* Effect.flip(Lock.guardAll(work, key).pipe(provide))
   const warned = yield* Effect.forEach(odd, ([situation, options]) =>
     Effect.map(
       logged(Effect.scoped(withLock(key, options)).pipe(provide)),
       ({ lines }): Said => [situation, lines.join("\n")]
     ))
-  return [...locked, ["breaking a lock with an empty owner id", noOwner], ...warned]
+  return [
+    ...locked,
+    ["breaking a lock with an empty owner id", noOwner],
+    ["one key where a list is wanted", noList],
+    ...warned
+  ]
 }).pipe(Effect.orDie)
 
 /** Errors and log lines about a backend that misbehaves. */
