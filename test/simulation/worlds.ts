@@ -5,6 +5,8 @@ import * as File from "effect-lock/layers/File"
 import { Simulation } from "effect-lock/testing"
 import { fileMixes, fileModel } from "./fileModel.ts"
 import * as Parts from "./parts/simulate.ts"
+import { check, storyOf } from "./programs/check.ts"
+import type { Program } from "./programs/program.ts"
 import { recordsMixes, recordsModel } from "./recordsModel.ts"
 import { simulateParts } from "./recordsParts.ts"
 import { redisMixes } from "./redisMixes.ts"
@@ -15,7 +17,7 @@ export interface Simulated {
   /** What the processes share; the model server unless it is given. */
   readonly model?: Simulation.Options["model"]
   /** Makes its histories instead of `Simulation.simulate`, with callers and a judge of its own. */
-  readonly simulate?: (seed: number, options: Shape) => Simulation.Outcome
+  readonly simulate?: (seed: number, options: Shape) => Outcome
   /** How much of it a test does: a step on a disk each costs more than a request to a server. */
   readonly share: number
   /** `false`: only `npm run test:full` and `npm run sim` run it. */
@@ -24,6 +26,35 @@ export interface Simulated {
 
 /** How large a history is, and whether it is kept in words. */
 export type Shape = Pick<Simulation.Options, "processes" | "rounds" | "keepHistory">
+
+/** What every world tells of a history. */
+export interface Outcome {
+  readonly violations: ReadonlyArray<{ readonly oracle: string; readonly at?: number; readonly detail: string }>
+  readonly faults: ReadonlyArray<unknown>
+  readonly counts: Pick<Simulation.Counts, "acquired" | "trustedWrites" | "lost">
+  readonly history: ReadonlyArray<string>
+}
+
+/** A generated program has its size and its faults in it. */
+const programsOn = (backend: Program["backend"]): Simulated => ({
+  mix: {},
+  share: 0.5,
+  isSampled: false,
+  simulate: (seed, { keepHistory }) => {
+    const verdict = check(seed, backend, keepHistory)
+    const { history: { faults, holdings, works }, violation } = verdict
+    return {
+      violations: violation === undefined ? [] : [{ oracle: violation.rule, detail: violation.detail }],
+      faults,
+      counts: {
+        acquired: holdings.length,
+        trustedWrites: works.length,
+        lost: holdings.filter(({ loss }) => loss).length
+      },
+      history: storyOf(verdict)
+    }
+  }
+})
 
 const files = fileModel(File.make)
 
@@ -44,11 +75,13 @@ export const worlds: Readonly<Record<string, Simulated>> = Object.fromEntries([
     const simulate = (seed: number, shape: Shape) => Parts.simulate(seed, each, shape)
     const isSampled = name === "redis/healthy" || name === "redis/everything"
     return [name.replace("redis/", "redis-parts/"), { mix: each.mix, simulate, share: 0.1, isSampled }] as const
-  })
+  }),
+  ["programs/memory", programsOn("memory")],
+  ["programs/records", programsOn("records")]
 ])
 
 /** One history of the world of that name. */
-export const historyOf = (name: string, seed: number, shape: Shape): Simulation.Outcome => {
+export const historyOf = (name: string, seed: number, shape: Shape): Outcome => {
   const { mix, model, simulate } = worlds[name]!
   return simulate === undefined ? Simulation.simulate(seed, mix, { ...shape, model }) : simulate(seed, shape)
 }
@@ -60,7 +93,9 @@ export const reportOf = (name: string, seed: number, { processes = 3, rounds = 3
   const { history, violations } = simulate(seed, { processes, rounds, keepHistory: true })
   return [
     `seed ${seed} of ${name}, ${processes} processes x ${rounds} rounds, fails:`,
-    ...violations.map(({ at, detail, oracle }) => `  ${oracle} at ${at.toFixed(3)} ms: ${detail}`),
+    ...violations.map(({ at, detail, oracle }) =>
+      `  ${oracle}${at === undefined ? "" : ` at ${at.toFixed(3)} ms`}: ${detail}`
+    ),
     `replay: npm run sim -- --seed ${seed} --mix ${name} --processes ${processes} --rounds ${rounds}`,
     "what happened:",
     ...history

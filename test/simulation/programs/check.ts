@@ -1,0 +1,26 @@
+/**
+ * From a seed to a verdict: generates a program, runs it, judges it, and shrinks it if it fails.
+ */
+import type { Stage } from "./caller.ts"
+import { generate } from "./generate.ts"
+import { judge, type Violation } from "./judge.ts"
+import { type Program, textOf } from "./program.ts"
+import { run } from "./run.ts"
+import { shrink } from "./shrink.ts"
+
+/** A run and the first rule that it breaks. If there is one, the run is that of the smallest program that breaks it. */
+export interface Verdict extends Stage {
+  readonly violation: Violation | undefined
+}
+
+export const check = (seed: number, backend: Program["backend"], keepHistory = false): Verdict => {
+  const stage = run(generate(seed, backend), keepHistory)
+  const [first] = judge(stage.history)
+  if (first === undefined) return { ...stage, violation: undefined }
+  const violationOf = ({ history }: Stage) => judge(history).find(({ rule }) => rule === first.rule)
+  const smallest = run(shrink(stage.program, (each) => violationOf(run(each)) !== undefined), true)
+  return { ...smallest, violation: violationOf(smallest) }
+}
+
+/** The program, and what happened in it, as far as that was kept. */
+export const storyOf = ({ program, world }: Stage): ReadonlyArray<string> => [textOf(program), ...world.history ?? []]
