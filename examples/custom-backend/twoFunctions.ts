@@ -17,7 +17,8 @@ function row<A>(sql: string, ...values: Array<string>) {
 
 export const store: Records.Store = {
   tellsAge: true,
-  read: (name) => row(`SELECT text, version, ${now} - at AS age FROM locks WHERE name = ?`, name),
+  clockResolution: 1,
+  read: (name) => row(`SELECT text, version, ${now} - at AS age, at AS writtenAt FROM locks WHERE name = ?`, name),
   write: (name, text, version) => {
     const create = `INSERT OR IGNORE INTO locks (text, version, name, at) VALUES (?, ?, ?, ${now})`
     const replace = `UPDATE locks SET text = ?, version = ?, at = ${now} WHERE name = ? AND version = ?`

@@ -127,7 +127,8 @@ const open = Effect.fnUntraced(function*({ client, connectionString, container, 
     const found = yield* send(download, ({ code }) => code === "BlobNotFound")
     if (found === undefined) return undefined
     const text = yield* Requests.textOf(found.readableStreamBody)
-    return { text, version: found.etag ?? "", age: Requests.ageByDates(found.date, found.lastModified) }
+    const { date, etag = "", lastModified } = found
+    return { text, version: etag, age: Requests.ageByDates(date, lastModified), writtenAt: Number(lastModified) }
   })
   const write = (name: string, text: string, version: string | undefined) => {
     const bytes = new TextEncoder().encode(text)
@@ -156,6 +157,7 @@ const open = Effect.fnUntraced(function*({ client, connectionString, container, 
     )
   return {
     tellsAge: true,
+    clockResolution: Requests.dateResolution,
     isConditional: true,
     read,
     write,

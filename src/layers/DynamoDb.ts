@@ -172,6 +172,7 @@ const open = Effect.fnUntraced(function*({ client, options = {}, table: TableNam
     })
   return {
     tellsAge: true,
+    clockResolution: 1000,
     isConditional: true,
     ready: () => ready,
     read,
@@ -200,7 +201,8 @@ const storedOf = ({ at, name, text, version }: Item, date: number) => ({
   text: text?.S ?? "",
   version: version?.S ?? "",
   // Writer and reader may get their dates from servers that are a second apart.
-  age: date - Number(at?.S) - 1000
+  age: date - Number(at?.S) - 1000,
+  writtenAt: Number(at?.S)
 })
 
 const conditionOf = (version: string | undefined) =>

@@ -107,27 +107,60 @@ export const storeLaws = (store: Records.TextStore): ReadonlyArray<Law> => {
         yield* entry.has(yield* entry.put(undefined))
       }
     }),
-    law("store/age", "the age restarts with each write, grows, and is never too high", function*(probe) {
-      const entry = yield* entryOf(probe, store)
-      const { expirySlack } = probe.environment
-      // More than a second, so that a clock with whole seconds ticks.
-      const step = Duration.divideUnsafe(Duration.sum(probe.oddTtl, expirySlack), 8)
-      let last: Text | undefined
-      for (let round = 0; round < 2; round++) {
-        const sentAt = yield* probe.elapsed
-        last = yield* entry.put(last)
-        let age = NaN
-        for (let steps = 0; steps <= 8; steps++) {
-          if (steps > 0) yield* probe.pass(step)
-          age = (yield* entry.read)?.age ?? NaN
-          // Clocks differ a little in rate and resolution, which the holder's safety margin covers.
-          const most = Math.ceil(((yield* probe.elapsed) - sentAt) * 1.01 + 5)
-          yield* probe.expect(!(age > most), `an age of at most ${most} ms`, shape(age))
+    law(
+      "store/age",
+      "the age restarts with each write, grows, and is too high by at most a constant",
+      function*(probe) {
+        const entry = yield* entryOf(probe, store)
+        // More than a second, so that a clock with whole seconds ticks.
+        const step = Duration.divideUnsafe(Duration.sum(probe.oddTtl, probe.environment.expirySlack), 8)
+        let last: Text | undefined
+        let excess: number | undefined
+        for (let round = 0; round < 2; round++) {
+          const sentAt = yield* probe.elapsed
+          last = yield* entry.put(last)
+          let age = NaN
+          for (let steps = 0; steps <= 8; steps++) {
+            if (steps > 0) yield* probe.pass(step)
+            age = (yield* entry.read)?.age ?? NaN
+            const passed = atMost((yield* probe.elapsed) - sentAt)
+            // A check finds a constant excess. Only with `writtenAt` does it also find the rounding.
+            excess ??= age > passed ? age + (store.clockResolution ?? 0) : 0
+            yield* probe.expect(!(age > passed + excess), `an age of at most ${passed + excess} ms`, shape(age))
+          }
+          const least = Duration.toMillis(probe.ttl)
+          yield* probe.expect(age >= least, `an age of at least ${least} ms`, shape(age))
+        }
+      },
+      () => store.tellsAge ? undefined : noAge
+    ),
+    law(
+      "store/written-at",
+      "writtenAt stays with its text, and is never further from another than the writes were",
+      function*(probe) {
+        const entry = yield* entryOf(probe, store)
+        const writtenAt = Effect.map(entry.read, (found) => found?.writtenAt ?? NaN)
+        const step = Duration.divideUnsafe(Duration.sum(probe.oddTtl, probe.environment.expirySlack), 8)
+        let sentAt = yield* probe.elapsed
+        let last = yield* entry.put(undefined)
+        const first = yield* writtenAt
+        yield* probe.expect(Number.isFinite(first), "writtenAt to be a number", shape(first))
+        let at = first
+        for (let steps = 0; steps < 8; steps++) {
+          yield* probe.pass(step)
+          const [earlier, earlierSentAt, again] = [at, sentAt, yield* writtenAt]
+          yield* probe.expect(again === earlier, `writtenAt to stay ${earlier}`, shape(again))
+          sentAt = yield* probe.elapsed
+          last = yield* entry.put(last)
+          const most = atMost((yield* probe.elapsed) - earlierSentAt) + (store.clockResolution ?? 0)
+          at = yield* writtenAt
+          yield* probe.expect(at - earlier <= most, `writtenAt to grow by at most ${most} ms`, shape(at - earlier))
         }
         const least = Duration.toMillis(probe.ttl)
-        yield* probe.expect(age >= least, `an age of at least ${least} ms`, shape(age))
-      }
-    }, () => store.tellsAge ? undefined : noAge),
+        yield* probe.expect(at - first >= least, `writtenAt to grow by at least ${least} ms`, shape(at - first))
+      },
+      () => store.tellsAge && store.clockResolution !== undefined ? undefined : "the store has no clockResolution"
+    ),
     law("store/remove", "remove needs the current version, and versions are not reused after it", function*(probe) {
       const entry = yield* entryOf(probe, store)
       const remove = ({ version }: Text) =>
@@ -196,6 +229,9 @@ type Text = Records.StoredText
 const noAge = "the store does not report an age"
 
 const needAge: ReadonlySet<string> = new Set(["expiry/inspect", "expiry/one-takes-over"])
+
+// Clocks differ a little in rate and resolution, which the holder's safety margin covers.
+const atMost = (elapsed: number): number => Math.ceil(elapsed * 1.01 + 5)
 
 const show = (found: Text | undefined): string =>
   found ? `${shape(found.text)} at version ${shape(found.version)}` : shape(found)

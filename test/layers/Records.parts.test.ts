@@ -370,7 +370,7 @@ describe("room for a waiting writer", () => {
 describe("one record", () => {
   it.effect("takes 100 holders and stays below 64,000 bytes, whatever their metadata", () =>
     Effect.gen(function*() {
-      const memory = new MemoryRecords()
+      const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
       yield* TestClock.adjust("20000 days")
       const [key, id] = ["\"".repeat(512), (index: number) => String(index).padStart(32, "0")]
       const a = yield* open(memory.store(), { permits: 1000, limit: 1_000_000 }, key, key)
@@ -384,6 +384,8 @@ describe("one record", () => {
         )
       )
       yield* TestClock.adjust("9 days")
+      // Another's write adds a time to every part.
+      yield* (yield* open(memory.store(), reader, key, key)).release(id(2000))
       const refusal = yield* a.ask(id(100), { willWait: true })
       assert(refusal._tag === "Held")
       assert.include(refusal.holders[0]!.metadata["full"], "at most 100 holders")

@@ -44,7 +44,7 @@ export const simulateParts = (seed: number, mix: Mix, options: Options = {}): Si
   const of: Surroundings = { world, faults, oracles, runs, network, mix, seed, rate }
   const judge = new Judge(of)
   const [limit, callers] = [2 + Math.floor(drawn() * 4), 1 + Math.floor(drawn() * 3)]
-  const [disagrees, isBeside, isBusy] = [drawn() < 0.3, drawn() < 0.3, drawn() < 0.5]
+  const [disagrees, isBeside, isBusy, isBrief] = [drawn() < 0.3, drawn() < 0.3, drawn() < 0.5, drawn() < 0.5]
   // One of the callers' processes, and the operator's.
   const isOld = ({ id }: Process) => isBeside && (id === processes - 1 || id === processes)
   const store = modelledStore(of, nature, ({ age, process, record }) => {
@@ -100,6 +100,10 @@ export const simulateParts = (seed: number, mix: Mix, options: Options = {}): Si
   world.run(mostSteps)
   if (acquired - healed > most) oracles.violated("liveness", `all permits were back after ${acquired - healed} ms`)
 
+  if (isBrief && !replacesTheDead(placeOf, processes + 3, judge, store, drawn() < 0.7 ? limit : undefined)) {
+    oracles.violated("liveness", "processes that try once did not replace a dead holder")
+  }
+
   const has = (kind: string) => faults.happened.some((fault) => fault.kind === kind)
   // Together they hide a sleep from both clocks, and no client can notice.
   const isHidden = has("suspend") && has("backward")
@@ -108,6 +112,44 @@ export const simulateParts = (seed: number, mix: Mix, options: Options = {}): Si
     ...{ seed, violations, faults: faults.happened, counts: oracles.counts, history: world.history ?? [] },
     ...{ messages: places.map(({ process }) => process.sent), hash: world.hash, steps: world.steps, millis: world.now }
   }
+}
+
+// A holder of one permit, or without a limit of the whole lock, renews for two ttls and dies. All the time, new processes
+// write the record or ask for all of the lock, once each. The judge sees if they come too early.
+const replacesTheDead = (
+  placeOf: (id: number) => ProcessBackend,
+  firstId: number,
+  judge: Judge,
+  store: ReturnType<typeof modelledStore>,
+  limit: number | undefined
+): boolean => {
+  const holder = placeOf(firstId)
+  const { world } = holder.of
+  judge.places = [holder]
+  let [id, diedAt, isReplaced] = [firstId, Infinity, false]
+  const once = (call: Call) =>
+    Effect.suspend(() => {
+      const place = placeOf(++id)
+      return Fiber.await(place.start(Effect.ignore(as(place, `brief${id}`, call))))
+    })
+  const all = Lock.guard(Effect.sync(() => isReplaced = diedAt < Infinity), key, { wait: 0 })
+  const one = limit === undefined ? all : Permits.make(key, limit, { wait: 0 }).withPermit(Effect.void)
+  // Each process that passes an age on loses the time of its own requests.
+  const isLate = () => world.now > diedAt + 2 * ttl + 1.05 * (store.lateForOneTry() ?? 0)
+  const visits = Effect.gen(function*() {
+    while (!isReplaced && !isLate()) {
+      yield* Effect.andThen(Effect.sleep(ttl / 3), Effect.andThen(once(one), once(all)))
+    }
+  })
+  const work = Effect.gen(function*() {
+    placeOf(++id).start(visits)
+    yield* Effect.onExit(Effect.sleep(2 * ttl), () => Effect.sync(() => diedAt = world.now))
+    holder.process.kill()
+  })
+  const held = limit === undefined ? Lock.guard(work, key) : Permits.make(key, limit).withPermit(work)
+  holder.start(Effect.ignore(as(holder, "mortal", held)))
+  world.run(mostSteps)
+  return isReplaced || store.lateForOneTry() === undefined
 }
 
 const watched = (service: LockBackend["Service"], judge: Judge): LockBackend["Service"] => {

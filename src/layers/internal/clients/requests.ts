@@ -111,9 +111,12 @@ export const textOf = (body: unknown): Effect.Effect<string, BackendReason> =>
     return Effect.ensuring(rest(""), Effect.sync(() => stream.destroy?.()))
   })
 
-/** An age from two HTTP dates. They are truncated to seconds, and may come from servers that are a second apart. */
+/** HTTP dates are truncated to seconds, and may come from servers that are a second apart. */
+export const dateResolution = 2000
+
+/** An age from two HTTP dates. A proxy may have replaced the first with its own. */
 export const ageByDates = (now: Date | number | undefined, modified: Date | undefined): number =>
-  Number(now) - Number(modified) - 2000
+  Number(now) - Number(modified) - dateResolution
 
 // -----------------------------------------------------------------------------
 // reasons

@@ -6,13 +6,15 @@
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import { constFalse } from "effect/Function"
 import * as Option from "effect/Option"
 import type { Acquired, AcquireRequest, Held, Lost, Renewed, RenewRequest } from "../../../LockBackend.ts"
 import type { BackendReason } from "../../../LockError.ts"
 import { firstToken } from "../tokenBlocks.ts"
 import * as Tombstones from "../tombstones.ts"
+import { check } from "./ages.ts"
 import { call, conflicts, maxRounds, proveCondition, put, readRecord, stamp } from "./call.ts"
-import { contended, held, lost, timeLeft } from "./expiry.ts"
+import { contended, held, lost, restamp, timeLeft } from "./expiry.ts"
 import * as Handle from "./handle.ts"
 import { refuseWhole } from "./parts.ts"
 import * as Record from "./record.ts"
@@ -31,12 +33,14 @@ export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect
         const { record = Record.unused(call), version } = found ?? {}
         const isOurs = record.state === "held" && record.ownerId === ownerId
         const isShared = Record.isShared(record)
+        if (!isOurs && seen !== undefined) seen = yield* check(call, seen, constFalse)
         const byParts = isShared && seen !== undefined ? yield* refuseWhole(call, seen, request) : undefined
-        const left = isOurs || isShared || seen === undefined ? 0 : yield* timeLeft(call, seen)
+        const left = isOurs || isShared || seen === undefined ? 0 : timeLeft(call, seen)
         const now = yield* stamp
         // Checked before each write: this owner id may have been released during the read.
         const isDead = Tombstones.has(locks.dead, ownerId, now.monotonic) || record.dead.includes(ownerId)
         if (left > 0 || byParts !== undefined || isDead) {
+          if (seen !== undefined) yield* restamp(call, seen)
           if (willWait) remember(locks.refused, ownerId, version)
           return left > 0 ? held(record, left) : byParts ?? contended
         }

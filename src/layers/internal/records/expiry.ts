@@ -2,7 +2,8 @@
  * How much longer a lease lasts. Either of two rules ends it, and neither compares the clocks of two processes.
  *
  * - By observation: this backend saw the same mark for a whole ttl, on its own clocks.
- * - By age: the store says that the record is older than its ttl. One read is enough.
+ * - By age: the store says that the record is older than its ttl, and a check confirms it (`ages.ts`). One attempt is
+ *   enough.
  *
  * A holder trusts its lease from before it sent its last write; both rules count from after that write. The takeover's
  * condition covers the time since the last read.
@@ -13,41 +14,40 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { Holder } from "../../../Holder.ts"
 import type { Held, Lost } from "../../../LockBackend.ts"
-import * as Observations from "../observations.ts"
 import { firstToken } from "../tokenBlocks.ts"
+import { leftAfter, observe, passedOn, silenceOf } from "./ages.ts"
 import { ask, type Call, type Seen } from "./call.ts"
 import type { LockRecord } from "./record.ts"
 import type { Locks } from "./state.ts"
+import type { Stored } from "./store.ts"
 
 /** Milliseconds until the lock may be taken; 0 or less if it may be now. */
-export const timeLeft = (call: Call, seen: Seen): Effect.Effect<number> =>
-  Effect.gen(function*() {
-    const { locks: { observations, store }, name } = call
-    const { age, record, version } = seen
-    if (record.state === "free") return 0
-    const observed = Observations.timeLeft(observations, name, observationOf(seen), record.ttl)
-    if (observed <= 0) return observed
-    // The store's clock was set back, so the record would not age until it catches up. A write gives it a new
-    // timestamp. Only once per mark: a store whose ages are always too low would otherwise keep a dead holder alive for
-    // ever.
-    if (age !== undefined && age < minAge && record.restamped !== record.mark) {
-      yield* Effect.ignore(ask(call, store.write(name, { ...record, restamped: record.mark }, version)))
-    }
-    return Math.min(observed, leftByAge(record, age))
-  })
+export const timeLeft = (call: Call, seen: Seen): number => {
+  if (seen.record.state === "free") return 0
+  observe(call.locks.observations, call.name, seen, seen.record)
+  return leftAfter(silenceOf(call.locks, call.name, seen, seen.record), seen.record)
+}
 
-/** Milliseconds until the lease ends by the store's clock. */
-export const leftByAge = (record: LockRecord, age: number | undefined): number =>
-  age === undefined ? Infinity : record.ttl - record.idle - Math.max(age, 0)
+/** Prepares a write to another owner's grant. The write resets the record's age, so the record keeps the silence. */
+export const aged = (call: Call, seen: Seen): LockRecord => {
+  observe(call.locks.observations, call.name, seen, seen.record)
+  return passedOn(seen, seen.record, silenceOf(call.locks, call.name, seen, seen.record).certain)
+}
 
-/** The holder that would block an attempt now, for display. Changes nothing. */
+/**
+ * Call after a refusal. If the store's clock was set back, the record would not age until it catches up, so a write gives
+ * it a new timestamp. Only once per mark: a store whose ages are always too low would otherwise keep a dead holder alive
+ * for ever.
+ */
+export const restamp = (call: Call, { age = 0, record, version }: Stored): Effect.Effect<void> =>
+  age < minAge && record.state !== "free" && record.restamped !== record.mark
+    ? Effect.ignore(ask(call, call.locks.store.write(call.name, { ...record, restamped: record.mark }, version)))
+    : Effect.void
+
+/** The holder that would probably block an attempt now, for display. Changes nothing. */
 export const holdersOf = (locks: Locks, name: string, seen: Seen): ReadonlyArray<Holder> => {
-  const { age, record } = seen
-  if (record.state === "free") return []
-  const left = Math.min(
-    Observations.peek(locks.observations, name, observationOf(seen), record.ttl),
-    leftByAge(record, age)
-  )
+  const { record } = seen
+  const left = record.state === "free" ? 0 : record.ttl - silenceOf(locks, name, seen, record).likely
   return left <= 0 ? [] : [holderOf(record, left)]
 }
 
@@ -82,5 +82,3 @@ export const lost = (reason: Lost["reason"]): Lost => ({ _tag: "Lost", reason })
 
 // Stores subtract a few seconds for coarse timestamps, so a fresh record's age can be a little below zero.
 const minAge = -10_000
-
-const observationOf = ({ after, before, record }: Seen): Observations.Seen => ({ version: record.mark, before, after })

@@ -7,8 +7,8 @@ import type { HeldKey, HeldName } from "../../../LockBackend.ts"
 import type { BackendReason } from "../../../LockError.ts"
 import { encode, longest } from "../encodedName.ts"
 import { misconfigured } from "../layerOptions.ts"
+import { checkForDisplay, silentByAge } from "./ages.ts"
 import { stamp } from "./call.ts"
-import { leftByAge } from "./expiry.ts"
 import { holdersInShort } from "./partExpiry.ts"
 import type { Locks } from "./state.ts"
 import type { Named, RecordStore, Stored } from "./store.ts"
@@ -60,16 +60,18 @@ const records = ({ folder, namespace }: Locks, list: List, keyPrefix: string): S
 const held = (locks: Locks, all: Stream.Stream<Named, BackendReason>) =>
   Stream.unwrap(Effect.map(stamp, (before) =>
     all.pipe(
-      Stream.map((found) => ({
-        ...found,
-        holders: holdersInShort(locks, found.name, { ...found, before, after: before })
-      })),
+      Stream.map((found) => ({ ...found, before, after: before })),
+      Stream.tap((seen) => checkForDisplay(locks, seen.name, seen, (request) => request(backgroundTimeout))),
+      Stream.map((seen) => ({ ...seen, holders: holdersInShort(locks, seen.name, seen) })),
       Stream.filter(({ holders }) => holders.length > 0)
     )))
 
-// The next grant is numbered by a clock alone, so the record's number must be far in the past too.
-const unusedFor = ({ age, record }: Stored, now: number): number =>
-  Math.min(
+// The next grant is numbered by a clock alone, so the record's number must be far in the past too. Ages are not checked:
+// an error counts once, and `olderThan` is a day or more.
+const unusedFor = (stored: Stored, now: number): number => {
+  const { age, record } = stored
+  return Math.min(
     now - Number(record.number / 1000n),
-    record.state === "free" ? age ?? now - record.since : -leftByAge(record, age)
+    record.state === "free" ? age ?? now - record.since : silentByAge(stored, record, age) - record.ttl
   )
+}

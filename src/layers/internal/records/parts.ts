@@ -15,7 +15,7 @@ import { contended, held, holderOf, lost } from "./expiry.ts"
 import { sharedBy, type View, viewOf } from "./partExpiry.ts"
 import * as Record from "./record.ts"
 import { type Locks, remember } from "./state.ts"
-import { change, type Decision } from "./writeBatch.ts"
+import { change, type Decision, type Role } from "./writeBatch.ts"
 
 /** How many callers can hold parts of one lock. The next one is refused, as if no permit were free. */
 export const maxHolders = 100
@@ -33,7 +33,7 @@ export const tryAcquire = (
     locks,
     request,
     (call) =>
-      Effect.map(change(call, (view) => take(locks, view, request, part)), ({ answer, version }) => {
+      Effect.map(change(call, "judges", (view) => take(locks, view, request, part)), ({ answer, version }) => {
         if (answer._tag === "Held" && request.willWait) remember(locks.refused, request.ownerId, version)
         else locks.refused.delete(request.ownerId)
         return answer
@@ -46,7 +46,7 @@ export const renew = (
   request: LockBackend.RenewRequest
 ): Effect.Effect<LockBackend.Renewed | LockBackend.Lost, BackendReason> =>
   call(locks, request, (call) =>
-    answerTo<LockBackend.Renewed | LockBackend.Lost>(call, (view) => {
+    answerTo<LockBackend.Renewed | LockBackend.Lost>(call, "holds", (view) => {
       const { handle, ownerId, ttl } = request
       const own = entryOf(view.record, ownerId)
       if (own?.state !== "held" || own.number !== handle) return { answer: lost(view.left > 0 ? "Taken" : "Gone") }
@@ -59,7 +59,7 @@ export const release = (
   call: Call,
   { handle, ownerId, unanswered }: LockBackend.ReleaseRequest
 ): Effect.Effect<"Released" | "NotHeld", BackendReason> =>
-  answerTo<"Released" | "NotHeld">(call, (view) => {
+  answerTo<"Released" | "NotHeld">(call, "holds", (view) => {
     const { record } = view
     const own = entryOf(record, ownerId)
     const isOurs = own !== undefined && (Option.isNone(handle) || handle.value === own.number)
@@ -74,7 +74,7 @@ export const breakPart = (
   call: Call,
   { now, ownerId }: LockBackend.BreakRequest
 ): Effect.Effect<"Draining" | "Broken" | "NotHeld", BackendReason> =>
-  answerTo<"Draining" | "Broken" | "NotHeld">(call, (view) => {
+  answerTo<"Draining" | "Broken" | "NotHeld">(call, "judges", (view) => {
     const entry = entryOf(view.record, ownerId)
     if (entry === undefined || !Record.isHolding(entry)) return { answer: "NotHeld" }
     if (now) return { answer: "Broken", next: replaced(view, ownerId) }
@@ -100,7 +100,7 @@ export const refuseWhole = (
   // Without the reservation, the caller only waits longer.
   return reserve(view).next === undefined
     ? Effect.succeed(answer)
-    : Effect.as(Effect.ignore(change(call, reserve)), answer)
+    : Effect.as(Effect.ignore(change(call, "judges", reserve)), answer)
 })
 
 /** The shared record without this caller's reservation. */
@@ -122,8 +122,8 @@ const renewReservationAfter = 2000
 
 const utf8 = new TextEncoder()
 
-const answerTo = <A>(call: Call, decide: (view: View) => Decision<A>): Effect.Effect<A, BackendReason> =>
-  Effect.map(change(call, decide), ({ answer }) => answer)
+const answerTo = <A>(call: Call, role: Role, decide: (view: View) => Decision<A>): Effect.Effect<A, BackendReason> =>
+  Effect.map(change(call, role, decide), ({ answer }) => answer)
 
 const take = (
   locks: Locks,
@@ -179,9 +179,9 @@ const fitsAlongside = (others: ReadonlyArray<Record.Entry>, part: Part): boolean
   others.length < maxHolders &&
   fits(tallyOf(others.filter(Record.isHolding)), part, others.find((each) => !Record.isHolding(each)))
 
-const refusal = ({ record }: View, ownerId: string, part: Part): LockBackend.Held => {
+const refusal = ({ leftOf, record }: View, ownerId: string, part: Part): LockBackend.Held => {
   const others = othersOf(record, ownerId)
-  const byEnd = others.toSorted((a, b) => a.ttl - a.idle - (b.ttl - b.idle))
+  const byEnd = others.toSorted((a, b) => leftOf(a) - leftOf(b))
   const last = fitsAlongside(others, part)
     ? undefined
     : byEnd.find((_, index) => fitsAlongside(byEnd.slice(index + 1), part))
@@ -193,8 +193,10 @@ const refusal = ({ record }: View, ownerId: string, part: Part): LockBackend.Hel
     _tag: "Held",
     holders: record.state === "free" || !Record.isShared(record)
       ? []
-      : [sharedBy(holderOf(record, record.ttl), metadata)],
-    retryAfter: Option.fromUndefinedOr(last && Duration.millis(last.ttl - last.idle))
+      : [
+        sharedBy(holderOf(record, Math.max(...Record.partsOf(record).filter(Record.isHolding).map(leftOf))), metadata)
+      ],
+    retryAfter: Option.fromUndefinedOr(last && Duration.millis(leftOf(last)))
   }
 }
 

@@ -6,8 +6,9 @@ import * as Option from "effect/Option"
 import { type BreakRequest, closedBy, type ReleaseRequest } from "../../../LockBackend.ts"
 import type { BackendReason } from "../../../LockError.ts"
 import * as Tombstones from "../tombstones.ts"
-import { type Call, call, conflicts, maxRounds, put, readRecord, stamp } from "./call.ts"
-import { holdersOf } from "./expiry.ts"
+import { check } from "./ages.ts"
+import { type Call, call, conflicts, maxRounds, put, readRecord, type Seen, stamp } from "./call.ts"
+import { aged, holdersOf } from "./expiry.ts"
 import * as Handle from "./handle.ts"
 import { viewOf } from "./partExpiry.ts"
 import * as Parts from "./parts.ts"
@@ -41,11 +42,13 @@ export const breakLock = (
       let seen = yield* readRecord(call)
       if (seen !== undefined && Record.isShared(seen.record)) return yield* Parts.breakPart(call, request)
       for (let round = 0; round < maxRounds; round++) {
-        if (seen?.record.ownerId !== request.ownerId || holdersOf(locks, call.name, seen).length === 0) return "NotHeld"
+        if (seen?.record.ownerId !== request.ownerId) return "NotHeld"
+        seen = yield* check(call, seen, () => !request.now)
+        if (holdersOf(locks, call.name, seen).length === 0) return "NotHeld"
         if (!request.now && seen.record.state === "draining") return "Draining"
         const next: Record.LockRecord = request.now
           ? Record.freed(seen.record, seen.after.wall)
-          : { ...Record.aged(seen.record, seen.age), state: "draining" }
+          : { ...aged(call, seen), state: "draining" }
         const written = yield* put(call, next, seen.version)
         if (written.isDone) return request.now ? "Broken" : "Draining"
         seen = written.seen
@@ -56,6 +59,10 @@ export const breakLock = (
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+// Another owner's grant. The write matters more than the check.
+const kept = (call: Call, seen: Seen): Effect.Effect<Record.LockRecord> =>
+  Effect.map(Effect.orElseSucceed(check(call, seen, () => true), () => seen), (checked) => aged(call, checked))
 
 const releaseWhole = (
   call: Call,
@@ -69,7 +76,7 @@ const releaseWhole = (
     let seen = grant === undefined ? yield* readRecord(call) : undefined
     let found = grant ?? seen
     for (let round = 0; round < maxRounds; round++) {
-      const { age, record = Record.unused(call), version } = found ?? {}
+      const { record = Record.unused(call), version } = found ?? {}
       // An earlier release started the cooldown, and its answer was lost.
       if (closedFor !== undefined && Record.isHeldBy(record, closedBy(ownerId), number)) return "Released"
       const isOurs = Record.isHeldBy(record, ownerId, number)
@@ -79,9 +86,9 @@ const releaseWhole = (
         ? Record.closed(record, closedFor)
         : Record.isShared(record)
         ? Parts.withoutReservation(yield* viewOf(call, seen), ownerId)
-        : isOurs || record.state === "free"
+        : isOurs || seen === undefined || record.state === "free"
         ? Record.freed(record, now)
-        : Record.aged(record, age)
+        : yield* kept(call, seen)
       const written = yield* put(call, unanswered ? Record.without(next, ownerId) : next, version)
       if (written.isDone) {
         if (next.state === "free") released(call.locks, call.name, written.stored)

@@ -24,6 +24,8 @@ export interface Locks {
   readonly refused: Map<string, string | undefined>
   /** The conditions that the store has not yet been seen to enforce. */
   readonly unproven: Set<"create" | "replace">
+  /** By how many milliseconds the store's ages were too high, and the monotonic time of that measurement. */
+  clock: { readonly excess: number; measuredAt: number }
 }
 
 /** A backend that remembers nothing yet. */
@@ -37,7 +39,8 @@ export const make = (store: RecordStore, namespace: string): Effect.Effect<Locks
     lastUse: new Map(),
     queues: new Map(),
     refused: new Map(),
-    unproven: new Set(store.isConditional ? [] : ["create", "replace"] as const)
+    unproven: new Set(store.isConditional ? [] : ["create", "replace"] as const),
+    clock: { excess: 0, measuredAt: -Infinity }
   }))
 
 /** The name of a key's record. */

@@ -22,10 +22,19 @@ export interface StoredText {
   /** What `write` compares. Not empty, and never used for another text of that name, even after a removal. */
   readonly version: string
   /**
-   * Milliseconds since the text was written, on the store's own clock. Too low delays a takeover; too high gives a lock
-   * two holders. It may be negative. Leave it out, or pass `NaN`, if it is unknown.
+   * Milliseconds since the text was written, on the store's own clock. It may be negative. Leave it out, or pass `NaN`,
+   * if it is unknown.
+   *
+   * Too low delays a takeover. If all ages are too high by the same amount, the backend measures that before a takeover.
+   * An age that is too high in any other way gives a lock two holders.
    */
   readonly age?: number | undefined
+  /**
+   * When the text was written, in milliseconds on the clock that stamps the store's writes: the time from which `age`
+   * counts. With it, reads may be answered by clocks that differ, and permits and read locks need fewer requests. It is
+   * used only if the store has a `clockResolution`.
+   */
+  readonly writtenAt?: number | undefined
 }
 
 /**
@@ -59,6 +68,11 @@ export interface TextStore {
   ) => Effect.Effect<Written | undefined, BackendReason>
   /** Whether `read` reports the age. If not, a caller must observe a dead holder for a whole ttl to replace it. */
   readonly tellsAge: boolean
+  /**
+   * Set it if `read` reports `writtenAt`: by how many milliseconds the difference of two such times can be too large. For
+   * a clock with whole seconds, that is 1000.
+   */
+  readonly clockResolution?: number | undefined
   /** The store is known to enforce conditions. By default each backend checks that, with two extra writes at most. */
   readonly isConditional?: boolean | undefined
   /** Runs before every operation, with a longer timeout than a request. Connect or load credentials here, if needed. */
@@ -88,9 +102,12 @@ export const recordsIn = (store: TextStore): RecordStore => {
       Stream.unwrap(Effect.map(ready(backgroundTimeout), open)),
       (cause) => Stream.fail(reasonOf(method, cause))
     )
-  const parse = ({ age, text, version }: StoredText): Stored | undefined => {
+  const parse = ({ age, text, version, writtenAt }: StoredText): Stored | undefined => {
     const record = Record.decode(text)
-    return record && { record, version, age: store.tellsAge && Number.isFinite(age) ? age : undefined }
+    if (!store.tellsAge || !Number.isFinite(age)) return record && { record, version }
+    // A row that is passed on as it is may have a column of that name, in any unit.
+    const tellsTime = store.clockResolution !== undefined && Number.isFinite(writtenAt)
+    return record && { record, version, age, writtenAt: tellsTime ? writtenAt : undefined }
   }
   const found = (method: string, name: string) => (answer: unknown): Effect.Effect<Stored | undefined, Protocol> => {
     if (answer === undefined) return Effect.undefined
@@ -100,6 +117,7 @@ export const recordsIn = (store: TextStore): RecordStore => {
   }
   return {
     tellsAge: store.tellsAge,
+    clockResolution: store.clockResolution ?? 0,
     isConditional: store.isConditional === true,
     ready,
     read: (name) => request("read", (timeout) => Effect.flatMap(store.read(name, timeout), found("read", name))),

@@ -7,7 +7,9 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import type * as Lease from "../../../Lease.ts"
 import type { BackendReason } from "../../../LockError.ts"
+import { check } from "./ages.ts"
 import { type Call, conflicts, maxRounds, proveCondition, put, readRecord, type Seen, stamp, tooLate } from "./call.ts"
+import { restamp } from "./expiry.ts"
 import { type View, viewOf, watch } from "./partExpiry.ts"
 import * as Record from "./record.ts"
 import { queueOf } from "./state.ts"
@@ -31,9 +33,13 @@ export interface Answered<A> {
   readonly version: string | undefined
 }
 
+/** Whether an operation depends on which other holders are alive. One that only `holds` sends no check of an age. */
+export type Role = "judges" | "holds"
+
 /** An operation in the queue. */
 export interface Operation extends WriteQueue.Waiting {
   readonly call: Call
+  readonly role: Role
   readonly decide: (view: View) => Decision<unknown>
   /** The versions on which its writes were conditional. Such a write may still arrive while its version is current. */
   readonly sentOn: Set<string | undefined>
@@ -41,12 +47,17 @@ export interface Operation extends WriteQueue.Waiting {
   outcome: Effect.Effect<Answered<unknown>, BackendReason> | undefined
 }
 
-/** Decides and writes, and starts again if another process was faster. `decide` runs once per round. */
-export const change = <A>(call: Call, decide: (view: View) => Decision<A>): Effect.Effect<Answered<A>, BackendReason> =>
+/** Decides and writes, and starts again if another process was faster. `decide` runs in each round. */
+export const change = <A>(
+  call: Call,
+  role: Role,
+  decide: (view: View) => Decision<A>
+): Effect.Effect<Answered<A>, BackendReason> =>
   Effect.suspend(() => {
     const queue = queueOf(call.locks, call.name)
     const operation: Operation = {
       call,
+      role,
       decide,
       woken: Deferred.makeUnsafe(),
       sentOn: new Set(),
@@ -90,11 +101,15 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
     let informed = guess === undefined ? batch() : []
     let seen = guess === undefined ? yield* readRecord(call) : { ...guess, before: sentAt, after: sentAt }
     while (true) {
-      const view = yield* viewOf(call, seen)
+      const unchecked = yield* viewOf(call, seen)
+      const view = seen === undefined ? unchecked : yield* checkedView(first, batch(), seen, unchecked)
       const version = seen?.version
-      const afterTwoRounds = view.now.monotonic + 2 * (view.now.monotonic - sentAt.monotonic)
+      const afterTwoRounds = view.now.monotonic + 2 * (unchecked.now.monotonic - sentAt.monotonic)
       const { decided, next } = decideAll(batch(), { version, view, informed: new Set(informed), afterTwoRounds })
-      if (first.outcome !== undefined) return yield* first.outcome
+      if (first.outcome !== undefined) {
+        if (first.role === "judges" && next === undefined && seen !== undefined) yield* restamp(call, seen)
+        return yield* first.outcome
+      }
       queue.steps++
       sentAt = view.now
       informed = batch()
@@ -124,6 +139,21 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
       return yield* first.outcome!
     }
   })
+
+// A check that fails is no reason to fail a renewal. The others then find every holder in doubt alive.
+const checkedView = (
+  first: Operation,
+  batch: ReadonlyArray<Operation>,
+  seen: Seen,
+  view: View
+): Effect.Effect<View, BackendReason> => {
+  const judges = batch.filter(({ role }) => role === "judges")
+  if (judges.length === 0) return Effect.succeed(view)
+  return check(first.call, seen, () => judges.some(({ decide }) => decide(view).next !== undefined)).pipe(
+    Effect.flatMap((checked) => checked === seen ? Effect.succeed(view) : viewOf(first.call, checked)),
+    Effect.catch((reason) => first.role === "judges" ? Effect.fail(reason) : Effect.succeed(view))
+  )
+}
 
 // Each operation decides on the record as the ones before it left it. Those that need no write are answered now.
 const decideAll = (batch: ReadonlyArray<Operation>, { informed, afterTwoRounds, version, view }: Round) => {
