@@ -166,7 +166,9 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): LeadersOn<I>
       return { tag, key, lock, retry, ttl, away: pause, retriesAllErrors: false, onOutage: () => Effect.void, budgets }
     })
 
-  const inspect = (key: string) => Effect.map(Lock.on(tag).inspect(key), ([holder]) => Option.fromUndefinedOr(holder))
+  // Readers and holders of permits keep a leader out, but none of them leads.
+  const inspect = (key: string) =>
+    Effect.map(Lock.on(tag).inspect(key), (holders) => Option.fromUndefinedOr(holders.find(({ part }) => !part)))
 
   return {
     run: <A, E, R>(key: string, body: (term: Lease) => Effect.Effect<A, E, R>, options?: LeaderOptions) =>

@@ -344,6 +344,12 @@ describe("Leader.watch", () => {
       assert.deepStrictEqual(seen, [undefined, "b", undefined])
     }))
 
+  it.effect("takes no reader of its key for the leader", () =>
+    Effect.gen(function*() {
+      const [a] = yield* processes(1)
+      assert.isTrue(Option.isNone(yield* a!(Lock.guardRead(Leader.inspect("k"), "k"))))
+    }))
+
   it.effect("does not ask without a pause", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
