@@ -165,9 +165,12 @@ export class RunningCaller {
     if (wrapper === "Lock.detached") return Lock.detached(this.run(body, { ...place, detached: Symbol() }))
     if (wrapper === "lease.guard") return this.underLease(body, place)
     const [isWatched, calls] = [wrapper === "Lock.scoped", [] as Array<Call>]
+    const closing = Effect.sync(() => {
+      for (const { holding } of this.held) if (calls.includes(holding.call)) holding.closingAt = this.now
+    })
     const inside = Effect.flatMap(
       Effect.scope,
-      (scope) => this.run(body, { ...place, scope: { scope, isWatched, calls } })
+      (scope) => Effect.ensuring(this.run(body, { ...place, scope: { scope, isWatched, calls } }), closing)
     )
     const closed = Effect.sync(() => calls.forEach((call) => call.scopeClosedAt = this.now))
     return Effect.ensuring(isWatched ? Lock.scoped(inside) : Effect.scoped(inside), closed)

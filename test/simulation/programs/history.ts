@@ -33,6 +33,8 @@ export interface Holding {
   readonly lease: Lease
   readonly from: number
   until: number
+  /** When the effect of its scope had ended, and the scope's finalizers began. */
+  closingAt?: number
   /** Whether the work under it has succeeded, and whether the guard or the scope around that has. */
   hasWorked: boolean
   hasSucceeded: boolean

@@ -51,7 +51,9 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
     ),
 
   "a guard or Lock.scoped whose lease was lost does not succeed": ({ holdings }) =>
-    holdings.filter((each) => each.isWatched && each.hasSucceeded && lostAt(each) < each.until - tick).map(nameOf),
+    holdings.filter((each) =>
+      each.isWatched && each.hasSucceeded && lostAt(each) < (each.closingAt ?? each.until) - tick
+    ).map(nameOf),
 
   "a loss is logged, and says so if the work goes on": ({ holdings }) =>
     holdings.filter((holding) => {
