@@ -61,12 +61,16 @@ describe("the races", () => {
     Effect.gen(function*() {
       const real = new MemoryRecords().store()
       const busy = new Throttled({ detail: "one write at a time", retryAfter: Option.none() })
+      // So that the others fail before they can see the winner.
+      const slowly = Effect.replicateEffect(Effect.yieldNow, 20)
       let [writing, throttled] = [0, 0]
       const write: Store["write"] = (...args) =>
         Effect.acquireUseRelease(
           Effect.sync(() => ++writing),
           (count) =>
-            count > 1 ? Effect.andThen(Effect.sync(() => throttled++), Effect.fail(busy)) : real.write(...args),
+            count > 1
+              ? Effect.andThen(Effect.sync(() => throttled++), Effect.fail(busy))
+              : Effect.andThen(slowly, real.write(...args)),
           () => Effect.sync(() => writing--)
         )
       assert.deepStrictEqual(yield* found({ ...real, write }), ["Kept", "Kept"])
