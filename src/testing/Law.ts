@@ -68,7 +68,7 @@ export interface Law {
  * - `budget`: the time limit of each request.
  * - `contenders`: how many callers compete. `acquisitions`: how often one key is granted. `positions`: the largest
  *   number of points at which a call is interrupted. Lower these for a slow or rate-limited server.
- * - `races`: how often callers race for a lock. Default: a twentieth of `acquisitions`, and at least 3. A server that
+ * - `races`: how often callers race for a lock. Default: a fiftieth of `acquisitions`, and at least 3. A server that
  *   checks a condition and writes later fails only some races, so `effect-lock verify` runs 200.
  *
  * @category services

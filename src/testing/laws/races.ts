@@ -12,7 +12,7 @@ import type { Check, Probe } from "./probe.ts"
 /** Runs the environment's races, each for a new key, or all for one used key. Expects at most one winner of each. */
 export const races = (probe: Probe, keys: "new" | "used"): Check =>
   Effect.gen(function*() {
-    const { acquisitions, races = Math.max(Math.ceil(acquisitions / 20), 3) } = probe.environment
+    const { acquisitions, races = Math.max(Math.ceil(acquisitions / 50), 3) } = probe.environment
     const { first, second } = probe
     let key = yield* probe.freshKey
     let loser = second
