@@ -171,6 +171,17 @@ describe("a check of an age", () => {
       assert.deepStrictEqual(memory.operations(), ["read"])
     }))
 
+  it.effect("does not delay a takeover for long after the clocks were corrected", () =>
+    Effect.gen(function*() {
+      let offset = 3_600_000
+      const store = through(new MemoryRecords(), "times", () => offset)
+      const [first, next] = [yield* holder(store), yield* open(store)]
+      assert.strictEqual(yield* next.try, "Held")
+      offset = 0
+      yield* Effect.andThen(first.renew, TestClock.adjust("1 minute"))
+      assert.strictEqual(yield* next.try, "Acquired")
+    }))
+
   it.effect("is not sent by a renewal or release, nor by a caller that joins live parts on a store with writtenAt", () =>
     Effect.gen(function*() {
       for (const [kind, offset] of [["times", 0], ["ages", 30_000]] as const) {

@@ -36,13 +36,14 @@ export interface Silence {
 
 /** The silence of the holder of `lease`, which is `seen.record` or one of its parts. Changes nothing. */
 export const silenceOf = (locks: Locks, name: string, seen: Seen, lease: Timed): Silence => {
-  const { age, checked, record } = seen
+  const { age, before, checked, record } = seen
   const observations = lease === record ? locks.observations : locks.queues.get(name)?.observations
   const observed = observations === undefined
     ? 0
     : -Observations.peek(observations, lease === record ? name : lease.mark, sightOf(seen, lease), 0)
   const certain = Math.max(observed, silentByAge(seen, lease, checked?.age))
-  const hint = checked !== undefined || age === undefined ? undefined : age - locks.clock.excess
+  const excess = isMeasured(locks, before.monotonic) ? locks.clock.excess : 0
+  const hint = checked !== undefined || age === undefined ? undefined : age - excess
   return { certain, likely: Math.max(certain, silentByAge(seen, lease, hint)) }
 }
 
@@ -102,10 +103,10 @@ export const check = (call: Call, seen: Seen, willWrite: () => boolean): Effect.
  */
 export const checkForDisplay = (locks: Locks, name: string, seen: Seen, send: Send): Effect.Effect<void> =>
   Effect.flatMap(Lease.monotonic, (now) => {
-    if (now - locks.clock.measuredAt < 60_000 || !isInDoubt(locks, name, seen)) return Effect.void
+    if (isMeasured(locks, now) || !isInDoubt(locks, name, seen)) return Effect.void
     return Effect.catch(
       Effect.asVoid(measure(locks, send)),
-      () => Effect.sync(() => void (locks.clock.measuredAt = now))
+      () => Effect.sync(() => void (locks.clock = { excess: 0, measuredAt: now }))
     )
   })
 
@@ -115,6 +116,9 @@ export type Send = <A>(request: Request<A>) => Effect.Effect<A, BackendReason>
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+// A measurement saves further checks for a minute. The clocks may be corrected.
+const isMeasured = ({ clock }: Locks, now: number): boolean => now - clock.measuredAt < 60_000
 
 const leasesOf = ({ record }: Stored): ReadonlyArray<Timed> =>
   Record.isShared(record) ? Record.partsOf(record) : record.state === "free" ? [] : [record]

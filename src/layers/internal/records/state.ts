@@ -25,7 +25,7 @@ export interface Locks {
   /** The conditions that the store has not yet been seen to enforce. */
   readonly unproven: Set<"create" | "replace">
   /** By how many milliseconds the store's ages were too high, and the monotonic time of that measurement. */
-  clock: { readonly excess: number; measuredAt: number }
+  clock: { readonly excess: number; readonly measuredAt: number }
 }
 
 /** A backend that remembers nothing yet. */
