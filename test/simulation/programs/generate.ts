@@ -2,7 +2,7 @@
  * The program of a seed. Few keys and few distinct times, so that callers meet, and often in the same moment.
  */
 import { type Chance, chance } from "../../../src/testing/simulation/World.ts"
-import { type Ask, type Caller, type Event, type Options, type Program, type Step } from "./program.ts"
+import { allKeys, type Ask, type Caller, type Event, type Options, type Program, type Step } from "./program.ts"
 
 export const generate = (seed: number, backend: Program["backend"]): Program => {
   const draw = new Draw(chance(seed, backend === "memory" ? 20 : 21))
@@ -27,7 +27,7 @@ class Draw {
     this.next = next
     this.ttl = this.oneOf([3000, 30_000])
     this.processes = this.oneOf([1, 2, 2, 3])
-    this.keys = ["a", "b", "c"].slice(0, this.oneOf([1, 2, 2, 3]))
+    this.keys = allKeys.slice(0, this.oneOf([1, 2, 2, 3]))
   }
 
   oneOf<const A>(all: ReadonlyArray<A>): A {

@@ -70,6 +70,8 @@ export interface Program {
   readonly events: ReadonlyArray<Event>
 }
 
+export const allKeys: ReadonlyArray<string> = ["a", "b", "c"]
+
 export const textOf = ({ callers, events, ...setting }: Program): string =>
   [
     plain(setting),

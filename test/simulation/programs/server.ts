@@ -11,7 +11,7 @@ import { Unreachable } from "../../../src/LockError.ts"
 import * as FaultyBackend from "../../../src/testing/FaultyBackend.ts"
 import type { Stage } from "./caller.ts"
 import type { Fault } from "./history.ts"
-import type { Event } from "./program.ts"
+import { allKeys, type Event } from "./program.ts"
 
 type Locks = Layer.Layer<LockBackend, unknown>
 type NetworkEvent = Extract<Event, { _tag: "LostReply" | "Outage" }>
@@ -41,7 +41,7 @@ const behindNetwork = (stage: Stage, locks: Locks, events: ReadonlyArray<Network
   const faults = Effect.gen(function*() {
     const { inject } = yield* FaultyBackend.FaultyBackend
     for (const event of events) {
-      const when = ({ operation, request }: FaultyBackend.Request) => meets(stage, event, operation, request.key)
+      const when = ({ operation, request }: FaultyBackend.Request) => meets(stage, event, operation, [request.key])
       yield* event._tag === "Outage"
         ? inject({ _tag: "Outage" }, { operation: operations, when })
         : inject({ _tag: "LostReply", as: event.as }, { times: 1, when })
@@ -52,13 +52,18 @@ const behindNetwork = (stage: Stage, locks: Locks, events: ReadonlyArray<Network
 }
 
 /** Whether a request that is sent now meets the event. If so, the history has it. */
-const meets = ({ history, world }: Stage, event: NetworkEvent, operation: string, key: string): boolean => {
+const meets = (
+  { history, world }: Stage,
+  event: NetworkEvent,
+  operation: string,
+  keys: ReadonlyArray<string>
+): boolean => {
   const isMet = world.now >= event.at &&
     (event._tag === "Outage" ? world.now < event.at + event.millis : operation === event.operation)
   if (!isMet) return false
   const kind: Fault["kind"] = event._tag === "Outage" ? "outage" : event.as
-  history.faults.push({ at: world.now, process: event.process, key, operation, kind })
-  world.note(`process ${event.process}: ${operation} of ${key} meets: ${kind}`)
+  for (const key of keys) history.faults.push({ at: world.now, process: event.process, key, operation, kind })
+  world.note(`process ${event.process}: ${operation} of ${keys.join()} meets: ${kind}`)
   return true
 }
 
@@ -82,8 +87,9 @@ const storeOf = (stage: Stage, texts: Texts, lostReplies: Array<NetworkEvent>): 
         texts.set(name, next)
         return next
       })
-      // A record's name ends with its key.
-      const index = lostReplies.findIndex((event) => meets(stage, event, "write", name.at(-1)!))
+      // A record's name ends with its key. The record `clock` serves all keys.
+      const keys = name.endsWith("clock") ? allKeys : [name.at(-1)!]
+      const index = lostReplies.findIndex((event) => meets(stage, event, "write", keys))
       const [lost] = index < 0 ? [] : lostReplies.splice(index, 1)
       if (lost?._tag !== "LostReply") return written
       const reset = Effect.fail(new Unreachable({ detail: "the connection was reset" }))
