@@ -232,6 +232,24 @@ describe("a cluster that is restored from a backup", () => {
       }
       assert.isTrue(tokenOf(yield* grant(one, "fifth")) > tokens.at(-1)!)
     }))
+
+  for (const next of ["renewal", "release"]) {
+    it.effect(`keeps its new holder, though the forgotten one's ${next} has the same version`, () =>
+      Effect.gen(function*() {
+        const { api, one, two } = yield* twoProcesses
+        yield* release(one, "first", (yield* grant(one, "first")).handle)
+        const restore = api.backup()
+        const { handle } = yield* grant(one, "forgotten")
+        one.fault = () => ({ when: "before", drop: true })
+        yield* failure(renew(one, "forgotten", handle))
+        one.fault = () => undefined
+        restore()
+        const second = yield* grant(two, "second")
+        if (next === "renewal") assert.strictEqual(yield* renew(one, "forgotten", handle), "Lost Taken")
+        else assert.strictEqual(yield* release(one, "forgotten", handle), "NotHeld")
+        assert.strictEqual(yield* renew(two, "second", second.handle), "Renewed")
+      }))
+  }
 })
 
 describe("a list", () => {

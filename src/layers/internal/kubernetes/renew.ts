@@ -26,13 +26,14 @@ export const renew = (store: State.Store, request: RenewRequest): Effect.Effect<
     Effect.gen(function*() {
       const { handle, ownerId, ttl } = request
       const known = store.written.get(ownerId)
+      // A renewal that fails may have met a restore of the cluster, which gives versions out again. The next write reads.
+      store.written.delete(ownerId)
       let lease = known !== undefined && isGrant(known, ownerId, handle, call.target) ? known : undefined
       for (let round = 0; round < maxRounds; round++) {
         if (lease === undefined) {
           const seen = yield* read(call)
           const found = seen.lease
           if (found === undefined || !isGrant(found, ownerId, handle, call.target) || ReadLease.isDraining(found)) {
-            store.written.delete(ownerId)
             return whyLost(found, ownerId)
           }
           lease = found
