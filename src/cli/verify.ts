@@ -32,6 +32,68 @@ const guarantees = (
   `the shortest ttl is ${Duration.format(minTtl)}`
 ]
 
+/** Prints what the server at `url` breaks and guarantees. Messages call it `shown`. */
+const checkLaws = Effect.fnUntraced(
+  function*(url: Redacted.Redacted<string>, shown: string, baseNamespace: string, json: boolean) {
+    const { BackendLaws, LawEnvironment } = yield* Effect.promise(() =>
+      Promise.all([import("../testing/BackendLaws.ts"), import("../testing/Law.ts")]).then(
+        ([BackendLaws, { LawEnvironment }]) => ({ BackendLaws, LawEnvironment })
+      )
+    )
+    // Each backend gets its own client, as separate processes would.
+    const make = (namespace: string) =>
+      Effect.map(
+        Layer.build(FromUrl.layer(url, { namespace: `${baseNamespace}${namespace}` })),
+        (context) => Context.get(context, LockBackend)
+      )
+    const first = yield* make("")
+    const minTtl = Duration.toMillis(first.capabilities.minTtl)
+    // If the server is unusable, report that once instead of a hundred broken laws.
+    yield* first.inspect({ key: "verify", budget: Duration.seconds(5) })
+    const environment = LawEnvironment.make({
+      first,
+      second: yield* make(""),
+      withNamespace: make,
+      ttl: Duration.millis(Math.max(2000, minTtl)),
+      // Some backends round the ttl up, and some must observe a lease for a whole ttl to see that it has expired.
+      expirySlack: Duration.millis(Math.max(4000, 2.5 * minTtl)),
+      ...{ contenders: 20, acquisitions: 200, positions: 40, races: 200 }
+    })
+    const draws = !json && process.stdout.isTTY
+    const counts = { Kept: 0, Broken: 0, Inapplicable: 0 }
+    const total = BackendLaws.all.length
+    yield* BackendLaws.verify(BackendLaws.all, { concurrency: 8 }).pipe(
+      Stream.runForEach((finding) =>
+        Effect.sync(() => {
+          counts[finding._tag]++
+          const { law } = finding
+          const why = finding._tag === "Broken"
+            ? finding.violation.message
+            : finding._tag === "Inapplicable"
+            ? finding.reason
+            : undefined
+          if (json) return printLine(JSON.stringify({ law: law.id, claim: law.claim, finding: finding._tag, why }))
+          const done = counts.Kept + counts.Broken + counts.Inapplicable
+          if (draws) {
+            print("\r\x1b[K")
+          }
+          if (finding._tag === "Broken") printLine(`BROKEN ${law.id}: ${law.claim}\n       ${why}`)
+          if (draws && done < total) print(`${done} of ${total} laws checked`)
+        })
+      ),
+      Effect.provideService(LawEnvironment, environment)
+    )
+    if (json) printLine(JSON.stringify({ backend: first.name, promises: guarantees(first.capabilities), ...counts }))
+    else {
+      printLine(
+        `${shown} keeps ${counts.Kept} laws, breaks ${counts.Broken}; ${counts.Inapplicable} don't apply`
+      )
+      for (const promise of guarantees(first.capabilities)) printLine(`  - ${promise}`)
+    }
+    if (counts.Broken > 0) return yield* new Ended({ code: 1 })
+  }
+)
+
 export const verify = Cli.make(
   "verify",
   {
@@ -42,63 +104,15 @@ export const verify = Cli.make(
     Effect.gen(function*() {
       const selection = yield* selectBackend({ url: yield* urlOf(given), namespace: Option.none() })
       if (selection.address.scheme === "memory") return yield* usage("memory: has no server to verify")
-      const { BackendLaws, LawEnvironment } = yield* Effect.promise(() =>
-        Promise.all([import("../testing/BackendLaws.ts"), import("../testing/Law.ts")]).then(
-          ([BackendLaws, { LawEnvironment }]) => ({ BackendLaws, LawEnvironment })
-        )
-      )
+      const url = Redacted.make(selection.url)
       const baseNamespace = freshNamespace("verify")
-      // Each backend gets its own client, as separate processes would.
-      const make = (namespace: string) =>
-        Effect.map(
-          Layer.build(FromUrl.layer(Redacted.make(selection.url), { namespace: `${baseNamespace}${namespace}` })),
-          (context) => Context.get(context, LockBackend)
-        )
-      const first = yield* make("")
-      const minTtl = Duration.toMillis(first.capabilities.minTtl)
-      // If the server is unusable, report that once instead of a hundred broken laws.
-      yield* first.inspect({ key: "verify", budget: Duration.seconds(5) })
-      const environment = LawEnvironment.make({
-        first,
-        second: yield* make(""),
-        withNamespace: make,
-        ttl: Duration.millis(Math.max(2000, minTtl)),
-        // Some backends round the ttl up, and some must observe a lease for a whole ttl to see that it has expired.
-        expirySlack: Duration.millis(Math.max(4000, 2.5 * minTtl)),
-        ...{ contenders: 20, acquisitions: 200, positions: 40, races: 200 }
-      })
-      const draws = !json && process.stdout.isTTY
-      const counts = { Kept: 0, Broken: 0, Inapplicable: 0 }
-      const total = BackendLaws.all.length
-      yield* BackendLaws.verify(BackendLaws.all, { concurrency: 8 }).pipe(
-        Stream.runForEach((finding) =>
-          Effect.sync(() => {
-            counts[finding._tag]++
-            const { law } = finding
-            const why = finding._tag === "Broken"
-              ? finding.violation.message
-              : finding._tag === "Inapplicable"
-              ? finding.reason
-              : undefined
-            if (json) return printLine(JSON.stringify({ law: law.id, claim: law.claim, finding: finding._tag, why }))
-            const done = counts.Kept + counts.Broken + counts.Inapplicable
-            if (draws) print("\r\x1b[K")
-            if (finding._tag === "Broken") printLine(`BROKEN ${law.id}: ${law.claim}\n       ${why}`)
-            if (draws && done < total) print(`${done} of ${total} laws checked`)
-          })
-        ),
-        Effect.provideService(LawEnvironment, environment)
+      // Building a layer warns of its options. After that the log is silenced, because the laws lose leases on purpose.
+      yield* Effect.scoped(Layer.build(FromUrl.layer(url, { namespace: baseNamespace })))
+      yield* Effect.provide(
+        Effect.scoped(checkLaws(url, selection.address.shown, baseNamespace, json)),
+        Logger.layer([])
       )
-      if (json) printLine(JSON.stringify({ backend: first.name, promises: guarantees(first.capabilities), ...counts }))
-      else {
-        printLine(
-          `${selection.address.shown} keeps ${counts.Kept} laws, breaks ${counts.Broken}; ${counts.Inapplicable} don't apply`
-        )
-        for (const promise of guarantees(first.capabilities)) printLine(`  - ${promise}`)
-      }
-      if (counts.Broken > 0) return yield* new Ended({ code: 1 })
-      // Silence the log: the laws lose leases on purpose.
-    }).pipe(Effect.scoped, Effect.mapError((error) => toCommandLineError(error, [])), Effect.provide(Logger.layer([])))
+    }).pipe(Effect.mapError((error) => toCommandLineError(error, [])))
 ).pipe(
   Cli.withDescription(
     "Tests a server against the laws that every backend must keep, in a separate namespace, and prints what the "

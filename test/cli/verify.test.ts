@@ -31,6 +31,12 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
       assert.include(findings.filter(({ finding }) => finding === "Broken").map(({ law }) => law).join(), "exclusion/")
     }))
 
+  it.live("warns of a place that is spelled oddly", () =>
+    Effect.gen(function*() {
+      const url = "s3://user:password@my-locks/locks?region=us-east-1&endpoint=http://127.0.0.1:1"
+      assert.include((yield* run(["verify", url])).complained, "objectPrefix \"locks\" has no slash at its end")
+    }))
+
   it.live("of a server that is not there, or of none, says so", () =>
     Effect.gen(function*() {
       assert.strictEqual((yield* run(["verify", "redis://127.0.0.1:1"])).code, 69)
