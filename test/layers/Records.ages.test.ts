@@ -2,8 +2,8 @@
  * Stores whose reads are answered by another clock than the one that stamps their writes.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option, type Scope, Stream } from "effect"
-import { Unauthorized } from "effect-lock"
+import { Clock, Duration, Effect, Fiber, Option, type Scope, Stream } from "effect"
+import { type LockBackend, Throttled, Unauthorized } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
 import { type Part, reader } from "../../src/LockPart.ts"
@@ -154,6 +154,67 @@ describe("a check of an age", () => {
       for (let attempt = 0; attempt < 8; attempt++) assert.strictEqual(yield* oneShot(store), "Held")
     }))
 
+  it.effect("keeps a holder on display if each read is answered by another clock, given writtenAt", () =>
+    Effect.gen(function*() {
+      let reads = 0
+      const memory = new MemoryRecords()
+      yield* holder(memory.store())
+      const { shown } = yield* open(through(memory, "times", () => reads++ % 2 === 0 ? 30_000 : 0))
+      for (let look = 0; look < 8; look++) assert.deepStrictEqual(yield* shown, [1, 1])
+    }))
+
+  /** Holders of that many keys that are dead by now, and a store that counts the writes to `clock`. */
+  const manyExpired = Effect.fnUntraced(function*(count: number, isThrottled: (now: number) => boolean = () => false) {
+    const real = through(new MemoryRecords(), "times", 0)
+    const asks = Array.from(
+      { length: count },
+      (_, index) => (service: LockBackend["Service"], ownerId: string) =>
+        service.tryAcquire({
+          key: `k${index}`,
+          ownerId,
+          ttl: Duration.millis(ttl),
+          budget,
+          metadata: {},
+          willWait: false
+        })
+    )
+    const dead = yield* Records.make(real)
+    yield* Effect.andThen(Effect.forEach(asks, (ask) => ask(dead, "dead")), TestClock.adjust(ttl))
+    const clock = { writes: 0 }
+    const write: Records.Store["write"] = (name, ...rest) =>
+      Effect.flatMap(Clock.currentTimeMillis, (now) => {
+        if (name !== "n-/clock") return real.write(name, ...rest)
+        clock.writes++
+        return isThrottled(now)
+          ? new Throttled({ detail: "429", retryAfter: Option.none() })
+          : real.write(name, ...rest)
+      })
+    return { asks, clock, store: { ...real, write } }
+  })
+
+  it.effect("is shared by the callers of a process, and by the locks of a list", () =>
+    Effect.gen(function*() {
+      const { asks, clock, store } = yield* manyExpired(40)
+      assert.isEmpty(yield* Stream.runCollect((yield* Records.make(store)).list!("")))
+      assert.strictEqual(clock.writes, 1)
+      const service = yield* Records.make(store)
+      const replies = yield* Effect.forEach(asks, (ask) => ask(service, "next"), { concurrency: "unbounded" })
+      assert.deepStrictEqual([...new Set(replies.map(({ _tag }) => _tag))], ["Acquired"])
+      assert.isAtMost(clock.writes, 3)
+    }))
+
+  it.effect("serves many processes in one attempt each, though the store allows one write a second", () =>
+    Effect.gen(function*() {
+      let writtenAt = -Infinity
+      const { asks, store } = yield* manyExpired(20, (now) => now - writtenAt < 1000 || (writtenAt = now) < 0)
+      const attempts = asks.map((ask, index) =>
+        Effect.delay(Effect.flatMap(Records.make(store), (service) => ask(service, "next")), 70 * index)
+      )
+      const all = yield* Effect.forkChild(Effect.all(attempts, { concurrency: "unbounded" }))
+      yield* TestClock.adjust("5 seconds")
+      assert.deepStrictEqual([...new Set((yield* Fiber.join(all)).map(({ _tag }) => _tag))], ["Acquired"])
+    }))
+
   it.effect("leaves the lock's record alone, and is not repeated by a waiter", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
@@ -217,6 +278,7 @@ describe("a check of an age", () => {
         const guest = yield* open(memory.store({ write }), part)
         const { outcome, reason } = yield* Effect.flip(guest.try)
         assert.deepStrictEqual([reason._tag, outcome, yield* guest.shown], ["Unauthorized", "none", [0, 0]])
+        assert.strictEqual(reason.detail, "read only; also on the record \"n-/clock\"")
       }
     }))
 

@@ -20,10 +20,11 @@ import * as Effect from "effect/Effect"
 import * as Lease from "../../../Lease.ts"
 import type { BackendReason } from "../../../LockError.ts"
 import * as Observations from "../observations.ts"
-import { ask, type Call, conflicts, type Seen, stamp } from "./call.ts"
+import { ask, type Call, type Seen } from "./call.ts"
+import { measure, type Send } from "./clockRecord.ts"
 import * as Record from "./record.ts"
-import type { Locks } from "./state.ts"
-import type { Request, Stored } from "./store.ts"
+import type { Locks, Measured } from "./state.ts"
+import type { Stored } from "./store.ts"
 
 /** A lock's or a part's lease. */
 export type Timed = Pick<Record.LockRecord, "mark" | "ttl" | "idle" | "stamped">
@@ -83,10 +84,10 @@ export const passedOn = <A extends Timed>(stored: Stored, lease: A, silent: numb
 export const check = (call: Call, seen: Seen, willWrite: () => boolean): Effect.Effect<Seen, BackendReason> =>
   Effect.suspend(() => {
     const { locks, name } = call
-    const checked = Effect.map(measure(locks, (request) => ask(call, request)), (clock): Seen => ({
-      ...seen,
-      checked: { age: distance(locks, seen, clock), at: clock.after }
-    }))
+    const checked = Effect.map(
+      measure(locks, (request) => ask(call, request)),
+      (clock) => checkedBy(locks, seen, clock)
+    )
     if (isInDoubt(locks, name, seen)) return checked
     // A process that stays will observe the rest of the ttl, so it may lose a little.
     const share = locks.clock.measuredAt === -Infinity ? 0 : 0.1
@@ -98,20 +99,27 @@ export const check = (call: Call, seen: Seen, willWrite: () => boolean): Effect.
   })
 
 /**
- * Measures by how much ages are too high, at most once a minute, if an age would hide a holder from a display. A process
- * that may only read goes by the age as it is.
+ * `seen` with a checked age, if the age would hide a holder from a display. A check of the last minute is enough, unless
+ * its `writtenAt` speaks for the holder. A process that may only read goes by the age as it is.
  */
-export const checkForDisplay = (locks: Locks, name: string, seen: Seen, send: Send): Effect.Effect<void> =>
+export const checkForDisplay = (locks: Locks, name: string, seen: Seen, send: Send): Effect.Effect<Seen> =>
   Effect.flatMap(Lease.monotonic, (now) => {
-    if (isMeasured(locks, now) || !isInDoubt(locks, name, seen)) return Effect.void
-    return Effect.catch(
-      Effect.asVoid(measure(locks, send)),
-      () => Effect.sync(() => void (locks.clock = { excess: 0, measuredAt: now }))
-    )
+    if (!isInDoubt(locks, name, seen)) return Effect.succeed(seen)
+    const { last } = locks.clock
+    const mayLive = last?.writtenAt !== undefined &&
+      leasesOf(seen).some((lease) =>
+        silenceOf(locks, name, seen, lease).likely >= lease.ttl &&
+        silenceOf(locks, name, checkedBy(locks, seen, last), lease).certain < lease.ttl
+      )
+    if (isMeasured(locks, now) && !mayLive) return Effect.succeed(seen)
+    return Effect.match(measure(locks, send), {
+      onSuccess: (clock) => checkedBy(locks, seen, clock),
+      onFailure: () => {
+        Object.assign(locks.clock, { last: undefined, excess: 0, measuredAt: now })
+        return seen
+      }
+    })
   })
-
-/** Sends a request with a timeout. */
-export type Send = <A>(request: Request<A>) => Effect.Effect<A, BackendReason>
 
 // -----------------------------------------------------------------------------
 // internal
@@ -139,21 +147,10 @@ const idleOf = ({ record }: Stored, lease: Timed): number => lease.idle + (lease
 const originOf = (stored: Stored, lease: Timed, writtenAt: number): number =>
   lease.stamped?.mark === lease.mark ? Math.min(lease.stamped.at, writtenAt) : writtenAt - idleOf(stored, lease)
 
-// The record `clock`, as written during this call. If the write is refused, another process has done the same.
-const measure = (locks: Locks, send: Send): Effect.Effect<Stored & { readonly after: Lease.Stamp }, BackendReason> =>
-  Effect.gen(function*() {
-    const { folder, namespace, store } = locks
-    const name = `${folder}clock`
-    const before = yield* stamp
-    const last = yield* send(store.read(name))
-    yield* send(store.write(name, Record.freed(Record.unused({ namespace, key: "" }), before.wall), last?.version))
-    const fresh = yield* send(store.read(name))
-    if (fresh === undefined || fresh.version === last?.version) return yield* conflicts(1)
-    const after = yield* stamp
-    const excess = (fresh.age ?? 0) - Lease.elapsedForTrust(before, after)
-    locks.clock = { excess: excess > 0 ? excess + store.clockResolution : 0, measuredAt: after.monotonic }
-    return { ...fresh, after }
-  })
+const checkedBy = (locks: Locks, seen: Seen, clock: Measured): Seen => ({
+  ...seen,
+  checked: { age: distance(locks, seen, clock), at: clock.after }
+})
 
 // Without `writtenAt`, the two ages must come from one reading clock.
 const distance = ({ store }: Locks, { age = 0, writtenAt }: Stored, clock: Stored): number =>

@@ -1,6 +1,7 @@
 /**
  * Lists the held locks, and removes unused records.
  */
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { HeldKey, HeldName } from "../../../LockBackend.ts"
@@ -56,13 +57,19 @@ const records = ({ folder, namespace }: Locks, list: List, keyPrefix: string): S
   )
 }
 
+// Takeovers wait for a check that is under way, so its requests get no more time than theirs do by default.
+const checkTimeout = Duration.millis(5000 / 3)
+
 // A listing may be consumed long after it was requested, so it only proves that nothing had changed when it began.
 const held = (locks: Locks, all: Stream.Stream<Named, BackendReason>) =>
   Stream.unwrap(Effect.map(stamp, (before) =>
     all.pipe(
-      Stream.map((found) => ({ ...found, before, after: before })),
-      Stream.tap((seen) => checkForDisplay(locks, seen.name, seen, (request) => request(backgroundTimeout))),
-      Stream.map((seen) => ({ ...seen, holders: holdersInShort(locks, seen.name, seen) })),
+      Stream.mapEffect((found) =>
+        Effect.map(
+          checkForDisplay(locks, found.name, { ...found, before, after: before }, (request) => request(checkTimeout)),
+          (seen) => ({ ...found, holders: holdersInShort(locks, found.name, seen) })
+        )
+      ),
       Stream.filter(({ holders }) => holders.length > 0)
     )))
 

@@ -2,6 +2,8 @@
  * What one backend remembers about its locks. All of it is bounded, and forgetting costs requests or time, never safety.
  */
 import * as Effect from "effect/Effect"
+import * as Semaphore from "effect/Semaphore"
+import type * as Lease from "../../../Lease.ts"
 import { fileName } from "../encodedName.ts"
 import * as Observations from "../observations.ts"
 import * as Tombstones from "../tombstones.ts"
@@ -24,8 +26,24 @@ export interface Locks {
   readonly refused: Map<string, string | undefined>
   /** The conditions that the store has not yet been seen to enforce. */
   readonly unproven: Set<"create" | "replace">
+  readonly clock: StoreClock
+}
+
+/** What is known of the store's clocks, from the record `clock`. */
+interface StoreClock {
+  /** Measurements run one at a time, and are counted. */
+  readonly turn: Semaphore.Semaphore
+  begun: number
+  last: Measured | undefined
   /** By how many milliseconds the store's ages were too high, and the monotonic time of that measurement. */
-  clock: { readonly excess: number; readonly measuredAt: number }
+  excess: number
+  measuredAt: number
+}
+
+/** The record `clock`, the time after it was read, and the number of that measurement. */
+export interface Measured extends Stored {
+  readonly after: Lease.Stamp
+  readonly number: number
 }
 
 /** A backend that remembers nothing yet. */
@@ -40,7 +58,7 @@ export const make = (store: RecordStore, namespace: string): Effect.Effect<Locks
     queues: new Map(),
     refused: new Map(),
     unproven: new Set(store.isConditional ? [] : ["create", "replace"] as const),
-    clock: { excess: 0, measuredAt: -Infinity }
+    clock: { turn: Semaphore.makeUnsafe(1), begun: 0, last: undefined, excess: 0, measuredAt: -Infinity }
   }))
 
 /** The name of a key's record. */
