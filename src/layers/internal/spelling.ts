@@ -64,7 +64,7 @@ const unusualSpace = /[\u00a0\u2000-\u200a\u2028\u2029\u202f\u205f]/g
 
 const ofAnyText: ReadonlyArray<Rule> = [
   ["a comment", without(/\s#.*/s)],
-  ["another variable in it", advise(/_[A-Z]+=/, "each variable on a line of its own, with Unix line ends")],
+  ["another variable in it", advise(/_[A-Z]+=/, "the env file with Unix line ends and one variable a line")],
   ["a byte order mark", without(/\ufeff/g)],
   ["a carriage return", without(/\r/g)],
   ["an invisible character", without(invisible)],
@@ -114,7 +114,7 @@ const isAccepted = (option: PlaceOption): Effect.Effect<boolean> =>
   )
 
 // A URL or a connection string that ended up in the wrong variable may have a password.
-const canShow = (text: string): boolean => text.length <= 200 && !/[@=?]|:\/|%(?:23|3[adf]|40)/i.test(text)
+const canShow = (text: string): boolean => text.length <= 200 && !/[@=?]|:[/-]|%(?:23|3[adf]|40)/i.test(text)
 
 // A comment may say anything.
 const quoted = (text: string): string =>
@@ -135,7 +135,7 @@ const report = (option: PlaceOption, value: string, odd: Odd, resolved: string |
     ? `Write ${odd.advice} instead`
     : odd.meant === ""
     ? "Leave it out instead"
-    : `Write ${isShown ? odd.meant : "the plain value"} instead`
+    : `Write ${isShown ? odd.meant : "it without that"} instead`
   const subject = isShown ? `${option} ${quoted(value)}` : option
   return warning((warn) =>
     warn(
