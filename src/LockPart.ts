@@ -48,6 +48,12 @@ export const isPart = (value: unknown): value is Part => {
 export const isSamePart = (a: Part | undefined, b: Part | undefined): boolean =>
   a?.permits === b?.permits && a?.limit === b?.limit
 
+/** Whether all these parts can be held at the same time. */
+export const fitTogether = (parts: ReadonlyArray<Part>): boolean => {
+  const taken = parts.reduce((sum, { permits }) => sum + permits, 0)
+  return parts.every(({ limit }) => taken <= limit)
+}
+
 /** Whether these are the permits of readers. */
 export const isReading = ({ limit }: Part): boolean => limit === mostPermits
 

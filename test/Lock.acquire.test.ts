@@ -427,6 +427,13 @@ describe("waiting for oneself", () => {
       }
     }))
 
+  it.effect("a guard of permits that don't fit beside those of its plain scope; but one that fits runs", () =>
+    Effect.gen(function*() {
+      const two = Effect.andThen(permits.takeScoped(1), permits.takeScoped(1))
+      assert.deepInclude(yield* refusalOf(Effect.andThen(two, permits.withPermits(2)(Effect.void))), self)
+      assert.strictEqual(yield* refusalOf(Effect.andThen(two, permits.withPermit(Effect.fail("it ran")))), "it ran")
+    }))
+
   it.effect("not in a plain scope for a fiber that was forked, or for detached code, which wait for an early release", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()

@@ -11,11 +11,10 @@ import type { Lease } from "../../../src/Lease.ts"
 import * as Lock from "../../../src/Lock.ts"
 import type { LockBackend } from "../../../src/LockBackend.ts"
 import { LockContended } from "../../../src/LockError.ts"
-import { reader, whole } from "../../../src/LockPart.ts"
 import * as Permits from "../../../src/Permits.ts"
 import type { World } from "../../../src/testing/simulation/World.ts"
 import type { Call, History, Holding, Work } from "./history.ts"
-import { type Ask, callOf, type Program, type Step, type Wrapper } from "./program.ts"
+import { type Ask, callOf, partOf, type Program, type Step, type Wrapper } from "./program.ts"
 
 export interface Stage {
   readonly program: Program
@@ -190,7 +189,8 @@ export class RunningCaller {
   private call(ask: Ask, isGuard: boolean, place: Place, run: (call: Call) => Running): Running {
     const { index: caller, process, stage: { history, program, world } } = this
     const begin = Effect.sync((): Call => {
-      const own = this.held.filter((held) => isOwn(held, ask, place)).map(({ holding }) => holding)
+      const those = (is: typeof isKnown) => this.held.filter((held) => is(held, place)).map(({ holding }) => holding)
+      const own = { known: those(isKnown), ofScope: those(isOfScope) }
       const options = { ...program.defaults, ...ask.options } as Call["options"]
       const call = { caller, process, ask, isGuard, options, from: this.now, until: Infinity, outcome: "", own }
       history.calls.push(call)
@@ -208,7 +208,7 @@ export class RunningCaller {
 
   private granted(call: Call, leases: ReadonlyArray<Lease>, isWatched: boolean, place: Place): ReadonlyArray<Holding> {
     this.answered(call, "granted")
-    const part = call.ask.part ?? (call.ask.what === "read" ? reader : whole)
+    const part = partOf(call)
     const begun = { call, part, from: this.now, until: Infinity, hasWorked: false, hasSucceeded: false, isWatched }
     const holdings = leases.map((lease): Holding => ({ ...begun, key: lease.key, lease, guards: [] }))
     this.stage.history.holdings.push(...holdings)
@@ -273,11 +273,6 @@ const outcomeOf = (exit: Exit.Exit<unknown, Failure>): string => {
 const isKnown = ({ guards, holding, place }: Held, { detached }: Place): boolean =>
   [...guards, ...holding.isWatched ? [place] : []].some((each) => each.detached === detached)
 
-/** Of other leases it knows those that it took in the same scope. Parts add up there. */
-const isOwn = (held: Held, { keys, what }: Ask, place: Place): boolean => {
-  const { call, key, part } = held.holding
-  const isOfScope = !call.isGuard && held.place.scope === place.scope &&
-    (place.detached === undefined || place.detached === held.place.detached) &&
-    (part === whole || (what !== "read" && what !== "permits"))
-  return keys.includes(key) && (isOfScope || isKnown(held, place))
-}
+/** Of other leases it knows those that it took in the same scope, unless it has been detached since. */
+const isOfScope = ({ holding, place }: Held, { detached = place.detached, scope }: Place): boolean =>
+  !holding.call.isGuard && place.scope === scope && place.detached === detached

@@ -18,8 +18,8 @@ export interface Call {
   until: number
   /** `granted`, `None`, `interrupted`, a reason of `LockContended`, or the tag of another error. */
   outcome: string
-  /** The holdings of its keys by which the manual says that its caller is known to wait for itself. */
-  readonly own: ReadonlyArray<Holding>
+  /** What its caller holds: under the guards and the `Lock.scoped` around it, and in the scope that it asks from. */
+  readonly own: { readonly known: ReadonlyArray<Holding>; readonly ofScope: ReadonlyArray<Holding> }
   /** When the scope closed that it asked in. */
   scopeClosedAt?: number
 }
@@ -99,8 +99,9 @@ export class History {
   readonly lines: Array<Line> = []
   readonly faults: Array<Fault> = []
   readonly breaks: Array<Break> = []
-  /** When the layer of each process began to close, and when each caller was interrupted. */
+  /** When the layer of each process began to close and how long that took, and when each caller was interrupted. */
   readonly closedAt = new Map<number, number>()
+  readonly closingTook = new Map<number, number>()
   readonly interruptedAt = new Map<number, number>()
   /** What is wrong whatever else happened: a defect, a run without an end, a fiber that is left. */
   readonly wrongs: Array<string> = []

@@ -2,9 +2,9 @@
  * Judges the history of a program by the promises of the README and the tables of docs/locks.md and docs/permits.md. Each
  * rule gives what it finds wrong. Times are milliseconds.
  */
-import { type Part, reader, whole } from "../../../src/LockPart.ts"
+import { type Part, whole } from "../../../src/LockPart.ts"
 import type { Call, Fault, History, Holding } from "./history.ts"
-import { callOf } from "./program.ts"
+import { callOf, partOf } from "./program.ts"
 
 export interface Violation {
   readonly rule: string
@@ -172,19 +172,24 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       return call.until > from + 2 * timeoutOf(call) * call.ask.keys.length + tick
     }).map(textOf),
 
+  "a layer closes as soon as its work has stopped and its locks are released": ({ closedAt, closingTook, faults }) =>
+    [...closedAt.keys()].filter((process) => {
+      const took = closingTook.get(process) ?? Infinity
+      return took > (faults.some((fault) => fault.process === process) ? 60_000 : promptly)
+    }).map((process) => `that of process ${process} took ${closingTook.get(process)}`),
+
   "a caller is told at once that it would wait for itself, and only then": (history) =>
     history.calls.filter((call) => {
       const { ask: { keys, what }, from, outcome, until } = call
-      const own = call.own.filter(({ call: { options } }) => options.renewEvery !== false && !options.maxHold)
-      const covers = (some: ReadonlyArray<Holding>, wanted: ReadonlyArray<string>) =>
-        waitOf(call) === Infinity &&
-        wanted[what === "any" ? "every" : "some"]((key) => some.some((it) => it.key === key))
-      if (outcome === "Self") return !covers(own, keys)
-      const certain = own.filter((each) =>
-        lostAt(each) > from && !knownFaults["a second part in one Lock.scoped"](call, each)
-      )
+      const isStuck = (wanted: ReadonlyArray<string>, counts: (own: Holding) => boolean) =>
+        wanted[what === "any" ? "every" : "some"]((key) =>
+          waitsForItself(call, (own) => own.key === key && counts(own))
+        )
+      if (outcome === "Self") return !isStuck(keys, () => true)
+      const isCertain = (own: Holding) =>
+        lostAt(own) > from && !knownFaults["a second part in one Lock.scoped"](call, own)
       // It learns of a later key when it gets there.
-      return covers(certain, what === "any" ? keys : keys.slice(0, 1)) && (outcome === "granted" || until > from)
+      return isStuck(what === "any" ? keys : keys.slice(0, 1), isCertain) && (outcome === "granted" || until > from)
     }).map(textOf),
 
   "Lock.current gives the lease that the code holds, and Job.assertGuarded wants the lock for itself": (history) =>
@@ -325,12 +330,18 @@ const claimsBeside = (history: History, call: Call): ReadonlyArray<Claim> => {
   return [...held, ...unseen, ...left, ...drained]
 }
 
+/** Parts add up in one scope, but a guard must fit beside them. A lease that ends by itself is worth waiting for. */
+const waitsForItself = (call: Call, counts: (own: Holding) => boolean): boolean => {
+  const isLasting = (own: Holding) => counts(own) && own.call.options.renewEvery !== false && !own.call.options.maxHold
+  const parts = [partOf(call), ...call.own.ofScope.filter(isLasting).map(({ part }) => part)]
+  return waitOf(call) === Infinity &&
+    (call.own.known.some(isLasting) || ((call.isGuard || parts.includes(whole)) && !fit(parts)))
+}
+
 const rivalsOf = ({ calls }: History, call: Call, key: string): ReadonlyArray<Call> =>
   calls.filter((each) => each !== call && isFor(each, key))
 
 const isFor = ({ ask }: Call, key: string): boolean => ask.keys.includes(key)
-
-const partOf = ({ ask }: Call): Part => ask.part ?? (ask.what === "read" ? reader : whole)
 
 const fit = (parts: ReadonlyArray<Part>): boolean =>
   parts.reduce((sum, { permits }) => sum + permits, 0) <= Math.min(...parts.map(({ limit }) => limit))

@@ -1,7 +1,7 @@
 /**
  * A program that uses locks, as data, and as the text that a user would have written. Times are milliseconds.
  */
-import type { Part } from "../../../src/LockPart.ts"
+import { type Part, reader, whole } from "../../../src/LockPart.ts"
 
 export interface Options {
   readonly ttl?: number
@@ -71,6 +71,8 @@ export interface Program {
 }
 
 export const allKeys: ReadonlyArray<string> = ["a", "b", "c"]
+
+export const partOf = ({ ask }: { readonly ask: Ask }): Part => ask.part ?? (ask.what === "read" ? reader : whole)
 
 export const textOf = ({ callers, events, ...setting }: Program): string =>
   [

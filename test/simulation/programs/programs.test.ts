@@ -100,6 +100,12 @@ const others: ReadonlyArray<Mutant> = [
     replace: "lease.remainingMillis(now) >= request.options.ttl / 2 &&"
   },
   {
+    name: "a closing layer waits for a Lock.scoped that has ended",
+    file: "internal/grant.ts",
+    find: "if (!this.isUsed || this.isReleaseSent) signal()",
+    replace: "if (!this.isUsed) signal()"
+  },
+  {
     name: "a guard does not interrupt its work",
     file: "internal/guard.ts",
     find: "child.interruptUnsafe()",

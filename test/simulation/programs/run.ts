@@ -108,11 +108,13 @@ class Host {
   }
 
   close(): void {
-    const { history: { closedAt }, world } = this.stage
+    const { history: { closedAt, closingTook }, world } = this.stage
     if (closedAt.has(this.id)) return
     closedAt.set(this.id, world.now)
     world.note(`the layer of process ${this.id} closes`)
-    this.fork(Scope.close(this.scope, Exit.void))
+    this.fork(Scope.close(this.scope, Exit.void)).addObserver(() =>
+      closingTook.set(this.id, world.now - closedAt.get(this.id)!)
+    )
   }
 
   fork<A, E>(effect: Effect.Effect<A, E, LockBackend>): Fiber.Fiber<A, E> {
