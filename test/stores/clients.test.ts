@@ -75,33 +75,30 @@ describe("nats", () => {
 
 for (const store of [minio, azurite]) {
   describe(store.backend, () => {
-    /** Keeps one object, which seems `age()` seconds old. */
-    const oneObject = (age: () => number, enforced: ReadonlyArray<string>) => {
-      let [text, version] = ["", 0]
-      return answering((response, { headers, method }, body) => {
+    /** Keeps objects, on a clock that stands at `now()` seconds. */
+    const bucket = (now: () => number, enforced: ReadonlyArray<string>) => {
+      const objects = new Map<string, { readonly text: string; readonly version: number; readonly modified: string }>()
+      return answering((response, { headers, method, url = "" }, body) => {
         const fail = (status: number, code: string) =>
           response.writeHead(status, { "content-type": "application/xml" }).end(`<Error><Code>${code}</Code></Error>`)
+        const [name, date] = [url.split("?")[0]!, new Date(1e12 + now() * 1000).toUTCString()]
+        const { modified = "", text = "", version = 0 } = objects.get(name) ?? {}
         if (method === "PUT") {
           const isMet = (headers["if-match"] ?? "0") === `${version}`
           if (!isMet && enforced.some((name) => name in headers)) return fail(412, "ConditionNotMet")
-          text = body
-          return response.writeHead(201, { etag: `${++version}` }).end()
+          objects.set(name, { text: body, version: version + 1, modified: date })
+          return response.writeHead(201, { etag: `${version + 1}` }).end()
         }
         if (version === 0) return fail(404, store === minio ? "NoSuchKey" : "BlobNotFound")
-        const dates = {
-          "last-modified": new Date(1e12).toUTCString(),
-          date: new Date(1e12 + age() * 1000).toUTCString()
-        }
-        return response.writeHead(200, { etag: `${version}`, "content-length": Buffer.byteLength(text), ...dates }).end(
-          text
-        )
+        const found = { etag: `${version}`, "content-length": Buffer.byteLength(text), "last-modified": modified, date }
+        return response.writeHead(200, found).end(text)
       }).pipe(Effect.map((port) => backendAt(store.url(port))))
     }
 
     it.live("ends a lease by the service's dates, two seconds after its ttl", () =>
       Effect.gen(function*() {
-        let age = 61
-        const made = yield* oneObject(() => age, conditions)
+        let age = 0
+        const made = yield* bucket(() => age, conditions)
         yield* (yield* made).tryAcquire({
           key: "k",
           ownerId: "crashed",
@@ -110,6 +107,7 @@ for (const store of [minio, azurite]) {
           metadata: {},
           willWait: false
         })
+        age = 61
         assert.match(yield* tried(made), /is held by/)
         age = 62
         assert.strictEqual(yield* tried(made), "granted")
@@ -118,13 +116,13 @@ for (const store of [minio, azurite]) {
     if (store === minio) {
       it.live("refuses a service that ignores conditions", () =>
         Effect.gen(function*() {
-          assert.match(yield* tried(yield* oneObject(() => 0, [])), /Misconfigured/)
+          assert.match(yield* tried(yield* bucket(() => 0, [])), /Misconfigured/)
         }))
 
       for (const [ignored, known] of [conditions, conditions.toReversed()]) {
         it.live(`refuses a service that ignores only ${ignored}`, () =>
           Effect.gen(function*() {
-            const made = yield* oneObject(() => 0, [known!])
+            const made = yield* bucket(() => 0, [known!])
             // Only one process can create an object, and every later grant replaces it.
             if (ignored === "if-match") assert.strictEqual(yield* tried(made), "granted")
             assert.match(yield* tried(made), /Misconfigured: the store accepted a write/)

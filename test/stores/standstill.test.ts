@@ -17,7 +17,7 @@ const budget = Duration.seconds(9)
 type Item = Record<"text" | "version" | "at", { readonly S: string }>
 type Fault = (response: ServerResponse, answer: () => void) => void
 
-/** A table of one item. Each fault replaces the answer to one write, which is applied. */
+/** A table of one lock and the item `clock`. Each fault replaces the answer to one write of the lock, which is applied. */
 const service = Effect.gen(function*() {
   const state = {
     now: 1e12,
@@ -26,12 +26,14 @@ const service = Effect.gen(function*() {
     faults: [] as Array<Fault>,
     beforeRead: (answer: () => void) => answer()
   }
+  let clock: Item | undefined
   const port = yield* answering((response, { headers }, body) => {
-    const { ExpressionAttributeValues: values, Item } = JSON.parse(body)
+    const { ExpressionAttributeValues: values, Item, Key } = JSON.parse(body)
     const answer = (status: number, json: object) => {
       const date = new Date(state.now).toUTCString()
       return () => void response.writeHead(status, { date }).end(JSON.stringify(json))
     }
+    if ((Item ?? Key)?.name.S.endsWith("/clock")) return answer(200, { Item: clock = Item ?? clock })()
     if (Item === undefined) {
       const Table = { ...table, Replicas: [{}], MultiRegionConsistency: "STRONG" }
       const isRead = String(headers["x-amz-target"]).endsWith("GetItem")

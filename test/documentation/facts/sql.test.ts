@@ -1,5 +1,6 @@
 /** The defaults, limits and versions on the pages of SQL and the five stores. */
 import { Duration } from "effect"
+import { dateResolution } from "../../../src/layers/internal/clients/requests.ts"
 import { reservedFor } from "../../../src/layers/internal/freePermits.ts"
 import * as RecordParts from "../../../src/layers/internal/records/parts.ts"
 import * as PartList from "../../../src/layers/internal/sql/partList.ts"
@@ -17,7 +18,7 @@ facts("docs/backends/sql.md", [
   [/list has (\d+) KiB/, PartList.maxLengthWithMetadata / 1024],
   [/keeps its place for (\d+ seconds)/, Duration.millis(reservedFor)],
   [/`table` defaults to `"(\w+)"`/, inSql("table.ts", /given: unknown = "(\w+)"/)],
-  [/at least (\d+ seconds) \(`idleLimit`\)/, millisIn("internal/sql/transactionGuard.ts", /greatest\((\d+), /)],
+  [/at least (\d+ seconds) \(`idleLimit`\)/, millisIn("internal/sql/guardStatements.ts", /greatest\((\d+), /)],
   [/MySQL ([\d.]+),/, inSql("mysql.ts", /MySQL ([\d.]+) and/)],
   [/MariaDB ([\d.]+) or/, inSql("mysql.ts", /MariaDB ([\d.]+), or newer/)],
   [/SQLite ([\d.]+), or newer/, inSql("sqlite.ts", /SQLite ([\d.]+) or newer/)]
@@ -34,8 +35,7 @@ for (const [page, layer] of Object.entries(stores)) {
 
 // HTTP dates are truncated to seconds, which adds one to the margin that is subtracted from an age.
 const late = /up to (\d+ seconds) after the `ttl`/
-const lateBy = () =>
-  Duration.sum(millisIn("internal/clients/requests.ts", /\(modified\) - (\d+)/)(), Duration.seconds(1))
+const lateBy = Duration.millis(dateResolution + 1000)
 
 facts("docs/backends/s3.md", [[late, lateBy], [/an SDK before (\d+\.\d+)/, lowestVersionOf("@aws-sdk/client-s3")]])
 facts("docs/backends/azure-blob.md", [[late, lateBy]])
