@@ -33,7 +33,7 @@ const clusterOf = (name: string, isAnnouncedByName: boolean) =>
 
 /** What somebody gets who asks for a lock: the lock, or the reason why not. */
 const asked = (host: string, { tlsPort }: { readonly tlsPort: number }, more = "") =>
-  Lock.guard(Effect.succeed("the lock"), "k", { wait: 0 }).pipe(
+  Lock.guard(Effect.succeed("the lock"), "k", { wait: 0, ttl: "5 minutes", operationTimeout: "1 minute" }).pipe(
     Effect.catchTag("LockBackendError", ({ reason }) => Effect.succeed(`${reason._tag}: ${reason.detail}`)),
     Effect.provide(FromUrl.layer(`rediss+cluster://${host}:${tlsPort}${more}`))
   )
