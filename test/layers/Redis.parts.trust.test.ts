@@ -5,7 +5,7 @@ import { LockBackend, Permits } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { redisBalancer } from "../servers/RedisBalancer.ts"
 import { redisPair } from "../servers/RedisPair.ts"
-import { link } from "../torture/link.ts"
+import { relay } from "../servers/relay.ts"
 import {
   budget,
   inTime,
@@ -91,7 +91,7 @@ describe.skipIf(!isInstalled("redis-server"))("a part on Redis", { concurrent: t
   it.live("is trusted no more when the server gives its permit to another, after its connection has died", () =>
     Effect.gen(function*() {
       const { open: direct, server } = yield* start()
-      const way = yield* link(server.port)
+      const way = yield* relay(server.port)
       const [others, cutOff] = [yield* direct(), yield* open(`redis://127.0.0.1:${way.port}`)]
       // It keeps the record of the lock alive, so the part has to end by itself.
       yield* others.acquire("stays", { part: one, ttl: Duration.minutes(5) })

@@ -7,6 +7,7 @@ import type { Socket } from "node:net"
  * and the process never exits (`Environment::CleanupHandles` waits for it). Such a one is only closed.
  */
 export const resetConnection = (socket: Socket): void => {
+  if (socket.destroyed) return
   if (socket.writableEnded && !socket.writableFinished) socket.destroy()
   else socket.resetAndDestroy()
 }

@@ -21,12 +21,12 @@ import { postgresProgram, postgresServer } from "../servers/PostgresServer.ts"
 import { redisBalancer } from "../servers/RedisBalancer.ts"
 import { redisPair } from "../servers/RedisPair.ts"
 import { ask, redisServer, redisServerIn } from "../servers/RedisServer.ts"
+import { type Relay, relay } from "../servers/relay.ts"
 import { sentinel } from "../servers/Sentinel.ts"
 import { serverClock } from "../servers/ServerClock.ts"
 import type { ServerProcess } from "../servers/ServerProcess.ts"
 import { type Store, stores } from "../servers/stores.ts"
 import { tcpAnswer } from "../servers/tcpAnswer.ts"
-import { type Link, link } from "./link.ts"
 import type { BackendSetup } from "./messages.ts"
 import type { Choice } from "./plan.ts"
 import * as Residue from "./residue.ts"
@@ -44,7 +44,7 @@ export interface Arena {
   readonly setupFor: (worker: number) => BackendSetup
   /** The harness's own way, which is always good. */
   readonly direct: BackendSetup
-  readonly links: ReadonlyArray<ReadonlyArray<Link>>
+  readonly links: ReadonlyArray<ReadonlyArray<Relay>>
   readonly servers: number
   readonly fault: (name: string, server: number, size: number) => ServerFault
   /** When the backend was made to forget. */
@@ -123,7 +123,7 @@ const linked = (
   Effect.gen(function*() {
     const links = yield* Effect.forEach(
       Array.from({ length: workers }),
-      () => Effect.forEach(servers, ({ port }) => link(port))
+      () => Effect.forEach(servers, ({ port }) => relay(port))
     )
     const through = ([first, ...others]: typeof servers) => setupAt(first!.port, ...others.map(({ port }) => port))
     const setupFor = (worker: number) => through(links[worker]!)

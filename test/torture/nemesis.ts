@@ -1,9 +1,9 @@
 /** Does what was planned. */
 import { Effect } from "effect"
 import { hostTime } from "../../src/cli/drill/time.ts"
+import type { Faults, Relay } from "../servers/relay.ts"
 import type { Arena, ServerFault } from "./arenas.ts"
 import type { Crew } from "./crew.ts"
-import type { Faults, Link } from "./link.ts"
 import type { Stroke } from "./plan.ts"
 
 /** Every stroke at its time; those that come late because the machine is busy are not left out. */
@@ -49,7 +49,7 @@ const faultOf = (stroke: Stroke, arena: Arena, crew: Crew, ttl: number): ServerF
   const links = arena.links[worker] ?? []
   // One connection of a worker is bad, or all of them.
   const affected = size > 0.5 ? links : links.slice(server, server + 1)
-  const all = (action: (link: Link) => void) => Effect.sync(() => affected.forEach(action))
+  const all = (action: (link: Relay) => void) => Effect.sync(() => affected.forEach(action))
   const bad = (faults: Partial<Faults>): ServerFault => ({
     begin: all((link) => link.set(faults)),
     end: all((link) => link.heal(Math.round(size * 1000) % 2 === 0 ? "arrives" : "reset"))

@@ -1,8 +1,8 @@
-/** A bad connection never leaves a hole in a stream. */
+/** A long or bad connection never leaves a hole in a stream. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { connect, createServer, type Socket } from "node:net"
-import { healthy, link } from "./link.ts"
+import { type AddressInfo, connect, createServer, type Socket } from "node:net"
+import { healthy, relay, relayedUrl } from "./relay.ts"
 
 /** A server that answers each piece with itself, and what has arrived there. */
 const echo = Effect.acquireRelease(
@@ -60,14 +60,113 @@ const eventually = (what: string, isSo: () => boolean) =>
 
 const meet = Effect.gen(function*() {
   const server = yield* echo
-  const between = yield* link(server.port)
+  const between = yield* relay(server.port)
   const visitor = yield* client(between.port)
   visitor.socket.write("a")
   yield* eventually("the first piece comes back", () => visitor.heard() === "a")
   return { server, between, visitor }
 })
 
-describe("link", () => {
+/** A client and the server's end of its connection, which does nothing by itself. */
+const apart = (distance: number) =>
+  Effect.gen(function*() {
+    const sockets: Array<Socket> = []
+    const server = createServer({ allowHalfOpen: true }, (socket) => void sockets.push(socket.on("error", () => {})))
+    yield* Effect.acquireRelease(
+      Effect.callback<void>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.void))),
+      () =>
+        Effect.sync(() => {
+          server.close()
+          for (const socket of sockets) socket.destroy()
+        })
+    )
+    const between = yield* relay((server.address() as AddressInfo).port, { distance })
+    const visitor = yield* client(between.port)
+    yield* eventually("they are connected", () => sockets.length === 1)
+    return { between, visitor, far: sockets[0]! }
+  })
+
+describe("relay at a distance", () => {
+  it.live("many pieces are under way together, and keep their order", () =>
+    Effect.gen(function*() {
+      const server = yield* echo
+      const between = yield* relay(server.port, { distance: 20 })
+      const visitor = yield* client(between.port)
+      assert.isNaN(between.roundTrip())
+      let sent = ""
+      for (let piece = 0; piece < 50; piece++) {
+        sent += `${piece},`
+        visitor.socket.write(`${piece},`)
+        yield* Effect.sleep("1 millis")
+      }
+      yield* eventually("all of it is back", () => visitor.heard() === sent)
+      // No machine is fast enough to make it less.
+      assert.isAtLeast(between.roundTrip(), 20)
+    }))
+
+  it.live.each(["end", "reset"] as const)("the server's %s arrives behind its data", (how) =>
+    Effect.gen(function*() {
+      const { between, far, visitor } = yield* apart(40)
+      let isReset = false
+      visitor.socket.on("error", () => void (isReset = true))
+      between.set({ withholdReplies: true })
+      far.write("last words")
+      // Sent together, the data and the reset would look like an end to the relay's own socket.
+      yield* Effect.sleep("20 millis")
+      if (how === "end") far.end()
+      else far.resetAndDestroy()
+      yield* Effect.sleep("20 millis")
+      assert.isFalse(visitor.isOver())
+      between.heal("arrives")
+      yield* eventually("the connection is over", visitor.isOver)
+      assert.strictEqual(visitor.heard(), "last words")
+      if (how === "end") assert.isFalse(isReset)
+      yield* eventually("nothing is left", () => between.clients().length === 0)
+    }))
+
+  it.live("a reset stays a reset", () =>
+    Effect.gen(function*() {
+      const { far, visitor } = yield* apart(20)
+      let code: unknown
+      far.resume().on("error", (error: NodeJS.ErrnoException) => void (code = error.code))
+      visitor.socket.resetAndDestroy()
+      yield* eventually("the server learns it", () => code === "ECONNRESET")
+    }))
+
+  it.live("a sender waits for a receiver that does not read", () =>
+    Effect.gen(function*() {
+      const { between, far, visitor } = yield* apart(2)
+      const megabyte = Buffer.alloc(1 << 20)
+      for (let count = 0; count < 64; count++) visitor.socket.write(megabyte)
+      yield* eventually("the relay stops reading", () => between.clients()[0]!.isPaused())
+      yield* Effect.sleep("100 millis")
+      assert.isAbove(visitor.socket.writableLength, 0)
+      let arrived = 0
+      far.on("data", (piece) => void (arrived += piece.length))
+      yield* eventually("everything arrives", () => arrived === 64 << 20)
+    }))
+
+  it.live("leaves no timer and no socket, whatever was under way", () =>
+    Effect.gen(function*() {
+      const count = () => process.getActiveResourcesInfo().filter((kind) => /^(TCP|Timeout)/.test(kind)).length
+      yield* Effect.sleep("10 millis")
+      const before = count()
+      yield* Effect.scoped(Effect.gen(function*() {
+        const { between, far, visitor } = yield* apart(600_000)
+        for (const socket of [far, visitor.socket]) socket.write("never")
+        yield* eventually("it is under way", () => between.clients()[0]!.bytesRead > 0)
+      }))
+      yield* eventually("all is gone", () => count() <= before)
+    }))
+
+  it.live("a URL changes only its port", () =>
+    Effect.gen(function*() {
+      const { port, url } = yield* relayedUrl("postgres://me:5432x@127.0.0.1:5432/db?table=a")
+      assert.strictEqual(url, `postgres://me:5432x@127.0.0.1:${port}/db?table=a`)
+    }))
+})
+
+describe("relay with faults", () => {
   it.live("withheld requests arrive in order, and none is missing", () =>
     Effect.gen(function*() {
       const { between, server, visitor } = yield* meet
@@ -99,7 +198,7 @@ describe("link", () => {
       between.set({ withholdReplies: true })
       visitor.socket.write("b")
       yield* eventually("it is served", () => server.heard() === "ab")
-      // It has been served, and its answer is under way to the link.
+      // It has been served, and its answer is under way to the relay.
       visitor.socket.write("c")
       yield* eventually("the next one too", () => server.heard() === "abc")
       between.reset()
