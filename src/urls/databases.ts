@@ -1,4 +1,4 @@
-/** Builds the layers for SQL URLs. Each has its own client, with as few connections as locks need. */
+/** Builds the layers for SQL URLs. Each has its own client, by default with as few connections as locks need. */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -16,7 +16,7 @@ export const postgres: Open = (address, common) =>
     const wakeUp = word<"poll" | "listen">(address, "wakeUp")
     const login = loginOf(address, 5432)
     const client = PgClient.layer({
-      ...{ ...login, maxConnections: wakeUp === "listen" ? 3 : 2 },
+      ...{ ...login, maxConnections: Number(text(address, "connections") ?? (wakeUp === "listen" ? 3 : 2)) },
       ...{ ssl: false, stream: yield* postgresEncryption(address, login) },
       applicationName: text(address, "application_name"),
       connectTimeout: duration(address, "connect_timeout"),
@@ -35,7 +35,7 @@ export const mysql: Open = (address, common) =>
     const timeout = duration(address, "connectTimeout") ?? duration(address, "connect_timeout")
     const clientOf = (encryption: { readonly ssl?: object | undefined }) =>
       MysqlClient.layer({
-        ...{ ...loginOf(address, 3306), maxConnections: 2 },
+        ...{ ...loginOf(address, 3306), maxConnections: Number(text(address, "connections") ?? 2) },
         poolConfig: {
           ...(encryption.ssl === undefined ? {} : { ssl: encryption.ssl }),
           ...(socketPath === undefined ? {} : { socketPath }),

@@ -16,6 +16,7 @@ export type Kind =
   | "milliseconds"
   | "seconds"
   | "number"
+  | "count"
   | "port"
   | "host or folder"
   | "boolean"
@@ -52,6 +53,8 @@ export const valueOf = (
         ?? { allowed: "a duration such as 500ms or 5s, or seconds; 0 for no limit" }
     case "number":
       return /^\d{1,4}$/.test(value) ? value : { allowed: "a whole number" }
+    case "count":
+      return /^[1-9]\d{0,3}$/.test(value) ? value : { allowed: "1 to 9999" }
     case "port":
       return /^\d{1,5}$/.test(value) && Number(value) > 0 && Number(value) < 65_536 ? value : { allowed: "1 to 65535" }
     case "host or folder":

@@ -64,10 +64,11 @@ const redlock = {
   ...redisConnection
 } as const
 
-// These are libpq's names, except for `table`, `wakeUp` and `pgbouncer`.
+// These are libpq's names, except for `table`, `connections`, `wakeUp` and `pgbouncer`.
 const postgres = {
   ...common,
   table: "text",
+  connections: "count",
   wakeUp: ["poll", "listen"],
   sslmode: ["disable", "allow", "prefer", "require", "verify-ca", "verify-full", "no-verify"],
   ssl: ["true"],
@@ -89,11 +90,12 @@ const postgres = {
   pgbouncer: "boolean",
   // Options of other clients.
   schema: { instead: "use table=schema.name" },
-  connection_limit: { instead: "remove it, locks use 2 or 3 connections" }
+  connection_limit: { instead: "use connections" }
 } as const
 const mysql = {
   ...common,
   table: "text",
+  connections: "count",
   ...tls,
   "ssl-mode": ["DISABLED", "PREFERRED", "REQUIRED", "VERIFY_CA", "VERIFY_IDENTITY"],
   ssl: ["{\"rejectUnauthorized\":true}", "{\"rejectUnauthorized\":false}"],
@@ -109,7 +111,7 @@ const mysql = {
   socket: { instead: "use socketPath" },
   unix_socket: { instead: "use socketPath" },
   charset: { instead: "remove it, locks do not need it" },
-  connection_limit: { instead: "remove it, locks use 2 connections" }
+  connection_limit: { instead: "use connections" }
 } as const
 const expiry = ["observed", "serverDate"] as const
 const aws = { ...common, region: "text", endpoint: "http" } as const

@@ -25,6 +25,9 @@ describe("the options of locks in SQL", () => {
     [{ namespace: "a\nb" }, /namespace/],
     [{ wakeUp: "push" }, /wakeUp is "push"; allowed: "poll" or "listen"/],
     [{ wakeUp: "listen" }, /PostgreSQL client that can listen/],
+    [{ connections: 0 }, /connections is 0; allowed: a whole number of 1 or more/],
+    [{ connections: 1.5 }, /connections is 1.5; allowed/],
+    [{ connections: "2" }, /connections is "2"; allowed/],
     [{ defaults: { ttl: -1 } }, /the layer's defaults: ttl/]
   ]
   it.live("that there are not are told, and have no effect, of a layer and of a guard; prune refuses them", () =>
