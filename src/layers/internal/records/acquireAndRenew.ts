@@ -18,7 +18,7 @@ import { contended, held, lost, restamp, timeLeft } from "./expiry.ts"
 import * as Handle from "./handle.ts"
 import { refuseWhole } from "./parts.ts"
 import * as Record from "./record.ts"
-import { guess, type Locks, remember, took } from "./state.ts"
+import { guess, type Locks, remember, stopsWaiting, took } from "./state.ts"
 import type { Stored } from "./store.ts"
 
 /** One attempt to take a lock. */
@@ -49,7 +49,7 @@ export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect
         if (written.isDone) {
           yield* proveCondition(call, next, version)
           took(locks, call.name, version)
-          locks.refused.delete(ownerId)
+          stopsWaiting(locks, ownerId)
           return acquired(written.stored)
         }
         found = seen = written.seen
