@@ -12,8 +12,7 @@ import { LockBackend } from "../LockBackend.ts"
 import type { LockBackendError } from "../LockError.ts"
 import * as Requests from "./internal/clients/requests.ts"
 import * as StoreLayer from "./internal/clients/storeLayer.ts"
-import { type ConfigDefaults, fromConfig, misconfigured } from "./internal/layerOptions.ts"
-import type { TextStore } from "./internal/records/textStore.ts"
+import { type ConfigDefaults, defaultConnections, fromConfig, misconfigured } from "./internal/layerOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options
@@ -29,6 +28,8 @@ import type { TextStore } from "./internal/records/textStore.ts"
  * - `connectionString`: the storage account's, with its key or a shared access signature.
  * - `client`: your own `BlobServiceClient`, instead of `connectionString`; for example for Microsoft Entra ID.
  * - `namespace`: separates applications. Default `""`.
+ * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
+ *   256.
  * - `defaults`: defaults for every lock of this backend. A call's own options and `LockDefaults` win.
  *
  * @category options
@@ -156,6 +157,8 @@ const open = Effect.fnUntraced(function*({ client, connectionString, container, 
       )
     )
   return {
+    // The SDK's agent opens a socket for every request in flight.
+    connections: defaultConnections,
     tellsAge: true,
     clockResolution: Requests.dateResolution,
     isConditional: true,
@@ -167,7 +170,7 @@ const open = Effect.fnUntraced(function*({ client, connectionString, container, 
         (removed) => removed !== undefined
       ),
     list: (prefix) => Requests.readAll(names(objectPrefix + prefix), read)
-  } satisfies TextStore
+  } satisfies StoreLayer.Opened
 })
 
 // By code, not status: a blob lease or an immutability policy gives the same statuses, and is not contention.

@@ -32,6 +32,8 @@ import type { TextStore } from "./internal/records/textStore.ts"
  * - `options`: for the `DynamoDBClient` that the layer makes. The SDK finds what is left out, as usual.
  * - `client`: your own client, instead of `options`; not a document client. It is never changed or closed.
  * - `namespace`: separates applications. Default `""`.
+ * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
+ *   50. With your own `client` or `requestHandler`, pass the `maxSockets` that the locks may use.
  * - `defaults`: defaults for every lock of this backend. A call's own options and `LockDefaults` win.
  *
  * @category options
@@ -108,9 +110,10 @@ type Item = Record<string, AttributeValue>
 /** The service's time as a write estimated it. The read that settles the write starts before the monotonic `until`. */
 type Estimate = { readonly name: string; readonly at: number; readonly sentAt: Lease.Stamp; readonly until: number }
 
-const open = Effect.fnUntraced(function*({ client, options = {}, table: TableName }: Options) {
+const open = Effect.fnUntraced(function*({ client, connections, options = {}, table: TableName }: Options) {
   const Sdk = yield* StoreLayer.load("@aws-sdk/client-dynamodb", () => import("@aws-sdk/client-dynamodb"))
-  const { configured, request, send } = yield* Aws.open(client, () => new Sdk.DynamoDBClient(options), {
+  const pool = Aws.poolOf(options, connections)
+  const { configured, request, send } = yield* Aws.open(client, () => new Sdk.DynamoDBClient(pool.options), {
     rights: "dynamodb:DescribeTable, GetItem and PutItem, Scan to list, and DeleteItem to prune",
     missing: `create the table "${TableName}" with ${keySchema}`
   })
@@ -171,6 +174,7 @@ const open = Effect.fnUntraced(function*({ client, options = {}, table: TableNam
       ...{ ExpressionAttributeNames: { "#name": "name" }, ExpressionAttributeValues: { ":prefix": { S: prefix } } }
     })
   return {
+    connections: pool.connections,
     tellsAge: true,
     clockResolution: 1000,
     isConditional: true,
@@ -188,7 +192,7 @@ const open = Effect.fnUntraced(function*({ client, options = {}, table: TableNam
           ({ Items = [], LastEvaluatedKey, date }) => [Items.map((item) => storedOf(item, date)), LastEvaluatedKey]
         )
       )
-  } satisfies TextStore
+  } satisfies StoreLayer.Opened
 })
 
 const isTooEarly = ({ at, sentAt }: Estimate, date: number, now: Lease.Stamp): boolean =>

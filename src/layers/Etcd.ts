@@ -30,8 +30,10 @@ import {
   type Backend,
   build,
   check,
+  checkConnections,
   checkNames,
   type ConfigDefaults,
+  defaultConnections,
   fromConfig,
   hasCredentials,
   httpUrlOf,
@@ -55,6 +57,8 @@ import * as Tombstones from "./internal/tombstones.ts"
  *   One is used until it stops answering, then the next.
  * - `auth`: user and password, if etcd's authentication is enabled. Don't put them in the URLs.
  * - `namespace`: separates applications that share a cluster. Default `""`.
+ * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
+ *   256. If the `HttpClient` has a limit of its own, pass less: each key that callers wait for takes one more.
  * - `defaults`: default options for every lock of this backend. A call's own options and `LockDefaults` override them.
  *
  * @category options
@@ -63,6 +67,7 @@ export interface Options {
   readonly endpoints: ReadonlyArray<string>
   readonly auth?: Auth | undefined
   readonly namespace?: string | undefined
+  readonly connections?: number | undefined
   readonly defaults?: LockOptions.LockOptions | undefined
 }
 
@@ -216,7 +221,7 @@ const capabilities: LockBackend.Capabilities = {
   closes: true
 }
 
-const optionNames = ["endpoints", "auth", "namespace", "defaults"] as const
+const optionNames = ["endpoints", "auth", "namespace", "connections", "defaults"] as const
 const plainOptions: ReadonlySet<string> = new Set<keyof Options>(optionNames)
 const nodeOptions: ReadonlySet<string> = new Set<keyof NodeOptions>([...optionNames, "tls"])
 
@@ -230,6 +235,7 @@ const open = (
     const endpoints = yield* endpointsOf(options)
     const { auth, namespace = "" } = options
     yield* checkAuth(options)
+    yield* checkConnections(options.connections)
     yield* check(options, { minTtl, granularity: 0 })
     return {
       gateway: makeGateway({ client, endpoints, auth }),
@@ -272,8 +278,9 @@ const isAuth = (auth: Exclude<Options["auth"], undefined>): boolean =>
   typeof auth === "object" && auth !== null && typeof auth.user === "string" && auth.user !== ""
   && Redacted.isRedacted(auth.password) && typeof Redacted.value(auth.password) === "string"
 
-const implementation = (etcd: Etcd, { defaults, namespace }: Options): InnerOperations<EtcdFailure> => ({
+const implementation = (etcd: Etcd, { connections, defaults, namespace }: Options): InnerOperations<EtcdFailure> => ({
   namespace,
+  connections: connections ?? defaultConnections,
   capabilities,
   defaults: mergeDefaults({ handOver: "250 millis" }, defaults),
   tryAcquire: (request) => acquire(etcd, request),

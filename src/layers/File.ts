@@ -36,6 +36,7 @@ import { awaitTurn } from "./internal/file/watch.ts"
 import {
   type Backend,
   build,
+  checkConnections,
   checkDefaults,
   checkNames,
   checkNamespace,
@@ -66,6 +67,7 @@ import * as Tombstones from "./internal/tombstones.ts"
  * - `namespace`: separates applications that share a directory. Default `""`.
  * - `durable`: flush every grant to the disk before returning it, so that fencing tokens also grow across power
  *   failures. Default `false`. Each acquisition then waits for the disk's flushes.
+ * - `connections`: how many operations run at once. Further ones wait in the process, renewals first. Default 32.
  * - `defaults`: default options for every lock of this backend. A call's own options and `LockDefaults` override them.
  *
  * @category options
@@ -74,6 +76,7 @@ export interface Options {
   readonly directory: string
   readonly namespace?: string | undefined
   readonly durable?: boolean | undefined
+  readonly connections?: number | undefined
   readonly defaults?: LockOptions | undefined
 }
 
@@ -218,6 +221,7 @@ const open = (
     yield* checkNames(`the ${backend.name} layer`, options, optionNames)
     const { directory, durable = false, namespace = "" } = options
     yield* checkNamespace(namespace)
+    yield* checkConnections(options.connections)
     const name = Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
     const setup: Directory.Setup = {
       fs,
@@ -264,7 +268,13 @@ const ageOf = (olderThan: Duration.Input): Effect.Effect<number, Misconfigured> 
     : misconfigured("olderThan must be a duration of at least 10 minutes, such as \"30 days\"")
 }
 
-const optionNames: ReadonlySet<string> = new Set<keyof Options>(["directory", "namespace", "durable", "defaults"])
+const optionNames: ReadonlySet<string> = new Set<keyof Options>([
+  "directory",
+  "namespace",
+  "durable",
+  "connections",
+  "defaults"
+])
 
 // Plain JavaScript can pass anything.
 const checkTypes = ({ defaults = {}, directory, durable = false }: Options): Effect.Effect<void, Misconfigured> => {
@@ -280,6 +290,8 @@ const checkTypes = ({ defaults = {}, directory, durable = false }: Options): Eff
 const implementation = (store: FileStore, options: Options): InnerOperations<FileFailure> => ({
   capabilities: capabilities(store),
   namespace: options.namespace,
+  // Node's file calls share four threads, first come first served. These operations keep them busy.
+  connections: options.connections ?? 32,
   defaults: mergeDefaults({ handOver: "250 millis" }, options.defaults),
   tryAcquire: (request) => tryAcquire(store, request),
   renew: (request) =>

@@ -36,9 +36,11 @@ import {
   type Backend,
   build,
   check,
+  checkConnections,
   checkNames,
   checkWord,
   type ConfigDefaults,
+  defaultConnections,
   fromConfig,
   hasCredentials,
   httpUrlOf,
@@ -66,6 +68,8 @@ import { tokensPerGrant } from "./internal/tokenBlocks.ts"
  *     holder is then replaced at the first attempt, however long ago it died. Never applies to other software's leases.
  * - `maxSkew`: how far the API servers' clocks may differ or jump forward, at most 10 minutes. Default 10 seconds. A
  *   takeover that relies on their `Date` is delayed by this, plus one second.
+ * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
+ *   256. If the `HttpClient` has a limit of its own, pass less: each key that callers wait for takes one more.
  * - `defaults`: default options for every lock of this backend. A call's own options and `LockDefaults` override them.
  *
  * @category options
@@ -74,6 +78,7 @@ export interface CommonOptions {
   readonly namespace?: string | undefined
   readonly expiry?: "observed" | "serverDate" | undefined
   readonly maxSkew?: Duration.Input | undefined
+  readonly connections?: number | undefined
   readonly defaults?: LockOptions.LockOptions | undefined
 }
 
@@ -299,12 +304,17 @@ const makeWith = <O extends CommonOptions, R>(
     Effect.gen(function*() {
       yield* checkNames(`the ${backend.name} layer`, options, new Set([...own, ...commonOptions]))
       yield* checkTypes(options, own)
+      yield* checkConnections(options.connections)
       return yield* open(yield* connect(options), options)
     }),
-    ({ defaults, namespace, store }) => ({ ...implementation(store, defaults), namespace })
+    ({ defaults, namespace, store }) => ({
+      ...implementation(store, defaults),
+      namespace,
+      connections: options.connections ?? defaultConnections
+    })
   )
 
-const commonOptions: ReadonlyArray<keyof CommonOptions> = ["namespace", "expiry", "maxSkew", "defaults"]
+const commonOptions: ReadonlyArray<keyof CommonOptions> = ["namespace", "expiry", "maxSkew", "connections", "defaults"]
 
 // Plain JavaScript can pass anything.
 const checkTypes = <O extends CommonOptions>(

@@ -124,6 +124,7 @@ export const make = (
     const { awaitTurn, break: breaking } = inner
     const service = yield* LockBackend.make({
       name: inner.name,
+      connections: inner.connections,
       capabilities: inner.capabilities,
       defaults: inner.defaults,
       list: inner.list,

@@ -14,8 +14,13 @@ import { pemOf, tlsOf } from "./tls.ts"
 import { type Common, duration, flag, load, type Locks, type Open, text, word } from "./urlOptions.ts"
 
 /** Loads and makes the layer of the backend that an address names. */
-export const open = (address: Address, common: Common): Effect.Effect<Locks, Misconfigured> =>
-  openers[address.scheme](address, common)
+export const open = (address: Address, common: Common): Effect.Effect<Locks, Misconfigured> => {
+  const connections = text(address, "connections")
+  return openers[address.scheme](
+    address,
+    connections === undefined ? common : { ...common, connections: Number(connections) }
+  )
+}
 
 // -----------------------------------------------------------------------------
 // internal

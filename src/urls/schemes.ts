@@ -36,6 +36,7 @@ export const paths = {
 } as const
 
 const common = { namespace: "text", ttl: "duration", operationTimeout: "duration" } as const
+const pooled = { ...common, connections: "count" } as const
 const pem = { ca: "path", cert: "path", key: "path" } as const
 const tls = { ...pem, servername: "text" } as const
 
@@ -114,7 +115,7 @@ const mysql = {
   connection_limit: { instead: "use connections" }
 } as const
 const expiry = ["observed", "serverDate"] as const
-const aws = { ...common, region: "text", endpoint: "http" } as const
+const aws = { ...pooled, region: "text", endpoint: "http" } as const
 
 /** The options that are passed on to the MongoDB driver, under its own names. */
 export const mongoDriver = {
@@ -178,7 +179,7 @@ const etcdForm = {
   port: 2379,
   credentials: "both",
   path: "none",
-  options: common
+  options: pooled
 } as const
 const memcachedForm = {
   example: "memcached://user:password@host:11211",
@@ -214,7 +215,7 @@ const mongoForm = {
   credentials: "optional user",
   path: "database name",
   // The last two are ignored: locks always write to a majority and read from the primary.
-  options: { ...common, collection: "text", ...mongoDriver, w: "text", readPreference: "text" }
+  options: { ...pooled, collection: "text", ...mongoDriver, w: "text", readPreference: "text" }
 } as const
 const natsForm = {
   example: "nats://user:password@server-1:4222,server-2:4222/bucket",
@@ -222,7 +223,7 @@ const natsForm = {
   port: 4222,
   credentials: "both",
   path: "bucket name",
-  options: { ...common, token: "secret" }
+  options: { ...pooled, token: "secret" }
 } as const
 
 /** Every scheme, without its colon. */
@@ -233,7 +234,7 @@ export const forms = {
     hosts: [0, 0, noHost],
     credentials: "none",
     path: "absolute",
-    options: { ...common, durable: "boolean" }
+    options: { ...pooled, durable: "boolean" }
   },
   redis: redisForm,
   rediss: redissForm,
@@ -259,7 +260,7 @@ export const forms = {
     path: "prefix",
     named: /^[a-z0-9][a-z0-9._-]{1,220}[a-z0-9]$/,
     options: {
-      ...common,
+      ...pooled,
       endpoint: "http",
       userProject: "text",
       onRelease: ["delete", "keep"],
@@ -268,7 +269,7 @@ export const forms = {
     }
   },
   etcd: etcdForm,
-  etcds: { ...etcdForm, isEncrypted: true, options: { ...common, ...pem } },
+  etcds: { ...etcdForm, isEncrypted: true, options: { ...pooled, ...pem } },
   memcached: memcachedForm,
   memcacheds: { ...memcachedForm, isEncrypted: true, options: { ...common, ...tls } },
   k8s: {
@@ -277,7 +278,7 @@ export const forms = {
     credentials: "none",
     path: "none",
     named: /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/,
-    options: { ...common, context: "text", kubeconfig: "path", expiry, maxSkew: "duration" }
+    options: { ...pooled, context: "text", kubeconfig: "path", expiry, maxSkew: "duration" }
   },
   postgres: postgresForm,
   postgresql: postgresForm,
@@ -323,7 +324,7 @@ export const forms = {
     credentials: "none",
     path: "prefix",
     named: /^[a-z0-9-]{3,63}$/,
-    options: { ...common, connectionString: "secret" }
+    options: { ...pooled, connectionString: "secret" }
   }
 } as const satisfies Readonly<Record<string, Form>>
 

@@ -13,6 +13,8 @@ import type { Address } from "./parse.ts"
 /** The options that every layer takes. */
 export interface Common {
   readonly namespace: string | undefined
+  /** Only if the URL has it: not every layer knows it. */
+  readonly connections?: number
   readonly defaults: LockOptions
 }
 

@@ -45,7 +45,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
 
   it.live("of locks in files", () =>
     Effect.gen(function*() {
-      const names = ["directory", "namespace", "durable", "defaults"]
+      const names = ["directory", "namespace", "durable", "connections", "defaults"]
       const right = { directory: path.join(yield* folder, "locks") }
       const mayBe = { directory: ["string"], durable: ["boolean"] } as const
       assert.deepStrictEqual(yield* taken(right, File.make, names, mayBe), [])
@@ -56,7 +56,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
       const right = { bucket: "locks", endpoint: "http://127.0.0.1:1" }
       const names = [
         ...["bucket", "objectPrefix", "namespace", "storage", "endpoint", "userProject"],
-        ...["onRelease", "expiry", "maxSkew", "defaults"]
+        ...["onRelease", "expiry", "maxSkew", "connections", "defaults"]
       ]
       assert.deepStrictEqual(yield* taken<Gcs.Options, HttpClient.HttpClient>(right, Gcs.make, names, takes), [])
     }).pipe(Effect.provide(FetchHttpClient.layer)))
@@ -64,7 +64,16 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
   it.live("of locks in Kubernetes", () =>
     Effect.gen(function*() {
       const right = { endpoint: "https://127.0.0.1:1", kubernetesNamespace: "default" }
-      const names = ["endpoint", "kubernetesNamespace", "token", "namespace", "expiry", "maxSkew", "defaults"]
+      const names = [
+        "endpoint",
+        "kubernetesNamespace",
+        "token",
+        "namespace",
+        "expiry",
+        "maxSkew",
+        "connections",
+        "defaults"
+      ]
       assert.deepStrictEqual(
         yield* taken<Kubernetes.Options, HttpClient.HttpClient>(right, Kubernetes.make, names, takes),
         []
@@ -85,19 +94,19 @@ describe("an option that there is not has no effect, and is told once", () => {
       { nodes: ["redis://127.0.0.1:1", "redis://127.0.0.1:2", "redis://127.0.0.1:3"] },
       "nodes, namespace, maxTtl, restartGuard, perNodeTimeout, drift, defaults"
     ],
-    ["etcd", Etcd.make, { endpoints }, "endpoints, auth, namespace, defaults"],
+    ["etcd", Etcd.make, { endpoints }, "endpoints, auth, namespace, connections, defaults"],
     ["memcached", Memcached.make, { host: "127.0.0.1" }, "url, host, port, path, auth, tls, namespace, defaults"],
     [
       "gcs",
       Gcs.make,
       { bucket: "locks", endpoint: "http://127.0.0.1:1" },
-      "bucket, objectPrefix, namespace, storage, endpoint, userProject, onRelease, expiry, maxSkew, defaults"
+      "bucket, objectPrefix, namespace, storage, endpoint, userProject, onRelease, expiry, maxSkew, connections, defaults"
     ],
     [
       "kubernetes",
       Kubernetes.make,
       cluster,
-      "endpoint, kubernetesNamespace, token, namespace, expiry, maxSkew, defaults"
+      "endpoint, kubernetesNamespace, token, namespace, expiry, maxSkew, connections, defaults"
     ]
   ]
   for (const [name, make, right, allowed] of layers) {

@@ -20,7 +20,7 @@ describe("the stores", () => {
   it.live("refuse an option of the wrong kind, whichever it is", () =>
     Effect.gen(function*() {
       const port = yield* deafPort
-      const [options, all] = [awsOptions(port), ["client", "namespace", "defaults"]]
+      const [options, all] = [awsOptions(port), ["client", "namespace", "connections", "defaults"]]
       const takes = { options: ["object"], acceptExpiration: ["boolean"] } as const
       const wrong = yield* Effect.all([
         taken(
@@ -41,6 +41,7 @@ describe("the stores", () => {
         ]),
         taken({ url: mongodb.url(port), olderThan: budget.pipe(Duration.times(1440)) }, MongoDb.prune, [
           "olderThan",
+          "connections",
           "namespce"
         ])
       ])

@@ -80,6 +80,19 @@ export const checkDefaults = (
     })
   )
 
+/** Checks the option `connections`. */
+export const checkConnections = (connections: number | undefined): Effect.Effect<void, Misconfigured> =>
+  connections === undefined || (Number.isSafeInteger(connections) && connections >= 1)
+    ? Effect.void
+    : refused("connections", shape(connections), "a whole number, 1 or more")
+
+/**
+ * How many operations go at once through a client that has no limit of its own. Without one, a burst of keys opens a
+ * socket for each, and renewals stand behind them all. With fewer, a process could renew fewer locks than its processor
+ * allows. With more, the sockets would not fit into the usual 1,024 file descriptors.
+ */
+export const defaultConnections = 256
+
 /** Checks an option that must be one of a few words. */
 export const checkWord = <Word extends string>(
   option: string,

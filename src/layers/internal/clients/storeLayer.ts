@@ -8,7 +8,7 @@ import type * as Scope from "effect/Scope"
 import type { LockBackend } from "../../../LockBackend.ts"
 import { type BackendReason, isRecord, type LockBackendError, Misconfigured, shape } from "../../../LockError.ts"
 import { refuseMarked } from "../../../LockVariable.ts"
-import { checkNames, misconfigured, refused, refuseNames } from "../layerOptions.ts"
+import { checkConnections, checkNames, misconfigured, refused, refuseNames } from "../layerOptions.ts"
 import * as Records from "../records/backend.ts"
 import { recordsIn, type TextStore } from "../records/textStore.ts"
 import { warnOfSpelling } from "../spelling.ts"
@@ -23,9 +23,14 @@ export interface Rule {
   readonly isPublic?: boolean
 }
 
+/** A store, and how many operations go through its client at once, unless the option `connections` is given. */
+export interface Opened extends TextStore {
+  readonly connections: number
+}
+
 /**
  * - `minTtl`: in milliseconds.
- * - `rules`: one for each option except `namespace` and `defaults`.
+ * - `rules`: one for each option except `namespace`, `connections` and `defaults`.
  * - `withoutClient`: the options that configure a new client. They are refused alongside `client`, and required only
  *   without it.
  * - `variables`: those of the environment by which a new client chooses the place of the locks.
@@ -37,7 +42,7 @@ export interface Service<Options> {
   readonly rules: Readonly<Record<Exclude<keyof Options, keyof Records.Options>, Rule>>
   readonly withoutClient: ReadonlyArray<string>
   readonly variables?: (options: Options) => ReadonlyArray<string>
-  readonly open: (options: Options) => Effect.Effect<TextStore, BackendReason, Scope.Scope>
+  readonly open: (options: Options) => Effect.Effect<Opened, BackendReason, Scope.Scope>
 }
 
 /** The backend on a service. */
@@ -55,7 +60,9 @@ export const prune = <Options extends Records.Options>(
   service: Service<Options>,
   options: NoInfer<Options> & Records.PruneOptions
 ): Effect.Effect<number, LockBackendError> => {
-  const known = refuseNames(options, namesOf(service, "olderThan"))
+  const known = refuseNames(options, namesOf(service, "olderThan")).pipe(
+    Effect.flatMap(() => checkConnections(options.connections))
+  )
   return Records.prune(service.name, options, Effect.andThen(known, open(service, options)))
 }
 
@@ -125,7 +132,7 @@ export const prefix: Rule = named(
 // -----------------------------------------------------------------------------
 
 const namesOf = ({ rules }: { readonly rules: object }, ...more: ReadonlyArray<string>): ReadonlySet<string> =>
-  new Set([...Object.keys(rules), "namespace", "defaults", ...more])
+  new Set([...Object.keys(rules), "namespace", "connections", "defaults", ...more])
 
 const open = Effect.fnUntraced(function*<Options>(service: Service<Options>, options: Options) {
   const given = options as Readonly<Record<string, unknown>>
@@ -146,5 +153,5 @@ const open = Effect.fnUntraced(function*<Options>(service: Service<Options>, opt
   if ("objectPrefix" in service.rules) {
     yield* warnOfSpelling("objectPrefix", given["objectPrefix"] as string | undefined)
   }
-  return recordsIn(store)
+  return { ...recordsIn(store), connections: store.connections }
 })
