@@ -8,8 +8,9 @@ import type * as Fiber from "effect/Fiber"
 import * as Result from "effect/Result"
 import { backendError, type InvalidLockRequest, type LockBackendError, Misconfigured } from "../LockError.ts"
 import { invalidKey } from "../LockName.ts"
-import type { BackendState } from "./backendState.ts"
+import { type BackendState, closedError } from "./backendState.ts"
 import { callWithTimeout } from "./callTimeout.ts"
+import { leastWaitToSend } from "./sendQueue.ts"
 
 /** Validates `key`, and makes one call about it. */
 export const callForOperator = <A>(
@@ -25,7 +26,11 @@ export const callForOperator = <A>(
   if (Result.isFailure(options)) return Effect.fail(options.failure)
   const budget = options.success.operationTimeout
   const call = { backend: instance.backend.name, operation, key, budget }
-  return callWithTimeout(instance, call, Effect.suspend(() => ask(Duration.millis(budget))))
+  const sent = callWithTimeout(instance, call, Effect.suspend(() => ask(Duration.millis(budget))))
+  const unlessClosed = Effect.suspend(() =>
+    instance.isClosed ? Effect.fail(closedError(call.backend, operation, key)) : sent
+  )
+  return instance.sendQueue?.through(call, { millis: leastWaitToSend(call) }, unlessClosed) ?? sent
 }
 
 /** The error for an operation that the backend does not support. */

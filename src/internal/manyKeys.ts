@@ -13,6 +13,7 @@ import { invalid, InvalidLockRequest, LockContended } from "../LockError.ts"
 import { invalidKey } from "../LockName.ts"
 import { type LockOptions, type ResolvedOptions, resolveDuration } from "../LockOptions.ts"
 import type { AcquireError } from "./acquire.ts"
+import { isOverload } from "./sendQueue.ts"
 import { IsOneOfSeveral } from "./telemetry.ts"
 
 /** The errors are those of a single lock. */
@@ -94,8 +95,11 @@ export const takeAny = <R>(
       const order = yield* Random.shuffle(names)
       for (const key of order) {
         const tried = yield* attempt(key, each, true)
-        // Leave outages to the waiting attempt below, which retries.
-        if (Result.isFailure(tried)) break
+        if (Result.isFailure(tried)) {
+          if (isOverload(tried.failure) && until - (yield* now) <= roundOff) return yield* tried.failure
+          // Leave outages to the waiting attempt below, which retries.
+          break
+        }
         if (tried.success !== undefined) return tried.success
         refusals++
       }
@@ -104,7 +108,8 @@ export const takeAny = <R>(
       const waited = yield* attempt(order[0]!, { ...each, wait: Math.min(sliceMillis, left) }, false)
       if (Result.isSuccess(waited)) return waited.success!
       const then = yield* now
-      downSince = waited.failure._tag === "LockBackendError" ? Math.min(downSince, at) : Infinity
+      const isDown = waited.failure._tag === "LockBackendError" && !isOverload(waited.failure)
+      downSince = isDown ? Math.min(downSince, at) : Infinity
       // The end of a slice is not the end of the wait, and "no answer yet" is an outage only if it lasts.
       if (until - then <= roundOff || then - downSince >= outageBudget) {
         return yield* failSince(since, waited.failure, refusals)

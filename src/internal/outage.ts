@@ -14,6 +14,7 @@ import type { ResolvedOptions } from "../LockOptions.ts"
 import type { AcquireError } from "./acquire.ts"
 import { tryOr } from "./catchThrows.ts"
 import type { LockRequest } from "./localQueue.ts"
+import { isOverload } from "./sendQueue.ts"
 import { reasonText, type Telemetry } from "./telemetry.ts"
 
 /** At most one outage is logged in this many milliseconds: a flapping server would fill the log. */
@@ -111,7 +112,7 @@ export const retryThroughOutage = <A, E, R>(
         const pause = pauseAfter(error, fiber.context, failures)
         const left = until - now()
         if (pause >= left) return Effect.fail(error)
-        instance.outage.onFailed({ caller: fiber.context, timer, key }, error, left)
+        if (!isOverload(error)) instance.outage.onFailed({ caller: fiber.context, timer, key }, error, left)
         return Effect.andThen(restore(Effect.sleep(Duration.millis(pause))), attempt(failures + 1))
       })
     return attempt(0)

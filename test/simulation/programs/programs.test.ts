@@ -132,7 +132,7 @@ const others: ReadonlyArray<Mutant> = [
   {
     name: "a caller that gives up releases nothing",
     file: "internal/acquire.ts",
-    find: "return mayHold ? this.release : this.leaveQueue()",
+    find: "return mayHold ? this.release(() => this.leaveQueue()) : this.leaveQueue()",
     replace: "return this.leaveQueue()"
   }
 ]

@@ -1,0 +1,136 @@
+/**
+ * Sends a release, and retries it until it is answered or its time is up. A failure is logged, and the lease then
+ * expires after its ttl.
+ */
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import type { LockBackendError } from "../LockError.ts"
+import type { Part } from "../LockPart.ts"
+import type { BackendState } from "./backendState.ts"
+import { type Call, callUninterruptibly } from "./callTimeout.ts"
+import { pauseAfter } from "./outage.ts"
+import type { SendQueue } from "./sendQueue.ts"
+import { reasonText } from "./telemetry.ts"
+import { sleepFor, type Timer } from "./timer.ts"
+import { signalWithin } from "./waitForCallback.ts"
+
+/** A release to send. `handle` is read at the time of sending, after the last renewal has ended. */
+export interface Release {
+  readonly key: string
+  readonly ownerId: string
+  readonly part: Part | undefined
+  readonly handle: () => Option.Option<string>
+  readonly unanswered: boolean
+  /** How long the backend should keep the lock closed, in milliseconds. */
+  readonly closedFor?: number | undefined
+  /** The timeout of one call, in milliseconds. */
+  readonly operationTimeout: number
+  /** A failed release is retried until this time, in monotonic milliseconds. */
+  readonly retryUntil: number
+  readonly timer: Timer
+  /** A context and not the acquiring fiber, because a fiber that has ended forgets its context. */
+  readonly context: Context.Context<never>
+}
+
+/**
+ * Run it uninterruptibly. It takes one timeout at most, or until `retryUntil`. A release that still waits for a
+ * connection by then goes on in the background. `onOver` is always called when the release has ended, because the next
+ * waiter depends on it.
+ */
+export const sendRelease = (instance: BackendState, release: Release, onOver: () => void): Effect.Effect<void> =>
+  new Sender(instance, release, onOver).attempt(release.operationTimeout)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+class Sender {
+  private readonly instance: BackendState
+  private readonly release: Release
+  private readonly onOver: () => void
+  private retryUntil: number
+  private failures = 0
+
+  constructor(instance: BackendState, release: Release, onOver: () => void) {
+    this.instance = instance
+    this.release = release
+    this.onOver = onOver
+    this.retryUntil = release.retryUntil
+  }
+
+  attempt(budget: number): Effect.Effect<void> {
+    const { instance: { backend, isBounded, sendQueue }, release: { key } } = this
+    const call: Call = { backend: backend.name, operation: "release", key, budget, isBounded: isBounded.release }
+    return sendQueue === undefined ? this.send(call) : Effect.suspend(() => this.sendThrough(sendQueue, call))
+  }
+
+  private sendThrough(sendQueue: SendQueue, call: Call): Effect.Effect<void> {
+    const { instance, release: { operationTimeout, part, timer } } = this
+    const group = sendQueue.enter(call, part)
+    const leave = (isAnswered: boolean) => sendQueue.leave(group, isAnswered)
+    if (group.isAdmitted) return this.send(call, leave)
+    const since = timer.now().monotonic
+    const patience = Math.max(call.budget, this.retryUntil - since)
+    // Its caller need not wait for it, so it gets a whole timeout however little time was left.
+    const whole = { ...call, budget: operationTimeout }
+    const sent = Effect.matchCauseEffect(sendQueue.admission(group, whole, Infinity), {
+      onSuccess: () => {
+        this.retryUntil += timer.now().monotonic - since
+        return this.send(whole, leave)
+      },
+      onFailure: (cause) => {
+        leave(false)
+        const error = Cause.findErrorOption(cause)
+        return error._tag === "Some" ? this.onFailed(error.value) : this.giveUp(cause)
+      }
+    })
+    return Effect.flatMap(
+      Effect.forkDetach(sent, { startImmediately: true, uninterruptible: true }),
+      (fiber) => signalWithin<void>(instance, patience, (signal) => fiber.addObserver(() => signal()))
+    )
+  }
+
+  private send(call: Call, onEnd?: (isAnswered: boolean) => void): Effect.Effect<void> {
+    const { instance, release: { closedFor, handle, key, ownerId, part, unanswered } } = this
+    const operation = () => {
+      const request = { key, ownerId, part, handle: handle(), unanswered, budget: Duration.millis(call.budget) }
+      return instance.backend.release(
+        closedFor === undefined ? request : { ...request, closedFor: Duration.millis(closedFor) }
+      )
+    }
+    return callUninterruptibly(instance, call, operation, () => {
+      onEnd?.(true)
+      this.onOver()
+      return Effect.void
+    }, (error) => {
+      onEnd?.(false)
+      return this.onFailed(error)
+    })
+  }
+
+  private onFailed(error: LockBackendError): Effect.Effect<void> {
+    const { context, operationTimeout, timer } = this.release
+    // The caller's clock and the backend's error may both throw.
+    const timeLeft = Effect.suspend(() => {
+      this.instance.telemetry.onBackendError(context, error)
+      const pause = pauseAfter(error, context, this.failures++)
+      const left = this.retryUntil - timer.now().monotonic - pause
+      return error.isRetryable && left > 0 ? Effect.as(sleepFor(pause), left) : Effect.fail(reasonText(error))
+    })
+    return Effect.matchCauseEffect(timeLeft, {
+      onSuccess: (left) => this.attempt(Math.min(operationTimeout, left)),
+      onFailure: (cause) => this.giveUp(cause)
+    })
+  }
+
+  private giveUp(cause: Cause.Cause<unknown>): Effect.Effect<void> {
+    const { context, key, ownerId } = this.release
+    const line = `could not release lock ${JSON.stringify(key)}; it expires after its ttl (${Cause.squash(cause)})`
+    this.instance.telemetry.logIn(context, "Warning", { key, ownerId }, line)
+    this.onOver()
+    return Effect.void
+  }
+}
