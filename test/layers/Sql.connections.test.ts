@@ -19,7 +19,7 @@ const declaredBy = (client: SqlClient, options?: Sql.Options) =>
   Effect.map(locksOn(client, options), ({ connections }) => connections)
 
 const declaredByUrl = (url: string) =>
-  Effect.map(Layer.build(FromUrl.layer(url)), (built) => Context.get(built, LockBackend).connections)
+  Effect.map(Layer.build(FromUrl.layer(Redacted.make(url))), (built) => Context.get(built, LockBackend).connections)
 
 /** Hangs if the pool is smaller than `size`, and fails if it is larger. */
 const assertSize = (client: SqlClient, size: number | undefined, session: string) =>
