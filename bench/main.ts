@@ -6,6 +6,7 @@
  *   npm run bench -- --quick                 shorter, for a look; .tmp/bench
  *   npm run bench -- --table redis-waiters   one table; .tmp/bench
  *   npm run bench -- --contestant effect-lock --contestant "redlock 5 beta"
+ *   npm run bench -- --distance 20           every server is 20 ms away, there and back; .tmp/bench
  *   npm run bench -- --results <folder>      written elsewhere
  *   npm run bench -- --report                only tables and charts again, from the results that are there
  */
@@ -16,6 +17,7 @@ import * as path from "node:path"
 import { fileURLToPath } from "node:url"
 import { flagsOf } from "../scripts/flags.ts"
 import { isInstalled } from "../test/servers/ServerProcess.ts"
+import { isAtDistance, setDistance, takeDistances } from "./harness/distance.ts"
 import { efforts } from "./harness/Effort.ts"
 import { machine, versions } from "./harness/machine.ts"
 import type { Results } from "./harness/Table.ts"
@@ -31,20 +33,31 @@ const names = [
   ...["fairness", "requests", "renewal", "cost"]
 ]
 
+/** No distance changes what these measure. */
+const local = ["memory", "file", "requests", "cost"]
+
 const options = flagsOf(import.meta.filename, {
   quick: { type: "boolean", default: false },
   contestant: { type: "string", multiple: true, default: [] },
   tiny: { type: "boolean", default: false },
   table: { type: "string", multiple: true, default: [] },
   only: { type: "string" },
+  distance: { type: "string", default: "0" },
   results: { type: "string" },
   report: { type: "boolean", default: false },
   "no-install": { type: "boolean", default: false }
 })
 
+if (!/^\d{1,4}$/.test(options.distance)) {
+  console.error(`--distance is the milliseconds of a round trip, from 0 to 9999, not ${options.distance}`)
+  process.exit(2)
+}
+setDistance(Number(options.distance))
+
 const effort = efforts[options.tiny ? "tiny" : options.quick ? "quick" : "full"]
 /** What stays in the repository is of whole suites. */
-const isWhole = effort.name === "full" && options.table.length === 0 && options.contestant.length === 0
+const isWhole = effort.name === "full" && options.table.length === 0 && options.contestant.length === 0 &&
+  !isAtDistance()
 const folder = path.resolve(options.results ?? path.join(root, isWhole ? "bench/results" : ".tmp/bench"))
 const log = (line: string) => console.log(line)
 
@@ -67,6 +80,7 @@ const suiteOf = async (name: string): Promise<Suite> => {
 }
 
 const runSuite = async (name: string): Promise<void> => {
+  if (isAtDistance() && local.includes(name)) return log(`\n${name}: left out, a distance changes nothing there`)
   const suite = await suiteOf(name)
   const missing = suite.programs.filter((program) => !isInstalled(program))
   if (missing.length > 0) {
@@ -83,7 +97,7 @@ const runSuite = async (name: string): Promise<void> => {
     startedAt: startedAt.toISOString(),
     finishedAt: new Date().toISOString(),
     effort: usesSource ? `${effort.name}, from the sources` : effort.name,
-    machine: where,
+    machine: { ...where, ...takeDistances() },
     versions: versions(),
     tables
   }

@@ -1,5 +1,6 @@
 import { Effect } from "effect"
 import { etcdServer } from "../../test/servers/EtcdServer.ts"
+import { atDistance } from "../harness/distance.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
 
@@ -9,9 +10,9 @@ export const etcd: Suite = {
   run: (effort, log) =>
     Effect.gen(function*() {
       const { url } = yield* etcdServer()
+      const place = yield* atDistance({ url })
       return yield* Effect.promise(async () => {
         const all = await entries("floors/etcd.ts", "contestants/etcd.ts", "peers/etcd.ts")
-        const place = { url }
         return measured([
           sliced({
             id: "etcd-sequential",

@@ -11,6 +11,7 @@ import { postgresProgram, postgresServer } from "../../test/servers/PostgresServ
 import { redisServer } from "../../test/servers/RedisServer.ts"
 import { isInstalled } from "../../test/servers/ServerProcess.ts"
 import type { Place } from "../harness/Contestant.ts"
+import { atDistance, isAtDistance } from "../harness/distance.ts"
 import type { Effort } from "../harness/Effort.ts"
 import { exactly } from "../harness/statistics.ts"
 import { type Row, type Table, values } from "../harness/Table.ts"
@@ -143,12 +144,13 @@ export const fairness: Suite = {
       const rows: Array<Row> = []
       for (const kind of kinds) {
         if (only.size > 0 && !only.has(kind.name)) continue
+        if (isAtDistance() && kind.place === folder) continue
         if (kind.program !== undefined && !isInstalled(kind.program)) {
           log(`  ${kind.name}: left out, the machine has no ${kind.program}`)
           continue
         }
         const measured = Effect.flatMap(
-          Effect.orDie(kind.place),
+          Effect.flatMap(Effect.orDie(kind.place), atDistance),
           (place) => Effect.promise(() => beside(kind, place, effort, log))
         )
         rows.push(...(yield* Effect.scoped(measured)))

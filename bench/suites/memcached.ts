@@ -1,5 +1,6 @@
 import { Effect } from "effect"
 import { memcachedServer } from "../../test/servers/MemcachedServer.ts"
+import { atDistance } from "../harness/distance.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
 
@@ -9,9 +10,9 @@ export const memcached: Suite = {
   run: (effort, log) =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
+      const place = yield* atDistance({ port })
       return yield* Effect.promise(async () => {
         const all = await entries("floors/memcached.ts", "contestants/memcached.ts", "peers/memcached.ts")
-        const place = { port }
         return measured([
           sliced({
             id: "memcached-sequential",

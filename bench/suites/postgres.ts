@@ -1,5 +1,6 @@
 import { Effect } from "effect"
 import { postgresProgram, postgresServer } from "../../test/servers/PostgresServer.ts"
+import { atDistance } from "../harness/distance.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
 
@@ -9,9 +10,9 @@ export const postgres: Suite = {
   run: (effort, log) =>
     Effect.gen(function*() {
       const { port } = yield* postgresServer()
+      const place = yield* atDistance({ url: `postgres://postgres@127.0.0.1:${port}/postgres` })
       return yield* Effect.promise(async () => {
         const all = await entries("floors/postgres.ts", "contestants/postgres.ts", "peers/postgres.ts")
-        const place = { url: `postgres://postgres@127.0.0.1:${port}/postgres` }
         return measured([
           sliced({
             id: "postgres-sequential",

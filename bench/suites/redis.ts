@@ -1,6 +1,7 @@
 import { Effect } from "effect"
 import { Redis } from "ioredis"
 import { redisServer } from "../../test/servers/RedisServer.ts"
+import { atDistance } from "../harness/distance.ts"
 import { crowdTable } from "./crowd.ts"
 import type { Counter } from "./rounds.ts"
 import { roundsTable } from "./rounds.ts"
@@ -36,7 +37,7 @@ export const served = Effect.gen(function*() {
     Effect.sync(() => new Redis(url)),
     (made) => Effect.sync(() => made.disconnect())
   )
-  return { place: { url }, counter: counterOf(client), clear: () => client.flushall() }
+  return { place: yield* atDistance({ url }), counter: counterOf(client), clear: () => client.flushall() }
 })
 
 export const redis: Suite = {

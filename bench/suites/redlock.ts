@@ -1,6 +1,7 @@
 import { Effect } from "effect"
 import { redisServer } from "../../test/servers/RedisServer.ts"
 import type { ServerProcess as RunningServer } from "../../test/servers/ServerProcess.ts"
+import { atDistance } from "../harness/distance.ts"
 import { start } from "../harness/fork.ts"
 import { exactly } from "../harness/statistics.ts"
 import { type Column, type Row, type Table, values } from "../harness/Table.ts"
@@ -37,9 +38,9 @@ export const redlock: Suite = {
           await each((server) => server.signal("SIGSTOP"))
         }
       ]
+      const place = yield* atDistance({ urls: servers.map(({ url }) => url) })
       return yield* Effect.promise(async () => {
         const all = await entries("floors/redlock.ts", "contestants/redlock.ts", "peers/redlock.ts")
-        const place = { urls: servers.map(({ url }) => url) }
         const up = sliced({
           id: "redlock-sequential",
           title: "Redlock: five masters, one caller after another",

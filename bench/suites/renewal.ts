@@ -2,6 +2,8 @@ import { Effect } from "effect"
 import { Redis } from "ioredis"
 import { redisServer } from "../../test/servers/RedisServer.ts"
 import { isInstalled } from "../../test/servers/ServerProcess.ts"
+import type { Place } from "../harness/Contestant.ts"
+import { atDistance } from "../harness/distance.ts"
 import { NoAnswer, start } from "../harness/fork.ts"
 import { exactly, measure, quantile, sorted } from "../harness/statistics.ts"
 import { type Row, type Table, values } from "../harness/Table.ts"
@@ -14,6 +16,7 @@ export const renewal: Suite = {
   run: (effort, log) =>
     Effect.gen(function*() {
       const url = isInstalled("redis-server") ? (yield* redisServer()).url : undefined
+      const place = url === undefined ? {} : yield* atDistance({ url })
       const backends = url === undefined ? ["memory"] as const : ["memory", "redis"] as const
       const { ttl } = effort
       log("Renewal of many leases by one process")
@@ -21,7 +24,7 @@ export const renewal: Suite = {
       for (const backend of backends) {
         // On memory it is the timer's own share of the largest number.
         for (const leases of backend === "memory" ? effort.leases.slice(-1) : effort.leases) {
-          rows.push(yield* Effect.promise(() => renewed(backend, url, leases, ttl, effort.renewals, log)))
+          rows.push(yield* Effect.promise(() => renewed(backend, url, place, leases, ttl, effort.renewals, log)))
         }
       }
       const table: Table = {
@@ -55,13 +58,13 @@ const pause = (milliseconds: number) => new Promise<void>((resolve) => void setT
 const renewed = async (
   backend: "memory" | "redis",
   url: string | undefined,
+  place: Place,
   leases: number,
   ttl: number,
   milliseconds: number,
   log: (line: string) => void
 ): Promise<Row> => {
   const name = `${backend === "memory" ? "memory" : "Redis"}, ${leases.toLocaleString("en")} leases`
-  const place = url === undefined ? {} : { url }
   const child = start({ kind: "renewal", backend, place, leases, ttl, milliseconds })
   const client = backend === "redis" && url !== undefined ? new Redis(url) : undefined
   try {

@@ -6,9 +6,9 @@ import * as Gcs from "effect-lock/layers/Gcs"
 import * as Kubernetes from "effect-lock/layers/Kubernetes"
 import { GcsServer } from "../../test/servers/GcsServer.ts"
 import { kubernetesServer } from "../../test/servers/KubernetesServer.ts"
-import { countingProxy, type Traffic } from "../harness/CountingProxy.ts"
 import { exactly } from "../harness/statistics.ts"
 import type { Row, Table } from "../harness/Table.ts"
+import { countTraffic, type Traffic } from "../harness/traffic.ts"
 import type { Suite } from "./Suite.ts"
 
 type Locks = Layer.Layer<LockBackend, unknown>
@@ -58,13 +58,11 @@ export const requests: Suite = {
     Effect.gen(function*() {
       log("Requests and bytes per operation")
       const http = NodeHttpClient.layerUndici
-      const proxied = (url: string) =>
-        Effect.acquireRelease(Effect.promise(() => countingProxy(url)), (proxy) => Effect.sync(proxy.close))
       const gcs = (onRelease: "delete" | "keep") =>
         Effect.gen(function*() {
           const { settings, listen } = new GcsServer()
           void settings
-          const proxy = yield* proxied(yield* listen)
+          const proxy = yield* countTraffic(yield* listen)
           const locks = () =>
             Layer.provide(
               Gcs.layer({ bucket: "locks", endpoint: proxy.url, namespace: "bench", onRelease, expiry: "serverDate" }),
@@ -74,7 +72,7 @@ export const requests: Suite = {
         }).pipe(Effect.catchCause((cause) => Effect.succeed(problem(`GCS, onRelease: ${onRelease}`)(cause))))
       const kubernetes = Effect.gen(function*() {
         const { url } = yield* kubernetesServer()
-        const proxy = yield* proxied(url)
+        const proxy = yield* countTraffic(url)
         const locks = () =>
           Layer.provide(
             Kubernetes.layer({ endpoint: proxy.url, kubernetesNamespace: "default", namespace: "bench" }),

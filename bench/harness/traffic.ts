@@ -1,0 +1,38 @@
+/** Counts what goes to an HTTP server and back: bytes of the whole exchange, headers included. */
+import { Effect, type Scope } from "effect"
+import { relayedUrl } from "../../test/servers/relay.ts"
+
+export interface Traffic {
+  readonly requests: number
+  readonly sent: number
+  readonly received: number
+}
+
+export interface Counted {
+  readonly url: string
+  /** What went through since the last time somebody asked. */
+  readonly take: () => Traffic
+}
+
+/** A request begins with its line; what a body holds does not look like one. */
+const requestLine = /(?:^|\n)(?:GET|POST|PUT|PATCH|DELETE) \S+ HTTP\/1\.1\r\n/g
+
+export const countTraffic = (target: string): Effect.Effect<Counted, never, Scope.Scope> =>
+  Effect.gen(function*() {
+    let [requests, sent, received] = [0, 0, 0]
+    const { url } = yield* relayedUrl(target, {
+      onPiece: (piece, direction) => {
+        if (direction === "reply") received += piece.length
+        else {
+          sent += piece.length
+          requests += piece.toString("latin1").match(requestLine)?.length ?? 0
+        }
+      }
+    })
+    const take = () => {
+      const traffic = { requests, sent, received }
+      ;[requests, sent, received] = [0, 0, 0]
+      return traffic
+    }
+    return { url, take }
+  })
