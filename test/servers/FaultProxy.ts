@@ -1,7 +1,7 @@
-/** A TCP proxy in front of a server, for the faults that a network has. */
+/** The relay, for tests that throw bytes away: a request or a reply is lost, and its connection goes on. */
 import { Effect, type Scope } from "effect"
-import { connect, createServer, type Server, type Socket } from "node:net"
-import { resetConnection } from "./reset.ts"
+import type { Socket } from "node:net"
+import { relay } from "./relay.ts"
 
 /**
  * - `loseRequests`: what clients send goes nowhere. `loseReplies`: the server does its work, and the answer goes nowhere.
@@ -40,82 +40,33 @@ export const faultProxy = (target: number, mark?: string): Effect.Effect<FaultPr
   Effect.gen(function*() {
     let faults = none
     let bytes = 0
-    let port = 0
-    const open = new Set<Socket>()
-    const marked = new Set<Socket>()
-    const silenced = new Set<Socket>()
-    const timers = new Set<NodeJS.Timeout>()
-
-    const pipe = (from: Socket, to: Socket, lost: () => boolean) =>
-      from.on("data", (chunk) => {
-        const write = () => {
-          if (!lost() && to.writable) to.write(chunk)
-        }
-        if (faults.latency === 0) return write()
-        const timer = setTimeout(() => {
-          timers.delete(timer)
-          write()
-        }, faults.latency)
-        timers.add(timer)
-      })
-    const accept = (client: Socket) => {
-      const server = connect({ port: target, host: "127.0.0.1" })
-      open.add(client)
-      client.on("data", (chunk) => {
-        bytes += chunk.length
-        if (mark !== undefined && chunk.includes(mark)) marked.add(client)
-      })
-      pipe(client, server, () => faults.loseRequests)
-      pipe(server, client, () => faults.loseReplies || silenced.has(client))
-      client.on("error", () => {})
-      server.on("error", () => resetConnection(client))
-      client.on("close", () => {
-        open.delete(client)
-        marked.delete(client)
-        server.destroy()
-      })
-      server.on("close", () => client.end())
-    }
-    const reset = Effect.sync(() => {
-      for (const socket of open) resetConnection(socket)
+    const marked = new WeakSet<Socket>()
+    const silenced = new WeakSet<Socket>()
+    const way = yield* relay(target, {
+      onPiece: (piece, direction, client) => {
+        if (direction === "reply") return faults.loseReplies || silenced.has(client) ? "lost" : undefined
+        bytes += piece.length
+        if (mark !== undefined && piece.includes(mark)) marked.add(client)
+        return faults.loseRequests ? "lost" : undefined
+      }
     })
-    let server: Server | undefined
-    const listen: Effect.Effect<void> = Effect.callback((resume) => {
-      server = createServer(accept).listen(port, "127.0.0.1", () => {
-        const address = server?.address()
-        if (typeof address === "object" && address !== null) port = address.port
-        resume(Effect.void)
-      })
-    })
-    const refuse: Effect.Effect<void> = Effect.andThen(
-      Effect.callback<void>((resume) => {
-        server?.close(() => {})
-        resume(Effect.void)
-      }),
-      reset
-    )
     const set = (change: Partial<Faults>) =>
       Effect.sync(() => {
         faults = { ...faults, ...change }
+        way.set({ latency: faults.latency })
       })
-
-    yield* Effect.acquireRelease(listen, () =>
-      Effect.andThen(
-        refuse,
-        Effect.sync(() => {
-          for (const timer of timers) clearTimeout(timer)
-        })
-      ))
     return {
-      port,
+      port: way.port,
       set,
       heal: set(none),
       blackHole: set({ loseRequests: true, loseReplies: true }),
-      reset,
-      silenceMarked: Effect.sync(() => marked.forEach((socket) => silenced.add(socket))),
-      refuse,
-      listen,
-      connections: () => open.size,
+      reset: Effect.sync(way.reset),
+      silenceMarked: Effect.sync(() => {
+        for (const client of way.clients()) if (marked.has(client)) silenced.add(client)
+      }),
+      refuse: Effect.sync(way.close),
+      listen: way.listen,
+      connections: () => way.clients().length,
       sent: () => bytes
     }
   })
