@@ -13,6 +13,7 @@ import type { Results, Row, Table } from "../bench/harness/Table.ts"
 import { judge, type Turn } from "../bench/harness/turns.ts"
 import { charts, markdown, text } from "../bench/report.ts"
 import { succeed } from "./command.ts"
+import { isInstalled } from "./servers/ServerProcess.ts"
 
 const root = path.dirname(import.meta.dirname)
 
@@ -100,6 +101,25 @@ describe("a run on memory and files", () => {
     assert.deepStrictEqual(readdirSync(folder).sort(), [
       ...["README.md", "file.json", "memory.json", ...expected.map(([file]) => file)].sort()
     ])
+  })
+})
+
+describe.skipIf(!isInstalled("memcached"))("a run at a distance", () => {
+  it("goes through the relay, and says so", async ({ onTestFinished }) => {
+    const folder = mkdtempSync(path.join(tmpdir(), "effect-lock-bench-test-"))
+    onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
+    await succeed(
+      process.execPath,
+      [
+        ...["--conditions=effect-lock-source", "bench/main.ts", "--tiny", "--no-install", "--results", folder],
+        ...["--distance", "20", "--table", "memcached-waiters", "--contestant", "effect-lock"]
+      ],
+      { cwd: root, timeout: 280_000 }
+    )
+    const { machine, tables }: Results = JSON.parse(readFileSync(path.join(folder, "memcached.json"), "utf8"))
+    assert.strictEqual(tables[0]?.rows[0]?.status, "measured")
+    assert.strictEqual(machine["distance in ms"], 20)
+    assert.isNumber(machine["measured round trip in ms"])
   })
 })
 

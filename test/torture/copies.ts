@@ -22,10 +22,16 @@ export const copyOf = (...more: ReadonlyArray<string>): Effect.Effect<string, ne
 
 export const workerIn = (copy: string): string => path.join(copy, "test/torture/worker.ts")
 
-/** The file of a worker that has the build of a released commit, and the Effect and the drivers that it was released with. */
-export const releasedWorker = (commit: string): Effect.Effect<string, never, Scope.Scope> =>
-  Effect.map(copyOf(), (copy) => {
+/** A copy that has the build of a released commit, and the Effect and the drivers that it was released with. */
+export const releasedCopy = (
+  commit: string,
+  ...more: ReadonlyArray<string>
+): Effect.Effect<string, never, Scope.Scope> =>
+  Effect.map(copyOf(...more), (copy) => {
     writeFileSync(path.join(copy, "package.json"), JSON.stringify({ type: "module" }))
     symlinkSync(path.join(root, "test/released", commit, "node_modules"), path.join(copy, "node_modules"))
-    return workerIn(copy)
+    return copy
   })
+
+export const releasedWorker = (commit: string): Effect.Effect<string, never, Scope.Scope> =>
+  Effect.map(releasedCopy(commit), workerIn)

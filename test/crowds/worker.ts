@@ -1,0 +1,45 @@
+/**
+ * Plays scenarios on one server: `worker.ts SETUP`. It writes a line of JSON for each.
+ *
+ * It is a process of its own, so that a copy of it can find a released version by the name `effect-lock`.
+ */
+import { Effect, Exit, Logger } from "effect"
+import type { Played, Scenario, Setup } from "./counts.ts"
+import { messageOf } from "./machine.ts"
+import { plays } from "./scenarios.ts"
+
+const setup: Setup = JSON.parse(process.argv[2] ?? "")
+
+/** For what hangs, not for what is slow. */
+const patience = "4 minutes"
+
+const play = (scenario: Scenario): Effect.Effect<Played> =>
+  Effect.gen(function*() {
+    const warnings: Array<string> = []
+    const logger = Logger.make(({ logLevel, message }) => {
+      if (logLevel === "Warn" || logLevel === "Error") warnings.push([message].flat().map(String).join(" "))
+    })
+    const exit = yield* plays[scenario](setup).pipe(
+      Effect.timeoutOrElse({ duration: patience, orElse: () => Effect.die(`callers still wait after ${patience}`) }),
+      Effect.scoped,
+      Effect.provide(Logger.layer([logger])),
+      Effect.exit
+    )
+    return Exit.isSuccess(exit)
+      ? { scenario, counts: exit.value, warnings }
+      : { scenario, counts: [], problem: messageOf(exit.cause), warnings }
+  })
+
+// It does not outlive the program that started it.
+process.stdin.resume().on("end", () => process.exit(1))
+
+await Effect.runPromise(Effect.forEach(
+  setup.scenarios,
+  (scenario) =>
+    Effect.flatMap(play(scenario), (played) =>
+      Effect.callback<void>((resume) => {
+        process.stdout.write(`${JSON.stringify(played)}\n`, () => resume(Effect.void))
+      })),
+  { concurrency: setup.together ? "unbounded" : 1 }
+))
+process.exit(0)
