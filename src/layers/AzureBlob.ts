@@ -12,7 +12,7 @@ import { LockBackend } from "../LockBackend.ts"
 import type { LockBackendError } from "../LockError.ts"
 import * as Requests from "./internal/clients/requests.ts"
 import * as StoreLayer from "./internal/clients/storeLayer.ts"
-import { type ConfigDefaults, defaultConnections, fromConfig, misconfigured } from "./internal/layerOptions.ts"
+import { type ConfigDefaults, fromConfig, misconfigured } from "./internal/layerOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options
@@ -29,7 +29,7 @@ import { type ConfigDefaults, defaultConnections, fromConfig, misconfigured } fr
  * - `client`: your own `BlobServiceClient`, instead of `connectionString`; for example for Microsoft Entra ID.
  * - `namespace`: separates applications. Default `""`.
  * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
- *   256.
+ *   64.
  * - `defaults`: defaults for every lock of this backend. A call's own options and `LockDefaults` win.
  *
  * @category options
@@ -157,8 +157,8 @@ const open = Effect.fnUntraced(function*({ client, connectionString, container, 
       )
     )
   return {
-    // The SDK's agent opens a socket for every request in flight.
-    connections: defaultConnections,
+    // The SDK's agent opens a socket for every request in flight. Its requests take more processor time than others'.
+    connections: 64,
     tellsAge: true,
     clockResolution: Requests.dateResolution,
     isConditional: true,

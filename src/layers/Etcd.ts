@@ -58,7 +58,7 @@ import * as Tombstones from "./internal/tombstones.ts"
  * - `auth`: user and password, if etcd's authentication is enabled. Don't put them in the URLs.
  * - `namespace`: separates applications that share a cluster. Default `""`.
  * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
- *   256. If the `HttpClient` has a limit of its own, pass less: each key that callers wait for takes one more.
+ *   128. Each key that callers wait for keeps one more connection open.
  * - `defaults`: default options for every lock of this backend. A call's own options and `LockDefaults` override them.
  *
  * @category options

@@ -69,7 +69,7 @@ import { tokensPerGrant } from "./internal/tokenBlocks.ts"
  * - `maxSkew`: how far the API servers' clocks may differ or jump forward, at most 10 minutes. Default 10 seconds. A
  *   takeover that relies on their `Date` is delayed by this, plus one second.
  * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
- *   256. If the `HttpClient` has a limit of its own, pass less: each key that callers wait for takes one more.
+ *   128. Each key that callers wait for keeps one more connection open.
  * - `defaults`: default options for every lock of this backend. A call's own options and `LockDefaults` override them.
  *
  * @category options

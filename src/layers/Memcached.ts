@@ -19,6 +19,7 @@ import {
   type Backend,
   build,
   check,
+  checkConnections,
   checkNames,
   type ConfigDefaults,
   fromConfig,
@@ -44,6 +45,8 @@ import * as Operations from "./internal/memcached/operations.ts"
  *   not supported.
  * - `tls`: `true`, or `{ ca, cert, key, servername }` with the first three in PEM.
  * - `namespace`: separates applications that share a server. Default `""`.
+ * - `connections`: how many operations are sent at once. Further ones wait in the process, renewals first. Default
+ *   512. They all share one connection.
  * - `defaults`: default options for every lock of this backend. A call's own options and `LockDefaults` override them.
  *
  * **Gotchas**
@@ -68,6 +71,7 @@ export interface Options {
     readonly servername?: string | undefined
   } | undefined
   readonly namespace?: string | undefined
+  readonly connections?: number | undefined
   readonly defaults?: LockOptions.LockOptions | undefined
 }
 
@@ -137,7 +141,7 @@ const limits = { minTtl: 2000, granularity: 1000 }
 
 const optionNames: ReadonlySet<string> = new Set<keyof Options>([
   ...["url", "host", "port", "path"] as const,
-  ...["auth", "tls", "namespace", "defaults"] as const
+  ...["auth", "tls", "namespace", "connections", "defaults"] as const
 ])
 
 const capabilities: LockBackend.Capabilities = {
@@ -159,6 +163,7 @@ const open = (options: Options): Effect.Effect<Locks, Misconfigured, Scope.Scope
   Effect.gen(function*() {
     yield* checkNames(`the ${backend.name} layer`, options, optionNames)
     yield* check(options, limits)
+    yield* checkConnections(options.connections)
     const address = yield* Effect.fromResult(Address.read(options))
     const id = Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
     const connection = yield* Connection.make(address, id)
@@ -168,6 +173,8 @@ const open = (options: Options): Effect.Effect<Locks, Misconfigured, Scope.Scope
 const implementation = (locks: Locks, options: Options): InnerOperations<BackendReason> => ({
   capabilities,
   namespace: options.namespace,
+  // There is no pool, but a renewal would stand behind every request that was sent before it. Each one is cheap.
+  connections: options.connections ?? 512,
   defaults: options.defaults,
   tryAcquire: (request) =>
     Connection.withRetry(locks.connection, request, (request) => Operations.tryAcquire(locks, request)),

@@ -188,7 +188,7 @@ const memcachedForm = {
   socket: "path",
   credentials: "both",
   path: "socket",
-  options: common
+  options: pooled
 } as const
 const postgresForm = {
   example: "postgres://user:password@host:5432/database",
@@ -271,7 +271,7 @@ export const forms = {
   etcd: etcdForm,
   etcds: { ...etcdForm, isEncrypted: true, options: { ...pooled, ...pem } },
   memcached: memcachedForm,
-  memcacheds: { ...memcachedForm, isEncrypted: true, options: { ...common, ...tls } },
+  memcacheds: { ...memcachedForm, isEncrypted: true, options: { ...pooled, ...tls } },
   k8s: {
     example: "k8s://namespace?context=name",
     hosts: [0, 1, "takes one namespace"],

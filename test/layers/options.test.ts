@@ -95,7 +95,12 @@ describe("an option that there is not has no effect, and is told once", () => {
       "nodes, namespace, maxTtl, restartGuard, perNodeTimeout, drift, defaults"
     ],
     ["etcd", Etcd.make, { endpoints }, "endpoints, auth, namespace, connections, defaults"],
-    ["memcached", Memcached.make, { host: "127.0.0.1" }, "url, host, port, path, auth, tls, namespace, defaults"],
+    [
+      "memcached",
+      Memcached.make,
+      { host: "127.0.0.1" },
+      "url, host, port, path, auth, tls, namespace, connections, defaults"
+    ],
     [
       "gcs",
       Gcs.make,

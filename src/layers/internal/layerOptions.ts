@@ -88,10 +88,12 @@ export const checkConnections = (connections: number | undefined): Effect.Effect
 
 /**
  * How many operations go at once through a client that has no limit of its own. Without one, a burst of keys opens a
- * socket for each, and renewals stand behind them all. With fewer, a process could renew fewer locks than its processor
- * allows. With more, the sockets would not fit into the usual 1,024 file descriptors.
+ * socket for each, and renewals stand behind them all.
+ *
+ * It is about as many as keep one processor busy if the server is 50 ms away. Fewer would lower the number of locks that
+ * a process can renew. More would only make each request slower, and a short ttl has short timeouts.
  */
-export const defaultConnections = 256
+export const defaultConnections = 128
 
 /** Checks an option that must be one of a few words. */
 export const checkWord = <Word extends string>(

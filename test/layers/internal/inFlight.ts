@@ -1,0 +1,66 @@
+/** How many operations of a burst a backend has in flight, counted where its requests arrive. */
+import { assert } from "@effect/vitest"
+import { Duration, Effect, Fiber, Result, type Scope } from "effect"
+import { Lock, LockBackend } from "effect-lock"
+import type { Socket } from "node:net"
+import { until } from "../../cli/commandLine.ts"
+import { logged } from "../../messages/Said.ts"
+import { relay } from "../../servers/relay.ts"
+import { patient } from "../../stores/locks.ts"
+
+/** A place where requests can be stopped. `stopped` counts the operations that stand there. */
+export interface Gate {
+  readonly close: () => void
+  readonly stopped: () => number
+  readonly open: () => void
+}
+
+/** A relay as a gate. An operation is a connection with a request, or on a shared connection, a match of `request`. */
+export const gateTo = (
+  port: number,
+  request?: RegExp
+): Effect.Effect<Gate & { readonly port: number }, never, Scope.Scope> =>
+  Effect.gen(function*() {
+    const asking = new Set<Socket>()
+    let text = ""
+    const way = yield* relay(port, {
+      onPiece: (piece, direction, client) => {
+        if (direction === "reply") return
+        asking.add(client)
+        text += piece.toString("latin1")
+      }
+    })
+    return {
+      port: way.port,
+      close: () => {
+        way.set({ withholdRequests: true })
+        asking.clear()
+        text = ""
+      },
+      stopped: () => request === undefined ? asking.size : text.match(request)?.length ?? 0,
+      open: () => way.heal("arrives")
+    }
+  })
+
+/**
+ * Asks for more keys than `limit` while the gate is closed. Exactly `limit` operations must arrive there. So must one
+ * that passes the core's line as a renewal does: the driver has room for it. Then everybody is served, without a warning.
+ */
+export const assertInFlight = (gate: Gate, limit: number): Effect.Effect<void, unknown, LockBackend> =>
+  Effect.gen(function*() {
+    const backend = yield* LockBackend
+    const take = (key: string) => Lock.guard(key, patient)(Effect.void)
+    yield* take("first")
+    gate.close()
+    const keys = Array.from({ length: limit + 20 }, (_, index) => `key-${index}`)
+    const burst = yield* Effect.forkChild(logged(Effect.forEach(keys, take, { concurrency: "unbounded" })))
+    yield* until(`${limit} operations arrive`, () => gate.stopped() >= limit)
+    const last = yield* Effect.forkChild(backend.inspect({ key: "last", budget: Duration.minutes(5) }))
+    yield* until("one more arrives", () => gate.stopped() > limit)
+    const stopped = gate.stopped()
+    gate.open()
+    yield* Fiber.join(last)
+    const { lines, result } = yield* Fiber.join(burst)
+    assert.deepStrictEqual({ stopped, lines }, { stopped: limit + 1, lines: [] })
+    assert.isTrue(Result.isSuccess(result), String(result))
+  })
