@@ -54,7 +54,7 @@ const crowd = (database: Database, options?: Sql.Options, session?: string) => {
       assert.deepStrictEqual(yield* locks[0]!.holders, [])
     }))
 
-  it.live("readers that renew and leave all at once take one statement each", () =>
+  it.live("readers that renew and leave all at once undo nothing of each other, and share statements", () =>
     Effect.gen(function*() {
       const { counts, locks } = yield* processes(sized({ whole: 8, sample: 3 }))
       const readers = times(sized({ whole: 100, sample: 30 }))
@@ -65,7 +65,7 @@ const crowd = (database: Database, options?: Sql.Options, session?: string) => {
       counts.statements = 0
       assert.notInclude(yield* Effect.forEach(grants, (grant, index) => on(index).keeps(grant), all), false)
       assert.notInclude(yield* Effect.forEach(grants, (grant, index) => on(index).gives(grant), all), "NotHeld")
-      if (session === undefined) assert.strictEqual(counts.statements, 2 * readers.length)
+      if (session === undefined) assert.isBelow(counts.statements, readers.length)
       yield* on(0).take("writer")
     }))
 

@@ -4,6 +4,7 @@ import { dateResolution } from "../../../src/layers/internal/clients/requests.ts
 import { reservedFor } from "../../../src/layers/internal/freePermits.ts"
 import * as RecordParts from "../../../src/layers/internal/records/parts.ts"
 import * as PartList from "../../../src/layers/internal/sql/partList.ts"
+import { mostChanged, mostMembers } from "../../../src/layers/internal/sql/partStatements.ts"
 import { facts, lowestVersionOf, numberIn, textIn } from "../facts.ts"
 
 const millisIn = (file: string, pattern: RegExp) => () => Duration.millis(numberIn(`src/layers/${file}`, pattern)())
@@ -16,6 +17,8 @@ facts("docs/backends/sql.md", [
   [shortestTtl, millisIn("Sql.ts", /const minTtl = (\d+)/)],
   [holders, PartList.maxHolders],
   [/list has (\d+) KiB/, PartList.maxLengthWithMetadata / 1024],
+  [/Up to (\d+) callers/, mostMembers],
+  [/On SQLite, (\d+) share/, mostChanged("sqlite")],
   [/keeps its place for (\d+ seconds)/, Duration.millis(reservedFor)],
   [/`table` defaults to `"(\w+)"`/, inSql("table.ts", /given: unknown = "(\w+)"/)],
   [/at least (\d+ seconds) \(`idleLimit`\)/, millisIn("internal/sql/guardStatements.ts", /greatest\((\d+), /)],

@@ -12,6 +12,7 @@ import { type Failure, isDuplicate, isLockTimeout, readOnly } from "./errors.ts"
 import { pageSize } from "./operations.ts"
 import type { Snapshot, Store } from "./readThenWrite.ts"
 import { holderOf, maxDeadLength, notUnderstood, parseRow, textOf, tokensPerGrant, tombstoneLife } from "./record.ts"
+import { plainSightOf } from "./sight.ts"
 
 interface MysqlSnapshot extends Snapshot {
   /** The database's clock in microseconds, which is the lowest value for a new token. */
@@ -99,6 +100,7 @@ const snapshotOf = (row: Row): Effect.Effect<MysqlSnapshot, Failure> => {
     seen,
     isDraining: Number(row["draining"]) !== 0,
     isDead: Number(row["is_dead"]) !== 0,
+    sight: plainSightOf(row, seen),
     now: BigInt(now)
   }))
 }
@@ -121,10 +123,11 @@ export const holder = `owner_id AS owner, CAST(token AS CHAR) AS token, metadata
   TIMESTAMPDIFF(MICROSECOND, '1970-01-01', acquired_at) / 1000 AS since`
 
 const statementsOf = (table: string) => ({
-  // Always returns one row.
+  // Always returns one row. If the table has no column `kept`, that name means the one of `o`.
   read: `SELECT ${holder}, draining, INSTR(dead, ?) > 0 OR INSTR(dead_before, ?) > 0 AS is_dead,
-  TIMESTAMPDIFF(MICROSECOND, '1970-01-01', ${now}) AS now, ${session}
-FROM (SELECT 1 AS one) o LEFT JOIN ${table} ON ${at}`,
+  TIMESTAMPDIFF(MICROSECOND, '1970-01-01', ${now}) AS now, ${session},
+  (SELECT kept FROM ${table} k WHERE k.namespace = l.namespace AND k.name = l.name) AS kept
+FROM (SELECT NULL AS kept) o LEFT JOIN ${table} l ON ${at}`,
   // Not INSERT IGNORE, which truncates long values.
   make: `INSERT INTO ${table}
   (namespace, name, token, owner_id, expires_at, metadata, acquired_at, draining, dead, dead_before, dead_since)

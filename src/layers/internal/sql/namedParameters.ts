@@ -19,9 +19,10 @@ export interface Compiled {
 /** `table` is quoted. */
 export const compile = (dialect: Dialect, statement: string, table: string): Compiled => {
   const names: Array<string> = []
+  const numbers = new Map<string, number>()
   const numbered = statement.replace(/(?<!:)[:#][a-z]\w*/g, (name) => {
-    if (dialect === "mysql" || !names.includes(name)) names.push(name)
-    const [number, isText] = [names.indexOf(name) + 1, name.startsWith(":")]
+    if (dialect === "mysql" || !numbers.has(name)) numbers.set(name, names.push(name))
+    const [number, isText] = [numbers.get(name), name.startsWith(":")]
     if (dialect === "pg") return `$${number}::${isText ? "text" : "bigint"}`
     if (dialect === "mysql") return isText ? "?" : "CAST(? AS SIGNED)"
     return isText ? `?${number}` : `CAST(?${number} AS INTEGER)`

@@ -6,6 +6,7 @@ import type * as Effect from "effect/Effect"
 import type { Holder } from "../../../Holder.ts"
 import type * as LockBackend from "../../../LockBackend.ts"
 import type { Failure } from "./errors.ts"
+import type { Refusal } from "./sight.ts"
 
 /** The operations of a backend, and one page of the held keys. */
 export interface Operations {
@@ -23,6 +24,16 @@ export interface Operations {
   /** At most `pageSize` keys that start with `prefix` and come after `after`, in order. */
   readonly page: (prefix: string, after: string) => Effect.Effect<ReadonlyArray<LockBackend.HeldKey>, Failure>
 }
+
+/** The operations for plain locks, as those for parts use them. */
+export interface Plain extends Operations {
+  readonly tryAcquire: (request: LockBackend.AcquireRequest) => Effect.Effect<LockBackend.Acquired | Refusal, Failure>
+  /** `markers` are those of one or more owner ids, joined. */
+  readonly addTombstones: (key: string, markers: string) => Effect.Effect<unknown, Failure>
+}
+
+/** Whether a guarded transaction has locked the row. For databases where a write would wait for it without a limit. */
+export type IsGuarded = (key: string) => Effect.Effect<boolean, Failure>
 
 /** How many keys a page has, unless it is the last. */
 export const pageSize = 500

@@ -7,47 +7,59 @@
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import type { Holder } from "../../../Holder.ts"
-import { shared, summaryOf } from "../../../LockPart.ts"
-import { reservedFor } from "../freePermits.ts"
+import type { Held } from "../../../LockBackend.ts"
+import { type Part, shared, summaryOf } from "../../../LockPart.ts"
 import type { Row } from "./client.ts"
 import type { Failure } from "./errors.ts"
 import { checkSession } from "./mysql.ts"
-import { entriesOf, type Entry, maxHolders, parseReservation, type Reservation } from "./partList.ts"
+import { entriesOf, type Entry, maxHolders } from "./partList.ts"
 import { type Run, sweptAtOnce } from "./partStatements.ts"
-import { holderOf, isLive, markerOf, notUnderstood, parseRow, type Seen, textOf } from "./record.ts"
+import { held, heldBy, holderOf, isLive, markerOf, notUnderstood, parseRow, textOf } from "./record.ts"
+import { type Sight, sightOf } from "./sight.ts"
 
-/** The row as read for one owner id. */
-export interface Snapshot {
-  /** `undefined` if the lock has no row yet. */
-  readonly seen: Seen | undefined
-  /** Microseconds of the database's clock. */
-  readonly now: number
-  readonly isDead: boolean
+/** The row as read for some owner ids. */
+export interface Snapshot extends Sight {
+  /** Those of the owner ids that were already released. */
+  readonly dead: ReadonlySet<string>
   /** Empty unless the lock is shared. */
   readonly entries: ReadonlyArray<Entry>
-  readonly reservation: Reservation | undefined
-  /** PostgreSQL's queue: its first owner or `""`, and how many milliseconds that owner's turn still lasts. */
+  /** PostgreSQL's queue, its first owner or `""`, and how many milliseconds that owner's turn still lasts. */
+  readonly queue: string
   readonly first: string
   readonly turn: number
-  readonly isQueued: boolean
 }
 
 /** Reads the row, and writes nothing. */
-export const readParts = (run: Run, key: string, ownerId = ""): Effect.Effect<Snapshot, Failure> =>
-  Effect.flatMap(run("read", key, { marker: markerOf(ownerId) }), ([row = {}]) => snapshotOf(row))
+export const readParts = (
+  run: Run,
+  key: string,
+  ownerIds: ReadonlyArray<string> = [""]
+): Effect.Effect<Snapshot, Failure> =>
+  Effect.flatMap(
+    run("read", key, {}, ownerIds.map((ownerId) => ({ marker: markerOf(ownerId) }))),
+    ([row = {}]) => snapshotOf(row, ownerIds)
+  )
 
 /** Reads the row. If some parts have expired, removes them and reads again. */
-export const sweepAndRead = (run: Run, key: string, ownerId: string): Effect.Effect<Snapshot, Failure> =>
+export const sweepAndRead = (
+  run: Run,
+  key: string,
+  ownerIds: ReadonlyArray<string>
+): Effect.Effect<Snapshot, Failure> =>
   Effect.gen(function*() {
-    const found = yield* readParts(run, key, ownerId)
+    const found = yield* readParts(run, key, ownerIds)
     const expired = found.entries.filter(({ until }) => until <= found.now)
     if (expired.length === 0) return found
     for (const chunk of Arr.chunksOf(expired, sweptAtOnce)) {
       const texts = Arr.makeBy(sweptAtOnce, (n) => [`over${n}`, (chunk[n] ?? chunk[0]).text])
       yield* run("sweep", key, { ...Object.fromEntries(texts), latest: Math.max(...chunk.map(({ until }) => until)) })
     }
-    return yield* readParts(run, key, ownerId)
+    return yield* readParts(run, key, ownerIds)
   })
+
+/** Whether one holder has the whole lock. */
+export const isWhole = ({ entries, seen }: Pick<Snapshot, "entries" | "seen">): boolean =>
+  isLive(seen) && entries.length === 0
 
 /** The parts that have not expired. */
 export const liveEntries = ({ entries, now }: Snapshot): ReadonlyArray<Entry> =>
@@ -62,30 +74,31 @@ export const sharedHolder = ({ now, seen }: Snapshot, entries: ReadonlyArray<Ent
   }
 })
 
+/** A part may fit when the first of the others ends. The whole lock is free when the last one ends. */
+export const refusal = (found: Snapshot, part: Part | undefined): Held => {
+  const { entries, now, seen } = found
+  if (entries.length === 0) return heldBy(seen)
+  const end = entries.map(({ until }) => until).reduce((a, b) => part === undefined ? Math.max(a, b) : Math.min(a, b))
+  return held([sharedHolder(found, entries)], (end - now) / 1000)
+}
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
-const snapshotOf = (row: Row): Effect.Effect<Snapshot, Failure> =>
+const snapshotOf = (row: Row, ownerIds: ReadonlyArray<string>): Effect.Effect<Snapshot, Failure> =>
   Effect.gen(function*() {
     if ("autocommit" in row) yield* checkSession(row)
     if (!/^\d+$/.test(textOf(row["now"]))) return yield* notUnderstood
-    const now = Number(textOf(row["now"]))
     const seen = row["token"] === null ? undefined : yield* parseRow(row)
     const isShared = isLive(seen) && seen.owner === shared
-    const reservation = parseReservation(textOf(row["kept"]))
+    const [dead, queue] = [textOf(row["dead"]), textOf(row["queue"])]
     return {
-      seen,
-      now,
-      isDead: Number(row["is_dead"] ?? 0) !== 0,
+      ...sightOf(row, seen),
+      dead: new Set(ownerIds.filter((_, index) => dead[index] === "y")),
       entries: isShared ? yield* Effect.fromResult(entriesOf(textOf(row["parts"]))) : [],
-      // A time too far ahead was written before the clock was set back.
-      reservation:
-        reservation !== undefined && reservation.until > now && reservation.until <= now + 2 * reservedFor * 1000
-          ? reservation
-          : undefined,
-      first: textOf(row["first"]),
-      turn: Number(row["turn"] ?? 0),
-      isQueued: Number(row["queued"] ?? 0) > 0
+      queue,
+      first: queue.split("|", 2)[1] ?? "",
+      turn: Number(row["turn"] ?? 0)
     }
   })

@@ -8,7 +8,7 @@ import { type Acquired, type AcquireRequest, closedBy, type Held, type ReleaseRe
 import type { Send } from "./client.ts"
 import { type Failure, isLockTimeout } from "./errors.ts"
 import { notifying } from "./notify.ts"
-import { lockWait, maxRounds, type Operations, pageSize } from "./operations.ts"
+import { lockWait, maxRounds, pageSize, type Plain } from "./operations.ts"
 import { statementsOf } from "./postgresStatements.ts"
 import {
   acquired,
@@ -25,12 +25,13 @@ import {
   textOf,
   tokenOf
 } from "./record.ts"
+import { plainSightOf, type Refusal, refusalIfReserved } from "./sight.ts"
 import type { WakeUps } from "./wakeUps.ts"
 
 /**
  * `table` is quoted. With `wakeUps`, waiters join a queue, and the statement that frees the lock wakes the next one.
  */
-export const make = (send: Send, namespace: string, table: string, wakeUps: WakeUps | undefined): Operations => {
+export const make = (send: Send, namespace: string, table: string, wakeUps: WakeUps | undefined): Plain => {
   const statements = statementsOf(table)
   const notify = notifying(send)
   const read = (key: string) =>
@@ -50,8 +51,8 @@ export const make = (send: Send, namespace: string, table: string, wakeUps: Wake
     JSON.stringify(metadata)
   ]
 
-  /** The fast path, for a lock that is free or held by another owner. `acquire` handles the rest. */
-  const take = (request: AcquireRequest, round = 1): Effect.Effect<Acquired | Held, Failure> => {
+  /** The fast path, for a lock that is free or held or reserved by another owner. `acquire` handles the rest. */
+  const take = (request: AcquireRequest, round = 1): Effect.Effect<Acquired | Refusal, Failure> => {
     const params = paramsOf(request)
     return Effect.flatMap(send(statements.take, params), ([row]) => {
       const granted = row?.["granted"]
@@ -59,9 +60,14 @@ export const make = (send: Send, namespace: string, table: string, wakeUps: Wake
         wakeUps?.delete(String(params[2]))
         return grantOf(granted, request)
       }
-      const isAnothers = row !== undefined && row["owner"] !== null && row["owner"] !== params[2]
-        && Number(row["remaining"]) > 0
-      return isAnothers ? Effect.map(parseRow(row), heldBy) : acquire(request, false, round)
+      if (row === undefined) return acquire(request, false, round)
+      return Effect.flatMap(parseRow(row), (seen) => {
+        const [owner, sight] = [ownerOf(request.ownerId), plainSightOf(row, seen)]
+        const refusal = isLive(seen) && seen.owner !== owner
+          ? { ...heldBy(seen), sight }
+          : refusalIfReserved(sight, owner)
+        return refusal === undefined ? acquire(request, false, round) : Effect.succeed(refusal)
+      })
     })
   }
 
@@ -97,7 +103,7 @@ export const make = (send: Send, namespace: string, table: string, wakeUps: Wake
     })
   }
 
-  const tryAcquire = (request: AcquireRequest): Effect.Effect<Acquired | Held, Failure> => {
+  const tryAcquire = (request: AcquireRequest): Effect.Effect<Acquired | Refusal, Failure> => {
     if (wakeUps === undefined || !request.willWait) return take(request)
     if (wakeUps.isOpen && (isContended || wakeUps.has(ownerOf(request.ownerId)))) return acquire(request, true)
     return Effect.flatMap(take(request), (reply) => {
@@ -129,8 +135,11 @@ export const make = (send: Send, namespace: string, table: string, wakeUps: Wake
       )
   }
 
+  const addTombstones = (key: string, markers: string) => send(statements.addTombstone, [namespace, key, markers])
+
   return {
     tryAcquire,
+    addTombstones,
     renew: ({ handle, key, ownerId, ttl }) =>
       Effect.map(
         send(statements.renew, [namespace, key, ownerOf(ownerId), millisOf(ttl), tokenOf(handle)]),
@@ -146,7 +155,7 @@ export const make = (send: Send, namespace: string, table: string, wakeUps: Wake
         ([row]) => row?.["held"] === true ? "Released" as const : "NotHeld" as const
       )
       const all = unanswered
-        ? Effect.andThen(send(statements.addTombstone, [namespace, key, markerOf(ownerId)]), free)
+        ? Effect.andThen(addTombstones(key, markerOf(ownerId)), free)
         : free
       const owner = ownerOf(ownerId)
       if (wakeUps?.has(owner) !== true) return all

@@ -24,6 +24,11 @@ const live = "l.owner_id IS NOT NULL AND l.expires_at > l.at"
 /** The first owner in the queue, or the empty text. */
 export const first = "split_part(l.queue, '|', 2)"
 const turn = `(l.queue = '' OR ${first} = $3::text OR l.turn_until <= clock_timestamp())`
+// If the table has no such column, `kept` means the outer one. The collation keeps the type of a prepared statement's
+// result the same when the column is added.
+const kept = `(SELECT (SELECT kept FROM (SELECT l.*) r) FROM (SELECT NULL::text COLLATE "C" AS kept) o)`
+/** False if the row has no reservation, or an old one. It can't fail, whatever the column contains. */
+const mayBeReserved = `coalesce(lpad(split_part(${kept}, ' ', 2), 18, '0') > lpad(${micros}::text, 18, '0'), false)`
 const nextTurn = later(String(turnDuration))
 const isOld = `l.dead_since < clock_timestamp() - ${tombstoneLife} * interval '1 millisecond'`
 /** Wakes the first owner in `queue`, if the parameter `notifies` is true. */
@@ -49,6 +54,7 @@ export const statementsOf = (table: string) => {
   ${grant} WHERE ${at} AND (
     SELECT true FROM ${table} l
     WHERE ${at} AND l.owner_id IS NULL AND l.queue = '' AND strpos(l.dead || l.dead_before, '|' || $3::text || '|') = 0
+      AND NOT ${mayBeReserved}
     FOR UPDATE SKIP LOCKED
   ) RETURNING l.token
 ), made AS (
@@ -57,12 +63,15 @@ export const statementsOf = (table: string) => {
   WHERE NOT EXISTS (SELECT 1 FROM ${table} l WHERE ${at})
   ON CONFLICT (namespace, name) DO NOTHING RETURNING token
 )
-SELECT token::text AS granted, ${durably}, NULL AS owner, NULL AS token, NULL AS metadata, NULL AS remaining, NULL AS since
+SELECT token::text AS granted, ${durably}, NULL AS owner, NULL AS token, NULL AS metadata, NULL AS remaining, NULL AS since,
+  NULL AS kept, NULL AS now
 FROM (SELECT token FROM taken UNION ALL SELECT token FROM made) g
 UNION ALL
-SELECT NULL, NULL, ${holder} FROM ${table} l WHERE ${at} AND NOT EXISTS (SELECT 1 FROM taken)`,
+SELECT NULL, NULL, ${holder}, ${kept}, ${micros}::text
+FROM ${table} l WHERE ${at} AND NOT EXISTS (SELECT 1 FROM taken)`,
 
-    // The same, and $6 |owner|, $7 lock_timeout, $8 whether to join the queue. Handles every state of an existing row.
+    // The same, and $6 |owner|, $7 lock_timeout, $8 whether to join the queue. Handles every state of an existing row,
+    // and ignores its reservation.
     // The column `told` says of a grant that it was this waiter's turn, and of a refusal that the waiter is queued.
     acquire: `WITH bound AS MATERIALIZED (
   SELECT set_config('lock_timeout', $7::text, true), ${durably}

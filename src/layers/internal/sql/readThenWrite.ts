@@ -10,7 +10,6 @@ import {
   type Acquired,
   type AcquireRequest,
   closedBy,
-  type Held,
   type HeldKey,
   type Lost,
   type ReleaseRequest,
@@ -18,7 +17,7 @@ import {
   type RenewRequest
 } from "../../../LockBackend.ts"
 import type { Failure } from "./errors.ts"
-import { maxRounds, type Operations } from "./operations.ts"
+import { type IsGuarded, maxRounds, type Plain } from "./operations.ts"
 import {
   acquired,
   held,
@@ -32,6 +31,7 @@ import {
   type Seen,
   tokenOf
 } from "./record.ts"
+import { type Refusal, refusalIfReserved, type Sight } from "./sight.ts"
 
 /** The row as read for one owner id. */
 export interface Snapshot {
@@ -40,6 +40,8 @@ export interface Snapshot {
   readonly isDraining: boolean
   /** Whether that owner id was already released. */
   readonly isDead: boolean
+  /** `undefined` without a row, or if the table has no column for reservations. */
+  readonly sight: Sight | undefined
 }
 
 /** What is written for a holder. The owner id is encoded; the ttl is in milliseconds. */
@@ -56,8 +58,7 @@ export interface Store<L extends Snapshot> {
   readonly read: (key: string, marker: string) => Effect.Effect<L, Failure>
   /** Takes a lock that the read found free. Returns the token, or `undefined` if it is no longer free. */
   readonly take: (claim: Claim, snapshot: L) => Effect.Effect<bigint | undefined, Failure>
-  /** Whether a guarded transaction of the last lease has locked the row, possibly for a long time. */
-  readonly isGuarded?: (key: string) => Effect.Effect<boolean, Failure>
+  readonly isGuarded?: IsGuarded
   /** For a repeated attempt: restarts the ttl of our own grant, and sets its metadata. */
   readonly retake: (claim: Claim, token: string) => Effect.Effect<boolean, Failure>
   readonly renew: (key: string, owner: string, token: string, ttl: number) => Effect.Effect<boolean, Failure>
@@ -77,7 +78,7 @@ export interface Store<L extends Snapshot> {
 }
 
 /** The operations on a store. */
-export const make = <L extends Snapshot>(store: Store<L>): Operations => ({
+export const make = <L extends Snapshot>(store: Store<L>): Plain => ({
   tryAcquire: (request) => tryAcquire(store, request),
   renew: (request) => renew(store, request),
   release: (request) => {
@@ -86,6 +87,7 @@ export const make = <L extends Snapshot>(store: Store<L>): Operations => ({
     // Committed before the release, so that no attempt can land in between.
     return unanswered ? Effect.andThen(store.addTombstone(key, markerOf(ownerId)), free) : free
   },
+  addTombstones: store.addTombstone,
   inspect: ({ key }) => inspect(store, key),
   break: ({ key, now, ownerId }) =>
     Effect.map(
@@ -102,7 +104,7 @@ export const make = <L extends Snapshot>(store: Store<L>): Operations => ({
 const tryAcquire = <L extends Snapshot>(
   store: Store<L>,
   request: AcquireRequest
-): Effect.Effect<Acquired | Held, Failure> =>
+): Effect.Effect<Acquired | Refusal, Failure> =>
   Effect.gen(function*() {
     const claim: Claim = {
       key: request.key,
@@ -113,8 +115,11 @@ const tryAcquire = <L extends Snapshot>(
     }
     for (let round = 0; round < maxRounds; round++) {
       const snapshot = yield* store.read(claim.key, claim.marker)
-      const { isDead, isDraining, seen } = snapshot
-      if (isDead || (isLive(seen) && (seen.owner !== claim.owner || isDraining))) return heldBy(seen)
+      const { isDead, isDraining, seen, sight } = snapshot
+      if (isDead) return heldBy(seen)
+      if (isLive(seen) && (seen.owner !== claim.owner || isDraining)) return { ...heldBy(seen), sight }
+      const reserved = refusalIfReserved(sight, claim.owner)
+      if (reserved !== undefined) return reserved
       if (isLive(seen)) {
         if (yield* store.retake(claim, String(seen.token))) return acquired(seen.token, request.ttl)
         continue

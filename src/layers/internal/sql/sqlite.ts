@@ -9,6 +9,7 @@ import type { Failure } from "./errors.ts"
 import { pageSize } from "./operations.ts"
 import type { Snapshot, Store } from "./readThenWrite.ts"
 import { holderOf, maxDeadLength, parseRow, sqliteNow as now, textOf, tokensPerGrant, tombstoneLife } from "./record.ts"
+import { plainSightOf } from "./sight.ts"
 
 /** `table` is quoted. */
 export const make = (send: Send, namespace: string, table: string): Store<Snapshot> => {
@@ -41,11 +42,12 @@ export const make = (send: Send, namespace: string, table: string): Store<Snapsh
 
 const snapshotOf = (row: Row | undefined): Effect.Effect<Snapshot, Failure> =>
   row === undefined
-    ? Effect.succeed({ seen: undefined, isDraining: false, isDead: false })
+    ? Effect.succeed({ seen: undefined, isDraining: false, isDead: false, sight: undefined })
     : Effect.map(parseRow(row), (seen) => ({
       seen,
       isDraining: Number(row["draining"]) !== 0,
-      isDead: Number(row["is_dead"]) !== 0
+      isDead: Number(row["is_dead"]) !== 0,
+      sight: plainSightOf(row, seen)
     }))
 
 const at = "namespace = ?1 AND name = ?2"
@@ -55,8 +57,10 @@ export const holder = `owner_id AS owner, CAST(token AS TEXT) AS token, metadata
   acquired_at AS since`
 
 const statementsOf = (table: string) => ({
-  // ?3 |owner|
-  read: `SELECT ${holder}, draining, instr(dead || dead_before, ?3) > 0 AS is_dead FROM ${table} WHERE ${at}`,
+  // ?3 |owner|. If the table has no column `kept`, that name means the one of `o`.
+  read: `SELECT ${holder}, draining, instr(dead || dead_before, ?3) > 0 AS is_dead,
+  CAST(${now} * 1000 AS TEXT) AS now, (SELECT kept FROM ${table} WHERE ${at}) AS kept
+FROM (SELECT NULL AS kept) o, ${table} WHERE ${at}`,
   // ?3 owner, ?4 ttl, ?5 metadata, ?6 |owner|
   take: `INSERT INTO ${table} AS l (namespace, name, token, owner_id, expires_at, acquired_at, metadata)
 VALUES (?1, ?2, ${now} * 1000, ?3, ${now} + ?4, ${now}, ?5)

@@ -40,7 +40,9 @@ describe("the list of parts in a row", () => {
     const text = "|a%20b 1797986213913000 held 001797986243913000 2 5 1797986213913000 {\"job\":\"x\\u007cy\"}|"
     const tail = List.afterUntil({ permits: 2, limit: 5 }, 1797986213913000, { job: "x|y" }, 0)
     assert.strictEqual(`${List.beforeUntil(ownerOf("a b"), "1797986213913000")}001797986243913000${tail}`, text)
-    assert.strictEqual(List.encodeReservation({ owner: "a", until: 7, permits: 2, limit: 5 }), "|a 7 2 5|")
+    const kept = { owner: "a", until: 7, permits: 2, limit: 5 }
+    assert.strictEqual(List.encodeReservation({ ...kept, firstGrant: 9n }), "|a%-9 7 2 5|")
+    assert.deepStrictEqual(List.parseReservation("|a 7 2 5|"), { ...kept, firstGrant: undefined })
   })
 
   it("is read as it was written, and a statement finds each entry by its head alone", () => {
@@ -86,7 +88,8 @@ describe("the room that a row keeps", () => {
   it("is read as it was written; if it is damaged, it is a possible part or nothing", () => {
     for (let seed = 0; seed < seeds; seed++) {
       const { damaged, holders: [first] } = draw(seed)
-      const kept = { owner: ownerOf(first!.ownerId), until: first!.until, ...first!.part }
+      const firstGrant = seed % 4 === 0 ? undefined : BigInt(first!.token)
+      const kept = { owner: ownerOf(first!.ownerId), firstGrant, until: first!.until, ...first!.part }
       assert.deepStrictEqual(List.parseReservation(List.encodeReservation(kept)), kept, `seed ${seed}`)
       const read = List.parseReservation(damaged(List.encodeReservation(kept)))
       assert.isTrue(read === undefined || isPart(read), `seed ${seed}`)

@@ -68,7 +68,7 @@ export const ground = ({ database }: Pick<Database, "database">, options?: Sql.O
     return { open, root, locks: yield* partsOn(root, options) }
   })
 
-type Sent = Effect.Effect<unknown, unknown>
+export type Sent = Effect.Effect<unknown, unknown>
 
 /** The same client, each of whose statements is sent by `instead`. */
 export const around = (client: SqlClient, instead: (text: string, send: Sent) => Sent): SqlClient => {
@@ -88,6 +88,20 @@ export const ahead = (client: SqlClient, which: "all" | "reads" = "all"): SqlCli
       .replaceAll("julianday('now')", "julianday('now', '+2 hours')")
   const unsafe = (text: string, params: ReadonlyArray<unknown>) =>
     client.unsafe(which === "all" || text.startsWith("SELECT") ? later(text) : text, params)
+  return hiding(client, { unsafe })
+}
+
+/** The same client, for whose statements the database's clock shows `clock.now`, in milliseconds since 1970. */
+export const stopped = (client: SqlClient, clock: { readonly now: number }): SqlClient => {
+  const unsafe = (text: string, params: ReadonlyArray<unknown>) => {
+    const time = `'${new Date(clock.now).toISOString().replace("T", " ").replace("Z", "")}`
+    return client.unsafe(
+      text.replaceAll("clock_timestamp()", `(timestamptz ${time}Z')`)
+        .replaceAll("UTC_TIMESTAMP(6)", `CAST(${time}' AS DATETIME(6))`)
+        .replaceAll("julianday('now')", `julianday(${time}')`),
+      params
+    )
+  }
   return hiding(client, { unsafe })
 }
 
