@@ -234,10 +234,10 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* one.acquire("stays", of(1, 2))
       yield* one.acquire("a", of(1, 2))
       yield* two.queue("b", of(1, 2))
-      const [member] = (yield* call("ZRANGE", queue, 0, 0)) as [string]
+      const [member, arrival] = (yield* call("ZRANGE", queue, 0, 0, "WITHSCORES")) as [string, string]
       // As if its release had been lost.
       yield* two.release("b", of(1, 2))
-      yield* call("ZADD", queue, 1, member)
+      yield* call("ZADD", queue, arrival, member)
       // Nothing but a script changes the sums: not the end of the two seconds.
       const isFree = Effect.map(value, (text) => text.includes(`"1 of 2"`))
       const { publish } = yield* commandsOf(Effect.andThen(one.release("a", of(1, 2)), until("it is free", isFree)))
@@ -249,10 +249,10 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       const { call, one, two } = yield* fresh
       yield* one.acquire("a", of(3, 3))
       yield* two.queue("b", of(1, 3))
-      const [member] = (yield* call("ZRANGE", queue, 0, 0)) as [string]
+      const [member, arrival] = (yield* call("ZRANGE", queue, 0, 0, "WITHSCORES")) as [string, string]
       yield* one.release("a", of(3, 3))
       const { handle } = yield* two.acquire("b", { ...of(1, 3), ...waits })
-      yield* call("ZADD", queue, 1, member)
+      yield* call("ZADD", queue, arrival, member)
       yield* one.acquire("c", of(1, 3))
       assert.strictEqual((yield* two.renew("b", handle, of(1, 3)))._tag, "Renewed")
     }))

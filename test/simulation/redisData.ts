@@ -123,6 +123,7 @@ const timeLeft: Run = (data, key) => {
 
 // Of one member.
 const add: Run = (data, key, args) => {
+  if (args.slice(0, 3).join(" ") === "XX INCR 0") return data.set(key).get(args[3]!)?.toString() ?? null
   const isNew = args[0] === "NX"
   const [score = "", member = ""] = isNew ? args.slice(1) : args
   const members = data.set(key)

@@ -8,6 +8,7 @@ import type { RedisScript } from "../../src/layers/internal/redis/client.ts"
 import * as Keys from "../../src/layers/internal/redis/keys.ts"
 import * as Operations from "../../src/layers/internal/redis/operations.ts"
 import * as PartScripts from "../../src/layers/internal/redis/partScripts.ts"
+import * as PlaceScripts from "../../src/layers/internal/redis/placeScripts.ts"
 import * as Scripts from "../../src/layers/internal/redis/scripts.ts"
 import { ServerCheck } from "../../src/layers/internal/redis/serverCheck.ts"
 import type { LockBackend } from "../../src/LockBackend.ts"
@@ -31,7 +32,7 @@ export type StandIns = Readonly<Record<string, string>>
 
 /** Every script of the backend, and what it is called. */
 export const scriptNames: ReadonlyMap<RedisScript, string> = new Map(
-  Object.entries({ ...Scripts, ...PartScripts }).flatMap(([name, script]) =>
+  Object.entries({ ...Scripts, ...PartScripts, ...PlaceScripts }).flatMap(([name, script]) =>
     typeof script === "object" ? [[script, name] as const] : []
   )
 )

@@ -4,6 +4,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as PartScripts from "../../src/layers/internal/redis/partScripts.ts"
+import { confirmPlace } from "../../src/layers/internal/redis/placeScripts.ts"
 import { chance } from "../../src/testing/simulation/World.ts"
 import { isInstalled, visitor } from "../layers/internal/redis/redisLocks.ts"
 import { texts as plainTexts } from "../layers/internal/redis/scriptChecks.ts"
@@ -26,14 +27,14 @@ const owners = ["a", "b", "c%7C"]
 /** The owners that want a part, and which. */
 const parts: Readonly<Record<string, string>> = { d: "1 of 3 ", e: "2 of 3 ", f: "1 of 10 ", "g%7C": "1 of 1000000 " }
 /** Nobody listens to the last one. */
-const inboxes = ["one", "two", "three", "four"]
+const inboxes = ["one", "two+", "three+", "four"]
 const listening = inboxes.slice(0, 3)
 
 /** A command of either server. */
 type Call = readonly [name: string, ...args: ReadonlyArray<string>]
 
-// What is given to a waiter lasts longer than the test, however slow the machine is.
-const lasting = (text: string): string => text.replace(/\b2000\b/g, "2000000")
+// What is given to a waiter, and its place, last longer than the test, however slow the machine is.
+const lasting = (text: string): string => text.replace(/\b(2000|2500|30000)\b/g, "$1000")
 
 const callOf = (next: () => number, withParts: boolean): Call => {
   const one = <A>(all: ReadonlyArray<A>): A => all[Math.floor(next() * all.length)]!
@@ -61,6 +62,7 @@ const callOf = (next: () => number, withParts: boolean): Call => {
     return evaluated("acquire", 4, owner, ttl, `${part}{"x":"ü|${ttl}"}`, one(["", member, member]), channels)
   }
   if (kind < 0.6) return evaluated("renew", 2, owner, one(["TOKEN", "TOKEN", "17"]), ttl)
+  if (kind < 0.65) return ["EVAL", lasting(confirmPlace.source), "3", ...keys.slice(0, 3), owner, member, ""]
   if (kind < 0.85) {
     return evaluated("release", 4, owner, which, one(["", member]), next() < 0.1 ? "9000000" : "", channels)
   }
@@ -134,7 +136,7 @@ describe.skipIf(!isInstalled("redis-server"))("the modelled Redis", () => {
         assert.deepStrictEqual(heard.model.map(said.model), heard.real.map(said.real))
         assert.isAbove(heard.real.length, steps / 100)
         const keys = (yield* call("KEYS", "*")) as Array<string>
-        for (const key of keys.filter((each) => !/:q$|:s:/.test(each))) {
+        for (const key of keys.filter((each) => !/:q|:s:/.test(each))) {
           assert.strictEqual(said.model(model.run("GET", key)), said.real(yield* call("GET", key)), key)
         }
       })

@@ -7,6 +7,7 @@ import * as path from "node:path"
 const limits: ReadonlyArray<readonly [ending: RegExp, name: string, millis: number]> = [
   [/\}:f$/, "last fencing token", 48 * 60 * 60 * 1000],
   [/\}:q$/, "queue", 24 * 60 * 60 * 1000],
+  [/\}:q:/, "confirmation of a place", 30_000],
   [/\}:d:[^:]*$/, "tombstone", 120_000],
   [/\}:s:\d+$/, "set of parts", 1001],
   [/\}:s:\d+:/, "part", 0],

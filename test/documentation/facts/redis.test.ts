@@ -1,4 +1,5 @@
 import { Duration } from "effect"
+import { confirmEvery, signLife, silentFor } from "../../../src/layers/internal/redis/placeScripts.ts"
 import { fenceLife, reservedFor } from "../../../src/layers/internal/redis/scripts.ts"
 import { facts, lowestVersionOf, numberIn, textIn } from "../facts.ts"
 
@@ -22,6 +23,12 @@ facts("docs/backends/redis.md", [
   [minTtl, timeIn(redis, "minTtl")],
   [/up to (\d+) ms \(\[`handOver`/, numberIn(redis, /handOver: "(\d+) millis"/)],
   [/frozen waiter's (\d+ seconds)/, Duration.millis(reservedFor)],
+  [/place in the queue every (\d+ seconds)/, Duration.millis(confirmEvery)],
+  [/and 1 every (\d+ seconds)/, Duration.millis(confirmEvery)],
+  [/silent, (\d+) to/, 2 * silentFor / 1000],
+  [/to (\d+ seconds) after its last confirmation/, Duration.millis(2 * (silentFor + confirmEvery))],
+  [/starts the last (\S+ seconds)/, Duration.millis(silentFor)],
+  [/After (\d+ seconds) of silence/, Duration.millis(signLife)],
   [/behind for (\d+ days)/, Duration.millis(fenceLife)]
 ])
 

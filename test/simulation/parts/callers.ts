@@ -1,7 +1,7 @@
 /**
  * What runs in the processes: callers that take all of one lock, read it, or take permits of it, and are interrupted.
  */
-import { Effect, Fiber, Option } from "effect"
+import { Duration, Effect, Fiber, Option } from "effect"
 import { LeaseHandle } from "../../../src/internal/leaseHandle.ts"
 import { OwnerIds } from "../../../src/internal/ownerId.ts"
 import type { Lease } from "../../../src/Lease.ts"
@@ -54,6 +54,42 @@ export const caller = (
       yield* Effect.sleep(fault.by)
       world.note(`interrupt ${name}`)
       yield* Fiber.interrupt(fiber)
+    }
+  })
+
+/** How many milliseconds the lock is held while deserters wait: enough for a place to lapse, and for one that does not. */
+const longHold = 12_000
+
+/**
+ * One holder stays for long. Behind it several callers join the queue and are not heard of again, as if they were frozen.
+ * They are released in the end.
+ */
+export const deserters = (
+  { backend, of: { seed } }: ProcessBackend,
+  judge: Judge,
+  limit: number
+): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const next = chance(seed, 34)
+    const budget = Duration.millis(ttl)
+    const asked = Array.from({ length: 1 + Math.floor(next() * 5) }, (_, index) => {
+      const part = [undefined, undefined, reader, { permits: limit, limit }][Math.floor(next() * 4)]
+      return { key, ownerId: `deserter.${index}`, ttl: budget, budget, metadata: {}, willWait: true, part }
+    })
+    for (const { ownerId } of asked) judge.deserters.add(ownerId)
+    const desert = Effect.andThen(
+      Effect.forEach(asked, (request) => Effect.ignore(backend.tryAcquire(request))),
+      Effect.sleep(longHold)
+    )
+    const guard = next() < 0.7 ? Lock.guardRead(key, { ttl }) : Lock.guard(key, { ttl })
+    yield* desert.pipe(
+      guard,
+      Effect.provideService(LockBackend, backend),
+      Effect.provideService(OwnerIds, ownerIds("long")),
+      Effect.exit
+    )
+    for (const request of asked) {
+      yield* Effect.exit(backend.release({ ...request, handle: Option.none(), unanswered: true }))
     }
   })
 

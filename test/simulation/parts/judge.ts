@@ -3,6 +3,7 @@
  */
 import type { HeldLease } from "../../../src/internal/heldLease.ts"
 import * as PartScripts from "../../../src/layers/internal/redis/partScripts.ts"
+import { confirmEvery, confirmPlace, lapsingMark, silentFor } from "../../../src/layers/internal/redis/placeScripts.ts"
 import * as Scripts from "../../../src/layers/internal/redis/scripts.ts"
 import * as Lease from "../../../src/Lease.ts"
 import { isSamePart, type Part } from "../../../src/LockPart.ts"
@@ -12,6 +13,7 @@ import type { Grant, Truth } from "../../../src/testing/simulation/Truth.ts"
 import { type Arrival, Ground, names, scriptNames, type StandIns } from "../redisGround.ts"
 import { type Reply, ReplyError } from "../redisScript.ts"
 import type { Weather } from "../redisWeather.ts"
+import { Places } from "./places.ts"
 import { fits, type Held, type State, stateOf, type Waiting, words } from "./state.ts"
 import { rules } from "./steps.ts"
 
@@ -24,6 +26,9 @@ export const key = "lock"
  */
 const mostUntilCalled = 300
 const mostUntilPolled = 2300
+
+/** For how long deserters may stand before a waiter: it doubts them at a confirmation, and removes them at a later one. */
+const mostUntilLapsed = 2 * (silentFor + confirmEvery) + mostUntilCalled
 
 /** A caller's lease, and the part that the caller has asked for. */
 interface Use {
@@ -38,6 +43,11 @@ export class Judge implements Truth {
   readonly grants: Array<Grant> = []
   /** The most callers that trusted a lease at one moment. */
   mostTrusted = 0
+  /** The owner ids of callers that join the queue and are not heard of again. */
+  readonly deserters = new Set<string>()
+  private readonly places = new Places()
+  /** Since when a deserter has been first, with a waiter of this version behind it. */
+  private desertedSince = Infinity
   private readonly of: Surroundings
   private state: State = { millis: 0, holders: [], queue: [], flaw: undefined }
   /** Every grant, by owner id and token. */
@@ -93,6 +103,7 @@ export class Judge implements Truth {
       lastToken: this.lastToken,
       window: Math.min(life, Scripts.reservedFor),
       isHeard: this.isHeard,
+      mayLapse: (waiting: Waiting) => this.places.mayLapse(waiting, after.millis),
       isDead: master.data.entries.has(names.tombstone(key, ownerId)),
       isReordered: this.isReordered
     }
@@ -100,6 +111,7 @@ export class Judge implements Truth {
       const wrong = rule(step)
       if (wrong) oracles.violated(oracle, `${name} of ${ownerId}: ${wrong}`)
     }
+    this.places.note(after, script === confirmPlace ? ownerId : undefined)
     if (messages.length > 0) events.onGiven()
     const mine = before.holders.find((held) => held.ownerId === ownerId)
     if ((script === Scripts.breakLock || script === PartScripts.breakPart) && mine !== undefined) {
@@ -174,6 +186,7 @@ export class Judge implements Truth {
     }
     pair.master.look()
     this.note(stateOf(pair.master, key))
+    if (forgets) this.places.forget(this.state)
     for (const held of holders) {
       const now = this.state.holders.find(({ fence, ownerId }) => ownerId === held.ownerId && fence === held.fence)
       if (now !== undefined && now.until >= held.until - 2) continue
@@ -244,12 +257,21 @@ export class Judge implements Truth {
   private lookAtRoom(hasMoved: boolean): void {
     const { faults, oracles, world: { now } } = this.of
     if (this.ground.hasStrayed || faults.happened.some(({ kind }) => kind !== "interrupt")) return
+    const { deserters, state: { queue } } = this
+    const isDeserted = deserters.has(queue[0]?.ownerId ?? "")
+    const isHeldBack = queue.some(({ inbox, ownerId }) => inbox.endsWith(lapsingMark) && !deserters.has(ownerId))
+    if (now - this.desertedSince > mostUntilLapsed) {
+      oracles.violated("liveness", `deserters have held a waiter back for ${now - this.desertedSince} ms`)
+    }
+    this.desertedSince = isDeserted && isHeldBack ? Math.min(this.desertedSince, now) : Infinity
     const idle = now - this.roomSince
     if (idle > (now - this.blindAt < mostUntilPolled ? mostUntilPolled : mostUntilCalled)) {
       oracles.violated("liveness", `every waiting caller had room for ${idle} ms, and nobody was let in`)
     }
     const holders = this.holders.filter(({ state }) => state !== "w")
-    const hasRoom = this.waiting.size > 0 && [...this.waiting.values()].every((part) => fits(part, holders))
+    const isCalled = this.holders.some(({ ownerId }) => deserters.has(ownerId))
+    const hasRoom = !isDeserted && !isCalled && this.waiting.size > 0 &&
+      [...this.waiting.values()].every((part) => fits(part, holders))
     this.roomSince = !hasRoom ? Infinity : hasMoved ? now : Math.min(this.roomSince, now)
   }
 }

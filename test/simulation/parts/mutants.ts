@@ -2,6 +2,7 @@
  * Ways to write the scripts of parts wrong, each with the history that shows it.
  */
 import * as PartScripts from "../../../src/layers/internal/redis/partScripts.ts"
+import * as PlaceScripts from "../../../src/layers/internal/redis/placeScripts.ts"
 import type { StandIns } from "../redisGround.ts"
 import type { redisMixes } from "../redisMixes.ts"
 
@@ -59,7 +60,7 @@ export const mutants: ReadonlyArray<PartMutant> = [
   {
     name: "a replay does not set the ttl again",
     changes: [[claim, claim.replace("math.max(ttl, ", `math.max(claimed == 1 and ttl or 1, `)]],
-    shownBy: ["redis/network", 0]
+    shownBy: ["redis/network", 4]
   },
   {
     name: "a second release gives back once more",
@@ -149,7 +150,7 @@ end`
   {
     name: "letting in ends with the asker",
     changes: [[`      take()\n`, `      take()\n      return\n`]],
-    shownBy: ["redis/rates", 13]
+    shownBy: ["redis/rates", 25]
   },
   {
     name: "the window is half of what released versions trust",
@@ -189,13 +190,43 @@ end`
   {
     name: "a part that is declined stays",
     changes: [[` or which == mine.fence .. mine.state`, ``]],
-    shownBy: ["redis/rates", 62]
+    shownBy: ["redis/rates", 72]
+  },
+  {
+    name: "no place lapses",
+    changes: [[`if not waiter or waiter == asker then break end`, `do break end`]],
+    shownBy: ["redis/healthy", 9]
+  },
+  {
+    name: "silent places lapse one after the other",
+    changes: [[`rank = rank + 1`, `break`]],
+    shownBy: ["redis/healthy", 19]
+  },
+  {
+    name: "a confirmation is not written",
+    changes: [[`redis.call("SET", KEYS[3] .. ":" .. asker,`, `string.format("%s", KEYS[3] .. ":" .. asker,`]],
+    shownBy: ["redis/healthy", 9]
+  },
+  {
+    name: "a place lapses in one step",
+    changes: [[`if (state == "d" and silence >= 2500) or`, `if silence >= 2500 or`]],
+    shownBy: ["redis/healthy", 9]
+  },
+  {
+    name: "the places of released versions lapse",
+    changes: [[`"^[^|]*%+|%d+|`, `"^[^|]*|%d+|`]],
+    shownBy: ["redis/healthy", 149]
+  },
+  {
+    name: "a late confirmation makes a place",
+    changes: [[`if not arrival then return`, `if not arrival then redis.call("ZADD", KEYS[3], "1", member) return`]],
+    shownBy: ["redis/network", 29]
   }
 ]
 
 /** The texts with the changes. */
 export const changed = ({ changes, name }: PartMutant): StandIns => {
-  const texts = Object.entries(PartScripts).flatMap(([name, each]) =>
+  const texts = Object.entries({ ...PartScripts, ...PlaceScripts }).flatMap(([name, each]) =>
     typeof each === "object" ? [[name, each.source] as const] : []
   )
   const missing = changes.find(([find]) => !texts.some(([, text]) => text.includes(find)))

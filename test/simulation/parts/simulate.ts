@@ -3,8 +3,10 @@
  * ones; the servers, the network and the clocks are those of the other simulation of Redis.
  *
  * In a quarter of the histories every other process knows no parts, as a released version: it asks for all of the lock, and
- * runs only the plain scripts.
+ * runs only the plain scripts. In every tenth history, callers desert their places in the queue.
  */
+import { Effect } from "effect"
+import { confirmPlace, lapsingMark } from "../../../src/layers/internal/redis/placeScripts.ts"
 import { scriptsFor } from "../../../src/layers/internal/redis/scriptCalls.ts"
 import { eventsOf } from "../../../src/testing/simulation/Events.ts"
 import { Faults } from "../../../src/testing/simulation/Faults.ts"
@@ -19,7 +21,7 @@ import { chance, World } from "../../../src/testing/simulation/World.ts"
 import type { ModelClient } from "../redisClient.ts"
 import type { StandIns } from "../redisGround.ts"
 import type { RedisMix } from "../redisMixes.ts"
-import { caller, freshCall, type Habits } from "./callers.ts"
+import { caller, deserters, freshCall, type Habits } from "./callers.ts"
 import { Judge, key } from "./judge.ts"
 
 const mostSteps = 400_000
@@ -52,6 +54,7 @@ export const simulate = (
   const calling = places.map((place, id) =>
     Array.from({ length: callers }, (_, index) => place.start(caller(place, judge, habitsOf(id), index, rounds)))
   )
+  if (seed % 10 === 9) calling[0]!.push(places[0]!.start(deserters(places[0]!, judge, limit)))
   if (!world.run(mostSteps)) oracles.violated("rest", `the simulation did not come to rest within ${mostSteps} steps`)
   for (const { backends, process } of places.filter(({ process }) => !process.dead)) {
     const when = `at the end in process ${process.id}`
@@ -106,9 +109,17 @@ const crowdOf = (seed: number, processes: number) => {
 
 const [plain, ofParts] = [scriptsFor(false), scriptsFor(true)]
 
-/** A waiting caller of a released version leaves the queue by the plain script, also while parts are held. */
+/**
+ * A waiting caller of a released version leaves the queue by the plain script, also while parts are held. It does not confirm
+ * its place, and its inbox has no mark.
+ */
 const withoutParts = (client: ModelClient): ModelClient => {
-  const run = client.run.bind(client)
-  client.run = (script, ...rest) => run(script === ofParts.release ? plain.release : script, ...rest)
+  const [run, subscribe] = [client.run.bind(client), client.subscribe.bind(client)]
+  const unmarked = (text: string) => text.replace(lapsingMark, "")
+  client.run = (script, keys, args, ...rest) =>
+    script === confirmPlace
+      ? Effect.never
+      : run(script === ofParts.release ? plain.release : script, keys, args.map(unmarked), ...rest)
+  client.subscribe = (channel, ...rest) => subscribe(unmarked(channel), ...rest)
   return client
 }

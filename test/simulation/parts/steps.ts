@@ -2,6 +2,7 @@
  * What one script may do to a lock, and what it may answer: judged by the state before it and after it.
  */
 import * as PartScripts from "../../../src/layers/internal/redis/partScripts.ts"
+import { confirmPlace } from "../../../src/layers/internal/redis/placeScripts.ts"
 import * as Scripts from "../../../src/layers/internal/redis/scripts.ts"
 import { isSamePart } from "../../../src/LockPart.ts"
 import type { Oracle } from "../../../src/testing/simulation/Invariants.ts"
@@ -24,6 +25,8 @@ export interface Step extends Pick<Arrival, "script" | "args"> {
   readonly window: number
   /** Whether the master counts somebody that listens for this caller. */
   readonly isHeard: (waiting: Waiting) => boolean
+  /** Whether the master has not heard of this place for so long that it may lapse. */
+  readonly mayLapse: (waiting: Waiting) => boolean
   /** Whether the owner id that the script is about was given up with a tombstone. */
   readonly isDead: boolean
   /** The server's clock was set back, so a newcomer may stand before others. The next script lets it in. */
@@ -90,7 +93,8 @@ const refusalTellsTheLastToken: Rule = ({ answer, lastToken, script }) => {
 }
 
 /** Whether a caller that waited before the step had a claim to its place, and has neither left it nor been let in. */
-const stillWaits = ({ after, args, isHeard, script }: Step, waiting: Waiting): boolean =>
+const stillWaits = ({ after, args, isHeard, mayLapse, script }: Step, waiting: Waiting): boolean =>
+  !(mayLapse(waiting) && !after.queue.some(({ ownerId }) => ownerId === waiting.ownerId)) &&
   !(waiting.ownerId === args[0] && frees.includes(script)) &&
   !after.holders.some(({ ownerId }) => ownerId === waiting.ownerId) && isHeard(waiting)
 
@@ -110,6 +114,11 @@ const nobodyLosesItsPlace: Rule = (step) => {
   )
   return lost !== undefined && `it has taken ${lost.ownerId} out of the queue`
 }
+
+const confirmationAddsNothing: Rule = ({ after, before, granted, script }) =>
+  script === confirmPlace &&
+  (granted.length > 0 || after.queue.some((each) => !before.queue.some(({ ownerId }) => ownerId === each.ownerId))) &&
+  "it has made a holder or a place"
 
 // A caller that asks is alive, and keeps its place although nobody listens for it.
 const noRoomIsIdle: Rule = ({ after, args, isHeard, isReordered, script }) => {
@@ -152,6 +161,7 @@ export const rules: ReadonlyArray<readonly [Oracle, Rule]> = [
   ["error", ({ after }) => after.flaw],
   ["order", nobodyOvertakes],
   ["order", nobodyLosesItsPlace],
+  ["residue", confirmationAddsNothing],
   ["liveness", noRoomIsIdle],
   ["liveness", noRefusalInVain],
   ["residue", releaseFrees],

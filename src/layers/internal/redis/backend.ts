@@ -15,6 +15,7 @@ import type { RedisClient } from "./client.ts"
 import * as Keys from "./keys.ts"
 import { everywhere, list } from "./list.ts"
 import * as Operations from "./operations.ts"
+import { awaitTurn } from "./places.ts"
 import { tokensPerGrant } from "./scripts.ts"
 import { ServerCheck } from "./serverCheck.ts"
 
@@ -56,7 +57,9 @@ export const implementation = (locks: Operations.Locks, options: CommonOptions):
     renew: bounded((request) => Operations.renew(locks, request)),
     release: bounded((request) => Operations.release(locks, request)),
     inspect: ({ budget, key }) => Operations.inspect(locks, key, budget),
-    awaitTurn: inbox === undefined ? undefined : ({ ownerId }) => inbox.awaitWakeUp(Keys.escapeOwner(ownerId)),
+    awaitTurn: inbox === undefined
+      ? undefined
+      : ({ key, ownerId }) => awaitTurn(locks, inbox, key, Keys.escapeOwner(ownerId)),
     list: (keyPrefix) => list(locks.client, locks.names, keyPrefix),
     everywhere: () => everywhere(locks.client),
     break: (request) => Operations.breakLock(locks, request)

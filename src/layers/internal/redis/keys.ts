@@ -2,7 +2,7 @@
  * Builds and parses the names of a lock's keys in Redis.
  *
  * `lock:<namespace>:{<key>}` is the record. The suffixes `:f`, `:q` and `:d:<owner id>` name its fencing token, queue
- * and tombstones. The braces make Redis Cluster put them all in one slot. Escaping ensures that no two (namespace, key)
+ * and tombstones. Scripts add `:q:<owner id>` for a waiter's confirmation, and `:s:…` for parts. The braces make Redis Cluster put them all in one slot. Escaping ensures that no two (namespace, key)
  * pairs share a name, and that a namespace is a prefix that an ACL rule can name.
  */
 

@@ -74,6 +74,18 @@ describe("the verbs of redis", () => {
       assert.strictEqual(locks.inbox?.size, 0)
     }))
 
+  it.effect("keep nothing of callers that are refused and do not wait, and send nothing more for them", () =>
+    Effect.gen(function*() {
+      const { locks, server } = yield* start(() => held)
+      const asked = { ...request, part: { permits: 1, limit: 2 } }
+      yield* Operations.tryAcquire(locks, { ...asked, willWait: true })
+      server.asked.length = 0
+      for (let index = 0; index < 128; index++) {
+        yield* Operations.tryAcquire(locks, { ...asked, ownerId: `alongside ${index}`, willWait: false })
+      }
+      assert.deepStrictEqual([server.asked.length, locks.inbox?.size, locks.duplicated.size], [128, 1, 0])
+    }))
+
   const tombOf = ([script, args]: readonly [RedisScript, ReadonlyArray<string>]) => {
     assert.strictEqual(script, Scripts.release)
     return args[3]
