@@ -2,7 +2,7 @@
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Duration, Effect, Fiber, Layer, Logger, Option, Schedule, Stream } from "effect"
-import { Lock, LockBackend, Permits } from "effect-lock"
+import { type Holder, Lock, LockBackend, Permits } from "effect-lock"
 import * as EffectRedisLock from "effect-lock/layers/EffectRedis"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { readFileSync } from "node:fs"
@@ -12,15 +12,15 @@ import { reader } from "../../src/LockPart.ts"
 import { redisBalancer } from "../servers/RedisBalancer.ts"
 import { redisPair } from "../servers/RedisPair.ts"
 import { redisServerIn } from "../servers/RedisServer.ts"
+import { relay } from "../servers/relay.ts"
 import { serverClock } from "../servers/ServerClock.ts"
-import { link } from "../torture/link.ts"
 import {
   inTime,
   isInstalled,
   refused,
   until,
   type Verbs,
-  verbs,
+  verbsWithin,
   visitor as visit
 } from "./internal/redis/redisLocks.ts"
 
@@ -28,14 +28,18 @@ const record = "lock:app:{k}"
 const queue = `${record}:q`
 const ttl = Duration.hours(1)
 const reading = { part: reader, ttl }
-/** It asks again only when it is woken, and gives up at its third refusal. */
-const patient = { ttl, schedule: Schedule.max([Schedule.spaced("1 hour"), Schedule.recurs(2)]) }
-const tireless = { ttl, schedule: Schedule.spaced("1 hour") }
+/** It asks again only when it is woken. So its first attempt must have the time to subscribe. */
+const tireless = { ttl, schedule: Schedule.spaced("1 hour"), operationTimeout: "1 minute" } as const
+/** It also gives up at its third refusal. */
+const patient = { ...tireless, schedule: Schedule.max([tireless.schedule, Schedule.recurs(2)]) }
 
 const rights = readFileSync(path.join(import.meta.dirname, "../released/6233748/rights.json"), "utf8")
 const rule: ReadonlyArray<string> = JSON.parse(rights).redis.split(" ").slice(1)
 
 const urlOf = (port: number) => `redis://locks:secret@127.0.0.1:${port}`
+
+// Many servers start at once here.
+const verbs = (backend: LockBackend["Service"]) => verbsWithin(Duration.minutes(1), backend)
 
 /** A backend whose user has the rights that 6233748 asked for. */
 const open = (port: number) => Effect.map(Effect.orDie(RedisLock.make({ url: urlOf(port), namespace: "app" })), verbs)
@@ -106,14 +110,14 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
   it.live("lapses if its waiter has given up while the server was out of reach", () =>
     Effect.gen(function*() {
       const { one, port, two, waiters, waiting } = yield* start()
-      const way = yield* link(port)
+      const way = yield* relay(port)
       const cutOff = yield* open(way.port)
       yield* one.acquire("backup", reading)
-      const writer = yield* waiting(cutOff, Lock.guard(Effect.void, "k", { ...tireless, operationTimeout: "1 second" }))
+      const writer = yield* waiting(cutOff, Lock.guard(Effect.void, "k", { operationTimeout: "2 seconds" }))
       way.set({ withholdRequests: true })
       yield* Fiber.interrupt(writer.fiber)
       assert.deepStrictEqual(yield* waiters, [writer.owner])
-      const tryToRead = on(two)(Lock.guardReadIfAvailable(Effect.void, "k"))
+      const tryToRead = on(two)(Lock.guardReadIfAvailable(Effect.void, "k", { ttl, operationTimeout: "1 minute" }))
       yield* until("a reader that does not wait gets in", Effect.map(tryToRead, Option.isSome))
     }))
 
@@ -121,8 +125,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
     it.live(`stays with a waiter of ${layer} that is 20 ms away, and does not step its slow schedule`, () =>
       Effect.gen(function*() {
         const { confirmed, one, port, two, waiting } = yield* start()
-        const way = yield* link(port)
-        way.set({ latency: 10 })
+        const way = yield* relay(port, { distance: 20 })
         const overEffect = Layer.provide(
           EffectRedisLock.layer({ namespace: "app" }),
           NodeRedis.layer({ url: urlOf(way.port) })
@@ -141,7 +144,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
   it.live("is taken up again by a waiter whose place has lapsed, which then gets one permit", () =>
     Effect.gen(function*() {
       const { confirmed, one, port, two, waiters, waiting } = yield* start()
-      const way = yield* link(port)
+      const way = yield* relay(port)
       const all = { part: { permits: 2, limit: 2 }, ttl }
       yield* one.acquire("holder", all)
       const hold = Permits.make("k", 2, tireless).withPermit(Effect.never)
@@ -155,6 +158,9 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       yield* until("it is first again", Effect.map(waiters, (owners) => owners.join() === order.join()))
       yield* one.release("holder", all)
       const holders = one.backend.inspect({ key: "k", budget: ttl })
+      const isClaimed = ({ remaining }: Holder.Holder) =>
+        Option.exists(remaining, Duration.isGreaterThan(Duration.minutes(1)))
+      yield* until("both hold", Effect.map(holders, (all) => all.filter(isClaimed).length === 2))
       assert.sameDeepMembers(
         (yield* holders).map(({ ownerId, part }) => [ownerId, part?.permits]),
         order.map((owner) => [owner, 1])
@@ -167,7 +173,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       const pair = yield* redisPair()
       const [before, after] = [yield* lookAt(pair.master().port), yield* lookAt(pair.replica().port)]
       const balancer = yield* redisBalancer(() => pair.master().port)
-      const way = yield* link(balancer.port)
+      const way = yield* relay(balancer.port)
       yield* (yield* open(balancer.port)).acquire("backup", reading)
       const write = Lock.guard(Effect.void, "k", tireless)
       const first = yield* before.waiting(yield* open(way.port), write)

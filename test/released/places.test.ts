@@ -4,7 +4,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
 import { signLife } from "../../src/layers/internal/redis/placeScripts.ts"
 import { reader } from "../../src/LockPart.ts"
-import { isInstalled, refused, start, until } from "../layers/internal/redis/redisLocks.ts"
+import { isInstalled, refused, start, until, verbsWithin } from "../layers/internal/redis/redisLocks.ts"
 import { has, released, startVersion } from "./versions.ts"
 
 const queue = "lock::{k}:q"
@@ -16,7 +16,8 @@ describe.skipIf(!isInstalled("redis-server"))("in the queue of Redis", { concurr
     it.live(`a waiter of ${commit} keeps its place between two that lapse, and passes the lock on`, () =>
       Effect.gen(function*() {
         const { open, server: { url }, visitor: { call } } = yield* start()
-        const [one, old] = [yield* open(), yield* Effect.provide(startVersion(folder), NodeServices.layer)]
+        const one = verbsWithin(Duration.minutes(1), (yield* open()).backend)
+        const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)
         const members = Effect.map(call("ZRANGE", queue, 0, -1), (members) => members as Array<string>)
         const at = { url, key: "k" }
         yield* one.acquire("backup", reading)

@@ -55,7 +55,10 @@ export const start = (...args: ReadonlyArray<string>) =>
 export type Verbs = ReturnType<typeof verbs>
 
 /** The verbs of a backend on the key `k`, unless another is named. */
-export const verbs = (backend: LockBackend["Service"]) => {
+export const verbs = (backend: LockBackend["Service"]) => verbsWithin(budget, backend)
+
+/** The same with another budget. */
+export const verbsWithin = (budget: Duration.Duration, backend: LockBackend["Service"]) => {
   const tryAcquire = (ownerId: string, options?: Partial<Parameters<typeof backend.tryAcquire>[0]>) =>
     backend.tryAcquire({ key: "k", ownerId, ttl, metadata: {}, willWait: false, budget, ...options })
   const release = (ownerId: string, options?: Partial<Parameters<typeof backend.release>[0]>) =>
