@@ -10,16 +10,29 @@ import { constFalse } from "effect/Function"
 import * as Option from "effect/Option"
 import type { Acquired, AcquireRequest, Held, Lost, Renewed, RenewRequest } from "../../../LockBackend.ts"
 import type { BackendReason } from "../../../LockError.ts"
+import { whole } from "../../../LockPart.ts"
 import { firstToken } from "../tokenBlocks.ts"
-import * as Tombstones from "../tombstones.ts"
 import { check } from "./ages.ts"
-import { call, conflicts, maxRounds, proveCondition, put, readRecord, stamp } from "./call.ts"
-import { contended, held, lost, restamp, timeLeft } from "./expiry.ts"
+import {
+  ask,
+  type Call,
+  call,
+  conflicts,
+  maxRounds,
+  proveCondition,
+  put,
+  readRecord,
+  type Seen,
+  stamp
+} from "./call.ts"
+import { contended, held, kept, lost, restamp, timeLeft } from "./expiry.ts"
 import * as Handle from "./handle.ts"
 import { refuseWhole } from "./parts.ts"
 import * as Record from "./record.ts"
 import { guess, type Locks, remember, stopsWaiting, took } from "./state.ts"
 import type { Stored } from "./store.ts"
+import * as Successor from "./successor.ts"
+import { behindHolder, isDead } from "./waiting.ts"
 
 /** One attempt to take a lock. */
 export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect<Acquired | Held, BackendReason> =>
@@ -33,16 +46,21 @@ export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect
         const { record = Record.unused(call), version } = found ?? {}
         const isOurs = record.state === "held" && record.ownerId === ownerId
         const isShared = Record.isShared(record)
-        if (!isOurs && seen !== undefined) seen = yield* check(call, seen, constFalse)
-        const byParts = isShared && seen !== undefined ? yield* refuseWhole(call, seen, request) : undefined
+        // Only a caller that waits has to know whether the reservation of a free lock is over.
+        const judges = !isOurs && (willWait || record.state !== "free")
+        if (judges && seen !== undefined) seen = yield* check(call, seen, constFalse)
         const left = isOurs || isShared || seen === undefined ? 0 : timeLeft(call, seen)
+        const mayBeReserved = !isOurs && left <= 0 && Successor.of(record) !== undefined
+        const byParts = (isShared || mayBeReserved) && seen !== undefined
+          ? yield* refuseWhole(call, seen, request)
+          : undefined
         const now = yield* stamp
         // Checked before each write: this owner id may have been released during the read.
-        const isDead = Tombstones.has(locks.dead, ownerId, now.monotonic) || record.dead.includes(ownerId)
-        if (left > 0 || byParts !== undefined || isDead) {
-          if (seen !== undefined) yield* restamp(call, seen)
+        if (left > 0 || byParts !== undefined || isDead(locks, { now, record }, ownerId)) {
           if (willWait) remember(locks.refused, ownerId, version)
-          return left > 0 ? held(record, left) : byParts ?? contended
+          if (seen !== undefined && left > 0) return yield* refuseBehind(call, seen, request, held(record, left))
+          if (seen !== undefined) yield* restamp(call, seen)
+          return byParts ?? contended
         }
         const next = isOurs ? Record.renewed(record, ttl, metadata) : Record.taken(record, request, now.wall)
         const written = yield* put(call, next, version)
@@ -83,6 +101,16 @@ export const renew = (locks: Locks, request: RenewRequest): Effect.Effect<Renewe
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+// One try to become the successor. If that write fails, the caller only waits longer.
+const refuseBehind = (call: Call, seen: Seen, request: AcquireRequest, refusal: Held): Effect.Effect<Held> => {
+  const { answer, next } = behindHolder(call.locks, { now: seen.after, record: seen.record }, request, whole, refusal)
+  if (next === undefined) return Effect.as(restamp(call, seen), answer)
+  return kept(call, { ...seen, record: next }).pipe(
+    Effect.flatMap((record) => ask(call, call.locks.store.write(call.name, record, seen.version))),
+    Effect.match({ onSuccess: () => answer, onFailure: () => refusal })
+  )
+}
 
 const leaseOf = (stored: Stored) => ({ handle: Handle.encode(stored), grantedTtl: Duration.millis(stored.record.ttl) })
 

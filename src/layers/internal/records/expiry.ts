@@ -15,7 +15,7 @@ import * as Option from "effect/Option"
 import type { Holder } from "../../../Holder.ts"
 import type { Held, Lost } from "../../../LockBackend.ts"
 import { firstToken } from "../tokenBlocks.ts"
-import { leftAfter, observe, passedOn, silenceOf } from "./ages.ts"
+import { check, leftAfter, observe, passedOn, silenceOf } from "./ages.ts"
 import { ask, type Call, type Seen } from "./call.ts"
 import type { LockRecord } from "./record.ts"
 import type { Locks } from "./state.ts"
@@ -33,6 +33,10 @@ export const aged = (call: Call, seen: Seen): LockRecord => {
   observe(call.locks.observations, call.name, seen, seen.record)
   return passedOn(seen, seen.record, silenceOf(call.locks, call.name, seen, seen.record).certain)
 }
+
+/** `aged`, after a check if the write would lose the age. The write matters more than the check. */
+export const kept = (call: Call, seen: Seen): Effect.Effect<LockRecord> =>
+  Effect.map(Effect.orElseSucceed(check(call, seen, () => true), () => seen), (checked) => aged(call, checked))
 
 /**
  * Call after a refusal. If the store's clock was set back, the record would not age until it catches up, so a write gives

@@ -15,6 +15,7 @@ import { type Call, type Seen, stamp } from "./call.ts"
 import { aged, holderOf, holdersOf, timeLeft } from "./expiry.ts"
 import * as Record from "./record.ts"
 import { type Locks, queueOf } from "./state.ts"
+import * as Successor from "./successor.ts"
 
 /** A lock's record, prepared for an operation to change. */
 export interface View {
@@ -36,7 +37,11 @@ export const viewOf = (call: Call, seen: Seen | undefined): Effect.Effect<View> 
     if (seen === undefined) return { record: Record.unused(call), left: 0, leftOf, now }
     const left = timeLeft(call, seen)
     if (!Record.isShared(seen.record)) {
-      return { record: seen.record.state === "free" ? seen.record : aged(call, seen), left, leftOf, now }
+      if (seen.record.state === "free") return { record: seen.record, left, leftOf, now }
+      const over = left > 0 ? undefined : silenceOf(call.locks, call.name, seen, seen.record).likely - seen.record.ttl
+      const reserved = over === undefined ? undefined : Successor.afterCooldown(seen.record, over, now.wall)
+      const record = reserved === undefined ? aged(call, seen) : Record.sharing(seen.record, [reserved], now.wall)
+      return { record, left, leftOf, now }
     }
     watch(queueOf(call.locks, call.name).observations, seen)
     const alive = living(call.locks, call.name, seen).filter(({ part }) => left > 0 || !Record.isHolding(part))

@@ -195,8 +195,9 @@ const rememberWrite = (
   const { record, version } = stored
   const seen: Seen = { record, version, before: now, after: now }
   watch(queue.observations, seen)
-  locks.observations.known.delete(name)
   queue.written = version
-  // A holder of the whole lock is judged by the record's age, which only a read reports.
-  queue.guess = mayGuess && (record.state === "free" || Record.isShared(record)) ? { record, version } : undefined
+  // A holder of the whole lock is judged by its observation, and by the record's age, which only a read reports.
+  const isWhole = record.state !== "free" && !Record.isShared(record)
+  if (!isWhole) locks.observations.known.delete(name)
+  queue.guess = mayGuess && !isWhole ? { record, version } : undefined
 }
