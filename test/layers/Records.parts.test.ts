@@ -202,10 +202,23 @@ describe("where other processes write first,", () => {
     return { memory, handle: yield* (yield* open(memory.store(), reader)).take("a") }
   })
 
-  it.effect("an attempt that runs out of rounds or of time is refused, and tells of no outage", () =>
+  it.effect("a waiter that runs out of rounds or of time is refused, and tells of no outage", () =>
     Effect.gen(function*() {
       const { memory } = yield* shared
-      for (const took of [0, 700]) assert.strictEqual(yield* oneShot(outrun(memory, Infinity, took), reader), "Held")
+      for (const took of [0, 700]) {
+        const b = yield* open(outrun(memory, Infinity, took), reader)
+        assert.strictEqual(yield* b.try("b", { willWait: true }), "Held")
+      }
+    }))
+
+  it.effect("a reader that tries once goes on for longer, and is never refused because of readers", () =>
+    Effect.gen(function*() {
+      const { memory } = yield* shared
+      for (const took of [0, 700]) {
+        const { reason } = yield* Effect.flip(oneShot(outrun(memory, Infinity, took), reader))
+        assert.strictEqual(reason._tag, "Throttled")
+      }
+      assert.strictEqual(yield* oneShot(outrun(memory, 20), reader), "Acquired")
     }))
 
   it.effect("an attempt that may have taken a part is not refused", () =>

@@ -8,6 +8,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { constFalse } from "effect/Function"
 import * as Option from "effect/Option"
+import * as Lease from "../../../Lease.ts"
 import type { Acquired, AcquireRequest, Held, Lost, Renewed, RenewRequest } from "../../../LockBackend.ts"
 import type { BackendReason } from "../../../LockError.ts"
 import { whole } from "../../../LockPart.ts"
@@ -58,9 +59,16 @@ export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect
         // Checked before each write: this owner id may have been released during the read.
         if (left > 0 || byParts !== undefined || isDead(locks, { now, record }, ownerId)) {
           if (willWait) remember(locks.refused, ownerId, version)
-          if (seen !== undefined && left > 0) return yield* refuseBehind(call, seen, request, held(record, left))
-          if (seen !== undefined) yield* restamp(call, seen)
-          return byParts ?? contended
+          if (seen === undefined || left <= 0) {
+            if (seen !== undefined) yield* restamp(call, seen)
+            return byParts ?? contended
+          }
+          const { answer, isOutrun } = yield* refuseBehind(call, seen, request, held(record, left))
+          // A slow store must not turn this refusal into a timeout.
+          const hasTime = call.deadline - (yield* Lease.monotonic) > 2 * call.timeout
+          if (!isOutrun || round === maxRounds || !hasTime) return answer
+          found = seen = yield* readRecord(call)
+          continue
         }
         const next = isOurs ? Record.renewed(record, ttl, metadata) : Record.taken(record, request, now.wall)
         const written = yield* put(call, next, version)
@@ -102,13 +110,21 @@ export const renew = (locks: Locks, request: RenewRequest): Effect.Effect<Renewe
 // internal
 // -----------------------------------------------------------------------------
 
-// One try to become the successor. If that write fails, the caller only waits longer.
-const refuseBehind = (call: Call, seen: Seen, request: AcquireRequest, refusal: Held): Effect.Effect<Held> => {
+// A refusal, and one try to become the successor. If that write fails, the caller only waits longer.
+const refuseBehind = (
+  call: Call,
+  seen: Seen,
+  request: AcquireRequest,
+  refusal: Held
+): Effect.Effect<{ readonly answer: Held; readonly isOutrun?: boolean }> => {
   const { answer, next } = behindHolder(call.locks, { now: seen.after, record: seen.record }, request, whole, refusal)
-  if (next === undefined) return Effect.as(restamp(call, seen), answer)
+  if (next === undefined) return Effect.as(restamp(call, seen), { answer })
   return kept(call, { ...seen, record: next }).pipe(
     Effect.flatMap((record) => ask(call, call.locks.store.write(call.name, record, seen.version))),
-    Effect.match({ onSuccess: () => answer, onFailure: () => refusal })
+    Effect.match({
+      onSuccess: (stored) => ({ answer, isOutrun: stored === undefined }),
+      onFailure: () => ({ answer: refusal })
+    })
   )
 }
 

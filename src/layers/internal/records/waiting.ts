@@ -1,6 +1,6 @@
 /**
  * What a refused caller writes so that it does not starve, by the rule of `freePermits.ts`. Among parts that is the
- * reservation. Behind a holder of the whole lock it is a `successor.ts`.
+ * reservation. Behind a holder of the whole lock it names itself as the successor (`successor.ts`).
  */
 import type { AcquireRequest, Held } from "../../../LockBackend.ts"
 import { type Part, whole } from "../../../LockPart.ts"
@@ -18,10 +18,13 @@ export interface Refusal {
   readonly otherwise: Held
 }
 
+/** A refusal that writes nothing. */
+export const only = (refusal: Held): Refusal => ({ answer: refusal, otherwise: refusal })
+
 /** Refuses a caller because of parts or a reservation. It may take or renew the reservation. */
 export const amongParts = (locks: Locks, view: Found, request: Asking, part: Part, refusal: Held): Refusal => {
   const waiter = waiterOf(locks, view, request)
-  if (waiter === undefined) return { answer: refusal, otherwise: refusal }
+  if (waiter === undefined) return only(refusal)
   const { now: { monotonic, wall }, record } = view
   const holding = Record.partsOf(record).filter(Record.isHolding)
   const [held, reserved] = [tallyOf(holding), Record.reservationOf(record)]
@@ -41,7 +44,7 @@ export const amongParts = (locks: Locks, view: Found, request: Asking, part: Par
 /** Refuses a caller because another has the whole lock. It may become the successor. Write only what is `aged`. */
 export const behindHolder = (locks: Locks, view: Found, request: Asking, part: Part, refusal: Held): Refusal => {
   const waiter = waiterOf(locks, view, request)
-  if (waiter === undefined) return { answer: refusal, otherwise: refusal }
+  if (waiter === undefined) return only(refusal)
   const { now: { monotonic }, record } = view
   const successor = Successor.of(record)
   // All permits become free at once, so no part needs a reservation before it starves.

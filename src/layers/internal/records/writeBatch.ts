@@ -7,6 +7,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import type * as Lease from "../../../Lease.ts"
 import type { BackendReason } from "../../../LockError.ts"
+import type { Part } from "../../../LockPart.ts"
 import { check } from "./ages.ts"
 import { type Call, conflicts, maxRounds, proveCondition, put, readRecord, type Seen, stamp, tooLate } from "./call.ts"
 import { restamp } from "./expiry.ts"
@@ -23,9 +24,14 @@ export interface Decision<A> {
   readonly next?: Record.LockRecord | undefined
   /** The answer is a grant. */
   readonly isGrant?: boolean
+  /** The answer is a refusal, because this part does not fit. */
+  readonly unfit?: Part | undefined
   /** The answer if other writers win every round. Without it, the operation fails. */
   readonly otherwise?: A | undefined
 }
+
+/** Decides for a record. `unfit` is the part of an earlier operation in the queue that was refused. */
+export type Decide<A> = (view: View, unfit?: Part) => Decision<A>
 
 /** An answer, and the version at which it was true, if that is known. */
 export interface Answered<A> {
@@ -40,10 +46,12 @@ export type Role = "judges" | "holds"
 export interface Operation extends WriteQueue.Waiting {
   readonly call: Call
   readonly role: Role
-  readonly decide: (view: View) => Decision<unknown>
+  readonly decide: Decide<unknown>
   /** The versions on which its writes were conditional. Such a write may still arrive while its version is current. */
   readonly sentOn: Set<string | undefined>
   rounds: number
+  /** The `unfit` part of an earlier operation that has its answer already. */
+  behind: Part | undefined
   outcome: Effect.Effect<Answered<unknown>, BackendReason> | undefined
 }
 
@@ -51,7 +59,7 @@ export interface Operation extends WriteQueue.Waiting {
 export const change = <A>(
   call: Call,
   role: Role,
-  decide: (view: View) => Decision<A>
+  decide: Decide<A>
 ): Effect.Effect<Answered<A>, BackendReason> =>
   Effect.suspend(() => {
     const queue = queueOf(call.locks, call.name)
@@ -62,6 +70,7 @@ export const change = <A>(
       woken: Deferred.makeUnsafe(),
       sentOn: new Set(),
       rounds: 0,
+      behind: undefined,
       outcome: undefined
     }
     const answered = WriteQueue.awaitTurn(queue, operation, call.timeout).pipe(
@@ -81,6 +90,10 @@ export const change = <A>(
 
 type Queue = WriteQueue.WriteQueue<Operation>
 
+// Another process needs a read and a write between two of ours. Writes without a gap would keep out even its renewals,
+// so a busy queue reads now and then. Five requests are out of step with that process's two.
+const maxGuesses = 3
+
 /** What one round knows. */
 interface Round {
   readonly version: string | undefined
@@ -97,6 +110,7 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
     const batch = () => queue.operations.has(first) ? [...queue.operations].filter(({ outcome }) => !outcome) : [first]
     const { guess } = queue
     queue.guess = undefined
+    queue.guessed = guess === undefined ? 0 : queue.guessed + 1
     let sentAt = yield* stamp
     let informed = guess === undefined ? batch() : []
     let seen = guess === undefined ? yield* readRecord(call) : { ...guess, before: sentAt, after: sentAt }
@@ -130,7 +144,7 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
       if ([...decided.values()].some(({ isGrant }) => isGrant)) yield* proveCondition(call, next, version)
       const isAlone = queue.written === undefined ? Record.partsOf(view.record).length === 0 : queue.written === version
       const isAwaited = [...queue.operations].some((operation) => !decided.has(operation))
-      rememberWrite(call, queue, written.stored, yield* stamp, isAlone || isAwaited)
+      rememberWrite(call, queue, written.stored, yield* stamp, isAwaited ? queue.guessed < maxGuesses : isAlone)
       // If this write was too slow, another operation may have sent a later one for the others.
       for (const operation of batch()) {
         const decision = decided.get(operation)
@@ -159,16 +173,20 @@ const checkedView = (
 const decideAll = (batch: ReadonlyArray<Operation>, { informed, afterTwoRounds, version, view }: Round) => {
   const decided = new Map<Operation, Decision<unknown>>()
   let next: Record.LockRecord | undefined
+  let [unfit, refused]: Array<Part | undefined> = []
   for (const operation of batch) {
-    const decision = operation.decide(next === undefined ? view : { ...view, record: next })
+    operation.behind ??= refused
+    const decision = operation.decide(next === undefined ? view : { ...view, record: next }, unfit ?? operation.behind)
+    unfit ??= decision.unfit
     const isFinal = (decision.next ?? next) === undefined
-    // A renewal or release has no fallback answer, and its holder has more to lose.
+    // An operation without a fallback answer has more to lose.
     const limit = decision.otherwise === undefined ? 4 * maxRounds : maxRounds
     const isSpent = operation.rounds >= limit || (operation.rounds > 0 && afterTwoRounds > operation.call.deadline)
     if (informed.has(operation) && (isFinal || isSpent)) {
       const answer = isFinal ? decision.answer : decision.otherwise
       const isInDoubt = answer === undefined || operation.sentOn.has(version)
       settle(operation, isInDoubt ? conflicts(operation.rounds) : answered(answer, isFinal ? version : undefined))
+      refused ??= decision.unfit
     } else {
       decided.set(operation, decision)
       next = decision.next ?? next

@@ -27,6 +27,8 @@ export interface WriteQueue<Operation extends Waiting> {
   written: string | undefined
   /** That record, if it is probably still current. It saves a read, and the store refuses a wrong guess. */
   guess: Stored | undefined
+  /** How many guesses in a row were used. */
+  guessed: number
 }
 
 /** An empty queue. */
@@ -35,7 +37,8 @@ export const make = <Operation extends Waiting>(): WriteQueue<Operation> => ({
   observations: Observations.make(),
   steps: 0,
   written: undefined,
-  guess: undefined
+  guess: undefined,
+  guessed: 0
 })
 
 /** Adds an operation at the end of the queue. */
