@@ -1,6 +1,7 @@
 /**
  * This version and the build of ec0fc1f on one store in memory. That release knows neither `stamped` nor the record `clock`.
- * Each verb comes from a new backend, so only what is stored decides.
+ * Each verb comes from a new backend, so only what is stored decides. Only a waiter of this version stays, and writes to
+ * the others' records.
  */
 import { assert, it } from "@effect/vitest"
 import * as Effects from "effect"
@@ -50,6 +51,7 @@ const playOn =
       verb: (backend: Effects.Effect.Success<ReturnType<typeof Records.make>>) => Effects.Effect.Effect<A, E>
     ) => Effect.runPromise(Effect.scoped(Effect.flatMap(records.make(store), verb)))
     return {
+      store,
       take: (who: Who) => run((it) => it.tryAcquire({ ...base, ...who, metadata: {}, willWait: false })),
       renew: (who: Who, handle: string) => run((it) => it.renew({ ...base, ...who, handle })),
       release: (who: Who, handle?: string) =>
@@ -58,25 +60,56 @@ const playOn =
     }
   }
 
+/** A backend of this version that stays, on the store's clock. */
+const waiterOn = async (store: Records.Store, now: () => number) => {
+  const { Clock, Duration, Effect, Option, Scope } = Effects
+  const [millis, nanos] = [() => Date.now() + now(), () => BigInt(now()) * 1_000_000n]
+  const clock: Effects.Clock.Clock = {
+    ...{ currentTimeMillisUnsafe: millis, currentTimeMillis: Effect.sync(millis), sleep: () => Effect.never },
+    ...{ currentTimeNanosUnsafe: nanos, currentTimeNanos: Effect.sync(nanos) },
+    ...{ monotonicTimeNanosUnsafe: nanos, monotonicTimeNanos: Effect.sync(nanos) }
+  }
+  const run = Effect.runPromiseWith(Effects.Context.make(Clock.Clock, clock))
+  const backend = await run(Scope.provide(Records.make(store), Scope.makeUnsafe()))
+  const base = { key: "k", budget: Duration.minutes(1), ttl: Duration.millis(ttl) }
+  return {
+    ask: (who: Who) => run(backend.tryAcquire({ ...base, ...who, metadata: {}, willWait: true })),
+    giveUp: (who: Who) => run(backend.release({ ...base, ...who, handle: Option.none(), unanswered: false }))
+  }
+}
+
 interface Who {
   readonly ownerId: string
   readonly part: { readonly permits: number; readonly limit: number } | undefined
 }
 
 it("ec0fc1f and this version keep each other's leases for their ttl, and replace each other's dead holders", async () => {
-  let [stampsRenewedByOld, clocks] = [0, 0]
+  let [stampsRenewedByOld, successorsOfOld, clocks] = [0, 0, 0]
   for (let seed = 0; seed < sized({ whole: 500, sample: 8 }); seed++) {
     const [next, entries] = [chance(seed, 0), new Map<string, { text: string; version: string; at: number }>()]
     let now = 0
     const both = versions.map(playOn(entries, () => now))
     let holders: Array<{ who: Who; by: typeof both[number]; handle: string; until: number }> = []
-    for (let step = 0; step < 40; step++) {
+    const waiter = await waiterOn(both[0]!.store, () => now)
+    let waiting: Who | undefined
+    for (let step = 0; step < 60; step++) {
       now += Math.floor(next() * 3) * 0.15 * ttl
       holders = holders.filter(({ until }) => until > now)
       const [by, kind, holder] = [both[Math.floor(next() * 2)]!, next(), holders[Math.floor(next() * holders.length)]]
-      const who: Who = { ownerId: `o${step}`, part: next() < 0.7 ? { permits: 1, limit: 3 } : undefined }
+      const who: Who = {
+        ownerId: `o${step}`,
+        part: next() < (seed % 2 === 0 ? 0.7 : 0.2) ? { permits: 1, limit: 3 } : undefined
+      }
       const where = `seed ${seed}, step ${step}`
+      const judge = (asker: Who, by: typeof both[number], reply: Awaited<ReturnType<typeof waiter.ask>>) => {
+        const fits = asker.part === undefined
+          ? holders.length === 0
+          : holders.length < 3 && holders.every((each) => each.who.part !== undefined)
+        if (reply._tag === "Acquired") holders.push({ who: asker, by, handle: reply.handle, until: now + ttl })
+        assert(fits || reply._tag === "Held", `${where}: let in early`)
+      }
       if (holder !== undefined && kind < 0.3) {
+        if (holder.by === both[1] && entries.get("n-/l-k")!.text.includes("successor")) successorsOfOld++
         if (holder.by === both[1] && entries.get("n-/l-k")!.text.includes("stamped")) stampsRenewedByOld++
         const reply = await holder.by.renew(holder.who, holder.handle)
         assert(reply._tag === "Renewed", where)
@@ -87,12 +120,17 @@ it("ec0fc1f and this version keep each other's leases for their ttl, and replace
       } else if (kind < 0.55) {
         await by.release(who)
       } else {
-        const reply = await by.take(who)
-        const fits = who.part === undefined
-          ? holders.length === 0
-          : holders.length < 3 && holders.every((each) => each.who.part !== undefined)
-        if (reply._tag === "Acquired") holders.push({ who, by, handle: reply.handle, until: now + ttl })
-        assert(fits || reply._tag === "Held", `${where}: let in early`)
+        judge(who, by, await by.take(who))
+      }
+      holders = holders.filter(({ until }) => until > now)
+      // It asks only while the lock is held, as a poller beside a busy process does.
+      if (holders.length > 0 && next() < 0.8) {
+        waiting ??= { ...who, ownerId: `w${step}` }
+        const reply = await waiter.ask(waiting)
+        judge(waiting, both[0]!, reply)
+        if (reply._tag === "Held" && next() < 0.9) continue
+        if (reply._tag === "Held") await waiter.giveUp(waiting)
+        waiting = undefined
       }
     }
     now += ttl
@@ -104,5 +142,5 @@ it("ec0fc1f and this version keep each other's leases for their ttl, and replace
     )
     if (entries.has("n-/clock")) clocks++
   }
-  assert.isAbove(Math.min(stampsRenewedByOld, clocks), 0)
+  assert.isAbove(Math.min(stampsRenewedByOld, successorsOfOld, clocks), 0)
 })

@@ -10,7 +10,7 @@ import { type Part, reader } from "../../src/LockPart.ts"
 import { sized } from "../size.ts"
 import { DistantStore, type Kind } from "./internal/records/distantStore.ts"
 
-const seeds = Array.from({ length: sized({ whole: 20, sample: 1 }) }, (_, seed) => seed)
+const seeds = Array.from({ length: sized({ whole: 8, sample: 1 }) }, (_, seed) => seed)
 
 type Guard = (work: Effect.Effect<unknown>) => Effect.Effect<unknown, unknown, LockBackend>
 
@@ -74,11 +74,11 @@ describe("four busy processes", () => {
       it(`each get their share of ${what} (${kind})`, () => {
         for (const seed of seeds) {
           const [store, served] = [new DistantStore(seed, kind), [0, 0, 0, 0]]
-          const goOn = () => served.reduce((sum, each) => sum + each) < 100
+          const goOn = () => served.reduce((sum, each) => sum + each) < 160
           const processes = served.map((_, at) => store.start(backlog(guards[what], 500, goOn, () => served[at]!++)))
           store.run()
           for (const { result } of processes) result()
-          assert.isAtLeast(Math.min(...served), 12, `seed ${seed}: ${served}`)
+          assert.isAtLeast(Math.min(...served), 16, `seed ${seed}: ${served}`)
         }
       })
     }

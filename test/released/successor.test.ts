@@ -1,0 +1,81 @@
+/**
+ * A waiter of this version writes to the record of a holder, on each store's server. Holders of this version and of released
+ * ones must not suffer from it.
+ */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { lasting } from "../servers/lasting.ts"
+import { sized } from "../size.ts"
+import type { Asked } from "./orders.ts"
+import { mostTries } from "./partRecords.ts"
+import { isTried, recordStores } from "./recordStores.ts"
+import { isEarly, present, released, startVersion, type Version } from "./versions.ts"
+
+const start = (folder: string) => lasting(Effect.provide(startVersion(folder), NodeServices.layer))
+const long = 600_000
+
+const waiter = start(present)
+const older = released("records").filter(([commit]) => !isEarly(commit))
+const holders = sized({ whole: [...older, ["this version", present] as const], sample: older })
+  .map(([name, folder]) => ({ name, version: start(folder) }))
+const stores = recordStores.filter(({ scheme, server }) =>
+  isTried(server) && sized({ whole: true, sample: scheme === "nats" })
+)
+
+for (const { scheme, store: opened } of stores) {
+  const store = lasting(opened)
+
+  for (const { name, version } of holders) {
+    /** The holder has taken the lock twice, and the waiter has named itself as its successor. */
+    const passed = Effect.fnUntraced(function*(story: string, ttl: number) {
+      const [{ read, url }, key] = [yield* store, `${story} of ${name}`]
+      const on = ({ ask }: Version) => (verb: Asked["verb"]["verb"], ownerId: string, more?: Partial<Asked["verb"]>) =>
+        ask("verb", { url, key, verb, ownerId: `${key}: ${ownerId}`, ttl: long, ...more })
+      const [byHolder, byWaiter] = [on(yield* version), on(yield* waiter)]
+      const wait = byWaiter("tryAcquire", "waiter", { willWait: true })
+      const first = yield* byHolder("tryAcquire", "first")
+      yield* Effect.andThen(wait, Effect.sleep(1100))
+      yield* byHolder("release", "first", { handle: first.handle! })
+      const takenAt = performance.now()
+      const { handle, token } = yield* byHolder("tryAcquire", "holder", { ttl })
+      const { said } = yield* wait
+      const isNamed = Effect.map(read, (stored) => JSON.stringify(stored).includes(`${key}: waiter`))
+      return { byHolder, byWaiter, wait, handle: handle!, token: BigInt(token!), takenAt, said, isNamed }
+    })
+
+    describe(`on ${scheme}, a holder of ${name} with a successor`, { concurrent: true }, () => {
+      it.live("renews and releases its lease, and then the successor is served", () =>
+        Effect.gen(function*() {
+          const { byHolder, handle, isNamed, said, token, wait } = yield* passed("renewal", long)
+          assert.deepStrictEqual([said, yield* isNamed], ["Held", true])
+          const renewed = yield* byHolder("renew", "holder", { handle })
+          assert.deepStrictEqual([renewed.said, (yield* wait).said, yield* isNamed], ["Renewed", "Held", true])
+          assert.strictEqual((yield* byHolder("release", "holder", { handle: renewed.handle! })).said, "Released")
+          assert.isTrue(BigInt((yield* wait).token!) > token)
+        }))
+
+      it.live("keeps its lease when the successor gives up", () =>
+        Effect.gen(function*() {
+          const { byHolder, byWaiter, handle } = yield* passed("withdrawal", long)
+          yield* byWaiter("release", "waiter")
+          assert.strictEqual((yield* byHolder("tryAcquire", "other")).said, "Held")
+          assert.strictEqual((yield* byHolder("release", "holder", { handle })).said, "Released")
+          assert.strictEqual((yield* byWaiter("tryAcquire", "next", { willWait: true })).said, "Acquired")
+        }))
+
+      it.live("is replaced after its death, and not before its ttl", () =>
+        Effect.gen(function*() {
+          const { byHolder, said, takenAt, wait } = yield* passed("death", 3000)
+          // A machine that stood still has let the waiter take over.
+          let isReplaced = said === "Acquired"
+          for (let left = mostTries; !isReplaced && left > 0; left--) {
+            const replies = [yield* Effect.delay(byHolder("tryAcquire", `other ${left}`), 200), yield* wait]
+            isReplaced = replies.some(({ said }) => said === "Acquired")
+          }
+          assert.isTrue(isReplaced)
+          assert.isAtLeast(performance.now() - takenAt, 3000)
+        }))
+    })
+  }
+}
