@@ -52,6 +52,9 @@ export const signalWithin = <A>(
     })
   )
 
+// A remainder that is due at once would be waited for again and again, while a virtual clock stands still.
+const shortestWait = 1.25 * Lease.roundOff
+
 class Deadline implements TimerEntry {
   heapIndex = -1
   readonly ttl = Infinity
@@ -61,7 +64,7 @@ class Deadline implements TimerEntry {
 
   constructor(timer: Timer, now: Lease.Stamp, millis: number, expire: () => void) {
     this.timer = timer
-    this.dueAt = now.monotonic + millis
+    this.dueAt = now.monotonic + (millis > 0 ? Math.max(millis, shortestWait) : millis)
     this.expire = expire
     timer.schedule(this, now)
   }

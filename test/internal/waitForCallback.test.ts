@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber } from "effect"
+import { Clock, Effect, Exit, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import { signalWithin } from "../../src/internal/waitForCallback.ts"
 import { start } from "../backends.ts"
@@ -37,6 +37,15 @@ describe("signalWithin", () => {
       assert.strictEqual(yield* Fiber.join(fiber), "now")
       yield* TestClock.adjust(50)
       assert.deepStrictEqual([source.undone, sleeps.pending], [1, 0])
+    }))
+
+  it.effect("time passes in the shortest wait, so a loop that waits for a remainder ends under a virtual clock", () =>
+    Effect.gen(function*() {
+      const waited = Effect.andThen(signalWithin(timers, 0.001, makeSource().register), Clock.monotonicTimeNanos)
+      const both = yield* Effect.forkChild(Effect.all([waited, waited]), start)
+      yield* TestClock.adjust(1)
+      const [first, second] = yield* Fiber.join(both)
+      assert.isTrue(second > first)
     }))
 
   it.effect("a signal given while registering ends it at once, without a timer", () =>
