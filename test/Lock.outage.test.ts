@@ -4,6 +4,7 @@ import {
   Lock,
   LockBackend,
   LockBackendError,
+  LockDefaults,
   type LockLost,
   Throttled,
   Unauthorized,
@@ -36,6 +37,54 @@ describe("outage", () => {
       assert.strictEqual(acquires.length, 3)
       assert.strictEqual(new Set(acquires.map((each) => each.ownerId)).size, 1)
     }))
+
+  it.effect("a refusal from before a call does not outweigh a failure since", () =>
+    Effect.gen(function*() {
+      let isDown = false
+      const { provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) => isDown ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
+      }))
+      yield* hold(real, "k", "other")
+      const call = Effect.scoped(withLock("k", { wait: "4 seconds" })).pipe(
+        Effect.flip,
+        provide,
+        Effect.forkChild(start)
+      )
+      const refused = yield* call
+      yield* TestClock.adjust("1 second")
+      isDown = true
+      yield* TestClock.adjust("1 second")
+      const later = yield* call
+      yield* TestClock.adjust("10 seconds")
+      assert.deepStrictEqual(
+        [tags(yield* Fiber.join(refused)), tags(yield* Fiber.join(later))],
+        ["LockContended", "Unreachable"]
+      )
+    }))
+
+  for (const [grant, safetyMargin] of [["in time", 100], ["too late to be used without a renewal", 1000]] as const) {
+    for (
+      const [form, take] of [["guard", Lock.guard(Effect.void, "k")], ["scope", Effect.scoped(withLock("k"))]] as const
+    ) {
+      it.effect(`an interrupted waiter leaves within two timeouts if its ${form} is granted ${grant}`, () =>
+        Effect.gen(function*() {
+          const { count, provide } = yield* backend((real) => ({
+            tryAcquire: (request) => Effect.tap(real.tryAcquire(request), Effect.sleep("1200 millis")),
+            renew: () => Effect.never,
+            release: () => Effect.never
+          }))
+          const waiter = yield* Effect.asVoid<unknown, unknown, LockBackend>(take).pipe(
+            Effect.provideService(LockDefaults, { ttl: "4 seconds", operationTimeout: 1300, safetyMargin }),
+            provide,
+            Effect.forkChild(start)
+          )
+          yield* Effect.forkChild(Fiber.interrupt(waiter), start)
+          yield* TestClock.adjust(2 * 1300)
+          assert.isDefined(waiter.pollUnsafe())
+          assert.strictEqual(count("release"), 1)
+        }))
+    }
+  }
 
   it.effect("where nothing was ever sent, nothing is released; where one try may have been applied, it is", () =>
     Effect.gen(function*() {

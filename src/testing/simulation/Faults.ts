@@ -109,6 +109,7 @@ export interface Fault {
  * - `calls`: `"jobs"` makes every call a job, and `"leaders"` a term of leadership. Default: plain locks.
  * - `takeover`: with `"observed"` the server has no clock, and contenders take over a lease that stays unchanged for
  *   its ttl.
+ * - `connections`: each process has a pool of that many, and 12 callers and locks for each connection.
  *
  * @category models
  */
@@ -121,6 +122,7 @@ export interface Mix extends Readonly<Partial<Record<Kind, number>>> {
   readonly machine?: "one" | undefined
   readonly calls?: "jobs" | "leaders" | undefined
   readonly takeover?: "expired" | "observed" | undefined
+  readonly connections?: number | undefined
 }
 
 /**

@@ -31,6 +31,7 @@ import type { World } from "./World.ts"
  * - `overlap`: a leader or job started while another was still running under a trusted lease.
  * - `twice`: a job ran again before its cooldown was over.
  * - `error`: contention was reported without another holder, or an outage without one; or there was a defect.
+ * - `pool`: requests piled up in a driver's pool, or cost a lease although there was no fault.
  *
  * @category models
  */
@@ -46,6 +47,7 @@ export type Oracle =
   | "overlap"
   | "twice"
   | "error"
+  | "pool"
 
 /**
  * One violation of an invariant.

@@ -32,6 +32,8 @@ const messages: Mix = {
  * - `jobs`: jobs whose ticks come at slightly different times. Some backends have no cooldown, and some are closed.
  * - `turns`: fibers yield every few steps, while waiters are woken and backends are closed.
  * - `leaders`: leaders are slow to stop, and are drained, paused and killed.
+ * - `crowds`: no faults, but many callers share two connections.
+ * - `pools`: the same, while messages are lost, processes are paused, the server restarts and backends are closed.
  *
  * @category mixes
  */
@@ -102,6 +104,18 @@ export const mixes = {
     close: 0.03,
     drain: 0.1,
     interrupt: 0.2,
+    push: 0.5,
+    rate: 0.005
+  },
+  crowds: { connections: 2, interrupt: 0.2, push: 0.5, rate: 0.005 },
+  pools: {
+    ...messages,
+    connections: 2,
+    pause: 0.1,
+    restart: 0.05,
+    close: 0.05,
+    drain: 0.05,
+    interrupt: 0.3,
     push: 0.5,
     rate: 0.005
   }

@@ -5,6 +5,7 @@ import * as LockBackend from "../../LockBackend.ts"
 import { clientOf } from "./Client.ts"
 import { atLeastFor, ttl } from "./Faults.ts"
 import type { Model, Surroundings } from "./Model.ts"
+import { pooled } from "./Pool.ts"
 import { ServerLock } from "./ServerLock.ts"
 import { chance } from "./World.ts"
 
@@ -31,7 +32,8 @@ export const serverOf = (of: Surroundings): Model => {
   return {
     truthOf: lockOf,
     open: (process) => {
-      const client = clientOf(lockOf, network, process, pushes, oracles.onTold)
+      const direct = clientOf(lockOf, network, process, pushes, oracles.onTold)
+      const client = mix.connections === undefined ? direct : pooled(direct, mix.connections, oracles)
       return LockBackend.LockBackend.make({ ...client, capabilities: { ...client.capabilities, closes } })
     },
     ...(mix.calls === "jobs" ? { mostUntilFree: 1.05 * (ttl + atLeastFor) } : {}),

@@ -102,7 +102,8 @@ const maxUntilAcquired = ({ mostUntilFree = 1.05 * ttl }: Model) => mostUntilFre
  * @category running
  */
 export const simulate = (seed: number, mix: Mix, options: Options = {}): Outcome => {
-  const { callers = callersOf(seed), processes = 3, rounds = 3 } = options
+  const crowd = mix.connections && 12 * mix.connections
+  const { callers = crowd ?? callersOf(seed), processes = 3, rounds = 3 } = options
   const { model: makeModel = mix.takeover === "observed" ? casServerOf : serverOf } = options
   const rates = chance(seed, 9)
   // Biased towards the limits, where differences matter.
@@ -113,7 +114,7 @@ export const simulate = (seed: number, mix: Mix, options: Options = {}): Outcome
   const [network, runs] = [new Network(world, faults, seed), new Runs(world, oracles)]
   const of: Surroundings = { world, faults, oracles, runs, network, mix, seed, rate }
   const model = makeModel(of)
-  const keys = keysOf(options.keys ?? (options.hold === undefined && chance(seed, 12)() < 0.25 ? 2 : 1))
+  const keys = keysOf(options.keys ?? crowd ?? (options.hold === undefined && chance(seed, 12)() < 0.25 ? 2 : 1))
   const first = new Process(world, 0, seed, rate())
   const hostOf = (id: number) => {
     const process = id === 0 ? first : new Process(world, id, seed, rate())

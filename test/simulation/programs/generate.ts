@@ -13,7 +13,8 @@ export const generate = (seed: number, backend: Program["backend"]): Program => 
     latency: draw.oneOf([0, 0, 2, 20]),
     disorder: draw.oneOf([0, 0.02, 0.1]),
     callers: draw.some(1, 5, () => draw.caller()),
-    events: draw.some(0, 3, () => draw.event(backend))
+    events: draw.some(0, 3, () => draw.event(backend)),
+    connections: draw.oneOf([0, 0, 1, 2])
   }
 }
 

@@ -19,12 +19,6 @@ const knownFaults = {
   /** The process then holds the lock for its cooldown, and no longer than it can. */
   "a cooldown after an acquisition whose first reply was lost": ({ faults }: History, { call, key }: Holding) =>
     faults.some((fault) => isOf(fault, call.process, key) && isDuring(fault, call.from, call.until)),
-  /** Its release is then retried for two timeouts, which come on top of the attempt's one. */
-  "a waiter whose attempt is granted after its interruption, before an outage": ({ faults }: History, call: Call) =>
-    call.outcome === "interrupted" &&
-    faults.some((fault) =>
-      fault.process === call.process && fault.operation === "release" && isDuring(fault, call.from, call.until)
-    ),
   /** It is refused as `Self`, though the manual says that parts add up in one scope. */
   "a second part in one Lock.scoped": (call: Call, own: Holding) =>
     !call.isGuard && !own.call.isGuard && partOf(call) !== whole && own.part !== whole
@@ -174,9 +168,8 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
     history.calls.filter((call) => {
       const ends = [history.interruptedAt.get(call.caller), history.closedAt.get(call.process)]
       const from = Math.max(call.from, Math.min(...ends.map((at) => at ?? Infinity)))
-      const isKnown = knownFaults["a waiter whose attempt is granted after its interruption, before an outage"]
       // It releases each key that it has by then.
-      const timeouts = 2 * call.ask.keys.length + (isKnown(history, call) ? 1 : 0)
+      const timeouts = 2 * call.ask.keys.length
       return call.until > from + timeouts * timeoutOf(call) + tick
     }).map(textOf),
 

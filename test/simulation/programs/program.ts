@@ -68,6 +68,8 @@ export interface Program {
   readonly disorder: number
   readonly callers: ReadonlyArray<Caller>
   readonly events: ReadonlyArray<Event>
+  /** How many operations each process sends at once; 0 for all. */
+  readonly connections: number
 }
 
 export const allKeys: ReadonlyArray<string> = ["a", "b", "c"]

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Memory from "../../../src/layers/Memory.ts"
 import * as Records from "../../../src/layers/Records.ts"
-import type { LockBackend } from "../../../src/LockBackend.ts"
+import { LockBackend } from "../../../src/LockBackend.ts"
 import { Unreachable } from "../../../src/LockError.ts"
 import * as FaultyBackend from "../../../src/testing/FaultyBackend.ts"
 import type { Stage } from "./caller.ts"
@@ -18,7 +18,7 @@ type NetworkEvent = Extract<Event, { _tag: "LostReply" | "Outage" }>
 
 /** The layer of each process. */
 export const serverOf = (stage: Stage, clock: Clock.Clock): (process: number) => Locks => {
-  const { backend, defaults, events, latency } = stage.program
+  const { backend, connections, defaults, events, latency } = stage.program
   const store = Memory.makeStoreUnsafe({ clock })
   const texts: Texts = new Map()
   return (process) => {
@@ -27,11 +27,17 @@ export const serverOf = (stage: Stage, clock: Clock.Clock): (process: number) =>
     )
     const ofWrites = own.filter((event) => event._tag === "LostReply" && event.operation === "write")
     const ofOperations = own.filter((event) => !ofWrites.includes(event))
-    return backend === "memory"
+    const locks = backend === "memory"
       ? behindNetwork(stage, Memory.layer({ store, defaults }), ofOperations, latency)
       : behindNetwork(stage, Records.layer(storeOf(stage, texts, ofWrites), { defaults }), ofOperations, 0)
+    return connections === 0 ? locks : withPool(locks, connections)
   }
 }
+
+const withPool = (locks: Locks, connections: number): Locks =>
+  Layer.effect(LockBackend, Effect.flatMap(LockBackend, (inner) => LockBackend.make({ ...inner, connections }))).pipe(
+    Layer.provide(locks)
+  )
 
 const operations = ["acquire", "renew", "release"] as const
 
@@ -53,7 +59,7 @@ const behindNetwork = (stage: Stage, locks: Locks, events: ReadonlyArray<Network
 
 /** Whether a request that is sent now meets the event. If so, the history has it. */
 const meets = (
-  { history, world }: Stage,
+  { history, program, world }: Stage,
   event: NetworkEvent,
   operation: string,
   keys: ReadonlyArray<string>
@@ -62,7 +68,9 @@ const meets = (
     (event._tag === "Outage" ? world.now < event.at + event.millis : operation === event.operation)
   if (!isMet) return false
   const kind: Fault["kind"] = event._tag === "Outage" ? "outage" : event.as
-  for (const key of keys) history.faults.push({ at: world.now, process: event.process, key, operation, kind })
+  // A request that hangs keeps a connection from those for other keys.
+  const affected = program.connections > 0 && kind === "hang" ? allKeys : keys
+  for (const key of affected) history.faults.push({ at: world.now, process: event.process, key, operation, kind })
   world.note(`process ${event.process}: ${operation} of ${keys.join()} meets: ${kind}`)
   return true
 }
