@@ -27,7 +27,8 @@ facts("docs/backends/redis.md", [
   [/and 1 every (\d+ seconds)/, Duration.millis(confirmEvery)],
   [/silent, (\d+) to/, 2 * silentFor / 1000],
   [/to (\d+ seconds) after its last confirmation/, Duration.millis(2 * (silentFor + confirmEvery))],
-  [/starts the last (\S+ seconds)/, Duration.millis(silentFor)],
+  [/delays the others by (\d+ seconds)/, Duration.millis(reservedFor)],
+  [/stays (\S+ seconds) longer/, Duration.millis(silentFor)],
   [/After (\d+ seconds) of silence/, Duration.millis(signLife)],
   [/behind for (\d+ days)/, Duration.millis(fenceLife)]
 ])
