@@ -85,6 +85,29 @@ describe("interrupt at every operation", () => {
       assert.isAtLeast(served, 100)
     }))
 
+  const renewing = (key: string) => Effect.scoped(Effect.flatMap(withLock(key), (lease) => lease.renew))
+  const reading = Lock.guardRead(Effect.yieldNow, "k")
+  for (
+    const [name, calls, connections] of [
+      ["callers that wait for one connection", [renewing("a"), renewing("b"), Lock.inspect("c")], 1],
+      ["readers that ask together", [reading, reading, reading], undefined],
+      ["readers and a writer on one connection", [reading, reading, renewing("k"), reading], 1]
+    ] as const
+  ) {
+    it.live(`of ${name}: no lock and no connection stays taken`, () =>
+      Effect.gen(function*() {
+        const all = Effect.forEach(calls, Effect.asVoid<unknown, unknown, LockBackend>, { concurrency: "unbounded" })
+        const { interrupted, left } = yield* sweep(
+          ({ service }) => Effect.provideService(all, LockBackend, service),
+          locked,
+          undefined,
+          { connections, ...sized({ whole: {}, sample: { at: [[5, 1], [12, 6]] as const } }) }
+        )
+        assert.strictEqual(left, 0)
+        assert.isAtLeast(interrupted, 50)
+      }))
+  }
+
   const least = sized({ whole: 10_000, sample: 4000 })
   it(`those were more than ${least.toLocaleString("en")} positions`, () => {
     assert.isAtLeast(swept, least)

@@ -172,7 +172,7 @@ describe("while renewals fill the pool", () => {
 
   it.effect("a caller that waits forever reads it in the log once a minute, and those behind it get the error", () =>
     Effect.gen(function*() {
-      const { holders, lines, options, run } = yield* fullOfRenewals
+      const { holders, lines, options, provide, run } = yield* fullOfRenewals
       const first = yield* run(Lock.guard(Effect.void, "k", options))
       yield* TestClock.adjust("90 seconds")
       const behind = yield* Effect.all([
@@ -183,6 +183,7 @@ describe("while renewals fill the pool", () => {
       ])
       yield* TestClock.adjust("3 seconds")
       for (const fiber of behind) assertOverload((yield* Fiber.join<{ readonly error: unknown }, never>(fiber)).error)
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 12, waiting: 1 })
       assert.lengthOf(lines, 2)
       assert.isTrue(lines.every((line) => line.includes("than its one connection can carry")))
       yield* Effect.andThen(fork(Fiber.interrupt(holders)), TestClock.adjust("5 seconds"))

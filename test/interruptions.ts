@@ -14,7 +14,7 @@ export interface World {
 }
 
 /** Every verb takes `steps` before and after its effect, so that interrupts also land while a call is in flight. */
-const world = (steps: number) =>
+const world = (steps: number, connections: number | undefined) =>
   Effect.gen(function*() {
     const store = Memory.makeStoreUnsafe()
     const real = yield* Memory.make({ store })
@@ -22,6 +22,7 @@ const world = (steps: number) =>
     const slowly = <A, E>(self: Effect.Effect<A, E>) => Effect.andThen(slow, Effect.tap(self, () => slow))
     const service = yield* LockBackend.make({
       ...real,
+      connections,
       tryAcquire: (request) => slowly(real.tryAcquire(request)),
       renew: (request) => slowly(real.renew(request)),
       release: (request) => slowly(real.release(request))
@@ -37,6 +38,7 @@ export const traces = ({ service }: World) => {
     queues: Map<string, unknown>
     leases: Set<unknown>
     acquiring: number
+    sendQueue: { others: { load: number } } | undefined
     timers: Array<{ size: number; fiber: unknown; isIdling: boolean }>
   } | undefined
   return state === undefined
@@ -44,7 +46,7 @@ export const traces = ({ service }: World) => {
     : [
       state.queues.size,
       state.leases.size,
-      state.acquiring,
+      state.acquiring + (state.sendQueue?.others.load ?? 0),
       // One that idles has its timer for a moment.
       state.timers.filter(({ isIdling, size, fiber }) => size > 0 || (fiber !== undefined && !isIdling)).length
     ]
@@ -62,6 +64,13 @@ const paces: ReadonlyArray<Pace> = sized({
   sample: [[3, 1], [6, 1], [12, 1], [4, 6], [5, 6], [8, 6]]
 })
 
+interface Extent {
+  readonly at?: ReadonlyArray<Pace>
+  readonly most?: number
+  /** The size of the backend's pool, if it has one. */
+  readonly connections?: number | undefined
+}
+
 /**
  * Runs `program` once for every (n, k): it yields every n operations and is interrupted after k yields, `most` at most.
  * `residue` looks at what is left. Returns how many runs were interrupted before they ended, and how many left something.
@@ -70,7 +79,7 @@ export const sweep = (
   program: (world: World) => Effect.Effect<unknown, unknown>,
   residue: (world: World) => boolean,
   prepare: (world: World) => Effect.Effect<unknown> = () => Effect.void,
-  { at = paces, most = 200 }: { readonly at?: ReadonlyArray<Pace>; readonly most?: number } = {}
+  { at = paces, connections, most = 200 }: Extent = {}
 ) =>
   Effect.gen(function*() {
     let interrupted = 0
@@ -78,7 +87,7 @@ export const sweep = (
     for (const [n, steps] of at) {
       for (let k = 0; k < most; k++) {
         const scope = yield* Scope.make()
-        const each = yield* world(steps).pipe(Scope.provide(scope))
+        const each = yield* world(steps, connections).pipe(Scope.provide(scope))
         yield* prepare(each)
         const fiber = yield* program(each).pipe(
           Effect.provideService(LockBackend, each.service),

@@ -2,7 +2,7 @@
  * Judges the history of a program by the promises of the README and the tables of docs/locks.md and docs/permits.md. Each
  * rule gives what it finds wrong. Times are milliseconds.
  */
-import { type Part, whole } from "../../../src/LockPart.ts"
+import { isReading, type Part, whole } from "../../../src/LockPart.ts"
 import type { Call, Fault, History, Holding } from "./history.ts"
 import { callOf, partOf } from "./program.ts"
 
@@ -140,6 +140,16 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
           .some((other) => overlap(other, call.from - promptly, call.until))
       )
     ).map(textOf),
+
+  "readers are no contention for a reader": (history) =>
+    history.calls.filter((call) => {
+      if (call.ask.what !== "read" || (call.outcome !== "None" && call.outcome !== "WaitOver")) return false
+      const [key] = call.ask.keys as [string]
+      const claims = claimsBeside(history, call).filter((claim) => claim.key === key && !isReading(claim.part))
+      const rivals = rivalsOf(history, call, key).filter(({ ask }) => ask.what !== "read")
+      // The first in line may be asleep after a refusal.
+      return ![...claims, ...rivals].some((other) => overlap(other, call.from - patience, call.until))
+    }).map(textOf),
 
   "a caller gets a backend's error only in an outage or from a closed layer, and not before it has retried": (
     history
