@@ -99,4 +99,6 @@ export interface Played {
   readonly problem?: string | undefined
   /** What its machines logged as a warning or an error. */
   readonly warnings: ReadonlyArray<string>
+  /** The longest time so far in which the worker read no reply, in milliseconds. */
+  readonly standstill: number
 }

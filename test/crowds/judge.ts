@@ -18,11 +18,11 @@ export const judge = ({ counts, problem, scenario, warnings }: Played, server: S
   const verdicts = problem === undefined
     ? counts.map((each) => verdictOf(each, server))
     : [{ what: scenario, counted: "nothing", broken: [problem] }]
-  // The server is healthy throughout, so there is nothing to warn of.
+  // The server is healthy throughout, so the only true warning is that a crowd has to wait for connections.
   const unreachable = warnings.filter((line) => /unreachable/.test(line))
   const logged = broken([
     unreachable.length > 0 && `the server was logged as unreachable: ${unreachable[0]}`,
-    some(warnings.filter((line) => !unreachable.includes(line)), "warnings")
+    some(warnings.filter((line) => !unreachable.includes(line) && !/ answers, but /.test(line)), "warnings")
   ])
   return verdicts.map((each, index) => index === 0 ? { ...each, broken: [...each.broken, ...logged] } : each)
 }

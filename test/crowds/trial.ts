@@ -9,7 +9,7 @@ import { redisServer } from "../servers/RedisServer.ts"
 import { relay } from "../servers/relay.ts"
 import { minio, nats, type Store } from "../servers/stores.ts"
 import { releasedCopy } from "../torture/copies.ts"
-import type { Setup } from "./counts.ts"
+import type { Played, Setup } from "./counts.ts"
 import { judge, type Server, type Verdict } from "./judge.ts"
 
 export interface Ground extends Server {
@@ -52,8 +52,9 @@ export interface Options extends Omit<Setup, "port" | "url"> {
 
 export interface Report {
   readonly ground: string
-  /** Milliseconds, as the relay has measured it. It is shown, not judged. */
+  /** Milliseconds, as the relay and the worker have measured them. They are shown, not judged. */
   readonly roundTrip: number
+  readonly standstill: number
   readonly verdicts: ReadonlyArray<Verdict>
 }
 
@@ -67,12 +68,15 @@ export const trial = ({ distance, ground, onVerdict, released, ...rest }: Option
       ? import.meta.dirname
       : path.join(yield* releasedCopy(released, "test/crowds", "test/servers"), "test/crowds")
     const verdicts: Array<Verdict> = []
+    let standstill = 0
     const worker = yield* startWorker(
       [process.execPath, "--conditions=effect-lock-source", path.join(folder, "worker.ts"), JSON.stringify(setup)],
       {
         stderr: "inherit",
         onLine: (line) => {
-          for (const verdict of judge(JSON.parse(line), ground)) {
+          const played: Played = JSON.parse(line)
+          standstill = played.standstill
+          for (const verdict of judge(played, ground)) {
             verdicts.push(verdict)
             onVerdict?.(verdict)
           }
@@ -81,5 +85,5 @@ export const trial = ({ distance, ground, onVerdict, released, ...rest }: Option
     )
     yield* worker.ended
     if (worker.exit() !== 0) return yield* Effect.die(`the worker on ${ground.name} ended with ${worker.exit()}`)
-    return { ground: ground.name, roundTrip: roundTrip(), verdicts }
+    return { ground: ground.name, roundTrip: roundTrip(), standstill, verdicts }
   }))

@@ -4,6 +4,7 @@
  * It is a process of its own, so that a copy of it can find a released version by the name `effect-lock`.
  */
 import { Effect, Exit, Logger } from "effect"
+import { monitorEventLoopDelay } from "node:perf_hooks"
 import type { Played, Scenario, Setup } from "./counts.ts"
 import { messageOf } from "./machine.ts"
 import { plays } from "./scenarios.ts"
@@ -12,6 +13,9 @@ const setup: Setup = JSON.parse(process.argv[2] ?? "")
 
 /** For what hangs, not for what is slow. */
 const patience = "4 minutes"
+
+const delays = monitorEventLoopDelay()
+delays.enable()
 
 const play = (scenario: Scenario): Effect.Effect<Played> =>
   Effect.gen(function*() {
@@ -25,9 +29,10 @@ const play = (scenario: Scenario): Effect.Effect<Played> =>
       Effect.provide(Logger.layer([logger])),
       Effect.exit
     )
+    const standstill = delays.max / 1e6
     return Exit.isSuccess(exit)
-      ? { scenario, counts: exit.value, warnings }
-      : { scenario, counts: [], problem: messageOf(exit.cause), warnings }
+      ? { scenario, counts: exit.value, warnings, standstill }
+      : { scenario, counts: [], problem: messageOf(exit.cause), warnings, standstill }
   })
 
 // It does not outlive the program that started it.
