@@ -83,7 +83,11 @@ const play = Effect.fnUntraced(function*(url: string, { callers, holders, one, o
       Effect.all(Array.replicate(Effect.forever(turn), callers), { concurrency: "unbounded", discard: true })
     ),
     Effect.forever(Effect.delay(endOne(longest), "50 millis")),
-    Effect.andThen(Deferred.await(isBusy), lonely(one(wants)(Effect.sync(() => void (isServed = true))))),
+    Deferred.await(isBusy).pipe(
+      // The busy machine's next caller is refused first.
+      Effect.andThen(Effect.sleep(shortest)),
+      Effect.andThen(lonely(one(wants)(Effect.sync(() => void (isServed = true)))))
+    ),
     Deferred.await(isOver)
   ]).pipe(Effect.exit)
   const failures = [...tally.failures, ...(Exit.isFailure(asked) ? [messageOf(asked.cause)] : [])]

@@ -1,5 +1,5 @@
 /** A machine: the layer of a URL with its own connections. */
-import { Cause, Context, Effect, Exit, Layer, Option, type Scope } from "effect"
+import { Cause, Context, Effect, Exit, Layer, Logger, Option, type Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import type { Socket } from "node:net"
@@ -19,10 +19,10 @@ export const machine = (url: string, watch?: Watch): Effect.Effect<Machine, unkn
   Effect.gen(function*() {
     const plain = Context.get(yield* Layer.build(FromUrl.layer(url as FromUrl.LockUrl)), LockBackend)
     const first = `first ${crypto.randomUUID()}`
-    yield* Effect.provideService(
-      Effect.andThen(Lock.guard(Effect.void, first), Lock.guardRead(Effect.void, first)),
-      LockBackend,
-      plain
+    yield* Effect.andThen(Lock.guard(Effect.void, first), Lock.guardRead(Effect.void, first)).pipe(
+      Effect.provideService(LockBackend, plain),
+      // Logging in is no part of a crowd, and a busy machine may need two tries for it.
+      Effect.provide(Logger.layer([]))
     )
     const backend = watch === undefined
       ? plain
@@ -93,8 +93,8 @@ export const holdLock = (
   other: Machine
 ): Effect.Effect<Effect.Effect<HeldLock, unknown>, unknown, Scope.Scope> =>
   Effect.map(
-    // The shortest ttl that allows the default timeout. It renews often, so that renewals meet even a short crowd.
-    holder(withLock(key, { ttl: "15 seconds", operationTimeout: "5 seconds", renewEvery: "1 second" })),
+    // It renews often, so that renewals meet even a short crowd.
+    holder(withLock(key, { renewEvery: "1 second" })),
     (lease) =>
       Effect.gen(function*() {
         const taken = yield* other(Lock.guardIfAvailable(Effect.void, key))
