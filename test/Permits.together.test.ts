@@ -78,6 +78,33 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual(by(1000 + 7 * 20), range(40))
     }))
 
+  it.effect("do not all ask again for each permit that another process frees", () =>
+    Effect.gen(function*() {
+      const { provide, real, sent } = yield* pooled({})
+      const other = yield* pooled({ roundTrip: 0 }, real)
+      const permits = Permits.make("k", 40)
+      yield* fork(many(40, (n) => permits.withPermit(Effect.sleep(n < 5 ? 500 + 500 * n : 5000))).pipe(other.provide))
+      yield* TestClock.adjust("10 millis")
+      const callers = yield* fork(many(40, () => permits.withPermit(Effect.sleep(5000))).pipe(provide))
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(callers)
+      // For each of the five: the next turn, and one caller that is invited.
+      const askers = new Set(sent.filter(({ at }) => at > 100 && at < 3000).map(({ ownerId }) => ownerId))
+      assert.isAtMost(askers.size, 1 + 5 * 2)
+    }))
+
+  it.effect("take no hand-over while they ask", () =>
+    Effect.gen(function*() {
+      const made = yield* pooled({})
+      const permits = Permits.make("k", 3, { handOver: "250 millis" })
+      const caller = (n: number) => Effect.delay(permits.withPermit(Effect.sleep(10)), n === 0 ? 0 : 25)
+      const callers = yield* fork(many(3, caller).pipe(made.provide))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(callers)
+      assert.deepStrictEqual([made.count("acquire"), made.count("release")], [3, 3])
+      assert.deepStrictEqual(traces(made), [0, 0, 0, 0])
+    }))
+
   it.effect("ask with a new owner id after a refusal, because a backend may retire the old one", () =>
     Effect.gen(function*() {
       const retired = new Set<string>()
