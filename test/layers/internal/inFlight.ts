@@ -2,6 +2,7 @@
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Fiber, Result, type Scope } from "effect"
 import { Lock, LockBackend } from "effect-lock"
+import { FaultyBackend } from "effect-lock/testing"
 import type { Socket } from "node:net"
 import { until } from "../../cli/commandLine.ts"
 import { logged } from "../../messages/Said.ts"
@@ -46,10 +47,12 @@ export const gateTo = (
  * Asks for more keys than `limit` while the gate is closed. Exactly `limit` operations must arrive there. So must one
  * that passes the core's line as a renewal does: the driver has room for it. Then everybody is served, without a warning.
  */
-export const assertInFlight = (gate: Gate, limit: number): Effect.Effect<void, unknown, LockBackend> =>
+export const assertInFlight = (gate: Gate, limit: number): Effect.Effect<void, unknown, LockBackend | Scope.Scope> =>
   Effect.gen(function*() {
     const backend = yield* LockBackend
-    const take = (key: string) => Lock.guard(key, patient)(Effect.void)
+    // Requests arrive one by one, so too many may still be on their way. The recorded calls show those.
+    const { calls, service } = yield* FaultyBackend.make(backend)
+    const take = (key: string) => Effect.provideService(Lock.guard(key, patient)(Effect.void), LockBackend, service)
     yield* take("first")
     gate.close()
     const keys = Array.from({ length: limit + 20 }, (_, index) => `key-${index}`)
@@ -58,9 +61,10 @@ export const assertInFlight = (gate: Gate, limit: number): Effect.Effect<void, u
     const last = yield* Effect.forkChild(backend.inspect({ key: "last", budget: Duration.minutes(5) }))
     yield* until("one more arrives", () => gate.stopped() > limit)
     const stopped = gate.stopped()
+    const sent = (yield* calls).filter(({ ended }) => ended === undefined).length
     gate.open()
     yield* Fiber.join(last)
     const { lines, result } = yield* Fiber.join(burst)
-    assert.deepStrictEqual({ stopped, lines }, { stopped: limit + 1, lines: [] })
+    assert.deepStrictEqual({ sent, stopped, lines }, { sent: limit, stopped: limit + 1, lines: [] })
     assert.isTrue(Result.isSuccess(result), String(result))
   })
