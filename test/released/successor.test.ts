@@ -44,7 +44,7 @@ for (const { scheme, store: opened } of stores) {
       return { byHolder, byWaiter, wait, handle: handle!, token: BigInt(token!), takenAt, said, isNamed }
     })
 
-    describe(`on ${scheme}, a holder of ${name} with a successor`, { concurrent: true }, () => {
+    describe(`on ${scheme}, a holder of ${name} with a successor`, () => {
       it.live("renews and releases its lease, and then the successor is served", () =>
         Effect.gen(function*() {
           const { byHolder, handle, isNamed, said, token, wait } = yield* passed("renewal", long)
