@@ -91,8 +91,8 @@ export const change = <A>(
 type Queue = WriteQueue.WriteQueue<Operation>
 
 // Another process needs a read and a write between two of ours. Writes without a gap would keep out even its renewals,
-// so a busy queue reads now and then. Five requests are out of step with that process's two.
-const maxGuesses = 3
+// so a busy queue reads after three writes, then after four. One fixed rhythm could stay in step with the other's.
+const leavesGap = (busyWrites: number): boolean => busyWrites % 7 === 3 || busyWrites % 7 === 0
 
 /** What one round knows. */
 interface Round {
@@ -110,7 +110,6 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
     const batch = () => queue.operations.has(first) ? [...queue.operations].filter(({ outcome }) => !outcome) : [first]
     const { guess } = queue
     queue.guess = undefined
-    queue.guessed = guess === undefined ? 0 : queue.guessed + 1
     let sentAt = yield* stamp
     let informed = guess === undefined ? batch() : []
     let seen = guess === undefined ? yield* readRecord(call) : { ...guess, before: sentAt, after: sentAt }
@@ -144,7 +143,7 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
       if ([...decided.values()].some(({ isGrant }) => isGrant)) yield* proveCondition(call, next, version)
       const isAlone = queue.written === undefined ? Record.partsOf(view.record).length === 0 : queue.written === version
       const isAwaited = [...queue.operations].some((operation) => !decided.has(operation))
-      rememberWrite(call, queue, written.stored, yield* stamp, isAwaited ? queue.guessed < maxGuesses : isAlone)
+      rememberWrite(call, queue, written.stored, yield* stamp, isAwaited ? !leavesGap(++queue.busyWrites) : isAlone)
       // If this write was too slow, another operation may have sent a later one for the others.
       for (const operation of batch()) {
         const decision = decided.get(operation)

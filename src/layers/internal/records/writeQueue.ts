@@ -27,8 +27,8 @@ export interface WriteQueue<Operation extends Waiting> {
   written: string | undefined
   /** That record, if it is probably still current. It saves a read, and the store refuses a wrong guess. */
   guess: Stored | undefined
-  /** How many guesses in a row were used. */
-  guessed: number
+  /** How many writes have ended with further operations waiting. */
+  busyWrites: number
 }
 
 /** An empty queue. */
@@ -38,7 +38,7 @@ export const make = <Operation extends Waiting>(): WriteQueue<Operation> => ({
   steps: 0,
   written: undefined,
   guess: undefined,
-  guessed: 0
+  busyWrites: 0
 })
 
 /** Adds an operation at the end of the queue. */
