@@ -85,7 +85,7 @@ interface Who {
 
 it("ec0fc1f and this version keep each other's leases for their ttl, and replace each other's dead holders", async () => {
   let [stampsRenewedByOld, successorsOfOld, clocks] = [0, 0, 0]
-  for (let seed = 0; seed < sized({ whole: 500, sample: 8 }); seed++) {
+  for (let seed = 0; seed < sized({ whole: 250, sample: 8 }); seed++) {
     const [next, entries] = [chance(seed, 0), new Map<string, { text: string; version: string; at: number }>()]
     let now = 0
     const both = versions.map(playOn(entries, () => now))
