@@ -220,13 +220,14 @@ const changes = (database: Database) => {
       )
       const early = yield* locks.take("early", reader, hours(5))
       yield* behind.holders
+      yield* locks.gives(early)
       for (const misled of [behind, yield* partsOn(ahead(root, "reads"))]) {
         yield* misled.holders
         const grants = yield* Effect.forEach(["gone", "a", "b"], (id) => locks.take(id, reader))
         yield* locks.gives(grants[0]!)
         assert.deepStrictEqual(yield* Effect.forEach(grants, (grant) => misled.keeps(grant), all), [false, true, true])
         yield* Effect.forEach(grants, misled.gives, all)
-        assert.deepStrictEqual(yield* locks.holders, [early.ownerId])
+        assert.deepStrictEqual(yield* locks.holders, [])
       }
     }))
 
