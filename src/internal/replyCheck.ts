@@ -19,8 +19,9 @@ export const isAcquired = (reply: Acquired | Held): reply is Acquired =>
 
 export const isHeld = (reply: Acquired | Held): reply is Held => {
   if (tagOf(reply) !== "Held") return false
-  const { holders, retryAfter } = reply as Held
-  return Array.isArray(holders) && holders.every(isHolder) && Option.isOption(retryAfter)
+  const { holders, pollWithin = Duration.zero, retryAfter } = reply as Held
+  return Array.isArray(holders) && holders.every(isHolder) && Option.isOption(retryAfter) &&
+    Duration.isDuration(pollWithin)
 }
 
 /** A refusal whose holder is unknown. */

@@ -3,7 +3,7 @@
  * requests.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option } from "effect"
+import { Duration, Effect, Option, Schedule } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import { maxHolders } from "../../src/layers/internal/records/parts.ts"
 import { type Part, reader } from "../../src/LockPart.ts"
@@ -68,6 +68,17 @@ describe("one caller beside a busy process that is nearer to the store", () => {
   }
 })
 
+it("a waiter with a schedule of its own is not hurried through it by its reservation", () => {
+  const store = new DistantStore(0)
+  let isServed = false
+  store.start(backlog(guards["the lock"], 3000, () => !isServed, () => {}), 14)
+  const schedule = Schedule.upTo(Schedule.spaced("1 second"), { times: 8 })
+  const served = Effect.ensuring(Lock.guard(Effect.void, "k", { schedule }), Effect.sync(() => isServed = true))
+  const waiter = store.start(Effect.delay(served, 1500))
+  store.run()
+  waiter.result()
+})
+
 describe("four busy processes", () => {
   for (const kind of sized<ReadonlyArray<Kind>>({ whole: ["polls", "wakes"], sample: ["polls"] })) {
     for (const what of ["the lock", "one permit"] as const) {
@@ -130,8 +141,8 @@ describe("a standby", () => {
 
 describe("128 operations on one lock at once", () => {
   const base = { key: "k", ttl: Duration.seconds(30), budget: Duration.seconds(1) }
-  const ask = (ownerId: string, part: Part) =>
-    LockBackend.use((it) => it.tryAcquire({ ...base, ownerId, part, metadata: {}, willWait: false }))
+  const ask = (ownerId: string, part: Part, follows = true) =>
+    LockBackend.use((it) => it.tryAcquire({ ...base, ownerId, part, metadata: {}, willWait: false, follows }))
 
   for (const kind of ["polls", "wakes"] as const) {
     for (const [part, room] of [[reader, maxHolders], [{ permits: 1, limit: 50 }, 50]] as const) {
@@ -182,6 +193,13 @@ describe("128 operations on one lock at once", () => {
       }
     })
   }
+
+  it("may pass one that does not fit if they stand in no line", () => {
+    const store = new DistantStore(0)
+    const { result } = store.start(all([3, 3, 1].map((permits, at) => ask(`a${at}`, { permits, limit: 5 }, false))))
+    store.run()
+    assert.deepStrictEqual(result().map(({ _tag }) => _tag), ["Acquired", "Held", "Acquired"])
+  })
 
   it("give every reader of four processes its read lock", () => {
     for (const seed of seeds) {

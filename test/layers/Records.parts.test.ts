@@ -211,6 +211,12 @@ describe("where other processes write first,", () => {
       }
     }))
 
+  it.effect("so is a caller for a permit that tries once", () =>
+    Effect.gen(function*() {
+      const { memory } = yield* shared
+      assert.strictEqual(yield* oneShot(outrun(memory, Infinity), { permits: 1, limit: 5 }), "Held")
+    }))
+
   it.effect("a reader that tries once goes on for longer, and is never refused because of readers", () =>
     Effect.gen(function*() {
       const { memory } = yield* shared
