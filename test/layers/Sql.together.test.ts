@@ -80,7 +80,7 @@ const attempts = (database: Database) => {
       const replies = yield* Effect.forEach(
         asked,
         ([id, permits, ttl]) =>
-          locks.tryAcquire(id, { part: of(permits, 5), ttl: hours(ttl), metadata: { id }, budget }),
+          locks.tryAcquire(id, { part: of(permits, 5), ttl: hours(ttl), metadata: { id }, budget, follows: true }),
         all
       )
       assert.deepStrictEqual(replies.map(({ _tag }) => _tag), ["Acquired", "Acquired", "Held", "Held"])
@@ -91,6 +91,13 @@ const attempts = (database: Database) => {
         [["a", 1], ["b", 2]]
       )
       assert.deepStrictEqual(yield* (yield* partsOn(ahead(root))).holders, ["b"])
+    }))
+
+  it.live("a caller that stands in no line passes one that does not fit", () =>
+    Effect.gen(function*() {
+      const { locks } = yield* ground(database)
+      const got = yield* Effect.forEach([3, 3, 1], (permits, n) => locks.gets(`a${n}`, of(permits, 5)), all)
+      assert.deepStrictEqual(got, [true, false, true])
     }))
 
   it.live("a lower limit counts for those behind it, and 500 holders are the most", () =>
