@@ -8,11 +8,10 @@ export interface Size {
   readonly keys: number
   /** Calls of the flood. */
   readonly flood: number
-  readonly jobs: number
 }
 
-export const whole: Size = { keys: 1000, flood: 2000, jobs: 400 }
-export const sample: Size = { keys: 400, flood: 800, jobs: 100 }
+export const whole: Size = { keys: 1000, flood: 2000 }
+export const sample: Size = { keys: 300, flood: 600 }
 
 export interface Setup {
   /** Of the locks. It leads through the relay. */

@@ -80,13 +80,13 @@ const flood: Play = Effect.fnUntraced(function*({ size, url }) {
   return [{ scenario: "flood", calls: tally.calls, held: yield* held, limit, mostInUse, servedAtTheEnd }]
 })
 
-/** Two machines are ready for the same jobs, which are all due at one tick. */
-const jobs: Play = Effect.fnUntraced(function*({ size, url }) {
+/** Two machines are ready for the same 400 jobs, which are all due at one tick. */
+const jobs: Play = Effect.fnUntraced(function*({ url }) {
   const machines = [yield* machine(url), yield* machine(url)]
   for (let lead = 2000;; lead *= 2) {
     const tick = new Date(Math.ceil((Date.now() + lead) / 1000) * 1000)
     const hourly = Schedule.cron(`${tick.getUTCSeconds()} ${tick.getUTCMinutes()} * * * *`, "UTC")
-    const runs = Array.replicate(0, size.jobs)
+    const runs = Array.replicate(0, 400)
     const job = (n: number) =>
       Effect.andThen(Effect.sync(() => runs[n]!++), Effect.sleep("100 millis")).pipe(
         Job.schedule(`job ${lead} ${n}`, Schedule.upTo(hourly, { times: 1 }), { atMostFor: "5 minutes" })
