@@ -67,6 +67,35 @@ describe("a burst of callers", () => {
       yield* Effect.andThen(fork(Fiber.interrupt(callers)), TestClock.adjust("10 seconds"))
     }))
 
+  it.effect("sends no more attempts than a slow server answers in time, however large the pool is", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 128, workers: 1 })
+      const { lines, logged } = log()
+      const held = Lock.guard(Effect.sleep("8 seconds"), "held", { ttl: "4 seconds" })
+      const burst = many(400, (n) => Lock.guard(Effect.sleep("9 seconds"), `k${n}`))
+      const callers = yield* fork(Effect.all([held, burst], { concurrency: 2 }).pipe(provide, logged))
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(callers)
+      assert.isEmpty(lines.filter((line) => !line.includes("answers, but")))
+    }))
+
+  it.effect("uses the whole pool for a server that is only distant, also if it was nearer before", () =>
+    Effect.gen(function*() {
+      const { link, provide } = yield* pooled({ connections: 32 })
+      for (const roundTrip of [2, 800]) {
+        link.roundTrip = roundTrip
+        const callers = yield* fork(
+          many(350, (n) => Lock.guard(Effect.sleep("1 minute"), `k${n}`, { ttl: "1 hour" })).pipe(provide, log().logged)
+        )
+        yield* TestClock.adjust(8 * roundTrip)
+        link.mostInDriver = 0
+        yield* TestClock.adjust(roundTrip)
+        assert.strictEqual(link.mostInDriver, 32)
+        yield* TestClock.adjust("5 minutes")
+        yield* Fiber.join(callers)
+      }
+    }))
+
   it.effect("trusts a lease from when its attempt was sent, not from when it began to wait", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* pooled({ connections: 1, roundTrip: 100 })

@@ -6,6 +6,8 @@ import { backend, type Service } from "./backends.ts"
 export interface Driver {
   /** The size of its pool; without one it sends everything at once. */
   readonly connections?: number | undefined
+  /** How many operations the server works on at once, if that is fewer. */
+  readonly workers?: number | undefined
   /** Milliseconds. */
   readonly roundTrip?: number | undefined
 }
@@ -13,9 +15,9 @@ export interface Driver {
 export type Operation = "acquire" | "renew" | "release" | "inspect"
 
 /** `link` can be changed while the test runs. `hangs` selects operations that get no answer, and keep no connection. */
-export const pooled = ({ connections, roundTrip = 20 }: Driver, of?: Service) =>
+export const pooled = ({ connections, roundTrip = 20, workers = connections }: Driver, of?: Service) =>
   Effect.gen(function*() {
-    const pool = Semaphore.makeUnsafe(connections ?? Number.MAX_SAFE_INTEGER)
+    const pool = Semaphore.makeUnsafe(workers ?? Number.MAX_SAFE_INTEGER)
     const link = { roundTrip, hangs: (_operation: Operation, _key: string) => false, inDriver: 0, mostInDriver: 0 }
     const carry = <A>(operation: Operation, key: string, serve: () => Effect.Effect<A, LockBackendError>) =>
       Effect.suspend(() => {
