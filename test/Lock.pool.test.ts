@@ -219,6 +219,23 @@ describe("while renewals fill the pool", () => {
       assert.isUndefined((yield* Fiber.join(first)).error)
     }))
 
+  it.effect("a caller whose wait went to other holders of permits is told of contention", () =>
+    Effect.gen(function*() {
+      const { link, provide, real } = yield* pooled({ connections: 1 })
+      const other = yield* pooled({ roundTrip: 0 }, real)
+      const permits = Permits.make("k", 1, { ttl: "4 seconds" })
+      yield* fork(permits.withPermit(Effect.sleep(2950)).pipe(other.provide))
+      yield* TestClock.adjust(1)
+      const slowAttempt = Effect.andThen(Effect.sync(() => link.roundTrip = 500), Lock.guard(Effect.void, "slow"))
+      yield* fork(permits.withPermit(Effect.void).pipe(provide))
+      const second = yield* fork(
+        Effect.flip(Permits.make("k", 1, { ttl: "4 seconds", wait: 3000 }).withPermit(Effect.void)).pipe(provide)
+      )
+      yield* fork(Effect.delay(slowAttempt, 2965).pipe(provide))
+      yield* TestClock.adjust("10 seconds")
+      assert.strictEqual((yield* Fiber.join(second))._tag, "LockContended")
+    }))
+
   it.effect("inspect and break wait like an attempt", () =>
     Effect.gen(function*() {
       const { holders, run } = yield* fullOfRenewals
