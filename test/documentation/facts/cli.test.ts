@@ -35,7 +35,7 @@ facts("docs/adding-a-backend.md", [
   [/`minTtl` \(default ([^)]+)\)/, () => textIn("src/layers/Records.ts", /minTtl = "([^"]+)"/)],
   [/at most (\d+) holders/, maxHolders],
   [/keeps (\S+) bytes of metadata/, maxMetadata],
-  [/reserves them for (\d+ seconds)/, Duration.millis(reservedFor)],
+  [/keeps the lock for it for (\d+ seconds)/, Duration.millis(reservedFor)],
   [/a ttl and (\d+ seconds)/, millisIn(`${records}/expiry.ts`, /minAge = -([\d_]+)/)],
   [/The minimum is (a day)/, millisIn(`${records}/backend.ts`, /const day = ([\d_]+)/)]
 ])

@@ -77,7 +77,8 @@ facts("docs/once.md", [[/at most (\d+) bytes/, numberIn("src/Flight.ts", /[Aa]t 
 
 facts("docs/permits.md", [
   [/limit is at most ([\d,]+\d)/, numberIn("src/LockPart.ts", /const \w+Permits = ([\d_]+)/)],
-  [/for (\d+ seconds) after each/, millisIn("src/layers/internal/freePermits.ts", /const reservedFor = ([\d_]+)/)],
+  [/up to (\d+) at once/, numberIn("src/internal/localQueue.ts", /const maxInvited = (\d+)/)],
+  [/lasts (\d+ seconds) after each/, millisIn("src/layers/internal/freePermits.ts", /const reservedFor = ([\d_]+)/)],
   [/sql\.md\) \| up to (\d+)/, numberIn("src/layers/internal/sql/partList.ts", /const \w+Holders = (\d+)/)],
   [/Storage \| up to (\d+)/, numberIn("src/layers/internal/records/parts.ts", /const \w+Holders = (\d+)/)]
 ])
