@@ -86,6 +86,43 @@ describe("outage", () => {
     }
   }
 
+  const impatient = {
+    "does not wait": Lock.guard(Effect.void, "k", { wait: 0 }),
+    "would skip the work": Lock.guardIfAvailable(Effect.void, "k"),
+    "would skip its read": Lock.guardReadIfAvailable(Effect.void, "k"),
+    "has a short schedule": Lock.guard(Effect.void, "k", { schedule: Schedule.recurs(2) })
+  }
+  for (const [name, call] of Object.entries(impatient)) {
+    for (const [server, told] of [["down", "Unreachable"], ["silent", "TimedOut"], ["up", "contention"]] as const) {
+      it.effect(`a caller that ${name} hears of ${told} from the attempt before it, if the server is ${server}`, () =>
+        Effect.gen(function*() {
+          const { provide } = yield* backend((real) => ({
+            tryAcquire: (request) =>
+              Effect.delay(
+                {
+                  down: Effect.fail(unreachable("acquire")),
+                  silent: Effect.never,
+                  up: real.tryAcquire(request)
+                }[server],
+                20
+              )
+          }))
+          const writer = Lock.guard(Effect.sleep(100), "k").pipe(Effect.ignore, provide, Effect.forkChild(start))
+          yield* Effect.all([writer, writer])
+          const behind = yield* Effect.exit<unknown, { readonly _tag: string }, LockBackend>(call).pipe(
+            provide,
+            Effect.forkChild(start)
+          )
+          yield* TestClock.adjust("2 minutes")
+          const exit = yield* Fiber.join(behind)
+          const outcome = Exit.isSuccess(exit)
+            ? (exit.value as Option.Option<void>)._tag
+            : tags(Option.getOrThrow(Exit.findErrorOption(exit)))
+          assert.strictEqual(outcome.replace(/None|LockContended/, "contention"), told)
+        }))
+    }
+  }
+
   it.effect("where nothing was ever sent, nothing is released; where one try may have been applied, it is", () =>
     Effect.gen(function*() {
       const neverSent = new LockBackendError({

@@ -110,6 +110,31 @@ describe("a burst of callers", () => {
       assert.strictEqual(count("renew"), 0)
     }))
 
+  it.effect("that poll for held locks does not keep out a caller for a free one", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* pooled({ connections: 1, roundTrip: 50 })
+      const options = { ttl: "4 seconds" } as const
+      yield* many(100, (n) => hold(real, `k${n}`, "other"))
+      const pollers = yield* fork(
+        many(100, (n) => Lock.guard(Effect.void, `k${n}`, options)).pipe(provide, log().logged)
+      )
+      yield* TestClock.adjust("8 seconds")
+      const free = yield* fork(Lock.guardIfAvailable(Effect.void, "free", options).pipe(provide))
+      yield* TestClock.adjust("200 millis")
+      assert.deepStrictEqual(free.pollUnsafe(), Exit.succeed(Option.some(undefined)))
+      yield* Effect.andThen(fork(Fiber.interrupt(pollers)), TestClock.adjust("10 seconds"))
+    }))
+
+  it.effect("with a short wait hears how the attempt before it ends, if that waits for a connection", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 1 })
+      const call = (n: number) => timed(Lock.guard(Effect.sleep(1000), `k${n % 50}`, { wait: 100 }))
+      const callers = yield* fork(many(100, call).pipe(provide))
+      yield* TestClock.adjust("10 seconds")
+      const told = (yield* Fiber.join(callers)).map(({ error }) => error?._tag)
+      assert.deepStrictEqual(told, [...Array(50).fill(undefined), ...Array(50).fill("LockContended")])
+    }))
+
   it.effect("of jobs runs each of them, though each attempt may be too late", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({ connections: 1, roundTrip: 50 })

@@ -2,10 +2,12 @@
  * Backend calls for `Lock.inspect`, `Lock.list` and `Lock.break`: one call each, with the timeout that a lock would
  * have.
  */
+import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Result from "effect/Result"
+import { monotonicOf } from "../Lease.ts"
 import { backendError, type InvalidLockRequest, type LockBackendError, Misconfigured } from "../LockError.ts"
 import { invalidKey } from "../LockName.ts"
 import { type BackendState, closedError } from "./backendState.ts"
@@ -30,7 +32,8 @@ export const callForOperator = <A>(
   const unlessClosed = Effect.suspend(() =>
     instance.isClosed ? Effect.fail(closedError(call.backend, operation, key)) : sent
   )
-  return instance.sendQueue?.through(call, { millis: leastWaitToSend(call) }, unlessClosed) ?? sent
+  const until = monotonicOf(fiber.getRef(Clock.Clock))
+  return instance.sendQueue?.through(call, { millis: leastWaitToSend(call), until }, unlessClosed) ?? sent
 }
 
 /** The error for an operation that the backend does not support. */

@@ -28,14 +28,18 @@ export const contended = (caller: Caller, reason: LockContended["reason"]): Lock
  * before this call does not outweigh a failure since.
  */
 export const waitOver = (caller: Caller): LockContended | LockBackendError => {
-  const { call, place, queue } = caller
+  const { place, queue } = caller
   const failure = failureOfTurn(caller)
   const isRefused = failure === undefined ? queue.refusedBy !== undefined : wasRefusedInTime(caller)
   if (isRefused || queue.grant?.isInUse === true) return contended(caller, "WaitOver")
   if (failure !== undefined) return failure
   if (queue.hasBeenHeldSince(place)) return contended(caller, "WaitOver")
-  return queue.unsentSince < Infinity ? overload(caller) : timedOut(call, waited(caller))
+  return unanswered(caller)
 }
+
+/** The error when the turn's attempt has no answer yet. */
+export const unanswered = (caller: Caller): LockBackendError =>
+  caller.queue.unsentSince < Infinity ? overload(caller) : timedOut(caller.call, waited(caller))
 
 /** The error when the wait ends before the caller's attempt gets a connection. Others may have used up that time. */
 export const overBeforeSent = (caller: Caller): LockContended | LockBackendError => {
