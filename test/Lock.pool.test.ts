@@ -307,6 +307,18 @@ describe("a release that waits for a connection", () => {
       assert.isTrue([...store.spaces.values()].every(({ grants }) => grants.size === 0))
     }))
 
+  it.effect("does not make a layer close more slowly in an outage", () =>
+    Effect.gen(function*() {
+      const scope = yield* Scope.make()
+      const { link, provide } = yield* pooled({ connections: 2, roundTrip: 2 }).pipe(Scope.provide(scope))
+      yield* fork(many(20, (n) => Effect.exit(Lock.guard(Effect.never, `k${n}`, options))).pipe(provide, log().logged))
+      yield* TestClock.adjust("1 second")
+      link.hangs = () => true
+      const closing = yield* fork(timed(Scope.close(scope, Exit.void)))
+      yield* TestClock.adjust("10 seconds")
+      assert.isAtMost((yield* Fiber.join(closing)).took, 2001)
+    }))
+
   it.effect("keeps an interrupted waiter for one timeout at most, and still takes it out of the server's queue", () =>
     Effect.gen(function*() {
       const { count, link, provide, real } = yield* pooled({ connections: 1, roundTrip: 2 })

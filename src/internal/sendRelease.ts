@@ -12,7 +12,7 @@ import type { Part } from "../LockPart.ts"
 import type { BackendState } from "./backendState.ts"
 import { type Call, callUninterruptibly } from "./callTimeout.ts"
 import { pauseAfter } from "./outage.ts"
-import type { SendQueue } from "./sendQueue.ts"
+import { behindSilence, type SendQueue } from "./sendQueue.ts"
 import { reasonText } from "./telemetry.ts"
 import { sleepFor, type Timer } from "./timer.ts"
 import { signalWithin } from "./waitForCallback.ts"
@@ -74,12 +74,18 @@ class Sender {
     if (group.isAdmitted) return this.send(call, leave)
     const since = timer.now().monotonic
     const patience = Math.max(call.budget, this.retryUntil - since)
-    // Its caller need not wait for it, so it gets a whole timeout however little time was left.
-    const whole = { ...call, budget: operationTimeout }
-    const sent = Effect.matchCauseEffect(sendQueue.admission(group, whole, Infinity), {
+    const { answers } = sendQueue
+    const sent = Effect.matchCauseEffect(sendQueue.admission(group, call, Infinity), {
       onSuccess: () => {
-        this.retryUntil += timer.now().monotonic - since
-        return this.send(whole, leave)
+        const waited = timer.now().monotonic - since
+        // Waiting for a server that answers does not use up its time. Waiting in an outage does.
+        if (sendQueue.answers > answers) {
+          this.retryUntil += waited
+          return this.send({ ...call, budget: operationTimeout }, leave)
+        }
+        if (waited < patience) return this.send({ ...call, budget: Math.min(call.budget, patience - waited) }, leave)
+        leave(false)
+        return this.onFailed(behindSilence(call))
       },
       onFailure: (cause) => {
         leave(false)
