@@ -3,7 +3,7 @@
  */
 import type { PgClient } from "@effect/sql-pg"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Option, Redacted, type Scope, Stream } from "effect"
+import { Effect, Fiber, Option, Predicate, Redacted, type Scope, Stream } from "effect"
 import { LockBackend, type LockBackendError, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as Sql from "effect-lock/layers/Sql"
@@ -242,6 +242,20 @@ for (const one of mysqls) {
         const { message, outcome, reason } = yield* complaint(mysqlClient(port, { username: "reader" }))
         assert.deepStrictEqual([reason, outcome], ["Unauthorized", "none"])
         assert.match(message, /lacks a right on effect_lock \(1142\)/)
+      }))
+
+    it.live("a statement for a connection that is closed, which has no code: Unreachable", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const connection = yield* (yield* mysqlClient(port)).reserve
+        const fail = (text: string) => Effect.flip(connection.executeUnprepared(text, [], undefined))
+        yield* Effect.ignore(connection.executeUnprepared("KILL CONNECTION_ID()", [], undefined))
+        // Until the driver has seen the end, the error is the socket's.
+        const failure = yield* Effect.repeat(Effect.delay(fail("SELECT 1"), 1), {
+          while: ({ reason }) => Predicate.hasProperty(reason.cause, "code")
+        })
+        const { _tag, outcome = "unknown" } = reasonOf(failure, "effect_lock")
+        assert.deepStrictEqual([_tag, outcome], ["Unreachable", "unknown"])
       }))
 
     it.live("no table (1146): Misconfigured", () =>

@@ -213,7 +213,8 @@ const ofReason: Partial<Record<SqlError["reason"]["_tag"], Kind>> = {
 }
 
 const kindOf = (failure: SqlError): Kind => {
-  const { code, routine, text } = answerOf(failure)
+  const { code, isFatal, routine, text } = answerOf(failure)
+  if (isFatal === true) return "connection"
   if (code === "08P01") return complaintOf(text, routine)
   if (code === "0A000" && isOfPreparing(text, routine)) return "noPreparing"
   return kinds.find(([, codes]) => codes.test(code))?.[0] ?? ofReason[failure.reason._tag] ?? "unknown"
@@ -225,6 +226,8 @@ interface Answer {
   readonly text: string
   /** The function in PostgreSQL's source that raised the error. */
   readonly routine: string
+  /** There is no code, but mysql2 has given up the connection. It says so of a statement for a closed one. */
+  readonly isFatal?: boolean
 }
 
 type Fields = Readonly<Record<string, unknown>>
@@ -250,6 +253,7 @@ const answerOf = ({ reason }: SqlError): Answer => {
     }
     // PostgreSQL's driver has only a message for this, so use mysql2's code.
     if (field("message") === "The server does not support TLS") return { ...noAnswer, code: "HANDSHAKE_NO_SSL_SUPPORT" }
+    if (error["fatal"] === true) return { ...noAnswer, isFatal: true }
     found = cause
   }
   return noAnswer
