@@ -1,6 +1,6 @@
 /**
  * Statements that are written once for all databases. `:name` stands for a text, `#name` for an integer, and `{table}`
- * for the lock table.
+ * for the lock table. In a statement for several members, `:head0` is the value `head` of the first, and so on.
  */
 import type { Dialect } from "./client.ts"
 import { bytes } from "./mysql.ts"
@@ -11,7 +11,8 @@ export type Values = Readonly<Record<string, string | number | bigint>>
 /** A statement in one dialect. */
 export interface Compiled {
   readonly text: string
-  readonly paramsOf: (values: Values) => ReadonlyArray<unknown>
+  /** The first member fills the free places. */
+  readonly paramsOf: (values: Values, members?: ReadonlyArray<Values>) => ReadonlyArray<unknown>
   /** Whether one more parameter follows, `{notifies}`, which `notifying` adds. */
   readonly notifies: boolean
 }
@@ -27,14 +28,24 @@ export const compile = (dialect: Dialect, statement: string, table: string): Com
     if (dialect === "mysql") return isText ? "?" : "CAST(? AS SIGNED)"
     return isText ? `?${number}` : `CAST(?${number} AS INTEGER)`
   })
+  const getters = names.map((name) => getterOf(name.slice(1), dialect === "mysql" && name.startsWith(":")))
   return {
     // The table is filled in last, because its name may contain anything.
     text: numbered.replace("{notifies}", () => `$${names.length + 1}`).replaceAll("{table}", () => table),
-    paramsOf: (values) =>
-      names.map((name) => {
-        const value = String(values[name.slice(1)])
-        return dialect === "mysql" && name.startsWith(":") ? bytes(value) : value
-      }),
+    paramsOf: (values, members = []) => getters.map((get) => get(values, members)),
     notifies: statement.includes("{notifies}")
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const getterOf = (name: string, isBytes: boolean): (values: Values, members: ReadonlyArray<Values>) => unknown => {
+  const field = name.replace(/\d+$/, "")
+  const index = Number(name.slice(field.length))
+  return (values, members) => {
+    const value = String(values[name] ?? (members[index] ?? members[0])?.[field])
+    return isBytes ? bytes(value) : value
   }
 }

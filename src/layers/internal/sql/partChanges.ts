@@ -36,21 +36,20 @@ export const prolong = (
 }
 
 /** The round of renewals. */
-export const renewals = (run: Run, plain: Plain): Send<Renewal, Renewed | Lost> => (all) =>
-  Effect.gen(function*() {
-    const [first] = all
-    const members = first.goesAlone ? [first] : all.filter(({ goesAlone }) => !goesAlone)
-    if (yield* prolong(run, first.key, members)) {
-      return replies(members, ({ handle, ttl }): Renewed => ({ _tag: "Renewed", handle, grantedTtl: ttl }))
-    }
-    if (members.length > 1) return sortOut(members, yield* readParts(run, first.key))
-    const [holder] = yield* plain.inspect(first)
-    return replies(members, () => lost(holder !== undefined && holder.ownerId !== shared))
-  })
+export const renewals = (run: Run, plain: Plain): Send<Renewal, Renewed | Lost> => Effect.fnUntraced(function*(all) {
+  const [first] = all
+  const members = first.goesAlone ? [first] : all.filter(({ goesAlone }) => !goesAlone)
+  if (yield* prolong(run, first.key, members)) {
+    return replies(members, ({ handle, ttl }): Renewed => ({ _tag: "Renewed", handle, grantedTtl: ttl }))
+  }
+  if (members.length > 1) return sortOut(members, yield* readParts(run, first.key))
+  const [holder] = yield* plain.inspect(first)
+  return replies(members, () => lost(holder !== undefined && holder.ownerId !== shared))
+})
 
 /** The round of releases. */
-export const releases = (run: Run, plain: Plain): Send<ReleaseRequest, "Released" | "NotHeld"> => (members) =>
-  Effect.gen(function*() {
+export const releases = (run: Run, plain: Plain): Send<ReleaseRequest, "Released" | "NotHeld"> =>
+  Effect.fnUntraced(function*(members) {
     const [{ key }] = members
     const markers = members.filter(({ unanswered }) => unanswered).map(({ ownerId }) => markerOf(ownerId))
     // Committed before the release, so that no attempt can land in between.

@@ -41,21 +41,20 @@ export const readParts = (
   )
 
 /** Reads the row. If some parts have expired, removes them and reads again. */
-export const sweepAndRead = (
+export const sweepAndRead = Effect.fnUntraced(function*(
   run: Run,
   key: string,
   ownerIds: ReadonlyArray<string>
-): Effect.Effect<Snapshot, Failure> =>
-  Effect.gen(function*() {
-    const found = yield* readParts(run, key, ownerIds)
-    const expired = found.entries.filter(({ until }) => until <= found.now)
-    if (expired.length === 0) return found
-    for (const chunk of Arr.chunksOf(expired, sweptAtOnce)) {
-      const texts = Arr.makeBy(sweptAtOnce, (n) => [`over${n}`, (chunk[n] ?? chunk[0]).text])
-      yield* run("sweep", key, { ...Object.fromEntries(texts), latest: Math.max(...chunk.map(({ until }) => until)) })
-    }
-    return yield* readParts(run, key, ownerIds)
-  })
+): Effect.fn.Return<Snapshot, Failure> {
+  const found = yield* readParts(run, key, ownerIds)
+  const expired = found.entries.filter(({ until }) => until <= found.now)
+  if (expired.length === 0) return found
+  for (const chunk of Arr.chunksOf(expired, sweptAtOnce)) {
+    const texts = Arr.makeBy(sweptAtOnce, (n) => [`over${n}`, (chunk[n] ?? chunk[0]).text])
+    yield* run("sweep", key, { ...Object.fromEntries(texts), latest: Math.max(...chunk.map(({ until }) => until)) })
+  }
+  return yield* readParts(run, key, ownerIds)
+})
 
 /** Whether one holder has the whole lock. */
 export const isWhole = ({ entries, seen }: Pick<Snapshot, "entries" | "seen">): boolean =>
@@ -86,19 +85,23 @@ export const refusal = (found: Snapshot, part: Part | undefined): Held => {
 // internal
 // -----------------------------------------------------------------------------
 
-const snapshotOf = (row: Row, ownerIds: ReadonlyArray<string>): Effect.Effect<Snapshot, Failure> =>
-  Effect.gen(function*() {
+const snapshotOf = Effect.fnUntraced(
+  function*(row: Row, ownerIds: ReadonlyArray<string>): Effect.fn.Return<Snapshot, Failure> {
     if ("autocommit" in row) yield* checkSession(row)
     if (!/^\d+$/.test(textOf(row["now"]))) return yield* notUnderstood
     const seen = row["token"] === null ? undefined : yield* parseRow(row)
     const isShared = isLive(seen) && seen.owner === shared
     const [dead, queue] = [textOf(row["dead"]), textOf(row["queue"])]
+    const { now, reservation } = sightOf(row, seen)
     return {
-      ...sightOf(row, seen),
+      seen,
+      now,
+      reservation,
       dead: new Set(ownerIds.filter((_, index) => dead[index] === "y")),
       entries: isShared ? yield* Effect.fromResult(entriesOf(textOf(row["parts"]))) : [],
       queue,
       first: queue.split("|", 2)[1] ?? "",
       turn: Number(row["turn"] ?? 0)
     }
-  })
+  }
+)

@@ -5,9 +5,10 @@
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Schedule from "effect/Schedule"
+import * as Random from "effect/Random"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
+import { monotonic } from "../../../Lease.ts"
 import { type Failure, isLockTimeout } from "./errors.ts"
 import { lockWait, type Operations } from "./operations.ts"
 
@@ -50,10 +51,18 @@ export const withRetries = (operations: Operations): Operations => ({
 // SQLite applies this PRAGMA when it is prepared. Bun's client caches prepared statements, so it would work only once.
 const canSetBusyTimeout = (sql: SqlClient): boolean => "~@effect/sql-sqlite-node/SqliteClient" in sql
 
-const retrySchedule = Schedule.jittered(Schedule.spaced("20 millis"))
+// `Effect.retry` would build and start a schedule for every operation, though few meet a locked database.
+const retryWhileLocked = <A>(
+  operation: Effect.Effect<A, Failure>,
+  millis: number,
+  lockedSince?: number
+): Effect.Effect<A, Failure> =>
+  Effect.catchIf(operation, isLockTimeout, (failure) =>
+    Effect.flatMap(monotonic, (now) => {
+      const since = lockedSince ?? now
+      return now - since > millis
+        ? Effect.fail(failure)
+        : Effect.andThen(pause, retryWhileLocked(operation, millis, since))
+    }))
 
-const retryWhileLocked = <A>(operation: Effect.Effect<A, Failure>, millis: number): Effect.Effect<A, Failure> =>
-  Effect.retry(operation, {
-    schedule: Schedule.upTo(retrySchedule, { duration: Duration.millis(millis) }),
-    while: isLockTimeout
-  })
+const pause = Effect.flatMap(Random.nextBetween(16, 24), (millis) => Effect.sleep(millis))
