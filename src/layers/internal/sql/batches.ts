@@ -41,6 +41,8 @@ export class Batches<M extends Member, Reply> {
   private readonly lines = new Map<string, Line<M, Reply>>()
   private readonly most: number
   private readonly send: Send<M, Reply>
+  /** How many requests in a row have met no other for their key. */
+  private alone = 0
 
   constructor(most: number, send: Send<M, Reply>) {
     this.most = most
@@ -51,7 +53,7 @@ export class Batches<M extends Member, Reply> {
   join(member: M): Effect.Effect<Reply, Failure> {
     return Effect.acquireUseRelease(
       Effect.contextWith((context: Context.Context<never>) => Effect.succeed(this.enter(member, context))),
-      (seat) => seat.line.seats.size === 1 ? Deferred.await(seat.reply) : this.replyTo(seat),
+      (seat) => seat.line.seats.size <= 1 ? Deferred.await(seat.reply) : this.replyTo(seat),
       (seat) => this.leave(seat)
     )
   }
@@ -61,8 +63,15 @@ export class Batches<M extends Member, Reply> {
     this.lines.set(member.key, line)
     const seat: Seat<M, Reply> = { member, context, line, reply: Deferred.makeUnsafe(), round: undefined }
     line.seats.add(seat)
-    if (line.round === undefined) this.start(line)
+    this.alone = line.seats.size === 1 ? this.alone + 1 : 0
+    if (line.round === undefined) this.start(line, this.expectsCompany())
     return seat
+  }
+
+  // A yield takes a turn of the event loop, which is wasted on a request that stays alone. But SQLite answers before
+  // the next request can arrive, so only a yield shows that there is company again.
+  private expectsCompany(): boolean {
+    return this.alone < patience || this.alone % patience === 0
   }
 
   // A round may hang on a dead connection, for as long as its most patient member waits. That must not cost the next
@@ -86,7 +95,7 @@ export class Batches<M extends Member, Reply> {
     round?.seats.delete(seat)
     if (round === undefined || round.seats.size > 0) return Effect.void
     this.goOn(line, round)
-    return Fiber.interrupt(round.fiber)
+    return Fiber.interrupt(round.fiber!)
   }
 
   /** Starts the round after this one, unless a member has done so. */
@@ -94,20 +103,21 @@ export class Batches<M extends Member, Reply> {
     if (line.round === round || line.round === undefined) this.start(line)
   }
 
-  /** The round begins after a yield, so that requests that were admitted together are in it. */
-  private start(line: Line<M, Reply>): void {
+  /** If the round begins after a yield, requests that were admitted together are in it. */
+  private start(line: Line<M, Reply>, yields = true): void {
     const first = [...line.seats].find(({ round }) => round === undefined)
     if (first === undefined) {
       line.round = undefined
       if (line.seats.size === 0 && this.lines.get(line.key) === line) this.lines.delete(line.key)
       return
     }
-    const sent = Effect.flatMap(Effect.yieldNow, () => {
+    const round: Round<M, Reply> = { seats: new Set(), fiber: undefined }
+    line.round = round
+    const sent = Effect.flatMap(yields ? Effect.yieldNow : Effect.void, () => {
       const [one, ...others] = this.seat(line, round)
       return one === undefined ? Effect.succeed(new Map<M, Reply>()) : this.send([one, ...others])
     })
-    const round: Round<M, Reply> = { seats: new Set(), fiber: Effect.runForkWith(first.context)(sent) }
-    line.round = round
+    round.fiber = Effect.runForkWith(first.context)(sent)
     round.fiber.addObserver((exit) => this.end(line, round, exit))
   }
 
@@ -138,6 +148,9 @@ export class Batches<M extends Member, Reply> {
 // internal
 // -----------------------------------------------------------------------------
 
+/** After this many lone requests, only one in this many waits for others. */
+const patience = 16
+
 /** The members of one key that have no reply yet, and the round that newcomers wait for. */
 interface Line<M, Reply> {
   readonly key: string
@@ -148,7 +161,8 @@ interface Line<M, Reply> {
 interface Round<M, Reply> {
   /** Empty until it begins. */
   readonly seats: Set<Seat<M, Reply>>
-  readonly fiber: Fiber.Fiber<ReadonlyMap<M, Reply>, Failure>
+  /** Set before any member can leave. */
+  fiber: Fiber.Fiber<ReadonlyMap<M, Reply>, Failure> | undefined
 }
 
 interface Seat<M, Reply> {

@@ -101,3 +101,46 @@ describe("a round", () => {
       assert.deepStrictEqual([members(), yield* Fiber.joinAll(fibers), keys()], [["a", "bc", "a"], [2, 1, 1], 0])
     }))
 })
+
+describe("after many lone requests", () => {
+  const afterLone = Effect.gen(function*() {
+    const all = ground()
+    for (let round = 0; round < 20; round++) yield* Effect.andThen(all.join("z"), () => all.answer(round))
+    return all
+  })
+
+  it.effect("the first of a crowd goes at once, and from then on requests share again", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, members } = yield* afterLone
+      const fibers = yield* join("abc")
+      for (const round of [20, 21]) yield* answer(round)
+      assert.deepStrictEqual([yield* Fiber.joinAll(fibers), keys()], [[20, 21, 21], 0])
+      yield* join("de")
+      assert.deepStrictEqual(members().slice(20), ["a", "bc", "de"])
+    }))
+
+  it.effect("a round that began at once is interrupted with its member", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, rounds } = yield* afterLone
+      const [a, b] = yield* join("ab")
+      yield* Effect.andThen(Fiber.interrupt(a!), settle)
+      yield* answer(21)
+      assert.deepStrictEqual([rounds[20]!.isInterrupted, yield* Fiber.join(b!), keys()], [true, 21, 0])
+    }))
+
+  it.effect("a crowd is noticed even if the database answers at once", () =>
+    Effect.gen(function*() {
+      const sizes: Array<number> = []
+      const batches = new Batches<Member, string>(100, (members) =>
+        Effect.sync(() => {
+          sizes.push(members.length)
+          return replies(members, ({ ownerId }) => ownerId)
+        }))
+      const join = (ownerId: string) => batches.join({ key: "k", ownerId, budget: Duration.hours(1) })
+      const owners = Array.from({ length: 50 }, (_, index) => String(index))
+      assert.deepStrictEqual(yield* Effect.forEach(owners, join), owners)
+      assert.deepStrictEqual(yield* Effect.forEach(owners, join, { concurrency: "unbounded" }), owners)
+      assert.deepStrictEqual(sizes.slice(50), [...Array<number>(13).fill(1), 37])
+      assert.strictEqual(batches["lines"].size, 0)
+    }))
+})
