@@ -4,6 +4,7 @@ import { Duration, Effect, Fiber, Result, type Scope } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { FaultyBackend } from "effect-lock/testing"
 import type { Socket } from "node:net"
+import { AttemptWindow } from "../../../src/internal/attemptWindow.ts"
 import { until } from "../../cli/commandLine.ts"
 import { logged } from "../../messages/Said.ts"
 import { relay } from "../../servers/relay.ts"
@@ -52,11 +53,16 @@ export const assertInFlight = (gate: Gate, limit: number): Effect.Effect<void, u
     const backend = yield* LockBackend
     // Requests arrive one by one, so too many may still be on their way. The recorded calls show those.
     const { calls, service } = yield* FaultyBackend.make(backend)
-    const take = (key: string) => Effect.provideService(Lock.guard(key, patient)(Effect.void), LockBackend, service)
+    const on = Effect.provideService(LockBackend, service)
+    const take = (key: string): Effect.Effect<void, unknown> => on(Lock.guard(key, patient)(Effect.void))
     yield* take("first")
-    gate.close()
     const keys = Array.from({ length: limit + 20 }, (_, index) => `key-${index}`)
-    const burst = yield* Effect.forkChild(logged(Effect.forEach(keys, take, { concurrency: "unbounded" })))
+    // Attempts start with a small window, so only releases fill a large pool at once.
+    const operations = limit <= new AttemptWindow(limit).size
+      ? keys.map(take)
+      : yield* Effect.forEach(keys, (key) => Effect.map(on(Lock.withLock(key, patient)), (lease) => lease.release))
+    gate.close()
+    const burst = yield* Effect.forkChild(logged(Effect.all(operations, { concurrency: "unbounded" })))
     yield* until(`${limit} operations arrive`, () => gate.stopped() >= limit)
     const last = yield* Effect.forkChild(backend.inspect({ key: "last", budget: Duration.minutes(5) }))
     yield* until("one more arrives", () => gate.stopped() > limit)
