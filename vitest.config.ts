@@ -7,21 +7,21 @@ const conditions = [source, "node", "development|production"]
 
 // What counts bytes, descriptors, requests or metrics of its process, or loads changed copies of the sources: in one of its own.
 const alone = [
-  "test/Lock.load.test.ts",
-  "test/layers/Gcs.sockets.test.ts",
-  "test/leaks/**/*.test.ts",
-  "test/simulation/**/*.test.ts",
-  "test/telemetry/**/*.test.ts",
-  "test/torture/**/*.test.ts"
+  "test/Lock/Lock.load.test.ts",
+  "test/backends/gcs/Gcs.sockets.test.ts",
+  "test/stress/leaks/**/*.test.ts",
+  "test/stress/simulation/**/*.test.ts",
+  "test/Lock/telemetry/**/*.test.ts",
+  "test/stress/torture/**/*.test.ts"
 ]
 // Long runs that `npm test` leaves out unless it is given their names. Each subject keeps shorter tests there.
 const long = process.env.EFFECT_LOCK_SHORT !== "1" ? [] : [
   "test/cli/sessions.test.ts",
-  "test/layers/Gcs.{chaos,service,watched}.test.ts",
-  "test/layers/Kubernetes.{chaos,live}.test.ts",
-  "test/layers/Redis.processes.test.ts",
-  "test/layers/Sql.{cost,processes,torture}.test.ts",
-  "test/process/fileTakeover.test.ts"
+  "test/backends/gcs/Gcs.{chaos,service,observedExpiry}.test.ts",
+  "test/backends/kubernetes/Kubernetes.{chaos,live}.test.ts",
+  "test/backends/redis/Redis.processes.test.ts",
+  "test/backends/sql/Sql.{cost,processes,torture}.test.ts",
+  "test/stress/process/fileTakeover.test.ts"
 ]
 const all = ["test/**/*.test.ts"]
 
@@ -29,10 +29,10 @@ const all = ["test/**/*.test.ts"]
 // turns it away. A sample in `npm test`.
 const driver5 = process.env.EFFECT_LOCK_FULL === "1"
   ? {
-    include: ["test/layers/Redis*.test.ts", "test/layers/internal/redis/*.test.ts"],
-    exclude: ["**/Redis.stages.test.ts"]
+    include: ["test/backends/redis/*.test.ts"],
+    exclude: ["**/Redis.stages.test.ts", "**/EffectRedis.*"]
   }
-  : { include: ["test/layers/Redis.test.ts", "test/layers/internal/redis/client.test.ts"] }
+  : { include: ["test/backends/redis/Redis.test.ts", "test/backends/redis/client.test.ts"] }
 
 export default defineConfig({
   resolve: { conditions },

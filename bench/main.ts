@@ -18,7 +18,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import * as path from "node:path"
 import { fileURLToPath } from "node:url"
 import { flagsOf } from "../scripts/flags.ts"
-import { isInstalled } from "../test/servers/ServerProcess.ts"
+import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { isAtDistance, setDistance, takeDistances } from "./harness/distance.ts"
 import { efforts } from "./harness/Effort.ts"
 import { machine, versions } from "./harness/machine.ts"

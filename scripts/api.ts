@@ -2,9 +2,9 @@
 // difference before you commit it.
 import { writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { api } from "../test/architecture/api.ts"
-import { signatures } from "../test/architecture/declarations.ts"
+import { api } from "../test/repo/api/api.ts"
+import { signatures } from "../test/repo/api/declarations.ts"
 
 const root = path.join(import.meta.dirname, "..")
 writeFileSync(path.join(root, "api.txt"), api())
-writeFileSync(path.join(root, "api.d.txt"), signatures())
+writeFileSync(path.join(root, "test/repo/api.d.txt"), signatures())

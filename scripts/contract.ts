@@ -8,7 +8,7 @@ import { BackendLaws } from "effect-lock/testing"
 import { execFileSync } from "node:child_process"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { type BackendUnderTest, everyForm, isMissing, type Make } from "../test/everyBackend.ts"
+import { type BackendUnderTest, everyForm, isMissing, type Make } from "../test/support/everyBackend.ts"
 import { flagsOf } from "./flags.ts"
 
 const root = path.dirname(import.meta.dirname)

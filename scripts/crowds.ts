@@ -1,4 +1,4 @@
-// `npm run crowds`: many callers at once, on servers that are 20 ms away; see test/crowds. It counts who was served and who
+// `npm run crowds`: many callers at once, on servers that are 20 ms away; see test/stress/crowds. It counts who was served and who
 // was passed, prints the table, and exits with 1 if a rule is broken.
 //
 //   npm run crowds                          every scenario on every server, in some minutes
@@ -7,11 +7,11 @@
 //   npm run crowds -- --released ec0fc1f    a released version plays instead of this one
 //       [--distance 20]                     milliseconds of a round trip
 import { Cause, Effect, Exit } from "effect"
-import { scenarios, whole } from "../test/crowds/counts.ts"
-import { showReport } from "../test/crowds/report.ts"
-import { grounds, trial } from "../test/crowds/trial.ts"
 import { isEarly, released } from "../test/released/versions.ts"
-import { isInstalled } from "../test/servers/ServerProcess.ts"
+import { scenarios, whole } from "../test/stress/crowds/counts.ts"
+import { showReport } from "../test/stress/crowds/report.ts"
+import { grounds, trial } from "../test/stress/crowds/trial.ts"
+import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
 const known = grounds.map(({ name }) => name)

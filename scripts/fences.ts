@@ -7,13 +7,13 @@
 import { NodeServices } from "@effect/platform-node"
 import { Effect, type Scope } from "effect"
 import * as path from "node:path"
+import { clientOf } from "../test/backends/sql/clients.ts"
 import { makeTables, serveCounter } from "../test/fences/counters.ts"
 import { crew, folder, type When } from "../test/fences/trial.ts"
-import { clientOf } from "../test/layers/internal/sql/clients.ts"
-import { mariadbServer } from "../test/servers/MariadbServer.ts"
-import { hasPostgres, postgresServer } from "../test/servers/PostgresServer.ts"
-import { redisServer } from "../test/servers/RedisServer.ts"
-import { isInstalled } from "../test/servers/ServerProcess.ts"
+import { mariadbServer } from "../test/support/servers/MariadbServer.ts"
+import { hasPostgres, postgresServer } from "../test/support/servers/PostgresServer.ts"
+import { redisServer } from "../test/support/servers/RedisServer.ts"
+import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
 interface Resource {

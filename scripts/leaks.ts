@@ -4,10 +4,10 @@
 //   npm run leaks -- --scale 0.1                  a tenth of everything
 //   npm run leaks -- --backend redis,etcd         only these
 import { Effect } from "effect"
-import { grounds } from "../test/leaks/ground.ts"
-import { manyLeases, outage } from "../test/leaks/load.ts"
-import { measure } from "../test/leaks/measure.ts"
-import { isInstalled } from "../test/servers/ServerProcess.ts"
+import { grounds } from "../test/stress/leaks/ground.ts"
+import { manyLeases, outage } from "../test/stress/leaks/load.ts"
+import { measure } from "../test/stress/leaks/measure.ts"
+import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
 const main = async (): Promise<number> => {

@@ -3,13 +3,13 @@
  *
  *   npm run lowest       the oldest of each peer: the package is compiled against it, and what the peer is for is tested
  *   npm run newest       whatever is newest today, of drivers, Effect and Node.js: the whole suite
- *   npm run lowest -- test/layers/Redis.test.ts …        only these
+ *   npm run lowest -- test/backends/redis/Redis.test.ts …        only these
  */
 import { execFileSync } from "node:child_process"
 import { chmodSync, cpSync, existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { supported } from "../src/layers/internal/drivers/versions.ts"
+import { supported } from "../src/backends/support/drivers/versions.ts"
 
 /** The tests of what a peer is for; of one that is not here, all of them. */
 const testsOf: Readonly<Record<string, RegExp>> = {
@@ -53,7 +53,7 @@ const [, , what, ...only] = process.argv
 const isNewest = what === "newest"
 
 /** What the oldest driver keeps to itself: why a server turned it away. */
-const isUntold = (file: string) => !isNewest && file === "test/layers/Redis.stages.test.ts"
+const isUntold = (file: string) => !isNewest && file === "test/backends/redis/Redis.stages.test.ts"
 
 try {
   const files = execFileSync("git", ["ls-files"], { cwd: root, encoding: "utf8" }).trim().split("\n")
@@ -63,7 +63,7 @@ try {
   }
   const manifest = read("package.json")
   const { packages } = read("package-lock.json")
-  const tests = new Set(["test/package.test.ts"])
+  const tests = new Set(["test/repo/package.test.ts"])
   const oldest: Readonly<Record<string, string>> = {
     effect: manifest.peerDependencies.effect.replace("^", ""),
     ...Object.fromEntries(Object.entries(supported).map(([name, { oldest }]) => [name, oldest]))

@@ -19,12 +19,10 @@ interface Server {
 }
 
 const onRedis = [
-  "test/layers/Redis",
-  "test/layers/Redlock",
-  "test/layers/internal/redis",
-  "test/layers/internal/redlock"
+  "test/backends/redis",
+  "test/backends/redlock"
 ]
-const inSql = ["test/layers/Sql", "test/layers/internal/sql"]
+const inSql = ["test/backends/sql"]
 
 const servers: Readonly<Record<string, Server>> = {
   redis: {

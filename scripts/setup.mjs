@@ -182,7 +182,7 @@ const installServers = () => {
   }
 }
 
-/** Too heavy for every set-up. Each has a folder of its own, where test/servers looks for it. */
+/** Too heavy for every set-up. Each has a folder of its own, where test/support/servers looks for it. */
 const stores = [
   { program: "minio", conda: "minio-server" },
   { program: "weed", conda: "seaweedfs" },
@@ -265,8 +265,8 @@ const needs = {
   servers: [dependencies, () => releasedVersions(true), installServers, installStores],
   site: [dependencies, dependenciesOf("site")],
   browser: [dependencies, dependenciesOf("site"), installBrowser],
-  release: [dependencies, dependenciesOf("release"), installServers, installStores],
-  runtimes: [dependencies, dependenciesOf("release"), dependenciesOf("release/runtimes")]
+  release: [dependencies, dependenciesOf("scripts/release"), installServers, installStores],
+  runtimes: [dependencies, dependenciesOf("scripts/release"), dependenciesOf("scripts/release/runtimes")]
 }
 
 try {

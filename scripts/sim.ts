@@ -9,8 +9,8 @@
 //   npm run sim -- --seed 279 --mix clocks        one history, in words
 //       [--processes 3] [--rounds 3]
 import { availableParallelism } from "node:os"
-import { type Failed, Histories, type Piece } from "../test/simulation/histories.ts"
-import { historyOf, reportOf, worlds } from "../test/simulation/worlds.ts"
+import { type Failed, Histories, type Piece } from "../test/stress/simulation/histories.ts"
+import { historyOf, reportOf, worlds } from "../test/stress/simulation/worlds.ts"
 import { flagsOf } from "./flags.ts"
 
 interface Work {

@@ -1,5 +1,5 @@
 // `npm run ticks`: a job by the calendar on three machines, of which one is killed, told to end or stopped at each tick.
-// Or all are replaced during a run, or are down over a tick; see test/ticks. Every tick has to be done, and none again once
+// Or all are replaced during a run, or are down over a tick; see test/stress/ticks. Every tick has to be done, and none again once
 // the lock's record says that its run has ended.
 //
 //   npm run ticks                          about 20 minutes: 30 rounds of each of the first four faults, 10 of the others
@@ -9,10 +9,10 @@
 //   npm run ticks -- --seed S              the same faults in the same order
 //       [--rounds 30] [--jobs 1]           jobs that share the rounds of a backend, side by side
 import { Cause, Effect, Exit } from "effect"
-import { isInstalled } from "../test/servers/ServerProcess.ts"
-import { aimed, faults, showReport } from "../test/ticks/report.ts"
-import { trial } from "../test/ticks/trial.ts"
-import { furtherGrounds, grounds } from "../test/torture/arenas.ts"
+import { aimed, faults, showReport } from "../test/stress/ticks/report.ts"
+import { trial } from "../test/stress/ticks/trial.ts"
+import { furtherGrounds, grounds } from "../test/stress/torture/arenas.ts"
+import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
 const known = ["redis", "postgresql", "file"]

@@ -1,4 +1,4 @@
-// `npm run topologies`: a fenced counter under one lock, in Redis as people run it; see test/topologies.
+// `npm run topologies`: a fenced counter under one lock, in Redis as people run it; see test/stress/topologies.
 //
 //   npm run topologies                            every topology with three seeds and two ttls, and the control
 //   npm run topologies -- --topology failover     only these
@@ -7,10 +7,10 @@
 import { NodeServices } from "@effect/platform-node"
 import { Effect, Layer, Logger } from "effect"
 import { execFileSync } from "node:child_process"
-import { isInstalled } from "../test/servers/ServerProcess.ts"
-import { showOutcomes } from "../test/topologies/report.ts"
-import { topologies } from "../test/topologies/topologies.ts"
-import { faultsOf, programs, run, type Trial } from "../test/topologies/trial.ts"
+import { showOutcomes } from "../test/stress/topologies/report.ts"
+import { topologies } from "../test/stress/topologies/topologies.ts"
+import { faultsOf, programs, run, type Trial } from "../test/stress/topologies/trial.ts"
+import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
 const main = async (): Promise<number> => {

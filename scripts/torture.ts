@@ -1,4 +1,4 @@
-// `npm run torture`: real processes on real servers, under faults; see test/torture.
+// `npm run torture`: real processes on real servers, under faults; see test/stress/torture.
 //
 //   npm run torture -- --short                    as in `npm run test:full`: every backend at once, less than a minute
 //   npm run torture -- --seconds 600              longer, with more of everything
@@ -12,13 +12,13 @@
 //       [--workers 3] [--keys 4]
 import { Effect } from "effect"
 import { isEarly, released } from "../test/released/versions.ts"
-import { isInstalled } from "../test/servers/ServerProcess.ts"
-import { stores } from "../test/servers/stores.ts"
-import { furtherGrounds, type Ground, grounds, separateGrounds } from "../test/torture/arenas.ts"
-import { flaws } from "../test/torture/messages.ts"
-import { showProgress, showReplay, showReport } from "../test/torture/report.ts"
-import { shortRun } from "../test/torture/shortRun.ts"
-import { type Progress, torture } from "../test/torture/torture.ts"
+import { furtherGrounds, type Ground, grounds, separateGrounds } from "../test/stress/torture/arenas.ts"
+import { flaws } from "../test/stress/torture/messages.ts"
+import { showProgress, showReplay, showReport } from "../test/stress/torture/report.ts"
+import { shortRun } from "../test/stress/torture/shortRun.ts"
+import { type Progress, torture } from "../test/stress/torture/torture.ts"
+import { isInstalled } from "../test/support/servers/ServerProcess.ts"
+import { stores } from "../test/support/servers/stores.ts"
 import { flagsOf } from "./flags.ts"
 
 const main = async (): Promise<number> => {

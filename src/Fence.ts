@@ -14,7 +14,7 @@ import { NodeInspectSymbol } from "effect/Inspectable"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
-import * as Conditional from "./internal/conditionalFence.ts"
+import * as Conditional from "./internal/fence/conditional.ts"
 import {
   type FenceRejected,
   type FenceUnavailable,
@@ -23,12 +23,12 @@ import {
   of,
   reject,
   type Token
-} from "./internal/fencingToken.ts"
+} from "./internal/fence/token.ts"
 import type { Lease } from "./Lease.ts"
 import { shown } from "./LockError.ts"
 
-export type { ClaimedValue, ConditionalStore, Stored } from "./internal/conditionalFence.ts"
-export { FenceRejected, FenceUnavailable, isLater, isSame, of, reject, Token } from "./internal/fencingToken.ts"
+export type { ClaimedValue, ConditionalStore, Stored } from "./internal/fence/conditional.ts"
+export { FenceRejected, FenceUnavailable, isLater, isSame, of, reject, Token } from "./internal/fence/token.ts"
 
 /**
  * The register was unreachable, or its own transaction failed. `cause` is its client's error.

@@ -8,7 +8,7 @@ import * as Duration from "effect/Duration"
 import { NodeInspectSymbol } from "effect/Inspectable"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { inWords, isReading, Part, shared, sumsOf } from "./LockPart.ts"
+import { inWords, isReading, Part, shared, sumsOf } from "./internal/contract/parts.ts"
 
 /**
  * One holder of a lock.

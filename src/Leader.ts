@@ -20,9 +20,16 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import * as SubscriptionRef from "effect/SubscriptionRef"
 import * as Holder from "./Holder.ts"
-import { type Election, isEndOf, keyForLog, leadForever, leadUntilDone, logLeaving } from "./internal/leaderElection.ts"
-import { checkRequest } from "./internal/request.ts"
-import { loggerFor } from "./internal/telemetry.ts"
+import {
+  type Election,
+  isEndOf,
+  keyForLog,
+  leadForever,
+  leadUntilDone,
+  logLeaving
+} from "./internal/leader/election.ts"
+import { checkRequest } from "./internal/lock/request.ts"
+import { loggerFor } from "./internal/lock/telemetry.ts"
 import { type Lease, monotonic } from "./Lease.ts"
 import * as Lock from "./Lock.ts"
 import { LockBackend } from "./LockBackend.ts"

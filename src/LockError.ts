@@ -9,7 +9,7 @@ import { NodeInspectSymbol } from "effect/Inspectable"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Holder from "./Holder.ts"
-import { shared } from "./LockPart.ts"
+import { shared } from "./internal/contract/parts.ts"
 
 /**
  * What `console.error` and `Effect.logError` print for an error. By default they print its JSON, which has no message.

@@ -7,7 +7,7 @@ import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { Holder, rounded } from "./Holder.ts"
-import { inWords, isReading, mostPermits, Part, shared, whole } from "./LockPart.ts"
+import { inWords, isReading, mostPermits, Part, shared, whole } from "./internal/contract/parts.ts"
 
 /**
  * A waiter that the server knows. What the backend does not store about it is `None`.

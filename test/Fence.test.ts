@@ -4,9 +4,9 @@ import { Cause, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effec
 import { Fence, Job, Leader, type Lease, type LockLost, withLock } from "effect-lock"
 import * as MemoryLock from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { backend, start } from "./backends.ts"
 import { conditionalStore, type Way } from "./fences/conditionalStore.ts"
 import { leaseWith } from "./fences/leases.ts"
+import { backend, start } from "./support/stubBackend.ts"
 
 /** A backend, a register, and what raises the register behind everybody's back. */
 const ground = Effect.gen(function*() {

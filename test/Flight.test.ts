@@ -4,7 +4,7 @@ import { Context, Effect, Exit, Fiber, Option, Tracer } from "effect"
 import { Flight, Lock, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { start } from "./backends.ts"
+import { start } from "./support/stubBackend.ts"
 
 /** Some processes that share a cache and compute for a second. */
 const processes = (

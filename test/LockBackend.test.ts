@@ -3,8 +3,8 @@ import { Context, Duration, Effect, Exit, Fiber, Layer, Option, Scope, Stream } 
 import { Lock, LockBackend, LockBackendError, withLock, withLockIfAvailable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { BackendState } from "../src/internal/backendState.ts"
-import { backend, type Service, start } from "./backends.ts"
+import { BackendState } from "../src/internal/lock/backendState.ts"
+import { backend, type Service, start } from "./support/stubBackend.ts"
 
 const misconfigured = (error: { readonly _tag: string }): string => {
   assert.instanceOf(error, LockBackendError)
@@ -116,7 +116,7 @@ describe("a service that a second copy of the package already uses, as after a r
     it.effect(`is refused by ${name}, which says how to mend it, and nothing is sent`, () =>
       Effect.gen(function*() {
         // With a query, the file is loaded anew.
-        const specifier = "../src/internal/backendState.ts?again"
+        const specifier = "../src/internal/lock/backendState.ts?again"
         const second: { BackendState: typeof BackendState } = yield* Effect.promise(() => import(specifier))
         const { provide, sent, service } = yield* backend()
         second.BackendState.of(service, "acquire")

@@ -11,11 +11,11 @@ import {
 } from "effect-lock"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { invalidKey, invalidNamespace } from "../src/LockName.ts"
+import { invalidKey, invalidNamespace } from "../src/internal/contract/names.ts"
+import type { Warn } from "../src/internal/contract/optionWarnings.ts"
 import { defaultSchedule, fullJitter, isBlind, optionNames, resolve, resolveDuration } from "../src/LockOptions.ts"
-import type { Warn } from "../src/LockWarning.ts"
-import { backend } from "./backends.ts"
-import { logged } from "./messages/Said.ts"
+import { logged } from "./repo/messages/Said.ts"
+import { backend } from "./support/stubBackend.ts"
 
 const limits = { minTtl: 100, granularity: 0 }
 

@@ -3,10 +3,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { ConfigProvider, Effect, type Layer, Option, Redacted } from "effect"
 import { Lock, LockBackend, type LockBackendError, withLock, withLockIfAvailable } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { deafPort } from "./servers/deafPort.ts"
-import { redisServer } from "./servers/RedisServer.ts"
-import { isInstalled } from "./servers/ServerProcess.ts"
-import { urls } from "./servers/urls.ts"
+import { deafPort } from "./support/servers/deafPort.ts"
+import { redisServer } from "./support/servers/RedisServer.ts"
+import { isInstalled } from "./support/servers/ServerProcess.ts"
+import { urls } from "./support/servers/urls.ts"
 
 type Locks = Layer.Layer<LockBackend, LockBackendError>
 

@@ -1,6 +1,6 @@
 /** At a distance, all contestants reach a server through the same relay. */
 import { Effect, type Scope } from "effect"
-import { type Relay, relay, relayedUrl, type RelayOptions } from "../../test/servers/relay.ts"
+import { type Relay, relay, relayedUrl, type RelayOptions } from "../../test/support/servers/relay.ts"
 import type { Place } from "./Contestant.ts"
 import { fineTimer } from "./fineTimer.ts"
 

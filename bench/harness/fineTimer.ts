@@ -4,7 +4,7 @@
  * Node's timers count whole milliseconds, and spinning would take a core from the contestants. So the last stretch is
  * slept in short naps of the whole thread, and between two of them the sockets are read.
  */
-import type { Timer } from "../../test/servers/relay.ts"
+import type { Timer } from "../../test/support/servers/relay.ts"
 
 /** Milliseconds before its time from which a call is no longer left to Node's timers. */
 const lastStretch = 2

@@ -1,6 +1,6 @@
 /** Counts what goes to an HTTP server and back: bytes of the whole exchange, headers included. */
 import { Effect, type Scope } from "effect"
-import { relayedUrl } from "../../test/servers/relay.ts"
+import { relayedUrl } from "../../test/support/servers/relay.ts"
 
 export interface Traffic {
   readonly requests: number

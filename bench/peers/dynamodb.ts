@@ -1,5 +1,5 @@
 import { promisify } from "node:util"
-import { awsOptions } from "../../test/servers/stores.ts"
+import { awsOptions } from "../../test/support/servers/stores.ts"
 import { type Contestant, looping, type Place } from "../harness/Contestant.ts"
 import { ttl } from "./redis.ts"
 

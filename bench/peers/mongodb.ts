@@ -1,4 +1,4 @@
-import { mongoAdmin } from "../../test/servers/stores.ts"
+import { mongoAdmin } from "../../test/support/servers/stores.ts"
 import { type Contestant, looping, type Place, polling } from "../harness/Contestant.ts"
 
 const open = async ({ port = 0 }: Place) => {

@@ -1,6 +1,6 @@
 /** What a free lock, or a free permit, sends to its server. A count, so the machine does not matter. */
 import { Effect } from "effect"
-import type { Direction } from "../../test/servers/relay.ts"
+import type { Direction } from "../../test/support/servers/relay.ts"
 import type { Contestant, Place } from "../harness/Contestant.ts"
 import { relayed } from "../harness/distance.ts"
 import { ownKey } from "../harness/ownKey.ts"

@@ -1,7 +1,7 @@
 /** Where users are: effect-lock as it comes beside its peers, with servers that are 1 ms and 20 ms away. */
 import { Effect, type Scope } from "effect"
-import { postgresProgram, postgresServer } from "../../test/servers/PostgresServer.ts"
-import { redisServer } from "../../test/servers/RedisServer.ts"
+import { postgresProgram, postgresServer } from "../../test/support/servers/PostgresServer.ts"
+import { redisServer } from "../../test/support/servers/RedisServer.ts"
 import type { Place } from "../harness/Contestant.ts"
 import { distances, relayed, roundTripOf } from "../harness/distance.ts"
 import type { Effort } from "../harness/Effort.ts"

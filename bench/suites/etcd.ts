@@ -1,5 +1,5 @@
 import { Effect } from "effect"
-import { etcdServer } from "../../test/servers/EtcdServer.ts"
+import { etcdServer } from "../../test/support/servers/EtcdServer.ts"
 import { atDistance } from "../harness/distance.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"

@@ -1,5 +1,5 @@
 import { Effect } from "effect"
-import { memcachedServer } from "../../test/servers/MemcachedServer.ts"
+import { memcachedServer } from "../../test/support/servers/MemcachedServer.ts"
 import { atDistance } from "../harness/distance.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"

@@ -1,5 +1,5 @@
 import { Effect } from "effect"
-import { postgresProgram, postgresServer } from "../../test/servers/PostgresServer.ts"
+import { postgresProgram, postgresServer } from "../../test/support/servers/PostgresServer.ts"
 import { atDistance } from "../harness/distance.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"

@@ -1,6 +1,6 @@
 import { Effect } from "effect"
 import { Redis } from "ioredis"
-import { redisServer } from "../../test/servers/RedisServer.ts"
+import { redisServer } from "../../test/support/servers/RedisServer.ts"
 import { atDistance } from "../harness/distance.ts"
 import { crowdTable } from "./crowd.ts"
 import type { Counter } from "./rounds.ts"

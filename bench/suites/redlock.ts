@@ -1,6 +1,6 @@
 import { Effect } from "effect"
-import { redisServer } from "../../test/servers/RedisServer.ts"
-import type { ServerProcess as RunningServer } from "../../test/servers/ServerProcess.ts"
+import { redisServer } from "../../test/support/servers/RedisServer.ts"
+import type { ServerProcess as RunningServer } from "../../test/support/servers/ServerProcess.ts"
 import { atDistance } from "../harness/distance.ts"
 import { start } from "../harness/fork.ts"
 import { exactly } from "../harness/statistics.ts"

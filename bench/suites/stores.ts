@@ -1,7 +1,7 @@
 /** S3, DynamoDB, MongoDB and NATS: the requests of a free lock, beside those of other libraries. */
 import { Effect } from "effect"
-import { isInstalled } from "../../test/servers/ServerProcess.ts"
-import { dynalite, minio, mongodb, nats } from "../../test/servers/stores.ts"
+import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
+import { dynalite, minio, mongodb, nats } from "../../test/support/servers/stores.ts"
 import { oursAt } from "../contestants/stores.ts"
 import type { Row, Table } from "../harness/Table.ts"
 import { httpRequestsIn } from "../harness/traffic.ts"

@@ -1,7 +1,7 @@
 /** Constructors for flags, so that all subcommands parse them the same way. */
 import * as Flag from "effect/cli/Flag"
 import * as Option from "effect/Option"
-import { durationOf } from "../urls/optionValues.ts"
+import { durationOf } from "../internal/urls/optionValues.ts"
 
 /** A duration. The unit is required, because some tools read a bare number as seconds and others as milliseconds. */
 export const duration = (name: string, description: string) =>

@@ -4,7 +4,7 @@
 import * as DateTime from "effect/DateTime"
 import * as Option from "effect/Option"
 import { format, type Holder, rounded } from "../Holder.ts"
-import { inWords, mostInspected, shared, summaryOf } from "../LockPart.ts"
+import { inWords, mostInspected, shared, summaryOf } from "../internal/contract/parts.ts"
 import * as Status from "../Status.ts"
 
 // Anyone could have written this text, and a control character could overwrite the previous line.

@@ -4,9 +4,9 @@
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { isRecordKey } from "../internal/jobFormat.ts"
+import { invalidNamespace } from "../internal/contract/names.ts"
+import { isRecordKey } from "../internal/job/format.ts"
 import { LockBackend } from "../LockBackend.ts"
-import { invalidNamespace } from "../LockName.ts"
 import { type Selection, whereIn } from "./backendFlags.ts"
 import { printError } from "./output.ts"
 import { operands, printed } from "./shellCommands.ts"

@@ -8,13 +8,13 @@ import type * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Scope from "effect/Scope"
+import * as Requests from "../backends/records/clients/requests.ts"
+import * as StoreLayer from "../backends/records/clients/storeLayer.ts"
+import * as Lapses from "../backends/support/credentialLapses.ts"
+import { azureBlob } from "../backends/support/drivers/azureBlob.ts"
+import { type ConfigDefaults, fromConfig, misconfigured } from "../backends/support/layerOptions.ts"
 import { LockBackend } from "../LockBackend.ts"
 import type { LockBackendError } from "../LockError.ts"
-import * as Requests from "./internal/clients/requests.ts"
-import * as StoreLayer from "./internal/clients/storeLayer.ts"
-import * as Lapses from "./internal/credentialLapses.ts"
-import { azureBlob } from "./internal/drivers/azureBlob.ts"
-import { type ConfigDefaults, fromConfig, misconfigured } from "./internal/layerOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options

@@ -9,13 +9,13 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Redis from "effect/persistence/Redis"
 import type * as Scope from "effect/Scope"
+import { backend, implementation, open as openOn } from "../backends/redis/backend.ts"
+import { connect } from "../backends/redis/effectRedis.ts"
+import type * as Operations from "../backends/redis/operations.ts"
+import { build, checkNames, type ConfigDefaults, fromConfig } from "../backends/support/layerOptions.ts"
 import * as LockBackend from "../LockBackend.ts"
 import type { LockBackendError, Misconfigured } from "../LockError.ts"
 import type * as LockOptions from "../LockOptions.ts"
-import { build, checkNames, type ConfigDefaults, fromConfig } from "./internal/layerOptions.ts"
-import { backend, implementation, open as openOn } from "./internal/redis/backend.ts"
-import { connect } from "./internal/redis/effectRedis.ts"
-import type * as Operations from "./internal/redis/operations.ts"
 
 // -----------------------------------------------------------------------------
 // options

@@ -13,19 +13,16 @@ import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import * as LockBackend from "../LockBackend.ts"
-import type { LockBackendError, Misconfigured } from "../LockError.ts"
-import type * as LockOptions from "../LockOptions.ts"
-import { unapplied } from "./internal/errorOutcome.ts"
-import { acquire } from "./internal/etcd/acquire.ts"
-import { type EtcdFailure, reasonOf } from "./internal/etcd/errors.ts"
-import { type Gateway, make as makeGateway, within } from "./internal/etcd/gateway.ts"
-import { keyOf, nameOf, namesOf, read, rootPrefix } from "./internal/etcd/record.ts"
-import { breakLock, release, renew } from "./internal/etcd/renewAndRelease.ts"
-import * as Requests from "./internal/etcd/requests.ts"
-import type { Etcd } from "./internal/etcd/state.ts"
-import { makeClient } from "./internal/etcd/tls.ts"
-import { awaitTurn } from "./internal/etcd/watch.ts"
+import { acquire } from "../backends/etcd/acquire.ts"
+import { type EtcdFailure, reasonOf } from "../backends/etcd/errors.ts"
+import { type Gateway, make as makeGateway, within } from "../backends/etcd/gateway.ts"
+import { keyOf, nameOf, namesOf, read, rootPrefix } from "../backends/etcd/record.ts"
+import { breakLock, release, renew } from "../backends/etcd/renewAndRelease.ts"
+import * as Requests from "../backends/etcd/requests.ts"
+import type { Etcd } from "../backends/etcd/state.ts"
+import { makeClient } from "../backends/etcd/tls.ts"
+import { awaitTurn } from "../backends/etcd/watch.ts"
+import { unapplied } from "../backends/support/errorOutcome.ts"
 import {
   type Backend,
   build,
@@ -40,9 +37,12 @@ import {
   type InnerOperations,
   mergeDefaults,
   misconfigured
-} from "./internal/layerOptions.ts"
-import { tokensPerGrant } from "./internal/tokenBlocks.ts"
-import * as Tombstones from "./internal/tombstones.ts"
+} from "../backends/support/layerOptions.ts"
+import { tokensPerGrant } from "../backends/support/tokenBlocks.ts"
+import * as Tombstones from "../backends/support/tombstones.ts"
+import * as LockBackend from "../LockBackend.ts"
+import type { LockBackendError, Misconfigured } from "../LockError.ts"
+import type * as LockOptions from "../LockOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options

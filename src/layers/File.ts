@@ -3,7 +3,7 @@
  *
  * Provide `FileSystem` and `Path`, for example with `NodeServices.layer` of `@effect/platform-node`.
  *
- * A lock is a directory of generations, each a file created by `link()`. `internal/file/acquire.ts` explains why only
+ * A lock is a directory of generations, each a file created by `link()`. `backends/file/acquire.ts` explains why only
  * one process can win.
  */
 import type * as Config from "effect/Config"
@@ -16,24 +16,20 @@ import * as Path from "effect/Path"
 import * as Result from "effect/Result"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import * as LockBackend from "../LockBackend.ts"
-import { backendError, type LockBackendError, type Misconfigured } from "../LockError.ts"
-import { type LockOptions, resolveDuration } from "../LockOptions.ts"
-import { decode, encode, fileName } from "./internal/encodedName.ts"
-import * as Acquire from "./internal/file/acquire.ts"
-import * as BackgroundCleanup from "./internal/file/backgroundCleanup.ts"
-import * as BlockingCalls from "./internal/file/blockingCalls.ts"
-import * as Directory from "./internal/file/directory.ts"
-import { directoryOf, type FileStore, list, orElseMissing, stamp, within } from "./internal/file/disk.ts"
-import { type FileFailure, reasonOf, unapplied } from "./internal/file/errors.ts"
-import * as Expiry from "./internal/file/expiry.ts"
-import { checkFileSystem } from "./internal/file/fileSystemCheck.ts"
-import * as OwnerQueue from "./internal/file/ownerQueue.ts"
-import * as ProcessIdentity from "./internal/file/processIdentity.ts"
-import * as Prune from "./internal/file/prune.ts"
-import * as RecentlyReleased from "./internal/file/recentlyReleased.ts"
-import * as RenewAndRelease from "./internal/file/renewAndRelease.ts"
-import { awaitTurn } from "./internal/file/watch.ts"
+import * as Acquire from "../backends/file/acquire.ts"
+import * as BackgroundCleanup from "../backends/file/backgroundCleanup.ts"
+import * as BlockingCalls from "../backends/file/blockingCalls.ts"
+import * as Directory from "../backends/file/directory.ts"
+import { directoryOf, type FileStore, list, orElseMissing, stamp, within } from "../backends/file/disk.ts"
+import { type FileFailure, reasonOf, unapplied } from "../backends/file/errors.ts"
+import * as Expiry from "../backends/file/expiry.ts"
+import { checkFileSystem } from "../backends/file/fileSystemCheck.ts"
+import * as OwnerQueue from "../backends/file/ownerQueue.ts"
+import * as ProcessIdentity from "../backends/file/processIdentity.ts"
+import * as Prune from "../backends/file/prune.ts"
+import * as RecentlyReleased from "../backends/file/recentlyReleased.ts"
+import * as RenewAndRelease from "../backends/file/renewAndRelease.ts"
+import { awaitTurn } from "../backends/file/watch.ts"
 import {
   type Backend,
   build,
@@ -47,11 +43,15 @@ import {
   mergeDefaults,
   misconfigured,
   refuseNames
-} from "./internal/layerOptions.ts"
-import * as Observations from "./internal/observations.ts"
-import { warnOfSpelling } from "./internal/spelling.ts"
-import { tokensPerGrant } from "./internal/tokenBlocks.ts"
-import * as Tombstones from "./internal/tombstones.ts"
+} from "../backends/support/layerOptions.ts"
+import * as Observations from "../backends/support/observations.ts"
+import { warnOfSpelling } from "../backends/support/spelling.ts"
+import { tokensPerGrant } from "../backends/support/tokenBlocks.ts"
+import * as Tombstones from "../backends/support/tombstones.ts"
+import { decode, encode, fileName } from "../internal/contract/encodedName.ts"
+import * as LockBackend from "../LockBackend.ts"
+import { backendError, type LockBackendError, type Misconfigured } from "../LockError.ts"
+import { type LockOptions, resolveDuration } from "../LockOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options

@@ -16,22 +16,19 @@ import * as Result from "effect/Result"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import * as LockBackend from "../LockBackend.ts"
-import { type BackendReason, type LockBackendError, type Misconfigured, shape } from "../LockError.ts"
-import * as LockOptions from "../LockOptions.ts"
-import { acquire } from "./internal/kubernetes/acquire.ts"
-import * as Api from "./internal/kubernetes/api.ts"
-import * as BearerToken from "./internal/kubernetes/bearerToken.ts"
-import { call, read } from "./internal/kubernetes/call.ts"
-import * as Connection from "./internal/kubernetes/connection.ts"
-import * as Expiry from "./internal/kubernetes/expiry.ts"
-import { placeOf } from "./internal/kubernetes/leaseNames.ts"
-import { annotationOf, isOf } from "./internal/kubernetes/readLease.ts"
-import { breakLock, release } from "./internal/kubernetes/release.ts"
-import { renew } from "./internal/kubernetes/renew.ts"
-import * as State from "./internal/kubernetes/state.ts"
-import { awaitTurn } from "./internal/kubernetes/watch.ts"
-import { label, manager } from "./internal/kubernetes/writeLease.ts"
+import { acquire } from "../backends/kubernetes/acquire.ts"
+import * as Api from "../backends/kubernetes/api.ts"
+import * as BearerToken from "../backends/kubernetes/bearerToken.ts"
+import { call, read } from "../backends/kubernetes/call.ts"
+import * as Connection from "../backends/kubernetes/connection.ts"
+import * as Expiry from "../backends/kubernetes/expiry.ts"
+import { placeOf } from "../backends/kubernetes/leaseNames.ts"
+import { annotationOf, isOf } from "../backends/kubernetes/readLease.ts"
+import { breakLock, release } from "../backends/kubernetes/release.ts"
+import { renew } from "../backends/kubernetes/renew.ts"
+import * as State from "../backends/kubernetes/state.ts"
+import { awaitTurn } from "../backends/kubernetes/watch.ts"
+import { label, manager } from "../backends/kubernetes/writeLease.ts"
 import {
   type Backend,
   build,
@@ -48,8 +45,11 @@ import {
   mergeDefaults,
   misconfigured,
   refused
-} from "./internal/layerOptions.ts"
-import { tokensPerGrant } from "./internal/tokenBlocks.ts"
+} from "../backends/support/layerOptions.ts"
+import { tokensPerGrant } from "../backends/support/tokenBlocks.ts"
+import * as LockBackend from "../LockBackend.ts"
+import { type BackendReason, type LockBackendError, type Misconfigured, shape } from "../LockError.ts"
+import * as LockOptions from "../LockOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options

@@ -12,9 +12,10 @@ import { identity } from "effect/Function"
 import * as Layer from "effect/Layer"
 import type * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
-import * as LockBackend from "../LockBackend.ts"
-import type { BackendReason, LockBackendError, Misconfigured } from "../LockError.ts"
-import type * as LockOptions from "../LockOptions.ts"
+import * as Address from "../backends/memcached/address.ts"
+import type { Locks } from "../backends/memcached/commands.ts"
+import * as Connection from "../backends/memcached/connection.ts"
+import * as Operations from "../backends/memcached/operations.ts"
 import {
   type Backend,
   build,
@@ -24,11 +25,10 @@ import {
   type ConfigDefaults,
   fromConfig,
   type InnerOperations
-} from "./internal/layerOptions.ts"
-import * as Address from "./internal/memcached/address.ts"
-import type { Locks } from "./internal/memcached/commands.ts"
-import * as Connection from "./internal/memcached/connection.ts"
-import * as Operations from "./internal/memcached/operations.ts"
+} from "../backends/support/layerOptions.ts"
+import * as LockBackend from "../LockBackend.ts"
+import type { BackendReason, LockBackendError, Misconfigured } from "../LockError.ts"
+import type * as LockOptions from "../LockOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options

@@ -1,7 +1,7 @@
 /**
  * Locks on a majority of independent Redis masters (Redlock), with a fencing token that a majority has accepted.
  *
- * The algorithm starts at `internal/redlock/quorum.ts` and does not depend on Redis. `internal/redlock/scripts.ts` is
+ * The algorithm starts at `backends/redlock/quorum.ts` and does not depend on Redis. `backends/redlock/scripts.ts` is
  * what each master runs.
  */
 import type * as Config from "effect/Config"
@@ -13,9 +13,11 @@ import type * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import * as LockBackend from "../LockBackend.ts"
-import { type BackendReason, invalid, type LockBackendError, type Misconfigured } from "../LockError.ts"
-import * as LockOptions from "../LockOptions.ts"
+import * as Acquire from "../backends/redlock/acquire.ts"
+import { tokensPerGrant } from "../backends/redlock/node.ts"
+import * as Nodes from "../backends/redlock/nodeOptions.ts"
+import * as Quorum from "../backends/redlock/quorum.ts"
+import * as RenewAndRelease from "../backends/redlock/renewAndRelease.ts"
 import {
   type Backend,
   build,
@@ -26,12 +28,10 @@ import {
   type InnerOperations,
   mergeDefaults,
   misconfigured
-} from "./internal/layerOptions.ts"
-import * as Acquire from "./internal/redlock/acquire.ts"
-import { tokensPerGrant } from "./internal/redlock/node.ts"
-import * as Nodes from "./internal/redlock/nodeOptions.ts"
-import * as Quorum from "./internal/redlock/quorum.ts"
-import * as RenewAndRelease from "./internal/redlock/renewAndRelease.ts"
+} from "../backends/support/layerOptions.ts"
+import * as LockBackend from "../LockBackend.ts"
+import { type BackendReason, invalid, type LockBackendError, type Misconfigured } from "../LockError.ts"
+import * as LockOptions from "../LockOptions.ts"
 
 // -----------------------------------------------------------------------------
 // options
@@ -99,7 +99,7 @@ export interface ConfigOptions extends Omit<Options, "nodes" | "defaults"> {
   readonly defaults?: ConfigDefaults | undefined
 }
 
-export { QuorumNotReached } from "./internal/redlock/errors.ts"
+export { QuorumNotReached } from "../backends/redlock/errors.ts"
 
 // -----------------------------------------------------------------------------
 // layers

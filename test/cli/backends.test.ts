@@ -1,8 +1,8 @@
 /** The command line as it is shipped, on every backend: what is bundled with it has to work there. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { urls } from "../servers/urls.ts"
-import { sized } from "../size.ts"
+import { urls } from "../support/servers/urls.ts"
+import { sized } from "../support/size.ts"
 import { effectLock, run, until } from "./commandLine.ts"
 
 describe("locks by the URL of", { concurrent: true }, () => {

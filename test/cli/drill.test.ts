@@ -2,11 +2,11 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, readFileSync } from "node:fs"
-import { redisBalancer } from "../servers/RedisBalancer.ts"
-import { redisPair } from "../servers/RedisPair.ts"
-import { redisServer } from "../servers/RedisServer.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
-import { sized } from "../size.ts"
+import { redisBalancer } from "../support/servers/RedisBalancer.ts"
+import { redisPair } from "../support/servers/RedisPair.ts"
+import { redisServer } from "../support/servers/RedisServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { sized } from "../support/size.ts"
 import { effectLock, folder, until } from "./commandLine.ts"
 
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })

@@ -4,8 +4,8 @@ import { Effect, Redacted } from "effect"
 import { withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { writeFileSync } from "node:fs"
-import { redisServer } from "../servers/RedisServer.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
+import { redisServer } from "../support/servers/RedisServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { effectLock, files, folder, program, quoted, run, start, until } from "./commandLine.ts"
 
 /** Somebody holds a lock; who, and where. */

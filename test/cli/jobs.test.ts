@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Layer, Logger, Schedule } from "effect"
 import { Job } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { settableClock } from "../torture/workerFaults.ts"
+import { settableClock } from "../stress/torture/workerFaults.ts"
 import { files, run, until } from "./commandLine.ts"
 
 // Tomorrow, because files expire by the clock of whoever reads them.

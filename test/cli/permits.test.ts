@@ -1,8 +1,8 @@
 /** `run --permits` and `run --read`, and what `inspect`, `list` and `break` say of their parts. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { redisServer } from "../servers/RedisServer.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
+import { redisServer } from "../support/servers/RedisServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { effectLock, files, run, until } from "./commandLine.ts"
 
 /** A command that runs under its part until its input has a line. */

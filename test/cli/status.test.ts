@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { mostAsked, withStatus } from "../../src/cli/statuses.ts"
-import { backend, hold, unreachable } from "../backends.ts"
-import { isInstalled, start, verbsWithin } from "../layers/internal/redis/redisLocks.ts"
+import { isInstalled, start, verbsWithin } from "../backends/redis/redisLocks.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 import { run } from "./commandLine.ts"
 
 const budget = Duration.minutes(1)

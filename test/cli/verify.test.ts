@@ -1,10 +1,10 @@
 /** `verify` on a real server, and on two that take themselves for one. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { redisBalancer } from "../servers/RedisBalancer.ts"
-import { redisServer } from "../servers/RedisServer.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
-import { sized } from "../size.ts"
+import { redisBalancer } from "../support/servers/RedisBalancer.ts"
+import { redisServer } from "../support/servers/RedisServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { sized } from "../support/size.ts"
 import { run } from "./commandLine.ts"
 
 // More than a minute, in which leases end.

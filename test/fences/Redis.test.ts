@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Fence } from "effect-lock"
 import * as RedisFence from "effect-lock/fences/Redis"
-import { isInstalled, start, until } from "../layers/internal/redis/redisLocks.ts"
-import { slots } from "../servers/RedisServer.ts"
+import { isInstalled, start, until } from "../backends/redis/redisLocks.ts"
+import { slots } from "../support/servers/RedisServer.ts"
 import { leaseWith } from "./leases.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("the fence of a script", () => {

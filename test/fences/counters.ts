@@ -9,7 +9,7 @@ import { HttpClient, HttpClientRequest, HttpServer, HttpServerRequest, HttpServe
 import { SqlClient } from "effect/sql/SqlClient"
 import { Redis } from "ioredis"
 import { createServer } from "node:http"
-import { clientOf, type Open } from "../layers/internal/sql/clients.ts"
+import { clientOf, type Open } from "../backends/sql/clients.ts"
 
 /** What a holder has that has shown its token. */
 export interface Hand {

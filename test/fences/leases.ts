@@ -1,7 +1,7 @@
 /** Leases with the fencing tokens that a test wants, of the backends that it names. */
 import { Effect, Logger, Option } from "effect"
 import { withLock } from "effect-lock"
-import { backend } from "../backends.ts"
+import { backend } from "../support/stubBackend.ts"
 
 /** Each is of another holder, as if its backend had lost its memory in between. */
 export const leaseWith = (value: bigint, name = "redis") =>

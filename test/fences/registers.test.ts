@@ -1,7 +1,7 @@
 /** The rules of a fence, for those that are not in a database. */
 import { Effect } from "effect"
-import { redisServer } from "../servers/RedisServer.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
+import { redisServer } from "../support/servers/RedisServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { inConditionalStore } from "./conditionalStore.ts"
 import { counterOf, inMemory, serveCounter } from "./counters.ts"
 import { keepsTheRules } from "./rules.ts"

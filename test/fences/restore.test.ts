@@ -2,9 +2,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Logger, Option } from "effect"
 import { Fence, LockBackend, withLock } from "effect-lock"
-import { backend } from "../layers/internal/etcd/etcdLocks.ts"
-import { etcdServer, keepEtcd } from "../servers/EtcdServer.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
+import { backend } from "../backends/etcd/etcdLocks.ts"
+import { etcdServer, keepEtcd } from "../support/servers/EtcdServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 
 describe.skipIf(!isInstalled("etcd"))("the fence behind an etcd that was restored", () => {
   it.live("lets one of two holders pass that have the same number", () =>

@@ -5,7 +5,7 @@
 import { Effect } from "effect"
 import * as path from "node:path"
 import { temporaryFolder } from "../../src/cli/drill/temporaryFolder.ts"
-import { type Child, start } from "../process/children.ts"
+import { type Child, start } from "../stress/process/children.ts"
 import { counterOf } from "./counters.ts"
 
 /** When holders show their token. */
@@ -26,7 +26,7 @@ export const crew = Effect.fn(function*(kind: string, place: string, ttl: number
   const counter = yield* counterOf(kind, place)
   const children = yield* Effect.forEach(
     Array.from({ length: processes }),
-    () => start("../fences/worker.ts", [kind, place, directory, String(ttl)]),
+    () => start("./worker.ts", [kind, place, directory, String(ttl)]),
     { concurrency: "unbounded" }
   )
   yield* Effect.forEach(children, (child) => child.expect("ready"))

@@ -2,7 +2,7 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { lasting } from "../servers/lasting.ts"
+import { lasting } from "../support/servers/lasting.ts"
 import { present, released, startVersion } from "./versions.ts"
 
 const started = (folder: string) => lasting(Effect.provide(startVersion(folder), NodeServices.layer))

@@ -7,8 +7,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { copyFileSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { type Change, withChange } from "../simulation/changedSources.ts"
-import { everyNth } from "../size.ts"
+import { type Change, withChange } from "../stress/simulation/changedSources.ts"
+import { everyNth } from "../support/size.ts"
 import { complaintsAbout, complaintsAboutNotes, type Records } from "./records.ts"
 import { places } from "./stores.ts"
 import { present, startVersion } from "./versions.ts"
@@ -24,7 +24,7 @@ interface Mutant extends Change {
 const mutants: ReadonlyArray<Mutant> = [
   {
     name: "an annotation of Kubernetes",
-    file: "layers/internal/kubernetes/readLease.ts",
+    file: "backends/kubernetes/readLease.ts",
     find: `"effect-lock/owner-id"`,
     replace: `"effect-lock/owner"`,
     scheme: "k8s",
@@ -33,7 +33,7 @@ const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "the marker of Cloud Storage",
-    file: "layers/internal/gcs/record.ts",
+    file: "backends/gcs/record.ts",
     find: `"effect-lock"`,
     everywhere: true,
     replace: `"effect-locks"`,
@@ -63,7 +63,7 @@ const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "a key of Redis",
-    file: "layers/internal/redis/keys.ts",
+    file: "backends/redis/keys.ts",
     find: "`lock:${escape(namespace)}:`",
     replace: "`locks:${escape(namespace)}:`",
     scheme: "redis",
@@ -90,7 +90,7 @@ const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "a waiter's reservation in a record",
-    file: "layers/internal/records/record.ts",
+    file: "backends/records/record.ts",
     find: `"draining", "wanted"]`,
     replace: `"draining", "reserved"]`,
     scheme: "nats",
@@ -99,7 +99,7 @@ const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "a waiter's reservation in a database",
-    file: "layers/internal/sql/partList.ts",
+    file: "backends/sql/partList.ts",
     find: "= /^\\|([\\w%-]*) ",
     replace: "= /^#([\\w%-]*) ",
     scheme: "sqlite",
@@ -108,7 +108,7 @@ const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "the set of parts in Redis",
-    file: "layers/internal/redis/partScripts.ts",
+    file: "backends/redis/partScripts.ts",
     find: `":s:"`,
     replace: `":parts:"`,
     scheme: "redis",
@@ -117,7 +117,7 @@ const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "the tick in a job's owner id",
-    file: "internal/jobFormat.ts",
+    file: "internal/job/format.ts",
     find: "job-",
     everywhere: true,
     replace: "tick-",

@@ -1,5 +1,5 @@
 /** What a version is asked by others that have another one: plain data, over the standard streams of `worker.ts`. */
-import type { Part } from "../../src/LockPart.ts"
+import type { Part } from "../../src/internal/contract/parts.ts"
 
 interface OnLock {
   readonly url: string

@@ -4,7 +4,7 @@ import { Context, Effect, Fiber, Layer, Logger, Option, Redacted, Schedule, Scop
 import { type Lease, Lock, LockBackend, Permits } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { Redis as Driver } from "ioredis"
-import { until } from "../layers/internal/redis/redisLocks.ts"
+import { until } from "../backends/redis/redisLocks.ts"
 import { databaseOf } from "./stores.ts"
 import type { Version } from "./versions.ts"
 

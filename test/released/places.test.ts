@@ -2,9 +2,9 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
-import { signLife } from "../../src/layers/internal/redis/placeScripts.ts"
-import { reader } from "../../src/LockPart.ts"
-import { isInstalled, refused, start, until, verbsWithin } from "../layers/internal/redis/redisLocks.ts"
+import { signLife } from "../../src/backends/redis/placeScripts.ts"
+import { reader } from "../../src/internal/contract/parts.ts"
+import { isInstalled, refused, start, until, verbsWithin } from "../backends/redis/redisLocks.ts"
 import { has, released, startVersion } from "./versions.ts"
 
 const queue = "lock::{k}:q"

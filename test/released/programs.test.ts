@@ -1,7 +1,7 @@
 /**
  * Programs that were written for a released version go on working.
  *
- * What a page or an example still shows as it was is left to `test/documentation.test.ts` and `test/examples.test.ts`, which
+ * What a page or an example still shows as it was is left to `test/repo/documentation.test.ts` and `test/repo/examples.test.ts`, which
  * run it anyway.
  */
 import { assert, describe, it } from "@effect/vitest"
@@ -9,9 +9,9 @@ import { Effect } from "effect"
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { type CodeBlock, complaintsAbout } from "../documentation/CodeBlock.ts"
-import { complaintsAboutTurns, firstProgramOf } from "../documentation/firstProgram.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
+import { type CodeBlock, complaintsAbout } from "../repo/documentation/CodeBlock.ts"
+import { complaintsAboutTurns, firstProgramOf } from "../repo/documentation/firstProgram.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { freeze, frozenIn, isRun, programsOf } from "./programs.ts"
 import { usesOf } from "./uses.ts"
 import { released } from "./versions.ts"
@@ -52,7 +52,7 @@ const assertNone = (complaints: ReadonlyArray<string>) => {
 describe("programs written for a released version", () => {
   it("are there", () => assert.isNotEmpty(frozen))
 
-  // All in one go, as in test/documentation.test.ts.
+  // All in one go, as in test/repo/documentation.test.ts.
   it("compile, run and print what they say", async () => {
     const firsts = frozen.flatMap(({ first }) => first.map(({ program }) => program))
     const all = [...firsts, ...frozen.flatMap(({ others }) => others.map(withoutNames))]

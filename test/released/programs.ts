@@ -5,11 +5,11 @@
  * - `programs.md`: the programs of its pages, doc comments and examples, each under the place where it was.
  * - `uses.md`: programs that use all that it exports.
  */
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs"
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { blocksOf, type CodeBlock, isWhole } from "../documentation/CodeBlock.ts"
-import { firstProgramOf } from "../documentation/firstProgram.ts"
-import { codeOf, filesIn } from "../documentation/pages.ts"
+import { blocksOf, type CodeBlock, isWhole } from "../repo/documentation/CodeBlock.ts"
+import { firstProgramOf } from "../repo/documentation/firstProgram.ts"
+import { codeOf, filesIn } from "../repo/documentation/pages.ts"
 import { usesOf } from "./uses.ts"
 
 /**
@@ -28,7 +28,9 @@ export const freeze = (checkout: string, folder: string): void => {
   mkdirSync(folder, { recursive: true })
   const programs = programsOf(checkout).map((block) => [`${block.file}:${block.line}`, block] as const)
   write("programs.md", `The programs that ${version} shows`, programs)
-  const uses = usesOf(readFileSync(path.join(checkout, "api.d.txt"), "utf8")).map(([subpath, code]) =>
+  // Older commits have the listing at their root.
+  const listing = ["test/repo", "."].map((folder) => path.join(checkout, folder, "api.d.txt")).find(existsSync)!
+  const uses = usesOf(readFileSync(listing, "utf8")).map(([subpath, code]) =>
     [subpath, { file: "", line: 1, info: "ts", code }] as const
   )
   write("uses.md", `What a program can use of ${version}`, uses)

@@ -1,9 +1,9 @@
 /** The five stores, read and written through their drivers: each record with its name and all of its attributes. */
 import type { AttributeValue } from "@aws-sdk/client-dynamodb"
 import { Effect } from "effect"
-import { isInstalled } from "../servers/ServerProcess.ts"
-import * as Servers from "../servers/stores.ts"
-import { sized } from "../size.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import * as Servers from "../support/servers/stores.ts"
+import { sized } from "../support/size.ts"
 import type { Place, Stored } from "./stores.ts"
 
 type Text = readonly [name: string, text: string]
@@ -85,7 +85,7 @@ const azure = async (port: number): Promise<Access<Text>> => {
   }
 }
 
-/** Whether the tests run on this server. In `npm test` they run on those that every machine has, as in `test/stores`. */
+/** Whether the tests run on this server. In `npm test` they run on those that every machine has, as in `test/backends/records/clients`. */
 export const isTried = (server: Servers.Store): boolean =>
   Servers.presentStores.includes(server) &&
   sized({ whole: true, sample: server === Servers.nats || server === Servers.dynalite })

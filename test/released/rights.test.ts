@@ -20,18 +20,18 @@ import { TestClock } from "effect/testing"
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import type { Part } from "../../src/LockPart.ts"
-import { ask, base64 } from "../layers/internal/etcd/etcdLocks.ts"
-import { fakeApi, grant, observations, processOn, refused } from "../layers/internal/kubernetes/kubernetesLocks.ts"
-import { until, visitor } from "../layers/internal/redis/redisLocks.ts"
-import { locksOn, on, postgresClient } from "../layers/internal/sql/clients.ts"
-import { etcdServer } from "../servers/EtcdServer.ts"
-import { GcsServer, type Method } from "../servers/GcsServer.ts"
-import { kubernetesServer } from "../servers/KubernetesServer.ts"
-import { hasPostgres, postgresServer } from "../servers/PostgresServer.ts"
-import { redisServer } from "../servers/RedisServer.ts"
-import { isInstalled } from "../servers/ServerProcess.ts"
-import * as Stores from "../servers/stores.ts"
+import type { Part } from "../../src/internal/contract/parts.ts"
+import { ask, base64 } from "../backends/etcd/etcdLocks.ts"
+import { fakeApi, grant, observations, processOn, refused } from "../backends/kubernetes/kubernetesLocks.ts"
+import { until, visitor } from "../backends/redis/redisLocks.ts"
+import { locksOn, on, postgresClient } from "../backends/sql/clients.ts"
+import { etcdServer } from "../support/servers/EtcdServer.ts"
+import { GcsServer, type Method } from "../support/servers/GcsServer.ts"
+import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
+import { hasPostgres, postgresServer } from "../support/servers/PostgresServer.ts"
+import { redisServer } from "../support/servers/RedisServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import * as Stores from "../support/servers/stores.ts"
 import { isTried } from "./recordStores.ts"
 import { freeze, frozen, type Page, rightsOf } from "./rights.ts"
 
@@ -83,7 +83,7 @@ const underPolicy = <
 
 interface Backend {
   readonly user: string
-  /** Or the server of a store, whose test is left out where `test/stores` leaves it out. */
+  /** Or the server of a store, whose test is left out where `test/backends/records/clients` leaves it out. */
   readonly isThere: boolean | Stores.Store
   readonly hasParts?: boolean
   readonly start: (rule: string) => Effect.Effect<Make, unknown, Scope.Scope>

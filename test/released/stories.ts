@@ -1,6 +1,6 @@
 /** What happens to a lock in the middle of a deployment, while two versions use it. */
 import { Effect, Fiber, Option, type Scope } from "effect"
-import { type Part, reader } from "../../src/LockPart.ts"
+import { type Part, reader } from "../../src/internal/contract/parts.ts"
 import type { Version } from "./versions.ts"
 
 /** A version as it is told of. */

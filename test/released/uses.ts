@@ -1,11 +1,11 @@
 /**
- * The uses that a program can make of a version, from its `api.d.txt`: every export, every field, what each option takes
+ * The uses that a program can make of a version, from its `test/repo/api.d.txt`: every export, every field, what each option takes
  * and with what each function is called. They are types, so that the compiler says which of them a later version breaks;
  * what that version adds breaks none.
  */
 import * as effect from "effect"
 import type { Node, Statement, TSSignature, TSType } from "oxc-parser"
-import { parse, type Source, visit } from "../architecture/Source.ts"
+import { parse, type Source, visit } from "../repo/api/Source.ts"
 
 /** One export of a version. */
 interface Item {

@@ -3,7 +3,7 @@ import { Deferred, Effect, Stream } from "effect"
 import { existsSync, readdirSync } from "node:fs"
 import { createRequire } from "node:module"
 import * as path from "node:path"
-import { start } from "../process/children.ts"
+import { start } from "../stress/process/children.ts"
 import type { Answers, Asked, Reply } from "./orders.ts"
 
 /** The folder that this version of the package is found from. */
@@ -35,7 +35,7 @@ export interface Version {
 
 /** Starts a process with the version that is found from `folder`. */
 export const startVersion = Effect.fn(function*(folder: string) {
-  const child = yield* start("../released/worker.ts", [folder])
+  const child = yield* start("./worker.ts", [folder])
   yield* child.expect("ready")
   const waiting = new Map<number, (reply: Partial<Reply>) => void>()
   yield* child.rest.pipe(

@@ -6,7 +6,7 @@ import * as Memory from "effect-lock/layers/Memory"
 import { BackendLaws } from "effect-lock/testing"
 import { virtualTime } from "effect-lock/testing/vitest"
 import { TestClock } from "effect/testing"
-import { sized } from "../size.ts"
+import { sized } from "../support/size.ts"
 
 const ttl = Duration.seconds(1)
 const stall = TestClock.adjust(Duration.times(ttl, 2.5))

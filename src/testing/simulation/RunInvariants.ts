@@ -1,7 +1,7 @@
 /**
  * The invariants of leaders and jobs: two never run at once, and a job does not run again during its cooldown.
  */
-import type { HeldLease } from "../../internal/heldLease.ts"
+import type { HeldLease } from "../../internal/lock/heldLease.ts"
 import * as Lease from "../../Lease.ts"
 import type { Oracles } from "./Invariants.ts"
 import type { Process } from "./Process.ts"

@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { overlapsOf } from "../../../src/cli/drill/checker.ts"
 import type { Hold } from "../../../src/cli/drill/history.ts"
-import { judgeOverlaps } from "../../topologies/trial.ts"
+import { judgeOverlaps } from "../../stress/topologies/trial.ts"
 
 const hold = (id: string, grantedAt: number, endedAt: number | undefined, deadline = 1000): Hold => ({
   id,

@@ -1,0 +1,143 @@
+/**
+ * Acquiring a lock: first a lease, then a transaction that attaches the lock's key to it.
+ *
+ * The two are never sent in parallel, although that would save a round trip. etcd 3.4 persists a lease before it persists
+ * its position in the log. A member that is killed in between replays a transaction that it had refused for lack of that
+ * lease, now finds the lease, and permanently has a lock that no other member knows. So we never create a lease that a
+ * transaction may already have missed.
+ *
+ * Source: `saveIndex` in `mvcc/kvstore_txn.go` and `persistTo` in `lease/lessor.go` of etcd 3.4; since 3.5 both are
+ * written together.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { monotonic } from "../../Lease.ts"
+import type * as LockBackend from "../../LockBackend.ts"
+import { Unreachable } from "../../LockError.ts"
+import { firstToken } from "../support/tokenBlocks.ts"
+import * as Tombstones from "../support/tombstones.ts"
+import { code, type EtcdFailure, isStatus } from "./errors.ts"
+import { type Limits, within } from "./gateway.ts"
+import { leaseId, tombstoneOf, valueOf } from "./record.ts"
+import { confirm, retire, secondsOf } from "./renewAndRelease.ts"
+import * as Requests from "./requests.ts"
+import { type Etcd, remember, rememberLease } from "./state.ts"
+
+/** Takes the lock. If this owner id already holds it, renews it. */
+export const acquire = (
+  etcd: Etcd,
+  request: LockBackend.AcquireRequest
+): Effect.Effect<LockBackend.Acquired | LockBackend.Held, EtcdFailure> =>
+  within(request.budget, (limits) =>
+    Effect.gen(function*() {
+      const { key, ownerId } = request
+      const isReleased = Tombstones.has(etcd.tombstones, ownerId, yield* monotonic)
+      if (isReleased || etcd.contended.has(key)) {
+        const { found } = yield* Requests.get(etcd.gateway, limits, etcd.names.locks + key)
+        if (isReleased || (found !== undefined && found.ownerId !== ownerId)) return held(found)
+      }
+      return yield* Effect.ensuring(
+        attempt(etcd, limits, request),
+        Effect.sync(() => {
+          if (limits.unanswered) remember(etcd.uncertain, ownerId, true)
+        })
+      )
+    }).pipe(
+      Effect.catchIf(
+        (failure) => isStatus(failure, code.notFound),
+        () => Effect.fail(new Unreachable({ detail: "the lease was revoked before it was used" }))
+      )
+    ))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const attempt = (
+  etcd: Etcd,
+  limits: Limits,
+  request: LockBackend.AcquireRequest
+): Effect.Effect<LockBackend.Acquired | LockBackend.Held, EtcdFailure> =>
+  Effect.gen(function*() {
+    const { gateway, names } = etcd
+    const { key, ownerId, ttl } = request
+    const seconds = secondsOf(ttl)
+    const { id: own, kept } = yield* leaseFor(etcd, limits, request)
+    const value = valueOf({ ownerId, since: yield* Clock.currentTimeMillis, metadata: request.metadata })
+    const at = { key: names.locks + key, tombstone: tombstoneOf(names, key, ownerId), lease: own, value }
+    const outcome = yield* Requests.take(gateway, limits, at)
+    if (outcome._tag === "Done") {
+      remember(etcd.contended, key, false)
+      // For a lease that existed before, the keep-alive's ttl counts only if it came from the present leader.
+      const hasWholeTtl = kept !== undefined && kept.seconds >= seconds && (kept.fresh || kept.term === outcome.term)
+      return hasWholeTtl
+        ? acquired(outcome.revision, Duration.seconds(kept.seconds))
+        : yield* replayed(etcd, limits, request, outcome.revision, own)
+    }
+    const { found } = outcome.seen
+    const isOurs = found !== undefined && found.ownerId === ownerId
+    if (isOurs && outcome._tag === "Refused") return yield* replayed(etcd, limits, request, found.revision, found.lease)
+    if (found !== undefined) remember(etcd.contended, key, true)
+    // A caller that will retry keeps its lease. Any other is done with this owner id, and revokes it.
+    if (!request.willWait || outcome._tag !== "Refused") {
+      const { unanswered } = limits
+      etcd.leased.delete(ownerId)
+      yield* Effect.ignore(
+        unanswered
+          ? retire(etcd, limits, { key, ownerId, own, unanswered })
+          : Requests.revoke(gateway, limits, own)
+      )
+    }
+    return held(isOurs ? undefined : found)
+  })
+
+// Keeps the lease of an earlier attempt alive, or creates one. `kept` is `undefined` if the lease is only known to exist.
+const leaseFor = (
+  etcd: Etcd,
+  limits: Limits,
+  { key, ownerId, ttl }: LockBackend.AcquireRequest
+): Effect.Effect<{ readonly id: string; readonly kept: Requests.LeaseTtl | undefined }, EtcdFailure> =>
+  Effect.gen(function*() {
+    const last = etcd.leased.get(ownerId)
+    if (last !== undefined) {
+      const kept = yield* Requests.keepAlive(etcd.gateway, limits, last)
+      if (kept.seconds > 0) return { id: last, kept }
+    }
+    const id = leaseId(etcd.names, key, ownerId, last)
+    // Before the request, whose answer may be lost.
+    rememberLease(etcd, ownerId, id)
+    return { id, kept: yield* Requests.grant(etcd.gateway, limits, id, secondsOf(ttl)) }
+  })
+
+// The owner id already holds the lock, so the attempt acts as a renewal.
+const replayed = (
+  etcd: Etcd,
+  limits: Limits,
+  request: LockBackend.AcquireRequest,
+  revision: string,
+  lease: string
+): Effect.Effect<LockBackend.Acquired | LockBackend.Held, EtcdFailure> =>
+  Effect.suspend(() => {
+    // The lease may be from an earlier attempt, and it is the one that a release must revoke.
+    rememberLease(etcd, request.ownerId, lease)
+    return Effect.map(
+      confirm(etcd, limits, { ...request, revision, lease }),
+      (reply) => reply._tag === "Lost" ? held(undefined) : acquired(revision, reply.grantedTtl)
+    )
+  })
+
+// The handle is the revision that created the key. The lease is remembered, or read from the key.
+const acquired = (revision: string, grantedTtl: Duration.Duration): LockBackend.Acquired => ({
+  _tag: "Acquired",
+  fencingToken: Option.some(firstToken(revision)),
+  handle: revision,
+  grantedTtl
+})
+
+const held = (found: Requests.Seen["found"]): LockBackend.Held => ({
+  _tag: "Held",
+  holders: found === undefined ? [] : [found.holder],
+  retryAfter: Option.none()
+})

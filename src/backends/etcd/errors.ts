@@ -1,0 +1,160 @@
+/**
+ * Translates etcd's errors into the reasons of a `LockBackendError`.
+ *
+ * The gateway answers with gRPC codes. One code covers several situations, which only the text tells apart. etcd has
+ * not changed those texts since 3.0 (`api/v3rpc/rpctypes/error.go`).
+ */
+import * as Data from "effect/Data"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { type BackendReason, Misconfigured, Protocol, Throttled, Unauthorized, Unreachable } from "../../LockError.ts"
+
+/** An error response: the gRPC code and etcd's message. */
+export class EtcdStatus extends Data.TaggedError("EtcdStatus")<{ readonly code: number; readonly message: string }> {}
+
+/** The error type inside the etcd backend. */
+export type EtcdFailure = EtcdStatus | BackendReason
+
+/** The gRPC codes that etcd uses. */
+export const code = {
+  canceled: 1,
+  unknown: 2,
+  invalid: 3,
+  deadline: 4,
+  notFound: 5,
+  denied: 7,
+  exhausted: 8,
+  precondition: 9,
+  outOfRange: 11,
+  unimplemented: 12,
+  internal: 13,
+  unavailable: 14,
+  unauthenticated: 16
+} as const
+
+/** The reason that users see for a failure. */
+export const reasonOf = (failure: EtcdFailure): BackendReason =>
+  failure._tag === "EtcdStatus" ? reasonOfStatus(failure) : failure
+
+/**
+ * The failure for an unsuccessful response, with `secrets` redacted. If the body is not from etcd, only the HTTP status
+ * is reported.
+ */
+export const statusOf = (status: number, body: string, secrets: ReadonlyArray<string> = []): EtcdFailure => {
+  const decoded = decodeError(body)
+  if (Option.isSome(decoded)) {
+    const nested = typeof decoded.value.error === "object" ? decoded.value.error : decoded.value
+    const number = nested.code ?? nested.grpc_code
+    if (number !== undefined) return new EtcdStatus({ code: number, message: sanitize(nested.message ?? "", secrets) })
+  }
+  if (status === 400 && body.includes("CommonName of client")) {
+    const detail =
+      "with authentication enabled, etcd's gateway refuses a client certificate that has a CommonName: use one "
+      + "without (an organization is enough as its subject), and pass auth: { user, password }"
+    return new Misconfigured({ detail })
+  }
+  if (status === 404 || status === 405) {
+    const detail = "there is no etcd v3 JSON gateway at this endpoint: use the client URL of a member of "
+      + "etcd 3.4 or newer, started with --enable-grpc-gateway"
+    return new Misconfigured({ detail })
+  }
+  if (status === 401 || status === 403) return new Unauthorized({ detail: `${proxy} answered ${status}` })
+  if (status === 429) {
+    return new Throttled({ detail: `${proxy} answered 429`, retryAfter: Option.none() })
+  }
+  return status >= 500
+    ? new Unreachable({ detail: `${proxy} answered ${status}` })
+    : new Protocol({ detail: `the response is not from etcd: HTTP status ${status}` })
+}
+
+/** Whether another member, or the same one a little later, may succeed. The outcome is unknown. */
+export const isTransient = (failure: EtcdFailure): boolean =>
+  failure._tag === "EtcdStatus"
+    ? transient.has(failure.code) || isFromLearner(failure)
+    : failure._tag === "Unreachable" || failure._tag === "TimedOut"
+
+/**
+ * Whether a write may have been applied despite this failure. A refusal by etcd or a proxy changes nothing, but an
+ * unreadable response may belong to a write that was applied.
+ */
+export const mayBeApplied = (failure: EtcdFailure): boolean =>
+  failure._tag === "EtcdStatus"
+    ? isTransient(failure) && !isFromLearner(failure)
+    : failure.outcome !== "none" && (isTransient(failure) || failure._tag === "Protocol")
+
+/** Whether a new login may help. */
+export const isStaleLogin = (failure: EtcdFailure): boolean =>
+  failure._tag === "EtcdStatus"
+  && (failure.code === code.unauthenticated
+    || (failure.code === code.invalid && failure.message.includes("auth store is old")))
+
+/** Whether etcd refused with this gRPC code. */
+export const isStatus = (failure: EtcdFailure, number: number): boolean =>
+  failure._tag === "EtcdStatus" && failure.code === number
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const proxy = "something between here and etcd, such as a proxy,"
+
+// A learner, a member that does not vote yet, refuses nearly everything (since 3.6 as a failed precondition). Other
+// members can still answer, so we try the next one, as etcd's own client does.
+const isFromLearner = ({ message }: EtcdStatus): boolean => message.includes("not supported for learner")
+
+const transient = new Set<number>([code.canceled, code.unknown, code.deadline, code.internal, code.unavailable])
+
+const fields = {
+  code: Schema.optionalKey(Schema.Finite),
+  grpc_code: Schema.optionalKey(Schema.Finite),
+  message: Schema.optionalKey(Schema.String)
+}
+
+// Unary calls answer `{ code, message }` (and before 3.6 `error`, the same text); streams wrap it in `error`.
+const decodeError = Schema.decodeUnknownOption(
+  Schema.fromJsonString(
+    Schema.Struct({ ...fields, error: Schema.optionalKey(Schema.Union([Schema.String, Schema.Struct(fields)])) })
+  )
+)
+
+const sanitize = (text: string, secrets: ReadonlyArray<string>): string =>
+  secrets.filter((secret) => secret !== "").reduce((rest, secret) => rest.replaceAll(secret, "<redacted>"), text)
+    .replace(/\p{Cc}/gu, " ").slice(0, 200)
+
+const reasonOfStatus = (status: EtcdStatus): BackendReason => {
+  const { code: number, message } = status
+  if (isFromLearner(status)) {
+    return new Unreachable({ detail: `${message}: only learners are reachable; add a voting member to endpoints` })
+  }
+  switch (number) {
+    case code.denied: {
+      const detail = `${message}: the user's role must grant readwrite on the namespace's key prefix`
+      return new Unauthorized({ detail })
+    }
+    case code.unauthenticated:
+      return new Unauthorized({ detail: message })
+    case code.invalid:
+      if (message.includes("user name is empty")) {
+        return new Unauthorized({ detail: `${message}: authentication is enabled; pass auth: { user, password }` })
+      }
+      return message.includes("authentication failed")
+        ? new Unauthorized({ detail: message })
+        : new Protocol({ detail: message })
+    case code.precondition:
+      return message.includes("authentication is not enabled")
+        ? new Misconfigured({ detail: `${message}: enable it, or leave out auth` })
+        : new Protocol({ detail: message })
+    case code.exhausted:
+      return message.includes("space exceeded")
+        ? new Misconfigured({
+          detail: `${message}: compact and defragment etcd, or raise its quota, then disarm the alarm`
+        })
+        : new Throttled({ detail: message, retryAfter: Option.none() })
+    case code.unimplemented:
+      return new Misconfigured({ detail: `${message}: etcd 3.4 or newer is required` })
+    default:
+      return transient.has(number)
+        ? new Unreachable({ detail: message })
+        : new Protocol({ detail: `code ${number}: ${message}` })
+  }
+}

@@ -1,0 +1,287 @@
+/**
+ * Sends one request to an etcd cluster through its JSON gateway, with short attempts, failover to the next member, and
+ * a shared login.
+ *
+ * Attempts are short because a member waits longer for a leader than most leases live. A request through a follower of
+ * a killed leader hangs for seven seconds, although the cluster has a new leader after about one. So every request must
+ * be safe to send again.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as HttpBody from "effect/http/HttpBody"
+import type * as HttpClient from "effect/http/HttpClient"
+import * as HttpClientRequest from "effect/http/HttpClientRequest"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as Semaphore from "effect/Semaphore"
+import { monotonic } from "../../Lease.ts"
+import { Misconfigured, Protocol, TimedOut, Unauthorized } from "../../LockError.ts"
+import { judged, type Standing } from "../support/credentialLapses.ts"
+import { unapplied, unsent } from "../support/errorOutcome.ts"
+import { exchange } from "../support/http/httpExchange.ts"
+import {
+  code,
+  type EtcdFailure,
+  isStaleLogin,
+  isStatus,
+  isTransient,
+  mayBeApplied,
+  reasonOf,
+  statusOf
+} from "./errors.ts"
+import { Revision } from "./record.ts"
+
+/** The endpoints of a cluster, and what is known about it. */
+export interface Gateway extends Standing {
+  readonly client: HttpClient.HttpClient
+  /** At least one, without trailing slashes. */
+  readonly endpoints: ReadonlyArray<string>
+  readonly auth: { readonly user: string; readonly password: Redacted.Redacted<string> } | undefined
+  /** Allows one login at a time. */
+  readonly loginMutex: Semaphore.Semaphore
+  /** The index of the endpoint to try first: the last that answered, or the one after the last that did not. */
+  preferred: number
+  /** The login token. A secret. */
+  token: string | undefined
+  cluster: string | undefined
+  /** The highest revision in any response. A majority had agreed on it by then. */
+  revision: bigint
+}
+
+/** A gateway that has sent nothing yet. */
+export const make = (options: Pick<Gateway, "client" | "endpoints" | "auth">): Gateway => ({
+  ...options,
+  loginMutex: Semaphore.makeUnsafe(1),
+  preferred: 0,
+  token: undefined,
+  hasWorked: false,
+  cluster: undefined,
+  revision: 0n
+})
+
+/** The time limits of one operation, in milliseconds: `until` on the monotonic clock, and `each` per request. */
+export interface Limits {
+  readonly until: number
+  readonly each: number
+  /** A write of this operation got no answer, and may still arrive. */
+  unanswered: boolean
+  /** A request of this operation has changed something, or may have. */
+  changed: boolean
+}
+
+/** The longest attempt. An election is over by then, and a member that has not answered may be dead. */
+export const longestAttempt = 1000
+
+/**
+ * The limits of an operation that starts now. It ends before its budget does, because a caller that cut it off would
+ * not know what was sent.
+ */
+export const limitsOf = (budget: Duration.Duration): Effect.Effect<Limits> =>
+  Effect.map(monotonic, (now) => {
+    const millis = Duration.toMillis(budget)
+    return { until: now + millis * 0.95, each: Math.min(millis / 3, longestAttempt), unanswered: false, changed: false }
+  })
+
+/**
+ * Runs an operation within its budget. A failure has the outcome `none` if the operation can't have changed anything.
+ */
+export const within = <A>(
+  budget: Duration.Duration,
+  operation: (limits: Limits) => Effect.Effect<A, EtcdFailure>
+): Effect.Effect<A, EtcdFailure> =>
+  Effect.flatMap(
+    limitsOf(budget),
+    (limits) => Effect.mapError(operation(limits), (failure) => limits.changed ? failure : unapplied(reasonOf(failure)))
+  )
+
+/** The header of every response: the cluster, its revision, and the leader's term. */
+export const Header = Schema.Struct({
+  cluster_id: Schema.optionalKey(Schema.String),
+  revision: Schema.optionalKey(Revision),
+  raft_term: Schema.optionalKey(Schema.String)
+})
+
+/** The part that all responses share. */
+export interface Answer {
+  readonly header: typeof Header.Type
+}
+
+/** Sends one request to one member after another, until one answers or time runs out. Logs in when necessary. */
+export const call = <A extends Answer>(
+  gateway: Gateway,
+  limits: Limits,
+  path: string,
+  body: object,
+  decode: (text: string) => Option.Option<A>
+): Effect.Effect<A, EtcdFailure> =>
+  Effect.flatMap(loginOf(gateway, limits), (token) => {
+    const sent = send(gateway, limits, { path, body, token }, decode)
+    return gateway.auth === undefined ? sent : Effect.catchIf(
+      sent,
+      isStaleLogin,
+      () =>
+        Effect.flatMap(
+          login(gateway, limits, token),
+          (token) => send(gateway, limits, { path, body, token }, decode)
+        ).pipe(
+          // The users changed again, or the request went on to a member that does not know the token yet.
+          Effect.catchIf(isStaleLogin, () => Effect.fail(judged(gateway, staleAtOnce)))
+        )
+    )
+  })
+
+/** The login token, a secret; `undefined` without authentication. */
+export const loginOf = (gateway: Gateway, limits: Limits): Effect.Effect<string | undefined, EtcdFailure> =>
+  gateway.auth === undefined || gateway.token !== undefined
+    ? Effect.succeed(gateway.token)
+    : login(gateway, limits, undefined)
+
+/** What must be redacted from errors: a proxy may echo what it was sent. */
+export const secretsOf = ({ auth }: Gateway, token: string | undefined): ReadonlyArray<string> => [
+  ...(token === undefined ? [] : [token]),
+  ...(auth === undefined ? [] : [Redacted.value(auth.password)])
+]
+
+/** Drops a login token that is no longer valid. */
+export const forgetLogin = (gateway: Gateway, token: string | undefined): void => {
+  if (gateway.token === token) gateway.token = undefined
+}
+
+/** Moves on to the next member, unless another request already did. */
+export const failOver = (gateway: Gateway, member: number): void => {
+  if (gateway.preferred === member) gateway.preferred = (member + 1) % gateway.endpoints.length
+}
+
+/** One request, independent of the member that gets it. */
+export interface Message {
+  readonly path: string
+  readonly body: object
+  readonly token: string | undefined
+}
+
+/** The HTTP request that sends a message to one member. */
+export const request = (
+  gateway: Gateway,
+  member: number,
+  { body, path, token }: Message
+): HttpClientRequest.HttpClientRequest =>
+  HttpClientRequest.post(`${gateway.endpoints[member]}/v3/${path}`, {
+    body: HttpBody.text(JSON.stringify(body), "application/json"),
+    ...(token === undefined ? {} : { headers: { authorization: token } })
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const send = <A extends Answer>(
+  gateway: Gateway,
+  limits: Limits,
+  message: Message,
+  decode: (text: string) => Option.Option<A>
+): Effect.Effect<A, EtcdFailure> =>
+  Effect.gen(function*() {
+    const changes = !readOnlyPaths.has(message.path)
+    let failures = 0
+    let last: EtcdFailure | undefined
+    while (true) {
+      const left = limits.until - (yield* monotonic)
+      if (left <= 0) return yield* Effect.fail(last ?? outOfTime(limits))
+      const member = gateway.preferred
+      const answered = yield* Effect.result(once(gateway, member, message, Math.min(limits.each, left), decode))
+      if (Result.isSuccess(answered)) {
+        gateway.preferred = member
+        limits.changed ||= changes
+        return yield* recordHeader(gateway, answered.success)
+      }
+      last = answered.failure
+      if (changes && mayBeApplied(last)) {
+        limits.changed = true
+        limits.unanswered ||= isTransient(last)
+      }
+      if (!isTransient(last)) return yield* Effect.fail(last)
+      failOver(gateway, member)
+      // Timeouts use up the time limit, which ends this loop. Quick failures get one round of the members, plus one try
+      // for a connection that broke while it was idle.
+      if (last._tag !== "TimedOut" && ++failures > gateway.endpoints.length) return yield* Effect.fail(last)
+    }
+  })
+
+// Records cluster id and revision. A second cluster is refused, because it would grant the same lock again.
+const recordHeader = <A extends Answer>(gateway: Gateway, answer: A): Effect.Effect<A, Misconfigured> => {
+  const { cluster_id: id, revision = "0" } = answer.header
+  gateway.cluster ??= id
+  if (id === undefined || id === gateway.cluster) {
+    const reported = BigInt(revision)
+    if (reported > gateway.revision) gateway.revision = reported
+    return Effect.succeed(answer)
+  }
+  const detail = "a different cluster answered than before: list endpoints of one cluster only. If etcd was restored "
+    + "from a snapshot, restart this program"
+  return Effect.fail(new Misconfigured({ detail }))
+}
+
+// Requests that change nothing.
+const readOnlyPaths = new Set(["kv/range", "lease/timetolive", "auth/authenticate"])
+
+const outOfTime = ({ each }: Limits): TimedOut =>
+  new TimedOut({ detail: "no time was left to send the request", after: Duration.millis(each) })
+
+const once = <A>(
+  gateway: Gateway,
+  member: number,
+  message: Message,
+  millis: number,
+  decode: (text: string) => Option.Option<A>
+): Effect.Effect<A, EtcdFailure> =>
+  Effect.flatMap(
+    exchange(gateway.client, request(gateway, member, message), Duration.millis(millis)),
+    (answer): Effect.Effect<A, EtcdFailure> => {
+      const ok = answer.status === 200 ? decode(answer.body) : Option.none()
+      if (Option.isSome(ok)) return Effect.succeed(ok.value)
+      const failure = statusOf(answer.status, answer.body, secretsOf(gateway, message.token))
+      return Effect.fail(
+        failure._tag === "Protocol" ? new Protocol({ detail: `${message.path}: ${failure.detail}` }) : failure
+      )
+    }
+  )
+
+const staleAtOnce = new Unauthorized({ detail: "etcd refused the token of a new login" })
+
+const decodeLogin = Schema.decodeUnknownOption(
+  Schema.fromJsonString(Schema.Struct({ header: Header, token: Schema.NonEmptyString }))
+)
+
+// One login at a time. A request that finds a newer token than the refused one uses that.
+const login = (
+  gateway: Gateway,
+  limits: Limits,
+  refused: string | undefined
+): Effect.Effect<string | undefined, EtcdFailure> =>
+  Semaphore.withPermit(
+    gateway.loginMutex,
+    Effect.suspend(() => {
+      const { auth } = gateway
+      if (auth === undefined || gateway.token !== refused) return Effect.succeed(gateway.token)
+      const body = { name: auth.user, password: Redacted.value(auth.password) }
+      return Effect.map(
+        send(gateway, limits, { path: "auth/authenticate", body, token: undefined }, decodeLogin),
+        ({ token }) => {
+          gateway.token = token
+          gateway.hasWorked = true
+          return token
+        }
+      )
+    })
+  ).pipe(
+    Effect.mapError((failure) =>
+      isStatus(failure, code.invalid)
+        ? judged(gateway, new Unauthorized({ detail: "the login was refused: check auth.user and auth.password" }))
+        // The request that needed the login was not sent.
+        : failure._tag === "TimedOut"
+        ? unsent(failure)
+        : failure
+    )
+  )

@@ -1,0 +1,145 @@
+/**
+ * How a lock is stored in etcd: its key, its lease ids, its tombstones, and the value that names the holder.
+ *
+ * The lock is `effect-lock/<namespace>/locks/<key>`, attached to its holder's lease. A tombstone is
+ * `effect-lock/<namespace>/dead/<lease>`, attached to a lease that nobody renews. The encoded namespace has no slash,
+ * so namespaces and the two kinds can't collide. The key is used unchanged.
+ */
+import * as DateTime from "effect/DateTime"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Base64 from "effect/encoding/Base64"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { createHash } from "node:crypto"
+import type { Holder } from "../../Holder.ts"
+import { decode, encode } from "../../internal/contract/encodedName.ts"
+import type { HeldName } from "../../LockBackend.ts"
+import { Misconfigured } from "../../LockError.ts"
+import { firstToken } from "../support/tokenBlocks.ts"
+
+/** The key prefixes of one namespace. */
+export interface Names {
+  readonly namespace: string
+  readonly locks: string
+  readonly dead: string
+}
+
+/** The key prefixes of `namespace`. */
+export const namesOf = (namespace: string): Names => {
+  const root = `${rootPrefix}${encode(namespace)}/`
+  return { namespace, locks: `${root}locks/`, dead: `${root}dead/` }
+}
+
+/** The common prefix of all namespaces. */
+export const rootPrefix = "effect-lock/"
+
+/** The namespace and key of a lock's etcd key; `undefined` for any other etcd key. */
+export const nameOf = (name: string): HeldName | undefined => {
+  const [, encoded = "", key] = /^effect-lock\/([^/]*)\/locks\/(.+)$/s.exec(name) ?? []
+  const namespace = decode(encoded)
+  return namespace === undefined || key === undefined ? undefined : { namespace, key }
+}
+
+/**
+ * The lease id of one owner id: 63 bits of a hash. We choose it, so that the grant request is safe to send again.
+ *
+ * `purpose` is empty for an acquisition's first lease, and the previous lease's id for a further one. A lease belongs
+ * to one owner id and one key, so revoking it can't free anybody else's lock.
+ */
+export const leaseId = (names: Names, key: string, ownerId: string, purpose = ""): string => {
+  // Synchronous: Web Crypto answers from another thread, which takes longer than all other work for a request.
+  const hash = createHash("sha256").update(JSON.stringify([names.namespace, key, ownerId, purpose])).digest()
+  const id = hash.readBigInt64BE(0) & 0x7fff_ffff_ffff_ffffn
+  // 0 would ask etcd to choose.
+  return (id === 0n ? 1n : id).toString()
+}
+
+/** The key that blocks late attempts of a released owner id. */
+export const tombstoneOf = (names: Names, key: string, ownerId: string): string =>
+  names.dead + leaseId(names, key, ownerId)
+
+/** The end of the range of keys that start with `prefix`, in base64: the prefix with its last byte incremented. */
+export const endOfPrefix = (prefix: string): string => {
+  const bytes = utf8.encode(prefix)
+  // UTF-8 has no byte 0xff, so this never overflows.
+  bytes[bytes.length - 1]! += 1
+  return Base64.encode(bytes)
+}
+
+/** A revision: 63 bits, as text. A longer number is not from etcd, and could take seconds to parse. */
+export const Revision = Schema.String.check(Schema.isPattern(/^\d{1,19}$/))
+
+/** A key as etcd shows it: bytes in base64, 64-bit numbers as text, zeros left out. */
+export const KeyValue = Schema.Struct({
+  key: Schema.String,
+  value: Schema.optionalKey(Schema.String),
+  create_revision: Revision,
+  lease: Schema.optionalKey(Schema.String)
+})
+
+/** The decoded key. */
+export const keyOf = (kv: typeof KeyValue.Type): string => Result.getOrElse(Base64.decodeString(kv.key), () => "")
+
+/** A lock as it was read. `ownerId` is absent if the record has another version than this code writes. */
+export interface Found {
+  readonly revision: string
+  readonly lease: string
+  readonly ownerId: string | undefined
+  readonly holder: Holder
+}
+
+/** The value of a lock's key, in base64. */
+export const valueOf = (record: Omit<typeof Record.Type, "v">): string =>
+  Base64.encode(JSON.stringify({ v: version, ...record }))
+
+/**
+ * Decodes a lock's key.
+ *
+ * A record of another version is a holder like any other: its writer may be alive, and its lease will end. A value that
+ * is not our record, or has no lease, would never expire, so an operator must fix that.
+ */
+export const read = (kv: typeof KeyValue.Type): Effect.Effect<Found, Misconfigured> => {
+  const text = Result.getOrElse(Base64.decodeString(kv.value ?? ""), () => "")
+  const { create_revision: revision, lease = "0" } = kv
+  const versioned = lease === "0" ? Option.none() : decodeVersion(text)
+  if (Option.isNone(versioned)) {
+    const detail = "the lock's key was not written by this library, or has no lease, so it would never "
+      + "expire: delete the key if nobody needs it"
+    return Effect.fail(new Misconfigured({ detail }))
+  }
+  const record = decodeRecord(text)
+  const common = { remaining: Option.none<Duration.Duration>(), fencingToken: Option.some(firstToken(revision)) }
+  if (Option.isNone(record)) {
+    const ownerId = `other-version:${revision}`
+    const holder = { ...common, ownerId, since: Option.none(), metadata: {} }
+    return Effect.succeed({ revision, lease, ownerId: undefined, holder })
+  }
+  const { metadata, ownerId, since } = record.value
+  return Effect.succeed({
+    revision,
+    lease,
+    ownerId,
+    holder: { ...common, ownerId, since: DateTime.make(since), metadata }
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const version = 1
+
+const utf8 = new TextEncoder()
+
+// `since` is for display: milliseconds on the holder's wall clock.
+const Record = Schema.Struct({
+  v: Schema.Literal(version),
+  ownerId: Schema.String,
+  since: Schema.Finite,
+  metadata: Schema.Record(Schema.String, Schema.String)
+})
+
+const decodeRecord = Schema.decodeUnknownOption(Schema.fromJsonString(Record))
+const decodeVersion = Schema.decodeUnknownOption(Schema.fromJsonString(Schema.Struct({ v: Schema.Finite })))

@@ -1,0 +1,172 @@
+/**
+ * Renewing, releasing and breaking a grant. A renewal keeps its lease alive; a release or break revokes it.
+ *
+ * A lease is revoked only as the last act of its owner id, because an abandoned request can arrive late. If a refused
+ * attempt revoked its lease and the same owner id tried again, that revocation could still arrive and end the grant.
+ *
+ * A revocation that got no answer is sent again, and then finds no lease. That counts as done, not as `NotHeld`.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { monotonic } from "../../Lease.ts"
+import type * as LockBackend from "../../LockBackend.ts"
+import { Unreachable } from "../../LockError.ts"
+import * as Tombstones from "../support/tombstones.ts"
+import { close } from "./cooldown.ts"
+import type { EtcdFailure } from "./errors.ts"
+import { type Limits, within } from "./gateway.ts"
+import { leaseId, tombstoneOf } from "./record.ts"
+import * as Requests from "./requests.ts"
+import { type Etcd, leaseOf, remember, rememberLease } from "./state.ts"
+
+/** Renews a grant: resets the ttl, and proves that the grant still holds the lock. */
+export const renew = (
+  etcd: Etcd,
+  request: LockBackend.RenewRequest
+): Effect.Effect<LockBackend.Renewed | LockBackend.Lost, EtcdFailure> =>
+  within(request.budget, (limits) => {
+    const lease = leaseOf(etcd, request)
+    return confirm(etcd, limits, { ...request, revision: request.handle, lease })
+  })
+
+/** Releases what an owner id holds, and retires the id. */
+export const release = (
+  etcd: Etcd,
+  request: LockBackend.ReleaseRequest
+): Effect.Effect<"Released" | "NotHeld", EtcdFailure> =>
+  within(request.budget, (limits) =>
+    Effect.gen(function*() {
+      const { closedFor, handle, key, ownerId } = request
+      Tombstones.add(etcd.tombstones, ownerId, !request.unanswered, yield* monotonic)
+      const own = leaseOf(etcd, request)
+      const unanswered = request.unanswered || etcd.uncertain.has(ownerId)
+      const isKnown = Option.isSome(handle) && !unanswered && etcd.leased.has(ownerId)
+      const isClosed = closedFor !== undefined && Option.isSome(handle) &&
+        (yield* close(etcd, limits, { closedFor, key, ownerId, revision: handle.value }))
+      const isFreed = isKnown && (yield* Requests.revoke(etcd.gateway, limits, own))
+      const mayBeFreed = isKnown && limits.unanswered
+      const reply = isFreed ? "Released" : yield* retire(etcd, limits, { key, ownerId, own, unanswered })
+      etcd.leased.delete(ownerId)
+      remember(etcd.uncertain, ownerId, false)
+      return isClosed || mayBeFreed ? "Released" : reply
+    }))
+
+/** Revokes the lock's lease, if this owner id holds the lock. */
+export const breakLock = (
+  etcd: Etcd,
+  { budget, key, ownerId }: LockBackend.BreakRequest
+): Effect.Effect<"Broken" | "NotHeld", EtcdFailure> =>
+  within(budget, (limits) =>
+    Effect.gen(function*() {
+      const { found } = yield* Requests.get(etcd.gateway, limits, etcd.names.locks + key)
+      if (found === undefined || found.holder.ownerId !== ownerId) return "NotHeld"
+      // The lease belongs to this owner id alone, so a holder that took over meanwhile is not affected.
+      return (yield* Requests.revoke(etcd.gateway, limits, found.lease)) || limits.unanswered ? "Broken" : "NotHeld"
+    }))
+
+/** A grant to confirm. */
+export interface Grant {
+  readonly key: string
+  readonly ownerId: string
+  readonly ttl: Duration.Duration
+  readonly revision: string
+  /** The lease that the key is believed to be attached to. */
+  readonly lease: string
+}
+
+/**
+ * Keeps the lease alive, then proves with a linearizable read that the lock is still attached to it.
+ *
+ * Only the leader answers keep-alives, and it does not consult the other members. A leader that was paused may answer
+ * before it learns of its successor, on which the lease ends sooner. The read is confirmed by a majority. So if both
+ * responses have the same term, the keep-alive came from the real leader. Otherwise it is sent again.
+ */
+export const confirm = (
+  etcd: Etcd,
+  limits: Limits,
+  { key, ownerId, revision, ttl, ...grant }: Grant
+): Effect.Effect<LockBackend.Renewed | LockBackend.Lost, EtcdFailure> =>
+  Effect.gen(function*() {
+    const { gateway, names } = etcd
+    const path = names.locks + key
+    const seconds = secondsOf(ttl)
+    let lease = grant.lease
+    for (let round = 0; round < maxRounds; round++) {
+      const kept = yield* Requests.keepAlive(gateway, limits, lease)
+      const { found, term } = yield* Requests.get(gateway, limits, path)
+      if (found === undefined) return { _tag: "Lost", reason: "Gone" }
+      if (found.ownerId !== ownerId) return { _tag: "Lost", reason: "Taken" }
+      if (found.revision !== revision) return { _tag: "Lost", reason: "Gone" }
+      if (found.lease !== lease) {
+        lease = found.lease
+        rememberLease(etcd, ownerId, lease)
+      } else if (kept.seconds <= 0) {
+        return yield* Effect.fail(
+          new Unreachable({ detail: "the lease is expiring, or a new leader does not know it yet" })
+        )
+      } else if (kept.term === term) {
+        if (kept.seconds >= seconds) return renewed(revision, kept.seconds)
+        // A lease can't be lengthened, but the lock can move to a longer one.
+        const to = leaseId(names, key, ownerId, String(seconds))
+        const longer = yield* Requests.grantOrKeep(gateway, limits, to, seconds)
+        etcd.leased.delete(ownerId)
+        if (yield* Requests.move(gateway, limits, { key: path, revision, from: lease, to })) {
+          rememberLease(etcd, ownerId, to)
+          yield* Effect.ignore(Requests.revoke(gateway, limits, lease))
+          if (longer.fresh) return renewed(revision, longer.seconds)
+          lease = to
+        }
+      }
+    }
+    return yield* Effect.fail(new Unreachable({ detail: "etcd's leader changes faster than a lease can be renewed" }))
+  })
+
+/**
+ * The last act of an owner id: revokes its lease, and with it the lock if it holds it.
+ *
+ * If one of its requests may still arrive, a tombstone is written first. An attempt that arrives later finds the
+ * tombstone, and one that arrived earlier is seen by the same transaction.
+ */
+export const retire = (
+  { gateway, names }: Etcd,
+  limits: Limits,
+  { key, ownerId, own, unanswered }: {
+    readonly key: string
+    readonly ownerId: string
+    readonly own: string
+    readonly unanswered: boolean
+  }
+): Effect.Effect<"Released" | "NotHeld", EtcdFailure> =>
+  Effect.gen(function*() {
+    let seen: Requests.Seen
+    if (unanswered) {
+      const lease = leaseId(names, key, ownerId, "tombstone")
+      yield* Requests.grantOrKeep(gateway, limits, lease, tombstoneSeconds)
+      const tombstone = tombstoneOf(names, key, ownerId)
+      seen = yield* Requests.putTombstone(gateway, limits, { key: names.locks + key, tombstone, lease })
+    } else seen = yield* Requests.get(gateway, limits, names.locks + key)
+    const { found } = seen
+    const isOurs = found !== undefined && found.ownerId === ownerId
+    const existed = yield* Requests.revoke(gateway, limits, isOurs ? found.lease : own)
+    return isOurs && (existed || limits.unanswered) ? "Released" : "NotHeld"
+  })
+
+/** A ttl in etcd's whole seconds. */
+export const secondsOf = (ttl: Duration.Duration): number => Math.ceil(Duration.toMillis(ttl) / 1000)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** How long a tombstone lives, in seconds. */
+const tombstoneSeconds = 75
+
+// More than one round is needed if the lock moved to another lease, or the leader changed.
+const maxRounds = 4
+
+const renewed = (revision: string, seconds: number): LockBackend.Renewed => ({
+  _tag: "Renewed",
+  handle: revision,
+  grantedTtl: Duration.seconds(seconds)
+})

@@ -1,0 +1,245 @@
+/**
+ * The etcd requests that locks are built from. Each is safe to send again.
+ *
+ * Reads are always linearizable. A serializable read could be answered by a member that has long been cut off.
+ *
+ * Source: etcd API reference v3, https://etcd.io/docs/v3.4/dev-guide/api_reference_v3/, and its gRPC gateway.
+ */
+import * as Effect from "effect/Effect"
+import * as Base64 from "effect/encoding/Base64"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { Misconfigured, Protocol } from "../../LockError.ts"
+import { code, type EtcdFailure, isStatus } from "./errors.ts"
+import { call, type Gateway, Header, type Limits } from "./gateway.ts"
+import { endOfPrefix, type Found, KeyValue, read } from "./record.ts"
+
+/** How many seconds a lease lives without a keep-alive (0 if it does not exist), and the term in which etcd said so. */
+export interface LeaseTtl {
+  readonly seconds: number
+  readonly term: string | undefined
+  /** This request created the lease. */
+  readonly fresh: boolean
+}
+
+/** A lock's key as it was read, with the term and revision of that read. */
+export interface Seen {
+  readonly found: Found | undefined
+  readonly term: string | undefined
+  readonly revision: bigint
+}
+
+/** Creates a lease with an id of our choice; `undefined` if it exists already, whatever its ttl. */
+export const grant = (
+  gateway: Gateway,
+  limits: Limits,
+  id: string,
+  seconds: number
+): Effect.Effect<LeaseTtl | undefined, EtcdFailure> =>
+  call(gateway, limits, "lease/grant", { ID: id, TTL: String(seconds) }, decodeGrant).pipe(
+    Effect.map((answer): LeaseTtl => ({ seconds: Number(answer.TTL), term: answer.header.raft_term, fresh: true })),
+    Effect.catchIf((failure) => isStatus(failure, code.precondition) && leaseExists(failure), () => Effect.undefined)
+  )
+
+/** Resets a lease to its whole ttl. This proves nothing about its keys. */
+export const keepAlive = (gateway: Gateway, limits: Limits, id: string): Effect.Effect<LeaseTtl, EtcdFailure> =>
+  Effect.map(
+    call(gateway, limits, "lease/keepalive", { ID: id }, decodeKeepAlive),
+    ({ header, TTL = "0" }): LeaseTtl => ({ seconds: Number(TTL), term: header.raft_term, fresh: false })
+  )
+
+/** Creates a lease, or resets it to its whole ttl if it exists. */
+export const grantOrKeep = (
+  gateway: Gateway,
+  limits: Limits,
+  id: string,
+  seconds: number
+): Effect.Effect<LeaseTtl, EtcdFailure> =>
+  Effect.flatMap(
+    grant(gateway, limits, id, seconds),
+    (granted) => granted === undefined ? keepAlive(gateway, limits, id) : Effect.succeed(granted)
+  )
+
+/** Ends a lease and deletes its keys. Returns whether it existed. */
+export const revoke = (gateway: Gateway, limits: Limits, id: string): Effect.Effect<boolean, EtcdFailure> =>
+  call(gateway, limits, "lease/revoke", { ID: id }, decodeNothing).pipe(
+    Effect.as(true),
+    Effect.catchIf((failure) => isStatus(failure, code.notFound), () => Effect.succeed(false))
+  )
+
+/** Seconds that a lease has left, 0 or less if it is gone: for display. */
+export const timeToLive = (gateway: Gateway, limits: Limits, id: string): Effect.Effect<number, EtcdFailure> =>
+  Effect.map(
+    call(gateway, limits, "lease/timetolive", { ID: id }, decodeTimeToLive),
+    ({ TTL = "0" }) => Number(TTL)
+  )
+
+/** Reads a lock's key. */
+export const get = (gateway: Gateway, limits: Limits, key: string): Effect.Effect<Seen, EtcdFailure> =>
+  Effect.flatMap(
+    call(gateway, limits, "kv/range", { key: Base64.encode(key) }, decodeRange),
+    ({ header, kvs }) => seen(header, kvs)
+  )
+
+/** The keys with a prefix, from `from` on, at most `limit`, and whether there are more. */
+export const getRange = (
+  gateway: Gateway,
+  limits: Limits,
+  range: { readonly from: string; readonly prefix: string; readonly limit: number }
+): Effect.Effect<{ readonly kvs: ReadonlyArray<typeof KeyValue.Type>; readonly more: boolean }, EtcdFailure> =>
+  Effect.map(
+    call(gateway, limits, "kv/range", {
+      key: Base64.encode(range.from),
+      range_end: endOfPrefix(range.prefix),
+      limit: String(range.limit)
+    }, decodeRange),
+    ({ kvs = [], more = false }) => ({ kvs, more })
+  )
+
+/** The result of `take`. `seen` is what a failed transaction found at the lock's key. */
+export type Outcome =
+  | { readonly _tag: "Done"; readonly revision: string; readonly term: string | undefined }
+  | { readonly _tag: "Tombstoned"; readonly seen: Seen }
+  | { readonly _tag: "Refused"; readonly seen: Seen }
+
+/** A lock's key, the lease to attach it to, the tombstone that must not exist, and the value in base64. */
+export interface Taking {
+  readonly key: string
+  readonly tombstone: string
+  readonly lease: string
+  readonly value: string
+}
+
+/**
+ * Takes the lock if nobody holds it and the owner id has no tombstone.
+ *
+ * Fencing tokens come from this transaction's revision, so this is where a restored etcd is detected. Whichever member
+ * answers, a transaction is applied after everything that was agreed before it was sent.
+ */
+export const take = (
+  gateway: Gateway,
+  limits: Limits,
+  at: Taking
+): Effect.Effect<Outcome, EtcdFailure> => {
+  const [key, tombstone] = [Base64.encode(at.key), Base64.encode(at.tombstone)]
+  const known = gateway.revision
+  return Effect.flatMap(
+    call(gateway, limits, "kv/txn", {
+      compare: [
+        { target: "CREATE", result: "EQUAL", key, create_revision: "0" },
+        { target: "CREATE", result: "EQUAL", key: tombstone, create_revision: "0" }
+      ],
+      success: [{ request_put: { key, value: at.value, lease: at.lease } }],
+      failure: [{ request_range: { key } }, { request_range: { key: tombstone, keys_only: true } }]
+    }, decodeTransaction),
+    ({ header, responses = [], succeeded = false }) => {
+      const revision = BigInt(header.revision ?? 0)
+      if (revision < known || (succeeded && revision === known)) return Effect.fail(restoredError(known, revision))
+      if (succeeded && header.revision !== undefined) {
+        return Effect.succeed<Outcome>({ _tag: "Done", revision: header.revision, term: header.raft_term })
+      }
+      const [lock, dead] = responses.map((response) => response.response_range)
+      if (succeeded || lock === undefined || dead === undefined) {
+        return Effect.fail(new Protocol({ detail: "kv/txn: the response is incomplete" }))
+      }
+      const _tag = (dead.kvs ?? []).length > 0 ? "Tombstoned" : "Refused"
+      return Effect.map(seen(header, lock.kvs), (seen): Outcome => ({ _tag, seen }))
+    }
+  )
+}
+
+/**
+ * Attaches a lock to another lease if it is still this grant, and on the lease `from` if that is given. `value`
+ * replaces its value. Returns whether the lock was moved.
+ */
+export const move = (
+  gateway: Gateway,
+  limits: Limits,
+  at: {
+    readonly key: string
+    readonly revision: string
+    readonly from?: string
+    readonly to: string
+    readonly value?: string
+  }
+): Effect.Effect<boolean, EtcdFailure> => {
+  const key = Base64.encode(at.key)
+  return Effect.map(
+    call(gateway, limits, "kv/txn", {
+      compare: [
+        { target: "CREATE", result: "EQUAL", key, create_revision: at.revision },
+        ...(at.from === undefined ? [] : [{ target: "LEASE", result: "EQUAL", key, lease: at.from }])
+      ],
+      success: [{
+        request_put: { key, lease: at.to, ...(at.value === undefined ? { ignore_value: true } : { value: at.value }) }
+      }]
+    }, decodeTransaction),
+    ({ succeeded = false }) => succeeded
+  )
+}
+
+/** Writes a tombstone and reads the lock's key, atomically. */
+export const putTombstone = (
+  gateway: Gateway,
+  limits: Limits,
+  at: { readonly key: string; readonly tombstone: string; readonly lease: string }
+): Effect.Effect<Seen, EtcdFailure> =>
+  Effect.flatMap(
+    call(gateway, limits, "kv/txn", {
+      success: [
+        { request_put: { key: Base64.encode(at.tombstone), lease: at.lease } },
+        { request_range: { key: Base64.encode(at.key) } }
+      ]
+    }, decodeTransaction),
+    ({ header, responses = [] }) => {
+      const lock = responses[1]?.response_range
+      return lock === undefined
+        ? Effect.fail(new Protocol({ detail: "kv/txn: the response is incomplete" }))
+        : seen(header, lock.kvs)
+    }
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const seen = (
+  header: typeof Header.Type,
+  kvs: ReadonlyArray<typeof KeyValue.Type> | undefined
+): Effect.Effect<Seen, EtcdFailure> => {
+  const common = { term: header.raft_term, revision: BigInt(header.revision ?? 0) }
+  const kv = kvs?.[0]
+  return kv === undefined
+    ? Effect.succeed({ ...common, found: undefined })
+    : Effect.map(read(kv), (found) => ({ ...common, found }))
+}
+
+const restoredError = (known: bigint, revision: bigint): Misconfigured =>
+  new Misconfigured({
+    detail: `etcd's revision was ${known} and is ${revision}: it was restored from an older state, and would repeat `
+      + "fencing tokens. Restore it with --bump-revision and --mark-compacted. This program takes locks "
+      + `again when the revision is above ${known}, or after a restart`
+  })
+
+const leaseExists = (failure: EtcdFailure): boolean =>
+  failure._tag === "EtcdStatus" && failure.message.includes("lease already exists")
+
+const { decodeUnknownOption, fromJsonString, optionalKey, Struct } = Schema
+const kvs = optionalKey(Schema.Array(KeyValue))
+const int64 = Schema.String.check(Schema.isPattern(/^-?\d{1,19}$/))
+
+const decodeNothing = decodeUnknownOption(fromJsonString(Struct({ header: Header })))
+const decodeGrant = decodeUnknownOption(fromJsonString(Struct({ header: Header, TTL: int64 })))
+const decodeTimeToLive = decodeUnknownOption(fromJsonString(Struct({ header: Header, TTL: optionalKey(int64) })))
+const decodeRange = decodeUnknownOption(
+  fromJsonString(Struct({ header: Header, kvs, more: optionalKey(Schema.Boolean) }))
+)
+const decodeTransaction = decodeUnknownOption(fromJsonString(Struct({
+  header: Header,
+  succeeded: optionalKey(Schema.Boolean),
+  responses: optionalKey(Schema.Array(Struct({ response_range: optionalKey(Struct({ kvs })) })))
+})))
+const decodeStreamed = decodeUnknownOption(
+  fromJsonString(Struct({ result: Struct({ header: Header, TTL: optionalKey(int64) }) }))
+)
+const decodeKeepAlive = (text: string) => Option.map(decodeStreamed(text), ({ result }) => result)

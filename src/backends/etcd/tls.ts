@@ -1,0 +1,44 @@
+/**
+ * The HTTP client of `layerNode`, with its TLS options.
+ */
+import * as Effect from "effect/Effect"
+import type * as HttpClient from "effect/http/HttpClient"
+import * as Redacted from "effect/Redacted"
+import type * as Scope from "effect/Scope"
+import { refuseFields } from "../../internal/contract/optionWarnings.ts"
+import { Misconfigured } from "../../LockError.ts"
+import * as NodeClient from "../support/http/nodeClient.ts"
+import * as Proxies from "../support/http/proxies.ts"
+
+/** Creates the client. Its connections belong to the scope, and each new one reads `tls` again. */
+export const makeClient = (tls: {
+  readonly ca?: string | undefined
+  readonly cert?: string | undefined
+  readonly key?: Redacted.Redacted<string> | undefined
+} = {}): Effect.Effect<HttpClient.HttpClient, Misconfigured, Scope.Scope> =>
+  Effect.gen(function*() {
+    // Unknown fields are refused: ignoring one could make a connection trust more than it should.
+    const isOption = refuseFields(tls, tlsOptions) === undefined && isText(tls.ca) && isText(tls.cert)
+      && (tls.key === undefined || (Redacted.isRedacted(tls.key) && isText(Redacted.value(tls.key))))
+    if (!isOption) {
+      const detail = "tls must be { ca, cert, key } in PEM, the key as Redacted.make(…) of effect/Redacted"
+      return yield* Effect.fail(new Misconfigured({ detail }))
+    }
+    if ((tls.cert === undefined) !== (tls.key === undefined)) {
+      return yield* Effect.fail(new Misconfigured({ detail: "tls.cert and tls.key must be given together" }))
+    }
+    const read = () => {
+      const { ca, cert, key } = tls
+      return { ca, cert, key: key === undefined ? undefined : Redacted.value(key) }
+    }
+    const { client } = yield* NodeClient.make(read, undefined, yield* Proxies.asFetch)
+    return client
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const tlsOptions: ReadonlySet<string> = new Set(["ca", "cert", "key"])
+
+const isText = (value: unknown): boolean => value === undefined || typeof value === "string"

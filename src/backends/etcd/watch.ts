@@ -1,0 +1,156 @@
+/**
+ * Wakes a waiter when a watch reports that the lock's key was deleted. Release, break and expiry all delete it.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Base64 from "effect/encoding/Base64"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { Protocol, Unreachable } from "../../LockError.ts"
+import { longestBody, open } from "../support/http/httpExchange.ts"
+import { code, type EtcdFailure, EtcdStatus, isStaleLogin, isStatus, isTransient, statusOf } from "./errors.ts"
+import {
+  failOver,
+  forgetLogin,
+  type Gateway,
+  Header,
+  limitsOf,
+  loginOf,
+  longestAttempt,
+  request,
+  secretsOf
+} from "./gateway.ts"
+import * as Requests from "./requests.ts"
+
+/** How long one watch is trusted, in milliseconds: the member that serves it may have been cut off. */
+export const longestWatch = 60_000
+
+/**
+ * Ends when the lock is free, or has been free since the call.
+ *
+ * It reads the key first, because the lock may have been released since the refusal. It then watches from the next
+ * revision, so nothing is missed. The watch restarts if that revision was compacted, or after `longestWatch`. A refused
+ * watch is retried once with a new login, because etcd may report an expired login as "permission denied".
+ */
+export const awaitTurn = (gateway: Gateway, path: string): Effect.Effect<void, EtcdFailure> =>
+  Effect.gen(function*() {
+    let isLoginFresh = false
+    while (true) {
+      const limits = yield* limitsOf(Duration.millis(3 * longestAttempt))
+      const { found, revision } = yield* Requests.get(gateway, limits, path)
+      if (found === undefined) return
+      const token = yield* loginOf(gateway, limits)
+      const member = gateway.preferred
+      const ended = yield* watch(gateway, member, token, path, revision + 1n).pipe(
+        Effect.timeoutOrElse({ duration: longestWatch, orElse: () => Effect.succeed<End>("again") }),
+        Effect.result
+      )
+      if (Result.isSuccess(ended)) {
+        if (ended.success === "deleted") return
+        isLoginFresh = false
+      } else {
+        const { failure } = ended
+        if (isTransient(failure)) failOver(gateway, member)
+        const isRefused = token !== undefined && (isStaleLogin(failure) || isStatus(failure, code.denied))
+        if (!isRefused || isLoginFresh) return yield* Effect.fail(failure)
+        forgetLogin(gateway, token)
+        isLoginFresh = true
+      }
+    }
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type End = "deleted" | "again"
+
+const watch = (
+  gateway: Gateway,
+  member: number,
+  token: string | undefined,
+  path: string,
+  from: bigint
+): Effect.Effect<End, EtcdFailure> => {
+  const body = { create_request: { key: Base64.encode(path), start_revision: from.toString(), filters: ["NOPUT"] } }
+  const opened = open(gateway.client, request(gateway, member, { path: "watch", body, token })).pipe(
+    // The response headers arrive with the first message, which confirms the watch.
+    Effect.timeoutOrElse({
+      duration: longestAttempt,
+      orElse: () => Effect.fail(new Unreachable({ detail: "the watch was not opened in time" }))
+    })
+  )
+  const secrets = secretsOf(gateway, token)
+  return Effect.flatMap(opened, ({ bytes: all, status }) => {
+    const bytes = bounded(all)
+    return status === 200
+      ? bytes.pipe(
+        Stream.decodeText,
+        Stream.splitLines,
+        Stream.filter((line) => line.trim() !== ""),
+        Stream.mapEffect((line) => endOf(line, secrets)),
+        Stream.filter((end) => end !== undefined),
+        Stream.runHead,
+        Effect.flatMap((end) =>
+          Option.isSome(end)
+            ? Effect.succeed(end.value)
+            : Effect.fail<EtcdFailure>(new Unreachable({ detail: "the watch was closed" }))
+        )
+      )
+      : Effect.flatMap(
+        Stream.mkString(Stream.decodeText(bytes)),
+        (text) => Effect.fail(statusOf(status, text, secrets))
+      )
+  })
+}
+
+// An endless line would otherwise pile up in memory for as long as the watch lasts.
+const bounded = (bytes: Stream.Stream<Uint8Array, EtcdFailure>): Stream.Stream<Uint8Array, EtcdFailure> =>
+  Stream.suspend(() => {
+    let size = 0
+    return Stream.mapEffect(bytes, (chunk) => {
+      size += chunk.length
+      return size > longestBody
+        ? Effect.fail(new Protocol({ detail: `the watch sent more than ${longestBody} bytes` }))
+        : Effect.succeed(chunk)
+    })
+  })
+
+// How a message ends the watch; `undefined` if it does not.
+const endOf = (line: string, secrets: ReadonlyArray<string>): Effect.Effect<End | undefined, EtcdFailure> => {
+  const message = decodeMessage(line)
+  if (Option.isNone(message)) return Effect.fail(statusOf(200, line, secrets))
+  const { canceled = false, cancel_reason = "", compact_revision = "0", events = [] } = message.value.result
+  if (events.length > 0) return Effect.succeed("deleted")
+  if (!canceled) return Effect.undefined
+  if (compact_revision !== "0") return Effect.succeed("again")
+  const refusal = refusals.find(([words]) => cancel_reason.includes(words))
+  return Effect.fail(
+    refusal === undefined
+      ? new Protocol({ detail: "the watch was refused" })
+      : new EtcdStatus({ code: refusal[1], message: refusal[0] })
+  )
+}
+
+// etcd refuses a watch with a text, which may or may not contain the gRPC code.
+const refusals = [
+  ["etcdserver: permission denied", code.denied],
+  ["etcdserver: invalid auth token", code.unauthenticated],
+  ["etcdserver: revision of auth store is old", code.invalid]
+] as const
+
+const decodeMessage = Schema.decodeUnknownOption(
+  Schema.fromJsonString(
+    Schema.Struct({
+      result: Schema.Struct({
+        header: Header,
+        canceled: Schema.optionalKey(Schema.Boolean),
+        cancel_reason: Schema.optionalKey(Schema.String),
+        compact_revision: Schema.optionalKey(Schema.String),
+        events: Schema.optionalKey(Schema.Array(Schema.Unknown))
+      })
+    })
+  )
+)

@@ -1,0 +1,100 @@
+/**
+ * The calls on the disk for `blocking: true`: Node's synchronous ones, which save the way to its threads and back.
+ *
+ * To the protocol, such a call is one that is answered at once, or one during which the process stands still. It allows
+ * for both anyway.
+ */
+import * as Effect from "effect/Effect"
+import type * as FileSystem from "effect/FileSystem"
+import * as Option from "effect/Option"
+import * as PlatformError from "effect/PlatformError"
+import type * as NodeFs from "node:fs"
+import type { Misconfigured } from "../../LockError.ts"
+import { misconfigured } from "../support/layerOptions.ts"
+import type { Calls, Info, OpenFile } from "./calls.ts"
+import { codeOf } from "./errors.ts"
+
+/** What may take long still goes through `usual`, or Node's threads: watching, `/proc`, flushes, whole directories. */
+export const make = (usual: FileSystem.FileSystem): Effect.Effect<Calls, Misconfigured> =>
+  Effect.suspend(() => {
+    const fs = globalThis.process?.getBuiltinModule?.("node:fs")
+    return fs === undefined
+      ? misconfigured("blocking: true needs node:fs, which this runtime does not have: leave the option out")
+      : Effect.succeed(callsOf(fs, usual, yieldEvery(listingsInARow)))
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Every operation lists a directory, and one in so many waits for the event loop's next turn first. So nobody keeps the
+// thread by locking in a loop. Nor do many callers: those that wait soon take up all of `connections`. A turn before
+// every listing would make a free lock a third slower.
+const listingsInARow = 8
+
+const yieldEvery = (times: number): Effect.Effect<void> => {
+  let count = 0
+  return Effect.suspend(() => ++count % times === 0 ? Effect.yieldNow : Effect.void)
+}
+
+const callsOf = (fs: typeof NodeFs, usual: FileSystem.FileSystem, makeWay: Effect.Effect<void>): Calls => ({
+  readDirectory: (path) => Effect.andThen(makeWay, call("readDirectory", path, () => fs.readdirSync(path))),
+  link: (from, to) => call("link", from, () => fs.linkSync(from, to)),
+  makeDirectory: (path, { mode }) => call("makeDirectory", path, () => fs.mkdirSync(path, mode)),
+  open: (path, { flag, mode }) =>
+    Effect.map(
+      Effect.acquireRelease(
+        call("open", path, () => fs.openSync(path, flag, mode)),
+        (descriptor) => Effect.sync(() => fs.closeSync(descriptor))
+      ),
+      (descriptor) => openFile(fs, descriptor)
+    ),
+  remove: (path, options) =>
+    options === undefined ? call("remove", path, () => fs.unlinkSync(path)) : usual.remove(path, options),
+  rename: (from, to) => call("rename", from, () => fs.renameSync(from, to)),
+  stat: (path) => call("stat", path, () => infoOf(fs.statSync(path, exact))),
+  utimes: (path, atime, mtime) => call("utime", path, () => fs.utimesSync(path, atime, mtime)),
+  writeFileString: (path, text, options) => call("writeFile", path, () => fs.writeFileSync(path, text, options)),
+  readFileString: usual.readFileString,
+  watch: usual.watch
+})
+
+const openFile = (fs: typeof NodeFs, descriptor: number): OpenFile => ({
+  stat: call("stat", descriptor, () => infoOf(fs.fstatSync(descriptor, exact))),
+  readAlloc: (size) =>
+    call("readAlloc", descriptor, () => {
+      const bytes = new Uint8Array(size)
+      const length = fs.readSync(descriptor, bytes)
+      return length === 0 ? Option.none() : Option.some(bytes.subarray(0, length))
+    }),
+  writeAll: (bytes) => call("writeAll", descriptor, () => fs.writeFileSync(descriptor, bytes)),
+  sync: Effect.suspend(() => {
+    const failed = (cause: unknown) => errorOf("sync", descriptor, cause)
+    return Effect.effectify(fs.fsync, failed, failed)(descriptor)
+  })
+})
+
+// As `FileSystem` reads it. Otherwise Node rounds an mtime to the nearest millisecond, and `touch` adds half of one.
+const exact = { bigint: true } as const
+
+const infoOf = ({ mtime }: NodeFs.BigIntStats): Info => ({ mtime: Option.some(mtime) })
+
+const call = <A>(method: string, at: string | number, run: () => A): Effect.Effect<A, PlatformError.PlatformError> =>
+  Effect.try({ try: run, catch: (cause) => errorOf(method, at, cause) })
+
+// The tags that `errors.ts` tells apart, as Node's `FileSystem` gives them.
+const tags: Readonly<Record<string, PlatformError.SystemErrorTag>> = {
+  ENOENT: "NotFound",
+  EEXIST: "AlreadyExists",
+  EACCES: "PermissionDenied",
+  EPERM: "PermissionDenied"
+}
+
+const errorOf = (method: string, pathOrDescriptor: string | number, cause: unknown): PlatformError.PlatformError =>
+  PlatformError.systemError({
+    _tag: tags[codeOf(cause)] ?? "Unknown",
+    module: "FileSystem",
+    method,
+    pathOrDescriptor,
+    cause
+  })

@@ -1,0 +1,62 @@
+/**
+ * The cooldown after a release: the holder takes the lock once more, under a `closed:` owner id that never renews.
+ *
+ * So the lock is never free in between, and the invariants of `acquire.ts` apply: the cooldown is the next generation,
+ * only one process can take it, and it expires by its ttl. Unlike a grant, it does not end when its process dies.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import { closedBy, type ReleaseRequest } from "../../LockBackend.ts"
+import { take } from "./acquire.ts"
+import { directoryOf, type FileStore, list, markReleased, pathOf, stamp } from "./disk.ts"
+import type { FileFailure } from "./errors.ts"
+import * as Expiry from "./expiry.ts"
+import type { Handle } from "./fileNames.ts"
+import * as OwnerQueue from "./ownerQueue.ts"
+
+/**
+ * Replaces this grant with a cooldown, if it still holds the lock. Returns whether this owner id's cooldown is in
+ * place. A retry finds the cooldown and does not extend it.
+ */
+export const close = (
+  store: FileStore,
+  { budget, key, ownerId }: ReleaseRequest,
+  { generation }: Handle,
+  closedFor: Duration.Duration,
+  turn: OwnerQueue.Turn
+): Effect.Effect<boolean, FileFailure> => {
+  const closed = closedBy(ownerId)
+  const ttl = Duration.millis(Duration.toMillis(closedFor) + store.granularity)
+  // The grant's own owner id is given up, so this needs a turn of its own.
+  return OwnerQueue.run(store.queue, closed, (own) =>
+    Effect.gen(function*() {
+      const directory = yield* directoryOf(store, key)
+      for (let round = 0; round < maxRounds; round++) {
+        const readAt = yield* stamp
+        const listing = yield* list(store, directory)
+        const verdict = yield* Expiry.judge(store, { directory, listing, key, takes: false }, 0)
+        if (verdict._tag === "Moved") continue
+        if (verdict._tag === "Free") return false
+        if (verdict.holder.ownerId === closed) return true
+        if (verdict.generation !== generation || listing.generations[0] !== generation) return false
+        const { metadata } = verdict.holder
+        const freeLock = { directory, tip: generation, readAt, verdict: Expiry.released }
+        const attempt = yield* take(
+          store,
+          { key, ownerId: closed, ttl, metadata, willWait: false, budget },
+          own,
+          freeLock
+        )
+        if (attempt === undefined) continue
+        // The background cleanup may fail to remove the old record.
+        yield* markReleased(store, pathOf(store, directory, generation))
+        return true
+      }
+      return false
+    }).pipe(Effect.ensuring(Effect.sync(() => {
+      turn.hasWritten ||= own.hasWritten
+    }))))
+}
+
+// Another taker can win only if the grant has expired.
+const maxRounds = 16

@@ -1,0 +1,170 @@
+/**
+ * Creates the lock directory if it is missing, and refuses it if it can't be trusted.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type * as FileSystem from "effect/FileSystem"
+import * as Option from "effect/Option"
+import type * as Path from "effect/Path"
+import type * as Scope from "effect/Scope"
+import { fileName } from "../../internal/contract/encodedName.ts"
+import type { Misconfigured } from "../../LockError.ts"
+import { misconfigured } from "../support/layerOptions.ts"
+import { inBackground } from "./backgroundCleanup.ts"
+import { modes, mtimeOf, orElseMissing, sync } from "./disk.ts"
+import { type FileFailure, isNotFound, isTaken } from "./errors.ts"
+
+/** What is needed to set up a lock directory. `name` is a unique file name, `scope` is for background cleanup. */
+export interface Setup {
+  readonly fs: FileSystem.FileSystem
+  readonly path: Path.Path
+  readonly directory: string
+  readonly namespace: string
+  readonly durable: boolean
+  readonly name: string
+  readonly scope: Scope.Scope
+}
+
+/** The lock directory and its subdirectories. */
+export interface Directories {
+  readonly root: string
+  readonly locks: string
+  readonly temporary: string
+}
+
+/** Temporary files older than this, in milliseconds, are abandoned: a writer links its file at once. */
+export const maxTemporaryAge = 600_000
+
+/** The paths of the directories. */
+export const directoriesOf = ({ directory, namespace, path }: Setup): Effect.Effect<Directories> =>
+  Effect.map(fileName("n", namespace), (name) => {
+    const root = path.resolve(directory)
+    return { root, locks: path.join(root, name), temporary: path.join(root, "tmp") }
+  })
+
+/**
+ * Checks the directories that already exist, before anything is created in them. Files that root leaves in another
+ * user's lock directory would lock that user out.
+ */
+export const checkExisting = (setup: Setup, directories: Directories): Effect.Effect<void, FileFailure> =>
+  Effect.gen(function*() {
+    const { fs } = setup
+    const there: Array<string> = []
+    for (const directory of [directories.root, directories.temporary, directories.locks]) {
+      if (!(yield* orElseMissing(Effect.as(fs.lstat(directory), true), false))) continue
+      yield* checkDirectory(setup, directory)
+      there.push(directory)
+    }
+    if (there.length === 0) return
+    const made = yield* probe(setup, directories.root)
+    if (hasModes(setup) && (made.mode & modes.file) !== modes.file) {
+      return yield* misconfigured(
+        `a new file in ${directories.root} has mode ${
+          octal(made.mode)
+        }, but its owner needs read and write permission: `
+          + "set the umask of this process to 077"
+      )
+    }
+    for (const directory of there) yield* checkOwner(setup, directory, made)
+  })
+
+/**
+ * Creates missing directories with mode 0700, and refuses any that others can write to. Anybody who can put a record or
+ * a symbolic link there decides who holds a lock.
+ */
+export const prepare = (setup: Setup, directories: Directories): Effect.Effect<void, FileFailure> =>
+  Effect.gen(function*() {
+    for (const directory of [directories.root, directories.temporary, directories.locks]) {
+      yield* makeDirectory(setup, directory)
+      yield* checkDirectory(setup, directory)
+    }
+    if (!setup.durable) return
+    for (const directory of [directories.root, setup.path.dirname(directories.root)]) yield* sync(setup, directory)
+  })
+
+/** Removes temporary files left by writers that died. A writer that was only slow writes its file again. */
+export const collectTemporary = ({ fs, path }: Setup, { temporary }: Directories): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const now = yield* Clock.currentTimeMillis
+    for (const name of yield* fs.readDirectory(temporary)) {
+      const file = path.join(temporary, name)
+      const info = yield* Effect.option(fs.stat(file))
+      if (Option.isNone(info) || !(now - lastTouched(info.value) > maxTemporaryAge)) continue
+      yield* Effect.ignore(fs.remove(file, { recursive: true, force: true }))
+    }
+  }).pipe(Effect.ignore)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// The file system check sets arbitrary mtimes on its probe, but leaves the atime at the present.
+const lastTouched = (info: FileSystem.File.Info): number =>
+  Math.max(mtimeOf(info), Option.match(info.atime, { onNone: () => 0, onSome: (atime) => atime.getTime() }))
+
+// Creates parents one by one: with `recursive`, Node reports a read-only disk as "not found".
+const makeDirectory = (setup: Setup, directory: string, isRetry = false): Effect.Effect<void, FileFailure> =>
+  Effect.catch(setup.fs.makeDirectory(directory, { mode: modes.directory }), (failure) => {
+    // Something exists there. `checkDirectory` finds out what it is.
+    if (isTaken(failure)) return Effect.void
+    if (isRetry || !isNotFound(failure)) return Effect.fail(failure)
+    const parent = makeDirectory(setup, setup.path.dirname(directory))
+    return Effect.andThen(parent, makeDirectory(setup, directory, true))
+  })
+
+const writableByOthers = 0o022
+const octal = (mode: number): string => (mode & 0o777).toString(8)
+
+// Windows has no such modes, and what Node reports there is meaningless.
+const hasModes = ({ path }: Setup): boolean => path.sep === "/"
+
+const checkDirectory = (setup: Setup, directory: string): Effect.Effect<void, FileFailure> =>
+  Effect.gen(function*() {
+    const info = yield* setup.fs.lstat(directory)
+    if (info.type === "SymbolicLink") {
+      return yield* misconfigured(`${directory} is a symbolic link, which could be redirected: use its target`)
+    }
+    if (info.type !== "Directory") {
+      return yield* misconfigured(`${directory} is not a directory: remove it, or choose another path`)
+    }
+    if (!hasModes(setup)) return
+    const { mode } = info
+    if ((mode & modes.directory) !== modes.directory) {
+      return yield* misconfigured(
+        `${directory} has mode ${octal(mode)}, but its owner needs read, write and search permission: chmod 700 it. `
+          + "If this process just created it, set the umask to 077"
+      )
+    }
+    if ((mode & writableByOthers) === 0) return
+    const made = yield* Effect.option(probe(setup, directory))
+    const advice = Option.isSome(made) && (made.value.mode & writableByOthers) !== 0
+      ? "its file system keeps no permissions (FAT, exFAT, some mounts), so chmod has no effect there. Choose a local one "
+        + "with permissions and hard links (ext4, xfs, btrfs, APFS, tmpfs)"
+      : "chmod 700 it, or use a private subdirectory. A umask of 077 keeps new directories private"
+    return yield* misconfigured(`${directory} can be written by others (mode ${octal(mode)}): ${advice}`)
+  })
+
+// Creates a file. Its owner is this process's user, and its mode shows what the file system keeps of the requested one.
+const probe = (setup: Setup, directory: string): Effect.Effect<FileSystem.File.Info, FileFailure> => {
+  const { fs, name, path } = setup
+  const file = path.join(directory, name)
+  return Effect.ensuring(
+    Effect.andThen(fs.writeFileString(file, "", { flag: "wx", mode: modes.file }), fs.stat(file)),
+    inBackground(setup, Effect.ignore(fs.remove(file)))
+  )
+}
+
+// On systems without owners, both are unknown or 0.
+const checkOwner = (
+  { fs }: Setup,
+  directory: string,
+  made: FileSystem.File.Info
+): Effect.Effect<void, FileFailure | Misconfigured> =>
+  Effect.flatMap(
+    fs.lstat(directory),
+    ({ uid }) =>
+      Option.isNone(uid) || Option.isNone(made.uid) || uid.value === made.uid.value ? Effect.void : misconfigured(
+        `${directory} belongs to user ${uid.value}, and this process is user ${made.uid.value}: chown it, or choose `
+          + "another directory. Processes that share locks must run as one user."
+      )
+  )

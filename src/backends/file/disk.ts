@@ -1,0 +1,295 @@
+/**
+ * The state of one lock directory, and the steps that touch the disk.
+ *
+ * ```
+ * <directory>/            0700, ours
+ *   tmp/                  records being written; nothing in it means anything
+ *   n-<namespace>/
+ *     l-<key>/            one lock: see fileNames.ts for the names in it
+ * ```
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import type * as Path from "effect/Path"
+import * as Scope from "effect/Scope"
+import { fileName } from "../../internal/contract/encodedName.ts"
+import * as Lease from "../../Lease.ts"
+import { Protocol } from "../../LockError.ts"
+import type * as Observations from "../support/observations.ts"
+import type * as Tombstones from "../support/tombstones.ts"
+import { inBackground, uncancellable } from "./backgroundCleanup.ts"
+import type { Calls, Info } from "./calls.ts"
+import { type FileFailure, isNotFound, isTaken } from "./errors.ts"
+import * as FileNames from "./fileNames.ts"
+import type { OwnerQueue, Turn } from "./ownerQueue.ts"
+import type { ProcessIdentity } from "./processIdentity.ts"
+import type * as RecentlyReleased from "./recentlyReleased.ts"
+import * as FileRecord from "./record.ts"
+
+/** A lock directory in use. `granularity` is that of its mtimes, in milliseconds. */
+export interface FileStore {
+  readonly fs: Calls
+  readonly path: Path.Path
+  readonly namespace: string
+  readonly locks: string
+  /** Creates missing directories and checks them again. */
+  readonly prepare: Effect.Effect<void, FileFailure>
+  readonly granularity: number
+  readonly durable: boolean
+  readonly self: ProcessIdentity
+  /** A unique path in `tmp/`. */
+  readonly freshPath: () => string
+  /** The layer's scope, closed after the last lease is released. */
+  readonly scope: Scope.Scope
+  readonly queue: OwnerQueue
+  readonly tombstones: Tombstones.Tombstones
+  readonly observations: Observations.Observations
+  readonly released: RecentlyReleased.RecentlyReleased
+}
+
+export const modes = { directory: 0o700, file: 0o600 } as const
+
+/** Cheaper than `path.join`, which also normalizes: our directories are resolved, and our names have no separator. */
+export const within = ({ path }: Pick<FileStore, "path">, directory: string, name: string): string =>
+  `${directory}${path.sep}${name}`
+
+/** The directory of one lock. */
+export const directoryOf = (store: FileStore, key: string): Effect.Effect<string> =>
+  Effect.map(fileName("l", key), (name) => within(store, store.locks, name))
+
+/** The path of a grant's record. */
+export const pathOf = (store: FileStore, directory: string, generation: string): string =>
+  within(store, directory, FileNames.recordName(generation))
+
+/** The names in a lock's directory; none if it does not exist. */
+export const list = (store: FileStore, directory: string): Effect.Effect<FileNames.Listing, FileFailure> =>
+  Effect.map(orElseMissing(store.fs.readDirectory(directory), []), FileNames.parse)
+
+/** An mtime in milliseconds; NaN if the file system has none. */
+export const mtimeOf = (info: Info): number =>
+  Option.match(info.mtime, { onNone: () => NaN, onSome: (mtime) => mtime.getTime() })
+
+/** A record's mtime in milliseconds, 0 if it is released; `undefined` if there is no such record. */
+export const modified = (store: FileStore, path: string): Effect.Effect<number | undefined, FileFailure> =>
+  Effect.flatMap(
+    orElseMissing(store.fs.stat(path), undefined),
+    (info) => info === undefined ? Effect.undefined : knownMtime(info)
+  )
+
+/** A record's content and mtime, read through one file descriptor; `undefined` if there is no such record. */
+export const read = (
+  store: FileStore,
+  path: string
+): Effect.Effect<{ readonly text: string; readonly mtime: number } | undefined, FileFailure> => {
+  const both = Effect.gen(function*() {
+    const file = yield* store.fs.open(path, { flag: "r" })
+    const mtime = yield* knownMtime(yield* file.stat)
+    const bytes = yield* file.readAlloc(FileRecord.longest)
+    return { mtime, text: Option.isSome(bytes) ? new TextDecoder().decode(bytes.value) : "" }
+  })
+  return orElseMissing(Effect.scoped(both), undefined)
+}
+
+/**
+ * Sets a record's mtime to a time of Effect's clock. Returns false if there is no such record.
+ *
+ * Half a millisecond is added, because the conversion to floating-point seconds could otherwise lose one.
+ */
+export const touch = (store: FileStore, path: string, millis: number): Effect.Effect<boolean, FileFailure> => {
+  const seconds = (Math.floor(millis) + 0.5) / 1000
+  return orElseMissing(Effect.as(store.fs.utimes(path, seconds, seconds), true), false)
+}
+
+/**
+ * Marks a record released, which frees its lock. Only for a record whose owner id no longer trusts it.
+ *
+ * The atime is set to the present. Otherwise cleaners of old files would delete the record, and the fencing token with
+ * it.
+ */
+export const markReleased = (store: FileStore, path: string): Effect.Effect<boolean, FileFailure> =>
+  Effect.flatMap(
+    Clock.currentTimeMillis,
+    (now) => orElseMissing(Effect.as(store.fs.utimes(path, now / 1000, 0), true), false)
+  )
+
+/** Removes a file and ignores failures. */
+export const remove = (store: FileStore, path: string): Effect.Effect<void> => Effect.ignore(store.fs.remove(path))
+
+/** Removes a directory with its content and ignores failures. */
+export const removeAll = (store: FileStore, path: string): Effect.Effect<void> =>
+  Effect.ignore(Effect.suspend(() => store.fs.remove(path, { recursive: true, force: true })))
+
+/** With `durable`, makes a lock's directory and the names in it survive a crash of the machine. */
+export const flush = (store: FileStore, directory: string): Effect.Effect<void, FileFailure> =>
+  store.durable ? Effect.andThen(sync(store, directory), sync(store, store.locks)) : Effect.void
+
+/** Flushes a directory, or with `r+` a file, to the disk. */
+export const sync = (
+  store: Pick<FileStore, "fs">,
+  path: string,
+  flag: "r" | "r+" = "r"
+): Effect.Effect<void, FileFailure> => Effect.scoped(Effect.flatMap(store.fs.open(path, { flag }), (file) => file.sync))
+
+/** A generation to create in `turn`. The lock was read at `readAt`. */
+export interface Taking {
+  readonly turn: Turn
+  readonly directory: string
+  readonly generation: string
+  readonly text: string
+  readonly readAt: Lease.Stamp
+}
+
+/**
+ * Creates a record with the present as its mtime, then runs `then`. Returns false if the name was taken.
+ *
+ * The record is written under a temporary name and linked, so it appears complete and exclusively. Its mtime is set
+ * concurrently, because a write leaves the kernel's coarse time, which is milliseconds behind, or the time of another
+ * clock. A taker that judges the record expired by that first mtime is caught by invariant 3 of `acquire.ts`: `then`
+ * starts only after both steps, so the mtime is written before the directory is read.
+ *
+ * With `durable`, the mtime is flushed too.
+ */
+export const create = <A>(
+  store: FileStore,
+  { directory, generation, readAt, text, turn }: Taking,
+  then: Effect.Effect<A, FileFailure>
+): Effect.Effect<A | false, FileFailure> =>
+  Effect.suspend(() => {
+    const temporary = store.freshPath()
+    const path = pathOf(store, directory, generation)
+    const opened = Scope.makeUnsafe()
+    const link = orElseLostRace(Effect.as(store.fs.link(temporary, path), true))
+    const linked = Effect.flatMap(
+      orElsePrepare(store, Scope.provide(store.fs.open(temporary, { flag: "wx", mode: modes.file }), opened)),
+      (file) =>
+        Effect.flatMap(Effect.andThen(file.writeAll(utf8.encode(text)), stamp), (now) => {
+          if (!FileNames.isFresh(readAt, now)) return Effect.succeed(false)
+          turn.hasWritten = true
+          const touched = touch(store, temporary, now.wall)
+          return store.durable
+            ? Effect.andThen(touched, Effect.andThen(file.sync, link))
+            : linkedAndTouched(store, path, link, touched)
+        })
+    )
+    const cleanUp = inBackground(store, Effect.andThen(Scope.close(opened, Exit.void), remove(store, temporary)))
+    return Effect.matchCauseEffect(linked, {
+      onFailure: (cause) => Effect.andThen(cleanUp, Effect.failCause(cause)),
+      onSuccess: (isOurs) => {
+        const next: Effect.Effect<A | false, FileFailure> = isOurs ? then : Effect.succeed(false)
+        return Effect.andThen(cleanUp, next)
+      }
+    })
+  })
+
+const utf8 = new TextEncoder()
+
+// A record whose mtime could not be set is not a grant, and is removed.
+const linkedAndTouched = (
+  store: FileStore,
+  path: string,
+  link: Effect.Effect<boolean, FileFailure>,
+  touched: Effect.Effect<boolean, FileFailure>
+): Effect.Effect<boolean, FileFailure> =>
+  Effect.flatMap(concurrently(link, Effect.exit(touched)), ([isLinked, touching]) => {
+    if (!isLinked || (touching._tag === "Success" && touching.value)) return Effect.succeed(isLinked)
+    return Effect.andThen(remove(store, path), Effect.as(touching, false))
+  })
+
+/**
+ * Creates a lock's directory with `text` as its first record. Returns false if another process was first.
+ *
+ * A directory that contains the record is renamed into place. A rename replaces an empty directory and fails on any
+ * other. So a directory with entries has always had a record, and only one process gets its first generation.
+ */
+export const createFirst = (
+  store: FileStore,
+  { directory, generation, readAt, text, turn }: Taking
+): Effect.Effect<boolean, FileFailure> => {
+  const temporary = store.freshPath()
+  const rename = Effect.gen(function*() {
+    yield* orElsePrepare(store, store.fs.makeDirectory(temporary, { mode: modes.directory }))
+    yield* write(store, pathOf(store, temporary, generation), text)
+    if (store.durable) yield* sync(store, temporary)
+    if (!FileNames.isFresh(readAt, yield* stamp)) return false
+    turn.hasWritten = true
+    return yield* orElseLostRace(orElsePrepare(store, Effect.as(store.fs.rename(temporary, directory), true)))
+  })
+  // After a failure the temporary directory may or may not have been renamed. Both are fine.
+  return Effect.onExit(
+    rename,
+    (exit) => exit._tag === "Success" && exit.value ? Effect.void : removeAll(store, temporary)
+  )
+}
+
+/** Creates an empty mark next to the records. Also returns true if it existed. */
+export const mark = (store: FileStore, path: string): Effect.Effect<boolean, FileFailure> =>
+  Effect.catch(
+    Effect.as(store.fs.writeFileString(path, "", { flag: "wx", mode: modes.file }), true),
+    (failure) =>
+      isTaken(failure) ? Effect.succeed(true) : isNotFound(failure) ? Effect.succeed(false) : Effect.fail(failure)
+  )
+
+/** Runs both concurrently and waits for both, because a disk operation can't be cancelled. Must run uninterruptibly. */
+export const concurrently = <A, E, B, E2>(
+  self: Effect.Effect<A, E>,
+  other: Effect.Effect<B, E2>
+): Effect.Effect<readonly [A, B], E | E2> =>
+  Effect.flatMap(
+    Effect.forkChild(other, uncancellable),
+    (fiber) =>
+      Effect.flatMap(
+        Effect.exit(self),
+        (mine) =>
+          Effect.flatMap(Fiber.await(fiber), (others): Exit.Exit<readonly [A, B], E | E2> => {
+            if (Exit.isFailure(mine)) {
+              return Exit.failCause(mine.cause)
+            }
+            return Exit.map(others, (value) => [mine.value, value] as const)
+          })
+      )
+  )
+
+/** Reads both local clocks. */
+export const stamp: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const write = (store: FileStore, path: string, text: string): Effect.Effect<void, FileFailure> =>
+  Effect.gen(function*() {
+    yield* orElsePrepare(store, store.fs.writeFileString(path, text, { flag: "wx", mode: modes.file }))
+    yield* touch(store, path, yield* Clock.currentTimeMillis)
+    if (store.durable) yield* sync(store, path, "r+")
+  })
+
+const knownMtime = (info: Info): Effect.Effect<number, Protocol> => {
+  const mtime = mtimeOf(info)
+  return Number.isNaN(mtime)
+    ? Effect.fail(new Protocol({ detail: "the file system reports no modification times" }))
+    : Effect.succeed(mtime)
+}
+
+/** Returns `missing` if the path does not exist. */
+export const orElseMissing = <A, B>(
+  self: Effect.Effect<A, FileFailure>,
+  missing: B
+): Effect.Effect<A | B, FileFailure> =>
+  Effect.catch(
+    self,
+    (failure): Effect.Effect<B, FileFailure> => isNotFound(failure) ? Effect.succeed(missing) : Effect.fail(failure)
+  )
+
+// Also false if the temporary file is gone: it was old enough to be cleaned up.
+const orElseLostRace = (self: Effect.Effect<boolean, FileFailure>): Effect.Effect<boolean, FileFailure> =>
+  Effect.catch(
+    self,
+    (failure) => isTaken(failure) || isNotFound(failure) ? Effect.succeed(false) : Effect.fail(failure)
+  )
+
+// Directories are created when a step finds them missing, instead of being checked each time.
+const orElsePrepare = <A>(store: FileStore, self: Effect.Effect<A, FileFailure>): Effect.Effect<A, FileFailure> =>
+  Effect.catch(self, (failure) => isNotFound(failure) ? Effect.andThen(store.prepare, self) : Effect.fail(failure))

@@ -1,0 +1,114 @@
+/**
+ * Translates file system errors into the reasons of a `LockBackendError`.
+ */
+import * as Option from "effect/Option"
+import { isPlatformError, type PlatformError } from "effect/PlatformError"
+import { type BackendReason, Misconfigured, Protocol, Throttled, Unauthorized, Unreachable } from "../../LockError.ts"
+import * as Outcome from "../support/errorOutcome.ts"
+
+/** The error type inside the file backend. */
+export type FileFailure = PlatformError | BackendReason
+
+/** The reason that users see for a failure. */
+export const reasonOf = (failure: FileFailure): BackendReason =>
+  isPlatformError(failure) ? reasonOfSystem(failure) : failure
+
+/**
+ * Like `reasonOf`, for a failure before any write that other processes can see: nothing was applied. A timeout keeps
+ * its unknown outcome, because a system call can't be cancelled and may still complete.
+ */
+export const unapplied = (failure: FileFailure): BackendReason => {
+  const reason = reasonOf(failure)
+  return reason._tag === "TimedOut" ? reason : Outcome.unapplied(reason)
+}
+
+/** The system's error code, such as `ENOSPC`, or `""`. */
+export const errorCode = (error: PlatformError): string => codeOf(error.reason.cause)
+
+/** The same of what Node has thrown. */
+export const codeOf = (cause: unknown): string => {
+  if (typeof cause !== "object" || cause === null || !("code" in cause)) return ""
+  return typeof cause.code === "string" ? cause.code : ""
+}
+
+/** Whether the path does not exist. */
+export const isNotFound = (failure: FileFailure): boolean =>
+  isPlatformError(failure) && failure.reason._tag === "NotFound"
+
+/** Whether the path exists already. A directory with entries reports that as `ENOTEMPTY`. */
+export const isTaken = (failure: FileFailure): boolean =>
+  isPlatformError(failure) && (failure.reason._tag === "AlreadyExists" || errorCode(failure) === "ENOTEMPTY")
+
+/** The reason for an exception of the file system's watcher, which throws outside its error channel. */
+export const reasonOfDefect = (defect: unknown): BackendReason => {
+  const code = codeOf(defect)
+  const detail = `the directory can't be watched (${code === "" ? String(defect) : code}); waiters poll instead. `
+    + "If the machine has run out of watches, raise fs.inotify.max_user_watches and max_user_instances."
+  return new Misconfigured({ detail, cause: defect })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Keyed by the system's code, because the tags of a PlatformError lump most of these together.
+const advice: Readonly<Record<string, string>> = {
+  ENOSPC: "the disk is full: free space (or inodes) on it",
+  EDQUOT: "the disk quota is used up: free space or raise it",
+  EROFS: "the file system is read-only: mount it for writing, or choose another directory",
+  ENAMETOOLONG: "the path is too long: choose a directory with a shorter path",
+  ENOTDIR: "a part of the path is not a directory: remove that file, or choose another directory",
+  EISDIR: "a directory is where a file should be: remove it",
+  ELOOP: "the path has a loop of symbolic links: choose another directory",
+  EXDEV: "the directory spans file systems: choose a directory on a single file system",
+  EMLINK: "the file system allows no more links: remove idle locks, or choose another directory",
+  ENOTSUP: "the file system lacks an operation that locks need: choose a local one with hard links",
+  EOPNOTSUPP: "the file system lacks an operation that locks need: choose a local one with hard links",
+  ENOSYS: "the file system lacks an operation that locks need: choose a local one with hard links"
+}
+
+// Node's permission model (`--permission`). When it refuses to create a directory, the error arrives without a code.
+const hasPermissionModel = (): boolean =>
+  (globalThis as { readonly process?: { readonly permission?: unknown } | undefined }).process?.permission !== undefined
+
+const restricted = ({ message, reason }: PlatformError): string =>
+  reason.method === "sync"
+    ? `${message}: Node's permission model (--permission) forbids flushing, so durable: true can't be used with it`
+    : `${message}: Node's permission model (--permission) forbids it. Start node with --allow-fs-read=DIR/* and `
+      + "--allow-fs-write=DIR/*, where DIR is the lock directory"
+
+// Errors that usually pass by themselves.
+const transient: Readonly<Record<string, string>> = {
+  EMFILE: "the process has too many open files: raise the limit (ulimit -n)",
+  ENFILE: "the machine has too many open files: raise the limit (fs.file-max)",
+  ENOMEM: "the machine is out of memory",
+  EAGAIN: "the file system is busy",
+  EBUSY: "the file system is busy"
+}
+
+const reasonOfSystem = (error: PlatformError): BackendReason => {
+  const { reason } = error
+  const code = errorCode(error)
+  if (code === "ERR_ACCESS_DENIED" || (reason._tag === "BadArgument" && hasPermissionModel())) {
+    return new Misconfigured({ detail: restricted(error), cause: error })
+  }
+  if (reason._tag === "BadArgument") return new Protocol({ detail: error.message, cause: error })
+  const where = `${reason.method} ${reason.pathOrDescriptor ?? ""}`.trim()
+  const what = code === "" ? reason._tag : code
+  const todo = advice[code]
+  if (todo !== undefined) return new Misconfigured({ detail: `${where}: ${what}: ${todo}`, cause: error })
+  if (reason._tag === "PermissionDenied") {
+    const detail = `${where}: ${what}: the user of this process must own the lock directory and everything in it, with `
+      + "read, write and search permission"
+    return new Unauthorized({ detail, cause: error })
+  }
+  if (reason._tag === "BadResource") {
+    const detail = `${where}: ${what}: an unexpected entry is in the lock directory: remove it`
+    return new Misconfigured({ detail, cause: error })
+  }
+  if (code in transient || reason._tag === "Busy" || reason._tag === "WouldBlock") {
+    const detail = `${where}: ${what}: ${transient[code] ?? "the file system is busy"}`
+    return new Throttled({ detail, retryAfter: Option.none(), cause: error })
+  }
+  return new Unreachable({ detail: `${where}: ${what}: the file system or its disk failed`, cause: error })
+}

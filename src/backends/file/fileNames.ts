@@ -1,0 +1,129 @@
+/**
+ * The file names in a lock's directory.
+ *
+ * - `g<generation>`: the record of a grant. The highest one, the tip, is current.
+ * - `b<generation>`: that grant is draining. An operator asked for that, and it is no longer renewed.
+ * - `x<generation>`: that grant is broken. An operator freed the lock at once.
+ * - `t<generation>-<ttl>`: that grant lives this many milliseconds after its last renewal, longer than its record says.
+ * - `s<generation>-<mtime>.<length>`: a process observed the record with this mtime and length (storedObservation.ts).
+ *
+ * A generation has 16 digits, so names sort like numbers. Marks are separate files, created exclusively, because a
+ * renewal in flight could undo a mark in the record or in its mtime.
+ */
+import * as Lease from "../../Lease.ts"
+
+/** The names in a lock's directory, read at one moment; `generations` from the highest to the lowest. */
+export interface Listing {
+  readonly generations: ReadonlyArray<string>
+  readonly drained: ReadonlyArray<string>
+  readonly broken: ReadonlyArray<string>
+  readonly lengthened: ReadonlyArray<Lengthened>
+  readonly observations: ReadonlyArray<Observation>
+}
+
+/** A grant and the longer ttl it was renewed for, in milliseconds. */
+export interface Lengthened {
+  readonly generation: string
+  readonly ttl: number
+}
+
+/** An observed record: its mtime in milliseconds, and the length of its text. */
+export interface Observation {
+  readonly generation: string
+  readonly mtime: number
+  readonly length: number
+}
+
+/**
+ * Whether a reading from `readAt` is still usable. After a minute the lock's directory may have been pruned and created
+ * again.
+ */
+export const isFresh = (readAt: Lease.Stamp, now: Lease.Stamp): boolean => Lease.elapsedForTrust(readAt, now) <= 60_000
+
+const observation = /^s(\d{16})-(-?\d{1,16})\.(\d{1,5})$/
+const name = /^([gbxt])(\d{16})(?:-(\d{1,15}))?$/
+
+/** Groups names by kind. Unknown names are ignored. */
+export const parse = (names: ReadonlyArray<string>): Listing => {
+  const generations: Array<string> = []
+  const drained: Array<string> = []
+  const broken: Array<string> = []
+  const lengthened: Array<Lengthened> = []
+  const observations: Array<Observation> = []
+  for (const text of names) {
+    const [, of, mtime, length] = observation.exec(text) ?? []
+    if (of !== undefined) observations.push({ generation: of, mtime: Number(mtime), length: Number(length) })
+    const [, kind, generation, ttl] = name.exec(text) ?? []
+    if (generation === undefined) continue
+    if (kind === "t" && ttl !== undefined) lengthened.push({ generation, ttl: Number(ttl) })
+    else if (ttl !== undefined) continue
+    else if (kind === "g") generations.push(generation)
+    else if (kind === "b") drained.push(generation)
+    else if (kind === "x") broken.push(generation)
+  }
+  return { generations: generations.sort().reverse(), drained, broken, lengthened, observations }
+}
+
+/** Whether this grant is draining or broken. */
+export const isMarked = (self: Listing, generation: string): boolean =>
+  self.drained.includes(generation) || self.broken.includes(generation)
+
+/** How long a grant lives after its last renewal, if its record says `ttl`. */
+export const ttlOf = (self: Listing, generation: string, ttl: number): number =>
+  self.lengthened.reduce((most, each) => each.generation === generation ? Math.max(most, each.ttl) : most, ttl)
+
+/** Names of marks on grants below `generation`. */
+export const marksBelow = (self: Listing, generation: string): ReadonlyArray<string> => [
+  ...self.drained.filter((each) => each < generation).map(drainedName),
+  ...self.broken.filter((each) => each < generation).map(brokenName),
+  ...self.lengthened.filter((each) => each.generation < generation).map(lengthenedName),
+  ...self.observations.filter((each) => each.generation < generation).map(observationName)
+]
+
+/** The name of a grant's record. */
+export const recordName = (generation: string): string => `g${generation}`
+/** The name of the mark of a grant that drains. */
+export const drainedName = (generation: string): string => `b${generation}`
+/** The name of the mark of a grant that was broken. */
+export const brokenName = (generation: string): string => `x${generation}`
+/** The name of the mark of a grant that was renewed for longer than its record says. */
+export const lengthenedName = ({ generation, ttl }: Lengthened): string => `t${generation}-${ttl}`
+
+/** The name of an observation. */
+export const observationName = ({ generation, length, mtime }: Observation): string =>
+  `s${generation}-${mtime}.${length}`
+
+/**
+ * The first generation of a lock: the wall clock in microseconds. Grants of one lock are more than a microsecond apart.
+ * So if a directory is deleted and created again, its generations continue above the old ones, unless the clock was set
+ * back. No old handle then matches a new grant, and no resource sees a token twice.
+ */
+export const first = (wallMillis: number): string =>
+  pad(BigInt(Math.min(Math.max(1, Math.floor(wallMillis * 1000)), Number.MAX_SAFE_INTEGER)))
+
+/** The generation after this one. */
+export const next = (generation: string): string => pad(BigInt(generation) + 1n)
+
+const pad = (generation: bigint): string => generation.toString().padStart(16, "0")
+
+// -----------------------------------------------------------------------------
+// handles
+// -----------------------------------------------------------------------------
+
+/** What identifies a grant; `ttl` in milliseconds. */
+export interface Handle {
+  readonly generation: string
+  readonly ttl: number
+  readonly ownerId: string
+}
+
+const handle = /^(\d{16})\.(\d{1,15})\.(.*)$/su
+
+/** Encodes a grant as an opaque handle. */
+export const formatHandle = ({ generation, ownerId, ttl }: Handle): string => `${generation}.${ttl}.${ownerId}`
+
+/** Decodes a handle of this backend; `undefined` for anything else. */
+export const parseHandle = (text: string): Handle | undefined => {
+  const match = handle.exec(text)
+  return match === null ? undefined : { generation: match[1]!, ttl: Number(match[2]), ownerId: match[3]! }
+}

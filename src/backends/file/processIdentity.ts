@@ -1,0 +1,118 @@
+/**
+ * Identifies this process, so that another process on the same machine can prove that it is dead.
+ *
+ * A pid is not enough: it is reused, it is 1 in every container, and it differs between pid namespaces. Two processes
+ * are the same only if boot, host, pid namespace, pid and start time all match. If one of these is unavailable (no
+ * `/proc`, or one that hides processes), no death is proven, and leases end only by their ttl.
+ */
+import * as Effect from "effect/Effect"
+import type * as FileSystem from "effect/FileSystem"
+import type { PlatformError } from "effect/PlatformError"
+import * as Schema from "effect/Schema"
+import { HolderProcess } from "../../Holder.ts"
+import type { Calls } from "./calls.ts"
+import { errorCode } from "./errors.ts"
+
+/** A process; an empty `startTime` means that its death can't be proven. */
+export const ProcessIdentity = Schema.Struct({
+  pid: Schema.Int,
+  host: Schema.String,
+  bootId: Schema.String,
+  /** The pid namespace, and the time namespace that start times are counted in. */
+  pidNs: Schema.String,
+  startTime: Schema.String
+})
+
+export type ProcessIdentity = typeof ProcessIdentity.Type
+
+/** The identity of this process, or of the one it acts for (`HolderProcess`), as far as it is known. */
+export const current = (fs: FileSystem.FileSystem): Effect.Effect<ProcessIdentity> =>
+  Effect.gen(function*() {
+    const read = (path: string) => Effect.orElseSucceed(fs.readFileString(path), () => "")
+    const standIn = yield* HolderProcess
+    const own = processId()
+    const pid = standIn ?? own
+    const host = (yield* read("/proc/sys/kernel/hostname")).trim()
+    const bootId = (yield* read("/proc/sys/kernel/random/boot_id")).trim()
+    const pidNamespace = yield* Effect.orElseSucceed(fs.readLink("/proc/self/ns/pid"), () => "")
+    const timeNamespace = yield* Effect.orElseSucceed(fs.readLink("/proc/self/ns/time"), () => "")
+    const self = parseStat(yield* read("/proc/self/stat"))
+    const holder = standIn === undefined ? self : parseStat(yield* read(`/proc/${standIn}/stat`))
+    const mounts = yield* read("/proc/self/mounts")
+    // If /proc belongs to another pid namespace, it shows a different pid for us, and a lookup would find the wrong
+    // process. If /proc hides processes, a missing entry does not mean dead.
+    const provable = bootId !== "" && pidNamespace !== "" && self?.pid === own && holder?.pid === pid &&
+      mounts !== "" && !hidesProcesses.test(mounts)
+    return { pid, host, bootId, pidNs: `${pidNamespace} ${timeNamespace}`, startTime: provable ? holder.startTime : "" }
+  })
+
+/** The machine's uptime in milliseconds. `boot` names the boot and the time namespace, or is "" if unknown. */
+export const Uptime = Schema.Struct({ boot: Schema.String, millis: Schema.Finite })
+
+export type Uptime = typeof Uptime.Type
+
+/**
+ * A clock that all processes of one boot share and that nobody can set. A runtime's monotonic clock won't do, because
+ * it may start with the process.
+ */
+export const uptime = (fs: Calls, { bootId, pidNs }: ProcessIdentity): Effect.Effect<Uptime> =>
+  Effect.match(fs.readFileString("/proc/uptime"), {
+    onFailure: () => ({ boot: "", millis: 0 }),
+    onSuccess: (text) => {
+      const seconds = Number.parseFloat(text)
+      const isKnown = bootId !== "" && Number.isFinite(seconds)
+      return isKnown
+        ? { boot: `${bootId} ${pidNs.split(" ")[1] ?? ""}`, millis: seconds * 1000 }
+        : { boot: "", millis: 0 }
+    }
+  })
+
+/** Whether `other` is certainly dead. `false` means alive or unknown. */
+export const isDead = (
+  fs: Calls,
+  self: ProcessIdentity,
+  other: ProcessIdentity
+): Effect.Effect<boolean> => {
+  const comparable = self.startTime !== "" && other.startTime !== "" &&
+    self.bootId === other.bootId && self.host === other.host && self.pidNs === other.pidNs
+  if (!comparable) return Effect.succeed(false)
+  if (other.pid === self.pid) return Effect.succeed(other.startTime !== self.startTime)
+  return Effect.match(fs.readFileString(`/proc/${other.pid}/stat`), {
+    onFailure: isGone,
+    onSuccess: (text) => {
+      const found = parseStat(text)
+      return found !== undefined && found.pid === other.pid && (found.startTime !== other.startTime || found.ended)
+    }
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const hidesProcesses = /^\S+ \/proc proc \S*\bhidepid=(?!0\b|off\b)/m
+
+const processId = (): number =>
+  (globalThis as { readonly process?: { readonly pid?: number } | undefined }).process?.pid ?? 0
+
+// ESRCH: the process died between opening and reading its file.
+const isGone = (error: PlatformError): boolean => error.reason._tag === "NotFound" || errorCode(error) === "ESRCH"
+
+/**
+ * proc(5), `/proc/pid/stat`: `pid (comm) state ppid …`. `comm` may contain spaces and parentheses, so fields are counted
+ * from its last `)`.
+ */
+export const parseStat = (
+  text: string
+): { readonly pid: number; readonly startTime: string; readonly ended: boolean } | undefined => {
+  const end = text.lastIndexOf(")")
+  if (end < 0) return undefined
+  const pid = Number.parseInt(text, 10)
+  const fields = text.slice(end + 2).trim().split(" ")
+  const state = fields[3 - 3]
+  const threads = fields[20 - 3]
+  const startTime = fields[22 - 3]
+  if (!Number.isSafeInteger(pid) || startTime === undefined || !/^\d+$/.test(startTime)) return undefined
+  // A zombie runs nothing, unless it is the first thread of a process whose other threads continue.
+  return { pid, startTime, ended: (state === "Z" || state === "X") && Number(threads) <= 1 }
+}

@@ -1,0 +1,93 @@
+/**
+ * Removes the directories of locks that nobody has taken for a long time.
+ *
+ * A lock's directory keeps its last generation, because fencing tokens come from it. Without the directory, the next
+ * generation comes from the wall clock (`FileNames.first`). That is above all earlier ones, unless the clock is set
+ * back by more than the lock was idle.
+ *
+ * Pruning acquires the lock like any caller and renames its directory away while holding it. An earlier caller is
+ * refused, and a later one starts a new directory. A taker that judged the lock free before, and links into the new
+ * directory, does not find the tip it judged and removes its record (invariant 2 of acquire.ts).
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Hex from "effect/encoding/Hex"
+import { fileName } from "../../internal/contract/encodedName.ts"
+import * as Lease from "../../Lease.ts"
+import * as Acquire from "./acquire.ts"
+import { type FileStore, list, markReleased, mtimeOf, orElseMissing, pathOf, read, removeAll, stamp } from "./disk.ts"
+import { type FileFailure, reasonOf } from "./errors.ts"
+import * as FileNames from "./fileNames.ts"
+import * as OwnerQueue from "./ownerQueue.ts"
+import * as FileRecord from "./record.ts"
+
+/**
+ * Removes the locks that are free and were not taken for `olderThan` milliseconds, and returns their number. Entries
+ * that are not locks of ours are left alone.
+ */
+export const prune = (store: FileStore, olderThan: number): Effect.Effect<number, FileFailure> =>
+  Effect.gen(function*() {
+    const names = yield* orElseMissing(store.fs.readDirectory(store.locks), [])
+    const pruned = yield* Effect.forEach(names, (name) =>
+      Effect.catchIf(
+        pruneLock(store, name, olderThan),
+        (failure) => !reasonOf(failure).isRetryable,
+        () => Effect.succeed(false)
+      ), { concurrency: 8 })
+    return pruned.filter(Boolean).length
+  })
+
+/** Prunes one lock, by the name of its directory. */
+export const pruneLock = (store: FileStore, name: string, olderThan: number): Effect.Effect<boolean, FileFailure> =>
+  Effect.gen(function*() {
+    const directory = store.path.join(store.locks, name)
+    const readAt = yield* stamp
+    // Every acquisition adds a name, which updates the directory's mtime.
+    const info = yield* orElseMissing(store.fs.stat(directory), undefined)
+    if (info === undefined || !(readAt.wall - mtimeOf(info) >= olderThan)) return false
+    const tip = (yield* list(store, directory)).generations[0]
+    if (tip === undefined || tip >= FileNames.first(readAt.wall)) return false
+    const seen = yield* read(store, pathOf(store, directory, tip))
+    const found = seen === undefined ? undefined : FileRecord.decode(seen.text)
+    if (found?._tag !== "Record" || found.record.namespace !== store.namespace) return false
+    const { key } = found.record
+    if ((yield* fileName("l", key)) !== name) return false
+    const ownerId = Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(16)))
+    return yield* OwnerQueue.run(store.queue, ownerId, (turn) =>
+      Effect.gen(function*() {
+        const request = { key, ownerId, ttl, metadata: {}, willWait: false, budget: ttl }
+        const { answer, taken } = yield* Acquire.acquire(store, request, turn)
+        if (answer._tag === "Held" || taken === undefined) return false
+        // Keep the lock if somebody else had it in between, or if the disk was slow.
+        const isUnused = taken === FileNames.next(tip) &&
+          Lease.elapsedForTrust(readAt, yield* stamp) < Duration.toMillis(ttl) / 2
+        const release = markReleased(store, pathOf(store, directory, taken))
+        if (!isUnused) return yield* Effect.as(release, false)
+        return yield* Effect.onError(removeDirectory(store, directory, taken), () => Effect.ignore(release))
+      }))
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** Far longer than pruning takes: nobody may take the lock over before its directory is gone. */
+const ttl = Duration.minutes(1)
+
+// The rename may have hung for longer than the ttl. If it moved a newer grant away, put that back, unless a new
+// directory exists.
+const removeDirectory = (
+  store: FileStore,
+  directory: string,
+  generation: string
+): Effect.Effect<boolean, FileFailure> =>
+  Effect.gen(function*() {
+    const away = store.freshPath()
+    yield* store.fs.rename(directory, away)
+    if ((yield* list(store, away)).generations[0] !== generation) {
+      yield* Effect.ignore(store.fs.rename(away, directory))
+      return false
+    }
+    yield* removeAll(store, away)
+    return true
+  })

@@ -1,0 +1,48 @@
+/**
+ * Locks that only this process has taken recently. It can try to take such a lock again without reading it first. If
+ * another process was faster, the attempt finds out.
+ */
+import type * as Lease from "../../Lease.ts"
+import { forgetOldest } from "../support/observations.ts"
+import * as FileNames from "./fileNames.ts"
+
+/** The tips that this process released last, by the lock's directory; oldest first. */
+export type RecentlyReleased = Map<string, ReleasedTip>
+
+/** `at` is a moment at which it was known to be the tip. */
+export interface ReleasedTip {
+  readonly generation: string
+  readonly at: Lease.Stamp
+  readonly isAlone: boolean
+}
+
+/** Beyond this many, the oldest is forgotten, and its lock is read first like any other. */
+export const most = 1024
+
+/** None yet. */
+export const make = (): RecentlyReleased => new Map()
+
+/** Records that this process has just released its grant, the tip of a lock. */
+export const add = (self: RecentlyReleased, directory: string, generation: string, at: Lease.Stamp): void => {
+  const before = self.get(directory)
+  self.delete(directory)
+  self.set(directory, {
+    generation,
+    at,
+    isAlone: before !== undefined && FileNames.next(before.generation) === generation
+  })
+  forgetOldest(self, most)
+}
+
+/**
+ * The released tip of a lock, as far as this process knows. Each entry is returned once.
+ *
+ * Only if the grant before it was also this process's. If others take the lock too, most attempts would fail, and each
+ * one writes a record.
+ */
+export const take = (self: RecentlyReleased, directory: string, now: Lease.Stamp): ReleasedTip | undefined => {
+  const known = self.get(directory)
+  if (known?.isAlone !== true || !FileNames.isFresh(known.at, now)) return undefined
+  self.set(directory, { ...known, isAlone: false })
+  return known
+}

@@ -1,0 +1,197 @@
+/**
+ * Renewing, releasing and breaking a grant. `acquire.ts` has the invariants.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type { BreakRequest, Lost, ReleaseRequest, Renewed, RenewRequest } from "../../LockBackend.ts"
+import { renewInPlace } from "./acquire.ts"
+import { close } from "./cooldown.ts"
+import {
+  concurrently,
+  directoryOf,
+  type FileStore,
+  list,
+  mark,
+  markReleased,
+  modified,
+  pathOf,
+  read,
+  stamp
+} from "./disk.ts"
+import { type FileFailure, unapplied } from "./errors.ts"
+import * as Expiry from "./expiry.ts"
+import * as FileNames from "./fileNames.ts"
+import type { Turn } from "./ownerQueue.ts"
+import * as RecentlyReleased from "./recentlyReleased.ts"
+import * as FileRecord from "./record.ts"
+
+/**
+ * Renews a grant. Must run uninterruptibly, in the turn of its owner id.
+ *
+ * It reads before it writes: a record that is released, marked or expired stays unchanged, so a draining lock keeps its
+ * expiry. It reads again afterwards, because an operator or a taker may have acted in between.
+ */
+export const renew = Effect.fnUntraced(function*(
+  store: FileStore,
+  request: RenewRequest,
+  turn: Turn
+): Effect.fn.Return<Renewed | Lost, FileFailure> {
+  const { key, ownerId } = request
+  const handle = handleOf(ownerId, request.handle)
+  const directory = yield* directoryOf(store, key)
+  const listing = yield* list(store, directory)
+  const lost = Effect.suspend(() => whyLost(store, directory, key, ownerId))
+  if (handle === undefined || turn.givenUp) return yield* lost
+  const { generation } = handle
+  if (listing.generations[0] !== generation || FileNames.isMarked(listing, generation)) return yield* lost
+  const clock = yield* Clock.Clock
+  const seen = yield* read(store, pathOf(store, directory, generation))
+  if (seen === undefined || seen.mtime === 0) return yield* lost
+  const found = FileRecord.decode(seen.text)
+  if (found._tag !== "Record" || !isOf(found.record, store, key, ownerId)) return yield* lost
+  const ttl = FileNames.ttlOf(listing, generation, found.record.ttl)
+  if (seen.mtime + ttl <= clock.currentTimeMillisUnsafe()) return gone
+  const asked = Math.ceil(Duration.toMillis(request.ttl))
+  const outcome = yield* renewInPlace(store, directory, { generation, mtime: seen.mtime, ttl }, asked, turn)
+  if (outcome === "Over") return gone
+  if (outcome === "Moved") return yield* lost
+  const granted = Math.max(ttl, asked)
+  const renewed = FileNames.formatHandle({ generation, ttl: granted, ownerId })
+  return { _tag: "Renewed", handle: renewed, grantedTtl: Duration.millis(granted) }
+})
+
+/**
+ * Releases what an owner id holds. Must run uninterruptibly, in the turn of its owner id.
+ *
+ * The record is marked released even if it is no longer the tip, because a renewal may have revived it. That is safe:
+ * trust ends before a release is sent.
+ */
+export const release = Effect.fnUntraced(function*(
+  store: FileStore,
+  request: ReleaseRequest,
+  turn: Turn
+): Effect.fn.Return<"Released" | "NotHeld", FileFailure> {
+  const { key, ownerId } = request
+  const directory = yield* directoryOf(store, key)
+  if (Option.isSome(request.handle)) {
+    const handle = handleOf(ownerId, request.handle.value)
+    if (handle === undefined) return "NotHeld"
+    const { closedFor } = request
+    if (closedFor !== undefined && (yield* close(store, request, handle, closedFor, turn))) return "Released"
+    return yield* releaseGrant(store, directory, handle, turn)
+  }
+  const listing = yield* list(store, directory)
+  let answer: "Released" | "NotHeld" = "NotHeld"
+  for (const handle of yield* grantsOf(store, directory, listing, key, ownerId)) {
+    const path = pathOf(store, directory, handle.generation)
+    const held = isHeld(listing, handle, yield* modified(store, path), yield* Clock.currentTimeMillis)
+    if (held !== undefined) turn.hasWritten = true
+    if (held !== undefined && (yield* markReleased(store, path)) && held) answer = "Released"
+  }
+  return answer
+})
+
+/** Frees or drains another holder's lock by putting a mark next to its record. */
+export const breakLock = (
+  store: FileStore,
+  request: BreakRequest
+): Effect.Effect<"Draining" | "Broken" | "NotHeld", FileFailure> =>
+  Effect.gen(function*() {
+    const { key } = request
+    const directory = yield* directoryOf(store, key)
+    const listing = yield* Effect.mapError(list(store, directory), unapplied)
+    const judged = Expiry.judge(store, { directory, listing, key, takes: false }, 0)
+    const verdict = yield* Effect.mapError(judged, unapplied)
+    if (verdict._tag !== "Held" || verdict.holder.ownerId !== request.ownerId) return "NotHeld"
+    const { generation } = verdict
+    const marked = yield* mark(
+      store,
+      store.path.join(directory, request.now ? FileNames.brokenName(generation) : FileNames.drainedName(generation))
+    )
+    if (!marked) return "NotHeld"
+    // The mark does not apply to a holder that took the lock in between.
+    const after = yield* list(store, directory)
+    if (after.generations[0] !== listing.generations[0]) return "NotHeld"
+    return request.now ? "Broken" : "Draining"
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const gone: Lost = { _tag: "Lost", reason: "Gone" }
+
+// A handle contains its owner id, so that another owner's handle is refused.
+const handleOf = (ownerId: string, text: string): FileNames.Handle | undefined => {
+  const handle = FileNames.parseHandle(text)
+  return handle?.ownerId === ownerId ? handle : undefined
+}
+
+const isOf = (record: FileRecord.FileRecord, store: FileStore, key: string, ownerId: string): boolean =>
+  record.ownerId === ownerId && record.key === key && record.namespace === store.namespace
+
+// `Taken` if somebody else holds the lock now, otherwise `Gone`.
+const whyLost = (
+  store: FileStore,
+  directory: string,
+  key: string,
+  ownerId: string
+): Effect.Effect<Lost, FileFailure> =>
+  Effect.gen(function*() {
+    const listing = yield* list(store, directory)
+    const verdict = yield* Expiry.judge(store, { directory, listing, key, takes: false }, 0)
+    const taken = verdict._tag === "Held" && verdict.holder.ownerId !== ownerId
+    return taken ? { _tag: "Lost", reason: "Taken" } : gone
+  })
+
+// With a handle, the record was granted. While it was the tip, nothing below it can have been revived.
+const releaseGrant = Effect.fnUntraced(function*(
+  store: FileStore,
+  directory: string,
+  handle: FileNames.Handle,
+  turn: Turn
+): Effect.fn.Return<"Released" | "NotHeld", FileFailure> {
+  const path = pathOf(store, directory, handle.generation)
+  // Both reads serve only the reply, and to learn whether the record was the tip.
+  const at = yield* stamp
+  const [listing, mtime] = yield* concurrently(list(store, directory), modified(store, path))
+  const held = isHeld(listing, handle, mtime, yield* Clock.currentTimeMillis)
+  if (held === undefined) return "NotHeld"
+  turn.hasWritten = true
+  if (!(yield* markReleased(store, path)) || !held) return "NotHeld"
+  RecentlyReleased.add(store.released, directory, handle.generation, at)
+  return "Released"
+})
+
+// Whether a grant still holds its lock; `undefined` if its record is gone or already released.
+const isHeld = (
+  listing: FileNames.Listing,
+  { generation, ttl }: FileNames.Handle,
+  mtime: number | undefined,
+  now: number
+): boolean | undefined =>
+  mtime === undefined || mtime === 0 || !listing.generations.includes(generation)
+    ? undefined
+    : listing.generations[0] === generation && !listing.broken.includes(generation) &&
+      mtime + FileNames.ttlOf(listing, generation, ttl) > now
+
+// The records that an owner id may hold without a handle: the tip, or the one below if a taker died on top of it.
+const grantsOf = (
+  store: FileStore,
+  directory: string,
+  listing: FileNames.Listing,
+  key: string,
+  ownerId: string
+): Effect.Effect<ReadonlyArray<FileNames.Handle>, FileFailure> =>
+  Effect.gen(function*() {
+    const grants: Array<FileNames.Handle> = []
+    for (const generation of listing.generations.slice(0, 2)) {
+      const seen = yield* read(store, pathOf(store, directory, generation))
+      const found = seen === undefined ? undefined : FileRecord.decode(seen.text)
+      if (found?._tag !== "Record" || !isOf(found.record, store, key, ownerId)) continue
+      grants.push({ generation, ttl: found.record.ttl, ownerId })
+    }
+    return grants
+  })

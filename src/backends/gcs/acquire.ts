@@ -1,0 +1,188 @@
+/**
+ * Acquiring a lock: one conditional write, and a read if the write does not settle it.
+ *
+ * A free lock is created on the condition that no object exists. An expired lock, or a released one that was kept, is
+ * overwritten on the condition that generation *and* metageneration are unchanged. The generation alone does not show a
+ * renewal. The metageneration alone starts at 1 with each generation, so a second taker would overwrite the first.
+ *
+ * After an unanswered write, a read shows whether the object has our owner id.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as LockBackend from "../../LockBackend.ts"
+import type { BackendReason } from "../../LockError.ts"
+import * as Observations from "../support/observations.ts"
+import * as Tombstones from "../support/tombstones.ts"
+import * as Api from "./api.ts"
+import { checkConditions } from "./conditionCheck.ts"
+import { holderOf, neededFor, type Seen, timeLeftByDate, timeLeftByObservation } from "./expiry.ts"
+import { type ObjectName, objectOf } from "./objectNames.ts"
+import { decode, encode, nextFence, versionOf } from "./record.ts"
+import { acquired, extend, lengthen, wholeTtl } from "./renew.ts"
+import { type Budget, within } from "./request.ts"
+import { type GcsStore, hasTried, readObject, stamp } from "./state.ts"
+import { timeLeftByStorage } from "./storageClock.ts"
+import * as StoredObservation from "./storedObservation.ts"
+
+type Reply = LockBackend.Acquired | LockBackend.Held
+
+/** One attempt. */
+export const tryAcquire = (
+  store: GcsStore,
+  request: LockBackend.AcquireRequest
+): Effect.Effect<Reply, BackendReason> =>
+  within(request.budget, (budget) =>
+    Effect.gen(function*() {
+      if (Tombstones.has(store.tombstones, request.ownerId, (yield* stamp).monotonic)) return refusal
+      yield* checkConditions(store, budget)
+      // A poll starts with a read, because even a failed create counts against the object's one change per second. With
+      // `onRelease: "keep"`, the object nearly always exists.
+      const readsFirst = hasTried(store, request.ownerId) || store.keeps
+      const object = yield* objectOf(store.place, request.key)
+      const attempt: Attempt = { store, request, object, budget }
+      let writeError: BackendReason | undefined
+      let next: Step = readsFirst ? readAndDecide(attempt, undefined) : create(attempt)
+      // An unmet condition means that another process was faster. The next read shows which.
+      for (let step = 0; step < maxSteps; step++) {
+        const outcome: Outcome = yield* next
+        if (outcome._tag !== "Again") {
+          // The observation of the previous holder is obsolete, and nothing else would remove it.
+          if (outcome._tag === "Acquired" && store.storesObservations) {
+            yield* StoredObservation.forget(store, request.key)
+          }
+          return outcome
+        }
+        writeError = outcome.writeError
+        next = outcome.write === undefined ? readAndDecide(attempt, writeError) : outcome.write
+      }
+      return writeError === undefined ? refusal : yield* Effect.fail(writeError)
+    }))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+interface Attempt {
+  readonly store: GcsStore
+  readonly request: LockBackend.AcquireRequest
+  readonly object: ObjectName
+  readonly budget: Budget
+}
+
+type Step = Effect.Effect<Outcome, BackendReason>
+
+// `writeError`: a write was unanswered or throttled. The next read decides; if it shows no holder, the attempt fails
+// with this error.
+type Outcome = Reply | { readonly _tag: "Again"; readonly writeError?: BackendReason; readonly write?: Step }
+
+// Each step is a request. The budget limits them too.
+const maxSteps = 8
+
+// How long to wait after exceeding an object's rate limit, in milliseconds.
+const rateLimitPause = 1000
+
+const refusal: LockBackend.Held = { _tag: "Held", holders: [], retryAfter: Option.none() }
+
+const create = (attempt: Attempt): Step => write(attempt, { generation: 0n }, 0n)
+
+const write = (
+  { budget, object: { hashed, name }, request, store }: Attempt,
+  condition: Api.Condition,
+  fence: bigint
+): Step =>
+  Api.insert(
+    store.service,
+    budget,
+    name,
+    condition,
+    encode({
+      state: "held",
+      ownerId: request.ownerId,
+      ttl: wholeTtl(request.ttl),
+      fence,
+      metadata: request.metadata,
+      key: hashed ? request.key : undefined,
+      of: undefined,
+      token: undefined
+    }),
+    decode
+  ).pipe(
+    Effect.map((answer): Outcome =>
+      answer._tag === "Found" && answer.object.record.ownerId === request.ownerId
+        ? acquired(answer.object)
+        : { _tag: "Again" }
+    ),
+    // A write that was never sent needs no check.
+    Effect.catch((reason): Step =>
+      reason.isRetryable && reason.outcome !== "none"
+        ? Effect.succeed({ _tag: "Again", writeError: reason })
+        : Effect.fail(reason)
+    )
+  )
+
+const readAndDecide = (attempt: Attempt, writeError: BackendReason | undefined): Step =>
+  readObject(attempt.store, attempt.budget, attempt.object.name).pipe(
+    Effect.mapError((reason) => reason.isRetryable ? writeError ?? reason : reason),
+    Effect.flatMap((seen): Step => {
+      if (seen === undefined) {
+        return writeError === undefined
+          ? Effect.succeed({ _tag: "Again", write: create(attempt) })
+          : Effect.fail(writeError)
+      }
+      const { ownerId, state } = seen.object.record
+      if (state === "held" && ownerId === attempt.request.ownerId) return replay(attempt, seen)
+      return Effect.flatMap(state === "free" ? Effect.succeed(0) : leftOf(attempt, seen), (left): Step => {
+        if (left === "read again") {
+          return Effect.succeed({ _tag: "Again", ...(writeError === undefined ? {} : { writeError }) })
+        }
+        if (left > 0) {
+          return Effect.succeed({
+            _tag: "Held",
+            holders: [holderOf(seen.object, left)],
+            retryAfter: Option.some(Duration.millis(left))
+          })
+        }
+        if (writeError !== undefined) return Effect.fail(writeError)
+        const { generation, metageneration } = seen.object
+        return Effect.succeed({
+          _tag: "Again",
+          write: write(attempt, { generation, metageneration }, nextFence(seen.object))
+        })
+      })
+    })
+  )
+
+// The lease's remaining time, by this process's observation, or by a stored one if the lease is new to this process.
+const leftOf = (
+  { budget, request, store }: Attempt,
+  seen: Seen
+): Effect.Effect<number | "read again", BackendReason> =>
+  Effect.gen(function*() {
+    const observed = timeLeftByObservation(store.observations, seen)
+    const byDate = store.trustsDate ? timeLeftByDate(seen) : undefined
+    if (byDate !== undefined) {
+      if (observed <= 0 || byDate > 0) return Math.min(observed, byDate)
+      return yield* timeLeftByStorage(store, budget, request.key, seen).pipe(
+        // Others are checking at the same time, and one of them will get the lock.
+        Effect.catch((reason) => reason._tag === "Throttled" ? Effect.succeed(rateLimitPause) : Effect.fail(reason))
+      )
+    }
+    if (observed < neededFor(seen.object)) return observed
+    store.storesObservations = true
+    const age = yield* StoredObservation.unchangedFor(store, budget, request.key, seen)
+    if (age === 0) return observed
+    Observations.backdate(store.observations, seen.object.name, versionOf(seen.object), age, yield* stamp)
+    return age < observed ? observed - age : "read again"
+  })
+
+// We already hold the lock, from a repeated attempt or one whose reply was lost. Its age is unknown, so it is renewed.
+const replay = ({ budget, object: { name }, request, store }: Attempt, { object }: Seen): Step => {
+  const { generation, metageneration, record } = object
+  const grant = { generation, metageneration, ttl: record.ttl, ownerId: record.ownerId }
+  const ttl = wholeTtl(request.ttl)
+  return Effect.map(
+    ttl > record.ttl ? lengthen(store, budget, name, grant, ttl) : extend(store, budget, name, grant),
+    (renewed): Outcome => renewed === undefined ? { _tag: "Again" } : acquired(renewed)
+  )
+}

@@ -1,0 +1,36 @@
+/**
+ * Checks that the server enforces conditional writes. One that ignores conditions would grant a lock to every caller.
+ */
+import * as Effect from "effect/Effect"
+import { type BackendReason, Misconfigured } from "../../LockError.ts"
+import * as Api from "./api.ts"
+import type { Budget } from "./request.ts"
+import type { GcsStore } from "./state.ts"
+
+/**
+ * Sends one write that must be refused, because it names a generation that never existed. Only for servers that are not
+ * Google's, and only until one check has passed. It touches no lock, and changes nothing on a correct server.
+ */
+export const checkConditions = (store: GcsStore, budget: Budget): Effect.Effect<void, BackendReason> =>
+  Effect.suspend(() => {
+    if (store.isConditional) return Effect.void
+    const { place, service } = store
+    const name = `${place.folder}check`
+    const own: Budget = { ...budget, mayHaveChanged: false }
+    return Api.insert(service, own, name, { generation: 1n }, { "effect-lock-check": "1" }, () => true).pipe(
+      Effect.flatMap((answer) => {
+        store.isConditional = answer._tag === "Mismatch"
+        return store.isConditional
+          ? Effect.void
+          : Effect.andThen(Effect.ignore(Api.remove(service, own, name)), Effect.fail(conditionsIgnored))
+      }),
+      // Too many processes check at once, or the server is busy. A later attempt checks again.
+      Effect.catch((reason) => reason._tag === "Throttled" ? Effect.void : Effect.fail(reason))
+    )
+  })
+
+const conditionsIgnored = new Misconfigured({
+  detail:
+    "the server at this endpoint ignores ifGenerationMatch, so it would grant a lock to every caller: use another "
+    + "emulator, such as googleapis/storage-testbench"
+})

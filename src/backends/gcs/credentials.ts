@@ -1,0 +1,114 @@
+/**
+ * The headers that authorize requests, from a source that may be slow, fail or hang.
+ *
+ * The source is read before each request, because it knows best when a token expires. Concurrent requests share one
+ * read. Once there are headers, a request waits only briefly for new ones: the old ones may still work, and the service
+ * says so if they don't.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { rounded } from "../../Holder.ts"
+import { monotonic } from "../../Lease.ts"
+import { type BackendReason, TimedOut } from "../../LockError.ts"
+import type { Standing } from "../support/credentialLapses.ts"
+
+/** The headers for a request, by lower-case names. */
+export type Authorization = Readonly<Record<string, string>>
+
+/**
+ * A source of headers and its last result. Without a source, nothing is sent. A read that hangs ends with the scope.
+ * `refresh` is the source without its cache, which would keep returning a refused token until that expires.
+ */
+export interface Credentials extends Standing {
+  readonly source: Effect.Effect<Authorization, BackendReason> | undefined
+  readonly refresh: Credentials["source"]
+  readonly scope: Scope.Scope
+  last: Authorization | undefined
+  reading: { readonly isRefresh: boolean; readonly result: Deferred.Deferred<Authorization, BackendReason> } | undefined
+  /** The time of the last refresh, on the monotonic clock. */
+  refreshedAt: number
+}
+
+/** Credentials that were not read yet. */
+export const make = (
+  source: Credentials["source"],
+  scope: Scope.Scope,
+  refresh = source
+): Credentials => ({
+  source,
+  refresh,
+  scope,
+  hasWorked: false,
+  last: undefined,
+  reading: undefined,
+  refreshedAt: -Infinity
+})
+
+/** The shortest time between two refreshes, in milliseconds. */
+export const minRefreshInterval = 5000
+
+/** How long one read may take, in milliseconds, before the source is asked again. */
+export const readTimeout = 30_000
+
+/** The current headers. Falls back to the last ones if the source fails or takes longer than `timeout` milliseconds. */
+export const current = (self: Credentials, timeout: number): Effect.Effect<Authorization, BackendReason> =>
+  Effect.suspend(() => {
+    const { last, source } = self
+    if (source === undefined) return Effect.succeed({})
+    return read(self).pipe(
+      Effect.timeoutOrElse({ duration: Duration.millis(timeout), orElse: () => tooLate(timeout) }),
+      Effect.catch((reason) => last === undefined ? Effect.fail(reason) : Effect.succeed(last))
+    )
+  })
+
+/** The headers to retry with after the service rejected `refused`. Waits for the source to answer. */
+export const successorOf = (self: Credentials, refused: Authorization): Effect.Effect<Authorization, BackendReason> =>
+  Effect.flatMap(monotonic, (now) => {
+    if (self.last !== undefined && !isSame(self.last, refused)) return Effect.succeed(self.last)
+    if (now - self.refreshedAt < minRefreshInterval) return read(self)
+    // A plain read in flight would return the same headers.
+    const before = self.reading === undefined || self.reading.isRefresh ? Effect.void : Effect.ignore(read(self))
+    return Effect.andThen(before, Effect.suspend(() => read(self, now)))
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const isSame = (a: Authorization, b: Authorization): boolean => JSON.stringify(a) === JSON.stringify(b)
+
+// Reads the source, or refreshes it if `refreshedAt` is given. Concurrent callers share one read.
+const read = (self: Credentials, refreshedAt?: number): Effect.Effect<Authorization, BackendReason> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.suspend(() => {
+      const isRefresh = refreshedAt !== undefined
+      const source = isRefresh ? self.refresh : self.source
+      if (source === undefined) return Effect.succeed({})
+      if (self.reading !== undefined) return restore(Deferred.await(self.reading.result))
+      const result = Deferred.makeUnsafe<Authorization, BackendReason>()
+      self.reading = { isRefresh, result }
+      if (isRefresh) self.refreshedAt = refreshedAt
+      const asked = Effect.timeoutOrElse(source, {
+        duration: Duration.millis(readTimeout),
+        orElse: () => tooLate(readTimeout)
+      })
+      const published = Effect.onExit(Effect.interruptible(asked), (exit) =>
+        Effect.sync(() => {
+          self.reading = undefined
+          if (exit._tag === "Success") self.last = exit.value
+          Deferred.doneUnsafe(result, exit)
+        }))
+      return Effect.andThen(Effect.forkIn(published, self.scope), restore(Deferred.await(result)))
+    })
+  )
+
+const tooLate = (timeout: number): Effect.Effect<never, TimedOut> =>
+  Effect.fail(
+    new TimedOut({
+      detail: `the credentials could not be loaded within ${rounded(Duration.millis(timeout))}`,
+      after: Duration.millis(timeout),
+      outcome: "none"
+    })
+  )

@@ -1,0 +1,131 @@
+/**
+ * Gets the endpoint and credentials from a `Storage` of `@google-cloud/storage`: the user's, or one created here.
+ *
+ * We send the requests ourselves. The library's requests have no time limit and can't be interrupted, and its retries
+ * turn a lost reply into "somebody else has the lock".
+ */
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { Misconfigured } from "../../LockError.ts"
+import { googleStorage } from "../support/drivers/googleStorage.ts"
+import { hasCredentials, httpUrlOf, misconfigured } from "../support/layerOptions.ts"
+import * as Credentials from "./credentials.ts"
+import { sourcesOf } from "./googleAuth.ts"
+
+/**
+ * The part of a `Storage` that locks use. `new Storage(…)` satisfies it.
+ *
+ * @category models
+ */
+export interface StorageClient {
+  /** The URL of the service. */
+  readonly apiEndpoint: string
+  /** Whether that URL is not Google's own. */
+  readonly customEndpoint?: boolean | undefined
+  /** Whether credentials are sent to a custom endpoint too. */
+  readonly useAuthWithCustomEndpoint?: boolean | undefined
+  /** The source of the credentials. */
+  readonly authClient: {
+    /** Returns the headers that authorize a request. */
+    readonly getRequestHeaders: (
+      url?: string
+    ) => Promise<Iterable<readonly [string, string]> | Readonly<Record<string, string | undefined>>>
+  }
+}
+
+/**
+ * The part of a `Storage` of version 9 or newer that locks use.
+ *
+ * @category models
+ */
+export interface StorageClient9 extends Omit<StorageClient, "authClient"> {
+  /** Where version 9 keeps its `authClient`. */
+  readonly storageTransport: Pick<StorageClient, "authClient">
+}
+
+/** How to reach the service. */
+export interface Access {
+  /** Without a trailing slash. */
+  readonly endpoint: string
+  /** Whether this is Google's own service, as proven by a verified certificate. */
+  readonly own: boolean
+  readonly credentials: Credentials.Credentials
+}
+
+/** The auth client of a `Storage`; `undefined` for anything else. */
+export const authClientOf = (storage: StorageClient | StorageClient9): StorageClient["authClient"] | undefined => {
+  const { authClient, storageTransport }: Partial<StorageClient & StorageClient9> = storage ?? {}
+  return authClient ?? storageTransport?.authClient
+}
+
+/** The access that a `Storage` gives, until the scope closes. `another` makes one like it, to read the credentials again. */
+export const fromStorage = (
+  storage: StorageClient | StorageClient9,
+  another?: Effect.Effect<StorageClient | StorageClient9, Misconfigured>
+): Effect.Effect<Access, Misconfigured, Scope.Scope> => {
+  const authClient = authClientOf(storage)
+  if (typeof storage?.apiEndpoint !== "string" || typeof authClient?.getRequestHeaders !== "function") {
+    return misconfigured("storage must be a Storage of @google-cloud/storage")
+  }
+  // STORAGE_EMULATOR_HOST may include the API's path, which the library needs there.
+  const endpoint = storage.apiEndpoint.replace(/\/+$/, "").replace(/\/storage\/v1$/, "")
+  const url = httpUrlOf(endpoint)
+  if (url === undefined) {
+    return misconfigured("the endpoint must be a URL such as \"https://storage.googleapis.com\"")
+  }
+  if (hasCredentials(url)) return misconfigured("the endpoint must not contain credentials; pass them to the Storage")
+  const { hostname, protocol } = url
+  const custom = isCustom(storage)
+  // Like the library, send no credentials to an emulator.
+  const isAnonymous = custom && storage.useAuthWithCustomEndpoint !== true
+  const [source, refresh] = isAnonymous
+    ? [undefined, undefined]
+    : sourcesOf(authClient, endpoint, another && Effect.map(another, (storage) => authClientOf(storage)!))
+  return Effect.map(Effect.scope, (scope) => ({
+    endpoint,
+    own: protocol === "https:" && (!custom || isIn("googleapis.com", hostname)),
+    credentials: Credentials.make(source, scope, refresh)
+  }))
+}
+
+/** The access of a `Storage` with Application Default Credentials and whatever else the library finds in its environment. */
+export const fromEnvironment = (endpoint: string | undefined): Effect.Effect<Access, Misconfigured, Scope.Scope> =>
+  Effect.flatMap(makeStorage(endpoint), (storage) => fromStorage(storage, makeStorage(endpoint)))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const isIn = (domain: string, hostname: string): boolean => hostname === domain || hostname.endsWith(`.${domain}`)
+
+// A `Storage` of version 7.0 does not tell. Without a look at its address, an emulator would get the user's
+// credentials, and its conditions would go unchecked. An object that is no `Storage` says itself what it is.
+const isCustom = (storage: StorageClient | StorageClient9): boolean => {
+  if (storage.customEndpoint !== undefined || !("bucket" in storage)) return storage.customEndpoint === true
+  const { universeDomain = "googleapis.com" } = storage as { readonly universeDomain?: string }
+  const url = httpUrlOf(storage.apiEndpoint)
+  return url?.protocol !== "https:" || !isIn(universeDomain, url.hostname)
+}
+
+const makeStorage = (
+  endpoint: string | undefined
+): Effect.Effect<StorageClient | StorageClient9, Misconfigured> =>
+  Effect.flatMap(
+    googleStorage,
+    ({ Storage }) =>
+      Effect.try({
+        try: () => new Storage(endpoint === undefined ? {} : { apiEndpoint: endpoint }),
+        catch: () => new Misconfigured({ detail: "@google-cloud/storage rejected its options or its environment" })
+      }).pipe(
+        // The library adds https to an address without a scheme. The base URL still shows it as it was given.
+        Effect.tap((storage) =>
+          endpoint !== undefined || !isCustom(storage) ||
+            [storage.apiEndpoint, storage.baseUrl].every((url) => httpUrlOf(url) !== undefined)
+            ? Effect.void
+            : misconfigured(
+              "the endpoint in the environment's STORAGE_EMULATOR_HOST must be a URL with http:// or https://, such as "
+                + "\"http://127.0.0.1:9000\""
+            )
+        )
+      )
+  )

@@ -1,0 +1,79 @@
+/**
+ * Decides whether a lease has expired. Neither rule compares the clocks of two clients.
+ *
+ * - By the server's clock: a response's `Date` minus the object's `updated`. The service stamps both. `Date` is
+ *   truncated to seconds, so the age is never overestimated. `updated` is later than the holder's request was sent, so
+ *   the lease ends later for others than for its holder. Before a takeover, `storageClock.ts` confirms the age.
+ * - By observation: the same version was seen for the ttl on our own clock. This is always safe, but takes a whole ttl.
+ *
+ * The first rule is from N. Cruces' gmutex, the second from Kubernetes' leader election.
+ */
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import { drainingIf, type Holder } from "../../Holder.ts"
+import type * as Lease from "../../Lease.ts"
+import * as Observations from "../support/observations.ts"
+import { type LockObject, tokenOf, versionOf } from "./record.ts"
+
+/** Extra time after the ttl, in milliseconds, for clocks that differ within the service or run at different rates. */
+export const grace = 2000
+
+/** An object and when it was read: `date` by the server's clock, `before` and `after` the request by ours. */
+export interface Seen {
+  readonly object: LockObject
+  readonly date: number
+  readonly before: Lease.Stamp
+  readonly after: Lease.Stamp
+}
+
+/** How long a lock must be unchanged to count as expired, in milliseconds. */
+export const neededFor = ({ record }: LockObject): number => record.ttl + grace
+
+/** How much longer, in milliseconds, until the lease may be taken over by observation; 0 or less if it may. */
+export const timeLeftByObservation = (observations: Observations.Observations, seen: Seen): number => {
+  const { object } = seen
+  return Observations.timeLeft(observations, object.name, { ...seen, version: versionOf(object) }, neededFor(object))
+}
+
+/** The remaining time by either rule, for display. Records no observation; `undefined` if it is unknown. */
+export const timeLeftToShow = (
+  observations: Observations.Observations,
+  trustsDate: boolean,
+  seen: Seen
+): number | undefined => {
+  const { object } = seen
+  const needed = neededFor(object)
+  const observed = Observations.peek(observations, object.name, { ...seen, version: versionOf(object) }, needed)
+  const byDate = trustsDate ? timeLeftByDate(seen) : undefined
+  return observed < needed ? Math.min(observed, byDate ?? Infinity) : byDate
+}
+
+/** The remaining time by the response's `Date`; `undefined` if there is none. */
+export const timeLeftByDate = (
+  { date, object }: { readonly date: number; readonly object: LockObject }
+): number | undefined => {
+  const age = date - object.updated
+  return Number.isNaN(age) ? undefined : neededFor(object) - Math.max(age, 0)
+}
+
+/** The holder that an object shows. */
+export const holderOf = (object: LockObject, left: number | undefined): Holder =>
+  drainingIf(object.record.state === "draining", {
+    ownerId: object.record.ownerId,
+    // A held object was created at the grant. A draining one was rewritten later, so its time says nothing.
+    since: object.record.state === "held" ? DateTime.make(object.created) : Option.none(),
+    remaining: left === undefined ? Option.none() : Option.some(Duration.millis(Math.max(left, 1))),
+    fencingToken: Option.some(tokenOf(object)),
+    metadata: object.record.metadata
+  })
+
+/** The holder to display: one that would block an attempt, or none. */
+export const holdersOf = (
+  observations: Observations.Observations,
+  trustsDate: boolean,
+  seen: Seen
+): ReadonlyArray<Holder> => {
+  const left = seen.object.record.state === "free" ? 0 : timeLeftToShow(observations, trustsDate, seen)
+  return left !== undefined && left <= 0 ? [] : [holderOf(seen.object, left)]
+}

@@ -1,0 +1,140 @@
+/**
+ * Gets the headers of a request from a `GoogleAuth` of google-auth-library, and new ones after a refusal.
+ *
+ * The library has no documented way to make a `GoogleAuth` read its key file again. For a `Storage` of our own, we make
+ * another one. For the user's, we reset `cachedCredential` and `jsonContent`, which its types declare but no document
+ * mentions. Without these fields the token is still replaced, but from the old file. The private `keyFilename` only
+ * names the file in a message.
+ */
+import * as Effect from "effect/Effect"
+import { type BackendReason, Unauthorized, Unreachable } from "../../LockError.ts"
+import type * as Credentials from "./credentials.ts"
+
+/** What every auth client has. */
+export interface AuthClient {
+  readonly getRequestHeaders: (url?: string) => Promise<Headers>
+}
+
+type Source = Effect.Effect<Credentials.Authorization, BackendReason>
+
+/**
+ * Two sources of headers: the normal one, and one that first drops the cached token or key file. `another` makes an auth
+ * client that has cached nothing, if that is possible.
+ */
+export const sourcesOf = (
+  first: AuthClient,
+  endpoint: string,
+  another: Effect.Effect<AuthClient, BackendReason> | undefined
+): readonly [source: Source, refresh: Source] => {
+  let authClient = first
+  const once = Effect.tryPromise({
+    try: () => Promise.resolve(authClient.getRequestHeaders(endpoint)),
+    catch: (error) => unavailable(error, authClient)
+  })
+  const forget = another === undefined ? dropCache(first) : Effect.map(another, (next) => void (authClient = next))
+  const refresh = Effect.andThen(forget, once)
+  // A cached key that has been replaced yields no token.
+  const source = Effect.catchIf(once, (reason) => reason._tag === "Unauthorized", () => refresh)
+  return [Effect.map(source, authorizationOf), Effect.map(refresh, authorizationOf)]
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Headers = Iterable<readonly [string, string]> | Readonly<Record<string, string | undefined>>
+
+const authorizationOf = (headers: Headers): Credentials.Authorization => {
+  const known: Record<string, string> = {}
+  const given = typeof headers === "object" && headers !== null ? headers : {}
+  for (const [name, value] of Symbol.iterator in given ? given : Object.entries(given)) {
+    if (typeof value === "string") known[name.toLowerCase()] = value
+  }
+  return known
+}
+
+/** The other members of a `GoogleAuth` that we use, if the client has them. */
+interface GoogleAuth extends AuthClient {
+  cachedCredential?: unknown
+  jsonContent?: unknown
+  readonly keyFilename?: unknown
+  readonly getClient?: () => Promise<TokenClient | undefined>
+}
+
+interface TokenClient {
+  readonly credentials?: object
+  readonly refreshAccessToken?: () => Promise<unknown>
+  readonly setCredentials?: (credentials: object) => void
+}
+
+// An auth client that has yet to find its credentials is put back into that state, so it reads its file again. Any other
+// replaces its token.
+const dropCache = (authClient: GoogleAuth): Effect.Effect<void> => {
+  const { cachedCredential, jsonContent } = authClient
+  return Effect.ignore(Effect.tryPromise(() =>
+    cachedCredential === null && jsonContent !== undefined
+      ? Promise.resolve(void Object.assign(authClient, { cachedCredential, jsonContent }))
+      : Promise.resolve(authClient.getClient?.()).then(replaceToken)
+  ))
+}
+
+// The client of an external account has no public refresh, but replaces a token that has expired.
+const replaceToken = (client: TokenClient | undefined): unknown =>
+  client?.refreshAccessToken === undefined
+    ? client?.setCredentials?.({ ...client.credentials, expiry_date: 1 })
+    : client.refreshAccessToken()
+
+// The original error may contain tokens, keys and the failed request, so only its code is passed on.
+const unavailable = (error: unknown, { keyFilename }: GoogleAuth): BackendReason => {
+  const code = field(error, "code") ?? field(field(error, "cause"), "code")
+  const status = Number(field(field(error, "response"), "status") ?? field(error, "status") ?? code)
+  const known = typeof code === "string" && /^(E|UND_ERR_)[A-Z_]+$/.test(code) ? code : undefined
+  if (known !== undefined && !keyFileErrors.test(known)) {
+    return new Unreachable({ detail: `the credentials could not be loaded: ${known}`, outcome: "none" })
+  }
+  if (status === 408 || status === 429 || status >= 500) {
+    return new Unreachable({
+      detail: `the credentials could not be loaded: their server answered ${status}`,
+      outcome: "none"
+    })
+  }
+  const fault = keyFileProblem(error, known)
+  if (fault !== undefined) {
+    const [variable] = /GOOGLE_APPLICATION_CREDENTIALS/.exec(String(field(error, "message"))) ?? []
+    const place = [field(error, "path"), keyFilename, variable].find((place) => typeof place === "string")
+    const file = place === undefined ? "their file" : `their file (${place})`
+    return new Unauthorized({ detail: `the credentials could not be loaded: ${file} ${fault}`, outcome: "none" })
+  }
+  const why = status >= 400 ? `: their server answered ${status}` : ""
+  return new Unauthorized({
+    detail:
+      `the credentials could not be loaded${why}. Set up Application Default Credentials (a service account of the `
+      + "machine, or GOOGLE_APPLICATION_CREDENTIALS), or pass a storage that has credentials",
+    outcome: "none"
+  })
+}
+
+// Describes what is wrong with a key file. The original error quotes the file, so only line and column are taken from
+// it.
+const keyFileProblem = (error: unknown, code: string | undefined): string | undefined => {
+  const message = String(field(error, "message"))
+  if (field(error, "name") === "SyntaxError" || message.startsWith("Invalid JSON")) {
+    if (/Unexpected token '[\uFEFF\uFFFD]/.test(message)) {
+      return "begins with a byte order mark: save it as UTF-8 without one"
+    }
+    const [place = ""] = /\(line \d+ column \d+\)/.exec(message) ?? []
+    return `is not JSON ${place}`.trimEnd()
+  }
+  if (code !== undefined) {
+    return `${code.startsWith("ERR_OSSL_") ? "has a private_key that " : ""}can't be read: ${code}`
+  }
+  return /client_email|private_key|^key must be a string/.test(message)
+    ? "is not a service account key in JSON: it lacks client_email or private_key"
+    : undefined
+}
+
+// The file is missing or unreadable, or its key is invalid. A retry would not help.
+const keyFileErrors = /^(ENOENT|ENOTDIR|EISDIR|EACCES|EPERM|ERR_OSSL_.*)$/
+
+const field = (value: unknown, name: string): unknown =>
+  typeof value === "object" && value !== null ? (value as Readonly<Record<string, unknown>>)[name] : undefined

@@ -1,0 +1,165 @@
+/**
+ * A lock is an empty object with everything in its custom metadata, so that one request reads it.
+ *
+ * Values are printable ASCII, because not every path to an object's metadata carries more. Other text is stored as
+ * base64 of its UTF-8 under `<name>-base64`. A value has at most 4 KiB, and a longer one is split in two.
+ */
+import * as Base64 from "effect/encoding/Base64"
+import * as Hex from "effect/encoding/Hex"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { firstToken } from "../support/tokenBlocks.ts"
+
+/**
+ * The state of a lock.
+ *
+ * - `held`: by `ownerId`, for `ttl` milliseconds after the last change of the object's metadata.
+ * - `draining`: the same, but without renewals. An operator drained the lock, or it is in its cooldown. `of` is the
+ *   generation of the holder's grant, and `token` its number.
+ * - `free`: released, and kept for its fencing token.
+ */
+export interface LockRecord {
+  readonly state: "held" | "draining" | "free"
+  readonly ownerId: string
+  readonly ttl: number
+  /** A lower bound for the grant's number, from which its fencing tokens come. */
+  readonly fence: bigint
+  readonly metadata: Readonly<Record<string, string>>
+  /** Only if the object's name is a hash. */
+  readonly key: string | undefined
+  readonly of: bigint | undefined
+  readonly token: bigint | undefined
+}
+
+/** One version of the object. Times are milliseconds on the server's clock, or NaN if it sent none. */
+export interface LockObject {
+  readonly name: string
+  readonly generation: bigint
+  readonly metageneration: bigint
+  readonly created: number
+  readonly updated: number
+  /** Differs after each change. */
+  readonly seq: string
+  readonly record: LockRecord
+}
+
+/** The fields of an object that we request. */
+export const fields = "name,generation,metageneration,timeCreated,updated,metadata"
+
+/** The custom metadata of a record. */
+export const encode = (record: LockRecord, seq = freshSeq()): Readonly<Record<string, string>> => ({
+  "effect-lock": "1",
+  state: record.state,
+  ttl: String(record.ttl),
+  seq,
+  ...(record.fence === 0n ? {} : { fence: String(record.fence) }),
+  ...text("owner", record.ownerId),
+  ...text("metadata", JSON.stringify(record.metadata)),
+  ...(record.key === undefined ? {} : text("key", record.key)),
+  ...(record.of === undefined ? {} : { of: String(record.of) }),
+  ...(record.token === undefined ? {} : { token: String(record.token) })
+})
+
+/** Decodes an object; `undefined` if it is not a lock of ours. */
+export const decode = (resource: typeof Resource.Type): LockObject | undefined => {
+  const raw = new Map(Object.entries(resource.metadata ?? {}))
+  const state = raw.get("state")
+  const ownerId = textOf(raw, "owner")
+  const ttl = Number(raw.get("ttl") ?? NaN)
+  const metadata = Option.getOrUndefined(decodeMetadata(textOf(raw, "metadata")))
+  if (
+    raw.get("effect-lock") !== "1" || (state !== "held" && state !== "draining" && state !== "free") ||
+    ownerId === undefined || !(ttl > 0 && ttl < Infinity) || metadata === undefined
+  ) return undefined
+  return {
+    name: resource.name,
+    ...stampsOf(resource),
+    seq: raw.get("seq") ?? "",
+    record: {
+      state,
+      ownerId,
+      ttl,
+      fence: integer(raw.get("fence")) ?? 0n,
+      metadata,
+      key: textOf(raw, "key"),
+      of: integer(raw.get("of")),
+      token: integer(raw.get("token"))
+    }
+  }
+}
+
+/** The version and times of any object. */
+export const stampsOf = (resource: typeof Resource.Type) => ({
+  generation: BigInt(resource.generation),
+  metageneration: BigInt(resource.metageneration ?? 1),
+  created: Date.parse(resource.timeCreated ?? ""),
+  updated: Date.parse(resource.updated ?? "")
+})
+
+/** A random value for each change. It proves in the response that the change was applied, and marks a new version. */
+export const freshSeq = (): string => Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(8)))
+
+/** Identifies a version of a lock, even on emulators that don't count metagenerations. */
+export const versionOf = ({ generation, metageneration, seq }: LockObject): string =>
+  `${generation}.${metageneration}.${seq}`
+
+/** The number of the present grant. */
+export const numberOf = ({ generation, record }: LockObject): bigint =>
+  record.token ?? (record.fence > generation ? record.fence : generation)
+
+/** The fencing token of the present grant. */
+export const tokenOf = (object: LockObject): bigint => firstToken(numberOf(object))
+
+/** The lowest number for the next grant: above every number in this object. */
+export const nextFence = ({ generation, record }: LockObject): bigint =>
+  [record.fence, record.token ?? 0n].reduce((most, each) => each > most ? each : most, generation) + 1n
+
+const digits = Schema.String.pipe(Schema.check(Schema.isPattern(/^\d{1,19}$/)))
+
+/** An object as the service describes it; some emulators leave out the metageneration. */
+export const Resource = Schema.Struct({
+  name: Schema.String,
+  generation: digits,
+  metageneration: Schema.optional(digits),
+  timeCreated: Schema.optional(Schema.String),
+  updated: Schema.optional(Schema.String),
+  metadata: Schema.optional(Schema.Record(Schema.String, Schema.String))
+})
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Leading and trailing spaces need base64 too, because a header drops them.
+const plain = /^[\x21-\x7e](?:[\x20-\x7e]*[\x21-\x7e])?$/
+
+const longestValue = 4096
+
+const text = (name: string, value: string): Readonly<Record<string, string>> => {
+  if (plain.test(value)) return { [name]: value }
+  const encoded = Base64.encode(value)
+  return encoded.length <= longestValue ? { [`${name}-base64`]: encoded } : {
+    // Only a holder's metadata can be this long. Older versions, which don't know the parts, read it as empty.
+    [name]: "{}",
+    [`${name}-base64-1`]: encoded.slice(0, longestValue),
+    [`${name}-base64-2`]: encoded.slice(longestValue)
+  }
+}
+
+const textOf = (raw: ReadonlyMap<string, string>, name: string): string | undefined => {
+  const parts = [raw.get(`${name}-base64-1`), raw.get(`${name}-base64-2`)]
+  const encoded = parts.includes(undefined) ? raw.get(`${name}-base64`) : parts.join("")
+  if (encoded === undefined) return raw.get(name)
+  return Result.getOrUndefined(Result.map(Base64.decode(encoded), (bytes) => utf8.decode(bytes)))
+}
+
+// Without `ignoreBOM`, a key that begins with a byte order mark would lose it and become a different key.
+const utf8 = new TextDecoder("utf-8", { ignoreBOM: true })
+
+const integer = (value: string | undefined): bigint | undefined =>
+  value !== undefined && /^\d{1,19}$/.test(value) ? BigInt(value) : undefined
+
+const decodeMetadata = Schema.decodeUnknownOption(
+  Schema.fromJsonString(Schema.Record(Schema.String, Schema.String))
+)

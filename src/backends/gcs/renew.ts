@@ -1,0 +1,157 @@
+/**
+ * Renewing: one change of the object's metadata, conditional on its generation, which is unique to the grant.
+ *
+ * So a renewal can't touch a successor, and is safe to send again. It changes only `seq`, so a late one can't revive a
+ * released lock. It counts only if the response shows our lock as held, with the `seq` that was sent. A cached response
+ * from the service or a proxy renews nothing.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as LockBackend from "../../LockBackend.ts"
+import { type BackendReason, Protocol } from "../../LockError.ts"
+import * as Api from "./api.ts"
+import { objectOf } from "./objectNames.ts"
+import { decode, freshSeq, type LockObject, tokenOf } from "./record.ts"
+import { type Budget, within } from "./request.ts"
+import { type GcsStore, readObject } from "./state.ts"
+
+/** A grant, as encoded in its handle. */
+export interface Grant {
+  readonly generation: bigint
+  readonly metageneration: bigint
+  readonly ttl: number
+  readonly ownerId: string
+}
+
+/** Decodes a handle of this backend; `undefined` for anything else. */
+export const parseHandle = (handle: string): Grant | undefined => {
+  const [, generation, metageneration, ttl, ownerId] = /^(\d{1,19})\.(\d{1,19})\.(\d{1,15})\.(.+)$/s.exec(handle) ?? []
+  return generation === undefined || metageneration === undefined || ownerId === undefined
+    ? undefined
+    : { generation: BigInt(generation), metageneration: BigInt(metageneration), ttl: Number(ttl), ownerId }
+}
+
+/** The handle of the grant that an object shows. */
+export const handleOf = ({ generation, metageneration, record }: LockObject): string =>
+  `${generation}.${metageneration}.${record.ttl}.${record.ownerId}`
+
+/** The reply to an attempt that holds this object. */
+export const acquired = (object: LockObject): LockBackend.Acquired => ({
+  _tag: "Acquired",
+  fencingToken: Option.some(tokenOf(object)),
+  handle: handleOf(object),
+  grantedTtl: Duration.millis(object.record.ttl)
+})
+
+/** The ttl in whole milliseconds, as the object stores it. */
+export const wholeTtl = (ttl: Duration.Duration): number => Math.ceil(Duration.toMillis(ttl))
+
+/** Renews a lease. */
+export const renew = (
+  store: GcsStore,
+  request: LockBackend.RenewRequest
+): Effect.Effect<LockBackend.Renewed | LockBackend.Lost, BackendReason> =>
+  within(request.budget, (budget) =>
+    Effect.gen(function*() {
+      const grant = parseHandle(request.handle)
+      if (grant === undefined || grant.ownerId !== request.ownerId) return lost("Taken")
+      const { name } = yield* objectOf(store.place, request.key)
+      const ttl = wholeTtl(request.ttl)
+      const renewed = ttl > grant.ttl
+        ? yield* lengthen(store, budget, name, grant, ttl)
+        : yield* extend(store, budget, name, grant)
+      if (renewed !== undefined) {
+        return { _tag: "Renewed", handle: handleOf(renewed), grantedTtl: Duration.millis(renewed.record.ttl) }
+      }
+      // The lease is lost. This read only finds the reason, so it may fail.
+      return yield* Effect.match(readObject(store, budget, name), {
+        // The object was overwritten with something that is not a lock, so nobody holds it.
+        onFailure: (reason) => lost(reason._tag === "Protocol" ? "Gone" : "Taken"),
+        onSuccess: (seen) =>
+          lost(
+            seen === undefined || seen.object.record.state === "free" || seen.object.record.ownerId === request.ownerId
+              ? "Gone"
+              : "Taken"
+          )
+      })
+    }))
+
+/** Resets a grant to its whole ttl; `undefined` if the grant is gone. */
+export const extend = (
+  store: GcsStore,
+  budget: Budget,
+  name: string,
+  grant: Grant
+): Effect.Effect<LockObject | undefined, BackendReason> =>
+  Effect.map(
+    change(store, budget, name, grant, { generation: grant.generation }),
+    (changed) => changed === "Mismatch" ? undefined : changed
+  )
+
+/** Like `extend`, with a longer ttl. It reads the object first, because a ttl is written only over a known version. */
+export const lengthen = (
+  store: GcsStore,
+  budget: Budget,
+  name: string,
+  grant: Grant,
+  ttl: number
+): Effect.Effect<LockObject | undefined, BackendReason> =>
+  Effect.gen(function*() {
+    for (let round = 0; round < maxRounds; round++) {
+      const seen = yield* readObject(store, budget, name)
+      if (seen === undefined || !isOf(grant, seen.object)) return undefined
+      const { generation, metageneration, record } = seen.object
+      if (record.ttl >= ttl) return yield* extend(store, budget, name, { ...grant, metageneration })
+      const lengthened = yield* change(store, budget, name, grant, { generation, metageneration }, { ttl: String(ttl) })
+      if (lengthened !== "Mismatch") return lengthened
+    }
+    return yield* keptChanging
+  })
+
+/** How many times one operation retries because the object changed between its read and its write. */
+export const maxRounds = 3
+
+/** The object changed in every round. */
+export const keptChanging: Effect.Effect<never, Protocol> = Effect.fail(
+  new Protocol({ detail: "the object kept changing between reading and writing it" })
+)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const lost = (reason: LockBackend.Lost["reason"]): LockBackend.Lost => ({ _tag: "Lost", reason })
+
+const isOf = (grant: Grant, { generation, record }: LockObject): boolean =>
+  generation === grant.generation && record.ownerId === grant.ownerId && record.state === "held"
+
+type Changed = Effect.Effect<LockObject | "Mismatch" | undefined, BackendReason>
+
+// The grant's object after a change; `undefined` if it no longer belongs to the grant.
+const change = (
+  { service }: GcsStore,
+  budget: Budget,
+  name: string,
+  grant: Grant,
+  condition: Api.Condition,
+  changes: Readonly<Record<string, string>> = {}
+): Changed =>
+  Effect.suspend(() => {
+    const seq = freshSeq()
+    return Effect.flatMap(
+      Api.patch(service, budget, name, condition, { ...changes, seq }, decode),
+      (answer): Changed => {
+        if (answer._tag !== "Found") return Effect.succeed(answer._tag === "Mismatch" ? answer._tag : undefined)
+        const { object } = answer
+        // The generation is not compared: some emulators create a new one with each change.
+        const isOurs = object.record.ownerId === grant.ownerId && object.record.state === "held"
+        if (isOurs && object.seq === seq) return Effect.succeed(object)
+        return isOf(grant, object) ? unconfirmed : Effect.succeed(undefined)
+      }
+    )
+  })
+
+const unconfirmed: Effect.Effect<never, Protocol> = Effect.fail(
+  new Protocol({ detail: "patch: the response does not show what was written, so the write is unconfirmed" })
+)

@@ -1,0 +1,87 @@
+/**
+ * What the operations of one Cloud Storage backend share.
+ */
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import * as Lease from "../../Lease.ts"
+import type { BackendReason } from "../../LockError.ts"
+import { forgetOldest, type Observations } from "../support/observations.ts"
+import type { Tombstones } from "../support/tombstones.ts"
+import * as Api from "./api.ts"
+import type { Seen } from "./expiry.ts"
+import type { Place } from "./objectNames.ts"
+import { decode } from "./record.ts"
+import type { Budget, Service } from "./request.ts"
+
+/** One backend. */
+export interface GcsStore {
+  readonly service: Service
+  readonly place: Place
+  /** A release keeps the object, for its fencing token. */
+  readonly keeps: boolean
+  /** Leases end by the server's clock, not only by observation. */
+  readonly trustsDate: boolean
+  /** How far the clocks of the service's own servers may differ. */
+  readonly maxSkew: Duration.Duration
+  /** The backend's scope, for background work. */
+  readonly scope: Scope.Scope
+  readonly tombstones: Tombstones
+  readonly observations: Observations
+  /** Owner ids that have tried before. Their further attempts are polls, which start with a read. */
+  readonly tried: Set<string>
+  /** The bucket may contain stored observations. */
+  storesObservations: boolean
+  /** The server is known to enforce conditional writes. */
+  isConditional: boolean
+  /** The bucket is known to exist. */
+  hasBucket: boolean
+}
+
+/** Beyond this many, the oldest owner id is forgotten, which costs its next attempt one more request. */
+export const maxTried = 4096
+
+/** Records an attempt of this owner id, and returns whether it tried before. */
+export const hasTried = ({ tried }: GcsStore, ownerId: string): boolean => {
+  const known = tried.delete(ownerId)
+  tried.add(ownerId)
+  forgetOldest(tried, maxTried)
+  return known
+}
+
+/** Both local clocks, now. */
+export const stamp: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
+
+/** Reads a lock's object; `undefined` if there is none. */
+export const readObject = (
+  { service }: GcsStore,
+  budget: Budget,
+  name: string
+): Effect.Effect<Seen | undefined, BackendReason> =>
+  Effect.gen(function*() {
+    const before = yield* stamp
+    const answer = yield* Api.get(service, budget, name, decode)
+    return answer._tag === "Found"
+      ? { object: answer.object, date: answer.date, before, after: yield* stamp }
+      : undefined
+  })
+
+/**
+ * Like `readObject`, but fails if the bucket is missing. The API reports that like a missing object, as a free lock.
+ */
+export const readCheckingBucket = (
+  store: GcsStore,
+  budget: Budget,
+  name: string
+): Effect.Effect<Seen | undefined, BackendReason> =>
+  Effect.gen(function*() {
+    const seen = yield* readObject(store, budget, name)
+    if (seen !== undefined) store.hasBucket = true
+    if (store.hasBucket) return seen
+    // Without the permission to list, this can't be checked.
+    store.hasBucket = yield* Effect.matchEffect(Api.list(store.service, budget, name, undefined, 1), {
+      onFailure: (reason) => reason._tag === "Misconfigured" ? Effect.fail(reason) : Effect.succeed(false),
+      onSuccess: () => Effect.succeed(true)
+    })
+    return undefined
+  })

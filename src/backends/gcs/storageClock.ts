@@ -1,0 +1,27 @@
+/**
+ * Measures a lease's remaining time by the clock that stamped it, before a takeover or a drain.
+ *
+ * A response's `Date` comes from one of many front servers, which may be off by any amount. So we write a second
+ * object, which the storage stamps as it stamped the lock. The difference between the two stamps is the lock's age.
+ * `Date` only tells when this check is worth making.
+ */
+import * as Effect from "effect/Effect"
+import type { BackendReason } from "../../LockError.ts"
+import { neededFor, type Seen } from "./expiry.ts"
+import type { Budget } from "./request.ts"
+import type { GcsStore } from "./state.ts"
+import * as StoredObservation from "./storedObservation.ts"
+
+/** In milliseconds, including the grace period; 0 or less if the lease may be taken over. */
+export const timeLeftByStorage = (
+  store: GcsStore,
+  budget: Budget,
+  key: string,
+  seen: Seen
+): Effect.Effect<number, BackendReason> =>
+  Effect.gen(function*() {
+    const written = yield* StoredObservation.write(store, { ...budget, mayHaveChanged: false }, key, seen)
+    yield* StoredObservation.forget(store, key)
+    const age = written - seen.object.updated
+    return neededFor(seen.object) - (Number.isNaN(age) ? 0 : Math.max(age, 0))
+  })

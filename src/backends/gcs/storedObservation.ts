@@ -1,0 +1,103 @@
+/**
+ * Stores an observation in the bucket for other processes. Without it, a lock that expires by observation would stay
+ * with a dead holder as long as each process checks it only once.
+ *
+ * An object next to the lock records the version that was seen, and the response's `Date`. A process that sees the same
+ * version touches that object, and gets two ages that involve no process's clock: the difference of the `Date`s, and
+ * that of the object's `timeCreated` and `updated`, which only the storage can stamp. The smaller age counts, minus
+ * `maxSkew`.
+ *
+ * Why a live holder is not taken for dead:
+ *
+ * - A renewal makes a new version, which voids the observation. Each version has its own id, so none returns.
+ * - The lock is read before the observation is written. An observation that a paused process writes much later is still
+ *   true.
+ * - Both clocks would have to jump forward at once, by more than `maxSkew`.
+ * - The lock is read again after this check, and the takeover is conditional on that version.
+ *
+ * If a clock was set back by more than `maxSkew`, the observation is replaced. A process that may not write it relies
+ * on its own memory.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import type { BackendReason } from "../../LockError.ts"
+import * as Api from "./api.ts"
+import type { Seen } from "./expiry.ts"
+import { observationOf } from "./objectNames.ts"
+import { freshSeq, type Resource, stampsOf, versionOf } from "./record.ts"
+import { type Budget, optionalBudget } from "./request.ts"
+import type { GcsStore } from "./state.ts"
+
+/**
+ * How long, in milliseconds, the lock is known to have been in the state that was just read. Returns 0 and stores an
+ * observation if there is none.
+ */
+export const unchangedFor = (store: GcsStore, budget: Budget, key: string, seen: Seen): Effect.Effect<number> =>
+  Effect.gen(function*() {
+    const { service } = store
+    const share = yield* optionalBudget(budget)
+    const name = yield* observationOf(store.place, key)
+    const version = versionOf(seen.object)
+    const note = (condition: Api.Condition) =>
+      Effect.as(Api.insert(service, share, name, condition, encode(version, seen.date), decode), 0)
+    const kept = yield* Api.get(service, share, name, decode)
+    if (kept._tag !== "Found") return yield* note({ generation: 0n })
+    const { generation, metageneration } = kept.object
+    if (kept.object.version !== version) return yield* note({ generation, metageneration })
+    const touched = yield* Api.patch(service, share, name, { generation }, { seq: freshSeq() }, decode)
+    if (touched._tag !== "Found" || touched.object.version !== version) return 0
+    const age = ageOf(touched.object, touched.date)
+    const skew = Duration.toMillis(store.maxSkew)
+    return age < -skew ? yield* note({ generation }) : Math.max(age - skew, 0)
+  }).pipe(Effect.orElseSucceed(() => 0))
+
+/** Stores an observation over any earlier one. Returns the time of the write by the storage's clock. */
+export const write = (store: GcsStore, budget: Budget, key: string, seen: Seen): Effect.Effect<number, BackendReason> =>
+  Effect.gen(function*() {
+    const name = yield* observationOf(store.place, key)
+    const observation = encode(versionOf(seen.object), seen.date)
+    const written = yield* Api.insert(store.service, budget, name, undefined, observation, decode)
+    return written._tag === "Found" ? written.object.updated : NaN
+  })
+
+/** Removes the observation of a lock, in the background. */
+export const forget = (store: GcsStore, key: string): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const budget: Budget = { each: timeout, until: Infinity, mayHaveChanged: false }
+    yield* Api.remove(store.service, budget, yield* observationOf(store.place, key))
+  }).pipe(
+    // It may have been written less than a second ago, and an object allows one change per second.
+    Effect.retry({ schedule: Schedule.spaced("2 seconds"), times: 3 }),
+    Effect.ignore,
+    Effect.forkIn(store.scope),
+    Effect.asVoid
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const timeout = 5000
+
+interface Observation extends ReturnType<typeof stampsOf> {
+  readonly version: string
+  /** The `Date` of the response that showed the lock; NaN if there was none. */
+  readonly date: number
+}
+
+const encode = (version: string, date: number): Readonly<Record<string, string>> => ({
+  "effect-lock-seen": version,
+  date: String(date)
+})
+
+const decode: Api.Decode<Observation> = (resource: typeof Resource.Type) => {
+  const { "effect-lock-seen": version, date = "" } = resource.metadata ?? {}
+  return version === undefined ? undefined : { ...stampsOf(resource), version, date: date === "" ? NaN : Number(date) }
+}
+
+// A `Date` has whole seconds, so the difference of two may be up to a second too large.
+const ageOf = ({ created, date, updated }: Observation, now: number): number => {
+  const ages = [updated - created, now - date - 1000].filter((age) => !Number.isNaN(age))
+  return ages.length === 0 ? 0 : Math.min(...ages)
+}

@@ -1,0 +1,219 @@
+/**
+ * The Lease API: get, create, replace, remove and list. Watching is in `watch.ts`.
+ *
+ * A conflict is a normal result here, not a failure. Nothing is retried, except once with a new token.
+ */
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as HttpClient from "effect/http/HttpClient"
+import * as HttpClientRequest from "effect/http/HttpClientRequest"
+import * as Option from "effect/Option"
+import * as Lease from "../../Lease.ts"
+import type { BackendReason } from "../../LockError.ts"
+import * as Lapses from "../support/credentialLapses.ts"
+import { type Exchange, exchange, tooLong } from "../support/http/httpExchange.ts"
+import * as BearerToken from "./bearerToken.ts"
+import * as Errors from "./errors.ts"
+import { decode, decodeList, type LeaseObject } from "./readLease.ts"
+import { type ServerTime, serverTime } from "./time.ts"
+import type { LeaseWrite } from "./writeLease.ts"
+
+/** An API server, and a namespace of it. */
+export interface Api {
+  readonly client: HttpClient.HttpClient
+  /** Without a trailing slash. */
+  readonly endpoint: string
+  readonly kubernetesNamespace: string
+  readonly token: BearerToken.Token
+}
+
+/** The times of a response: before the request and after the response by our clocks, and by the server's. */
+export interface Answer {
+  readonly before: Lease.Stamp
+  readonly after: Lease.Stamp
+  readonly server: ServerTime | undefined
+}
+
+/** The result of a read. `lease` is `undefined` if there is none. */
+export interface Seen extends Answer {
+  readonly lease: LeaseObject | undefined
+}
+
+/** The result of a write: the lease as the server stored it. */
+export interface Written extends Answer {
+  readonly lease: LeaseObject
+}
+
+/** Reads one lease. */
+export const get = (api: Api, name: string, timeout: Duration.Duration): Effect.Effect<Seen, BackendReason> =>
+  Effect.flatMap(
+    send(api, HttpClientRequest.get(urlOf(api, name)), timeout),
+    ({ answer, exchange, secret }): Effect.Effect<Seen, BackendReason> => {
+      if (exchange.status === 404 && Errors.isStatus(exchange)) return Effect.succeed({ ...answer, lease: undefined })
+      return exchange.status === 200
+        ? Effect.map(leaseOf(exchange), (lease) => ({ ...answer, lease }))
+        : refused(api, "get", exchange, secret)
+    }
+  )
+
+/** Creates a lease; `undefined` if one with that name exists. */
+export const create = (
+  api: Api,
+  leaseWrite: LeaseWrite,
+  timeout: Duration.Duration
+): Effect.Effect<Written | undefined, BackendReason> =>
+  Effect.flatMap(
+    send(api, withBody(HttpClientRequest.post(urlOf(api)), leaseWrite), timeout),
+    ({ answer, exchange, secret }) => {
+      if (exchange.status === 409 && Errors.isReason(exchange, "AlreadyExists")) return Effect.undefined
+      return exchange.status === 201
+        ? Effect.map(leaseOf(exchange), (lease) => ({ ...answer, lease }))
+        : refused(api, "create", exchange, secret)
+    }
+  )
+
+/** Replaces a lease; `undefined` if it has changed since it was read. */
+export const replace = (
+  api: Api,
+  name: string,
+  leaseWrite: LeaseWrite,
+  timeout: Duration.Duration
+): Effect.Effect<Written | undefined, BackendReason> =>
+  Effect.flatMap(
+    send(api, withBody(HttpClientRequest.put(urlOf(api, name)), leaseWrite), timeout),
+    ({ answer, exchange, secret }) => {
+      const { status } = exchange
+      if (status === 409 || (status === 404 && Errors.isStatus(exchange))) return Effect.undefined
+      return status === 200
+        ? Effect.map(leaseOf(exchange), (lease) => ({ ...answer, lease }))
+        : refused(api, "update", exchange, secret)
+    }
+  )
+
+/** Deletes a lease if it has not changed since it was read. */
+export const remove = (
+  api: Api,
+  { metadata: { name, resourceVersion, uid } }: LeaseObject,
+  timeout: Duration.Duration
+): Effect.Effect<void, BackendReason> => {
+  const preconditions = JSON.stringify({ preconditions: { uid, resourceVersion } })
+  const request = HttpClientRequest.delete(urlOf(api, name))
+  return Effect.flatMap(
+    send(api, HttpClientRequest.bodyText(request, preconditions, "application/json"), timeout),
+    ({ exchange, secret }) =>
+      [200, 202, 404, 409].includes(exchange.status) ? Effect.void : refused(api, "delete", exchange, secret)
+  )
+}
+
+/**
+ * One page of the leases that match a label selector, and the token for the next page.
+ *
+ * Other software may add long annotations, so a page that exceeds our limit for a response is requested again in
+ * smaller parts. etcd stores no object of 1.5 MiB or more, so a page of two always fits.
+ */
+export const list = (
+  api: Api,
+  labelSelector: string,
+  from: string | undefined,
+  timeout: Duration.Duration,
+  limit = 128
+): Effect.Effect<Answer & { items: ReadonlyArray<LeaseObject>; next: string | undefined }, BackendReason> => {
+  const parameters = { labelSelector, limit: String(limit), ...(from === undefined ? {} : { continue: from }) }
+  const page = Effect.flatMap(
+    send(api, HttpClientRequest.get(urlOf(api), { urlParams: parameters }), timeout),
+    ({ answer, exchange, secret }) =>
+      exchange.status !== 200
+        ? refused(api, "list", exchange, secret)
+        : Option.match(decodeList(exchange.body), {
+          onNone: () => Effect.fail(Errors.unreadable("list of Leases")),
+          onSome: (page) => Effect.succeed({ ...answer, ...page })
+        })
+  )
+  return Effect.catchIf(
+    page,
+    (reason) => reason === tooLong && limit > 2,
+    () => list(api, labelSelector, from, timeout, limit / 4)
+  )
+}
+
+/** The URL of one lease, or of the collection. */
+export const urlOf = (api: Api, name?: string): string => {
+  const all = `${api.endpoint}/apis/coordination.k8s.io/v1/namespaces/${api.kubernetesNamespace}/leases`
+  return name === undefined ? all : `${all}/${name}`
+}
+
+/** Runs `use` with the current token on the request. After a 401, runs it once more with the token read again, then fails. */
+export const authorized = <A extends { readonly status: number }>(
+  api: Api,
+  request: HttpClientRequest.HttpClientRequest,
+  timeout: Duration.Duration,
+  use: (request: HttpClientRequest.HttpClientRequest) => Effect.Effect<A, BackendReason>
+): Effect.Effect<{ readonly result: A; readonly secret: string | undefined }, BackendReason> => {
+  const under = (secret: string | undefined) =>
+    Effect.map(
+      use(secret === undefined ? request : HttpClientRequest.bearerToken(request, secret)),
+      (result) => ({ result, secret })
+    )
+  return Effect.flatMap(BearerToken.current(api.token, timeout), (secret) =>
+    Effect.flatMap(under(secret), (first) => {
+      if (first.result.status !== 401) return Effect.succeed(first)
+      return Effect.flatMap(
+        BearerToken.successorOf(api.token, secret, timeout),
+        (next) => next === undefined ? Effect.succeed(first) : under(next.value)
+      )
+    })).pipe(Effect.flatMap((last) => {
+      const { status } = last.result
+      api.token.hasWorked ||= Lapses.isAccepted(status)
+      return status === 401 ? Effect.fail(Lapses.judged(api.token, Errors.notAccepted())) : Effect.succeed(last)
+    }))
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+interface Sent {
+  readonly exchange: Exchange
+  readonly answer: Answer
+  readonly secret: string | undefined
+}
+
+const send = (
+  api: Api,
+  request: HttpClientRequest.HttpClientRequest,
+  timeout: Duration.Duration
+): Effect.Effect<Sent, BackendReason> =>
+  Effect.clockWith((clock) => {
+    let before = Lease.stamp(clock)
+    const once = (request: HttpClientRequest.HttpClientRequest) =>
+      Effect.suspend(() => {
+        before = Lease.stamp(clock)
+        return exchange(api.client, request, timeout)
+      })
+    return Effect.map(
+      authorized(api, HttpClientRequest.acceptJson(request), timeout, once),
+      ({ result, secret }) => {
+        const answer: Answer = { before, after: Lease.stamp(clock), server: serverTime(result.headers, before) }
+        return { exchange: result, answer, secret }
+      }
+    )
+  })
+
+const withBody = (
+  request: HttpClientRequest.HttpClientRequest,
+  leaseWrite: LeaseWrite
+): HttpClientRequest.HttpClientRequest =>
+  HttpClientRequest.bodyText(request, JSON.stringify(leaseWrite), "application/json")
+
+const leaseOf = ({ body }: Exchange): Effect.Effect<LeaseObject, BackendReason> =>
+  Option.match(decode(body), {
+    onNone: () => Effect.fail(Errors.unreadable("Lease")),
+    onSome: (lease) => Effect.succeed(lease)
+  })
+
+const refused = (
+  { kubernetesNamespace }: Api,
+  verb: Errors.Verb,
+  exchange: Exchange,
+  secret: string | undefined
+): Effect.Effect<never, BackendReason> => Effect.fail(Errors.reasonOf(exchange, { verb, kubernetesNamespace, secret }))

@@ -1,0 +1,184 @@
+/**
+ * The bearer token. It is read again every minute, because the kubelet rotates a pod's token, and at once when the API
+ * server refuses it. Certificates that are read with it are renewed the same way.
+ *
+ * The source may be slow or hang. So concurrent requests share one read, no request waits while there is a token that
+ * was not refused, and none waits longer than it would for the API server.
+ */
+import * as Deferred from "effect/Deferred"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Redacted from "effect/Redacted"
+import type * as Scope from "effect/Scope"
+import { monotonic, monotonicOf } from "../../Lease.ts"
+import { type BackendReason, Misconfigured, TimedOut } from "../../LockError.ts"
+import * as Lapses from "../support/credentialLapses.ts"
+
+/** Where the token comes from, and the one that is in use. */
+export interface Token extends Lapses.Standing {
+  readonly read: Effect.Effect<Redacted.Redacted<string> | undefined, unknown>
+  /** Like `read`, but bypasses the source's cache. Used after a refusal. */
+  readonly refresh: Effect.Effect<Redacted.Redacted<string> | undefined, unknown>
+  /** Whether reading again can return a different token. */
+  readonly changes: boolean
+  /** Whether a token is sent at all, as far as is known before the first read. */
+  readonly isSent: boolean
+  last: { readonly value: string | undefined; readonly readAt: number } | undefined
+  reading: Reading | undefined
+  /** The time of the last refresh, on the monotonic clock. */
+  refreshedAt: number
+}
+
+/** A token that stays the same; `undefined` sends none. */
+export const fixed = (value: Redacted.Redacted<string> | undefined): Token => ({
+  ...make(Effect.succeed(value)),
+  changes: false,
+  isSent: value !== undefined
+})
+
+/** A token that is read again, until the scope closes. */
+export const rotating = (
+  read: Token["read"],
+  refresh: Token["refresh"] = read
+): Effect.Effect<Token, never, Scope.Scope> =>
+  Effect.acquireRelease(
+    Effect.sync(() => make(read, refresh)),
+    // Not awaited: a source that hangs would keep the layer from closing.
+    ({ reading }) => Effect.sync(() => reading?.fiber?.interruptUnsafe())
+  )
+
+/** How long a token is used before it is read again, in milliseconds. */
+export const readInterval = 60_000
+
+/** The shortest time between two refreshes, in milliseconds. A refresh may start a program. */
+export const minRefreshInterval = 5000
+
+/** How long one read may take, in milliseconds, before a new one replaces it. */
+export const readTimeout = 10_000
+
+/** The current token. The last one stays in use while a read is slow or fails: the server says when it has expired. */
+export const current = (
+  self: Token,
+  timeout: Duration.Duration
+): Effect.Effect<string | undefined, BackendReason> =>
+  Effect.flatMap(monotonic, (at) => {
+    const { last } = self
+    if (last === undefined) return readAgain(self, timeout)
+    if (!self.changes || at - last.readAt < readInterval) return Effect.succeed(last.value)
+    return Effect.as(begin(self), last.value)
+  })
+
+/** Marks the last token as stale, so that the next request reads it again. */
+export const markStale = (self: Token): void => {
+  if (self.last !== undefined) self.last = { ...self.last, readAt: -Infinity }
+}
+
+/**
+ * The token to retry with after the server rejected `refused`; `undefined` if the token is fixed.
+ *
+ * It may be the same token. An API server that delegates authentication (a webhook, OIDC) refuses valid tokens while
+ * that service is unreachable.
+ */
+export const successorOf = (
+  self: Token,
+  refused: string | undefined,
+  timeout: Duration.Duration
+): Effect.Effect<{ readonly value: string | undefined } | undefined, BackendReason> => {
+  if (!self.changes) return Effect.undefined
+  return self.last !== undefined && self.last.value !== refused
+    ? Effect.succeed(self.last)
+    : Effect.map(readAgain(self, timeout, true), (value) => ({ value }))
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const make = (read: Token["read"], refresh = read): Token => ({
+  read,
+  refresh,
+  changes: true,
+  isSent: true,
+  hasWorked: false,
+  last: undefined,
+  reading: undefined,
+  refreshedAt: -Infinity
+})
+
+interface Reading {
+  /** On the monotonic clock, in milliseconds. */
+  readonly until: number
+  readonly isRefresh: boolean
+  readonly result: Deferred.Deferred<string | undefined, BackendReason>
+  fiber: Fiber.Fiber<unknown, unknown> | undefined
+}
+
+const readAgain = (
+  self: Token,
+  timeout: Duration.Duration,
+  isRefused = false
+): Effect.Effect<string | undefined, BackendReason> =>
+  Effect.flatMap(begin(self, isRefused), ({ result }) =>
+    Effect.timeoutOrElse(Deferred.await(result), {
+      duration: timeout,
+      orElse: () =>
+        Effect.fail(new TimedOut({ after: timeout, detail: "the source of the bearer token did not answer" }))
+    }))
+
+// The read in flight, or a new one. It runs detached, so interrupting one caller does not end it.
+const begin = (self: Token, isRefused = false): Effect.Effect<Reading> =>
+  Effect.clockWith((clock) => {
+    const now = monotonicOf(clock)
+    const isRefresh = isRefused && self.refresh !== self.read && now - self.refreshedAt >= minRefreshInterval
+    const last = self.reading !== undefined && now < self.reading.until ? self.reading : undefined
+    if (last !== undefined && (last.isRefresh || !isRefresh)) return Effect.succeed(last)
+    self.reading?.fiber?.interruptUnsafe()
+    // Callers that wait for a plain read, which would return the refused token, get the result of the refresh.
+    const result = last?.result ?? Deferred.makeUnsafe()
+    const reading: Reading = { until: now + readTimeout, isRefresh, result, fiber: undefined }
+    self.reading = reading
+    if (isRefresh) self.refreshedAt = now
+    const done = Effect.onExit(read(self, isRefresh ? self.refresh : self.read), (exit) =>
+      Effect.sync(() => {
+        if (self.reading === reading) self.reading = undefined
+        // An abandoned read reports nothing: its callers have timed out.
+        if (!Exit.hasInterrupts(exit)) Deferred.doneUnsafe(reading.result, exit)
+      }))
+    return Effect.map(Effect.forkDetach(done, { startImmediately: true }), (fiber) => {
+      reading.fiber = fiber
+      return reading
+    })
+  })
+
+// The characters that are valid in a header. An HTTP client's error about any other value would reveal the token.
+const sendable = /^[\x21-\x7e]+$/
+
+// The cause is dropped: it may show the token, or the arguments of the program that creates it.
+const read = (self: Token, source: Token["read"]): Effect.Effect<string | undefined, BackendReason> =>
+  source.pipe(
+    Effect.catchCause(() =>
+      Effect.fail(
+        Lapses.away("the source of the bearer token: check the token file or the program that provides it")
+      )
+    ),
+    Effect.flatMap((redacted) => {
+      if (redacted !== undefined && !Redacted.isRedacted(redacted)) {
+        return Effect.fail(
+          new Misconfigured({ detail: "the effect that reads the bearer token must return a Redacted" })
+        )
+      }
+      const value = redacted === undefined ? undefined : Redacted.value(redacted)
+      const trimmed = typeof value === "string" ? value.trim() : value
+      if (trimmed !== undefined && (typeof trimmed !== "string" || !sendable.test(trimmed))) {
+        return Effect.fail(
+          new Misconfigured({ detail: "the bearer token is empty or has characters that are invalid in a header" })
+        )
+      }
+      return Effect.map(monotonic, (readAt) => {
+        self.last = { value: trimmed, readAt }
+        return trimmed
+      })
+    })
+  )

@@ -1,0 +1,200 @@
+/**
+ * Connects to an API server from inside a pod, or with a kubeconfig. Both need their own HTTP client, because the
+ * program's client knows neither the cluster's private CA nor client certificates.
+ */
+import type { User } from "@kubernetes/client-node"
+import * as Config from "effect/Config"
+import * as Effect from "effect/Effect"
+import type * as HttpClient from "effect/http/HttpClient"
+import * as Redacted from "effect/Redacted"
+import type * as Scope from "effect/Scope"
+import type { SecureContextOptions } from "node:tls"
+import { Misconfigured, Unauthorized } from "../../LockError.ts"
+import { kubernetesClient } from "../support/drivers/kubernetesClient.ts"
+import * as NodeClient from "../support/http/nodeClient.ts"
+import * as Proxies from "../support/http/proxies.ts"
+import * as BearerToken from "./bearerToken.ts"
+import * as Kubeconfig from "./kubeconfig.ts"
+import * as KubeconfigFiles from "./kubeconfigFiles.ts"
+
+/** How to reach an API server. */
+export interface Connection {
+  readonly endpoint: string
+  readonly kubernetesNamespace: string
+  readonly token: BearerToken.Token
+  readonly client: HttpClient.HttpClient
+}
+
+/** Where the kubelet puts what a pod needs to reach its API server. */
+export const serviceAccountDirectory = "/var/run/secrets/kubernetes.io/serviceaccount"
+
+/**
+ * From inside a pod: the address comes from the environment, the rest from the service account's files. The token and
+ * CA are read again every minute and after a refusal. The namespace is read once.
+ */
+export const inCluster = (options: {
+  readonly endpoint?: string | undefined
+  readonly kubernetesNamespace?: string | undefined
+  readonly directory?: string | undefined
+}): Effect.Effect<Connection, Misconfigured | Unauthorized, Scope.Scope> =>
+  Effect.gen(function*() {
+    const { readFile } = yield* Effect.promise(() => import("node:fs/promises"))
+    const { resolve } = yield* Effect.promise(() => import("node:path"))
+    const directory = resolve(options.directory ?? serviceAccountDirectory)
+    const text = (name: string) =>
+      Effect.tryPromise({
+        try: (signal) => readFile(`${directory}/${name}`, { encoding: "utf8", signal }),
+        catch: () =>
+          new Misconfigured({
+            detail:
+              `${directory}/${name} can't be read: outside of a pod, use layerKubeconfig; in a pod, give it a service `
+              + "account and automountServiceAccountToken"
+          })
+      })
+    const endpoint = options.endpoint ?? (yield* endpointOfPod)
+    const kubernetesNamespace = options.kubernetesNamespace ?? (yield* text("namespace")).trim()
+    const authority = endpoint.startsWith("https:") ? text("ca.crt") : Effect.undefined
+    yield* text("token")
+    let ca = yield* authority
+    const token = yield* BearerToken.rotating(
+      Effect.gen(function*() {
+        ca = yield* Effect.orElseSucceed(authority, () => ca)
+        return Redacted.make(yield* text("token"))
+      })
+    )
+    const { client } = yield* NodeClient.make(() => ({ ca }), () => BearerToken.markStale(token))
+    return { endpoint, kubernetesNamespace, token, client }
+  })
+
+/**
+ * With a kubeconfig file, and any authentication method in it that `@kubernetes/client-node` supports.
+ *
+ * The credentials are loaded again every minute. After a refusal the file is read again too, and the package's cache is
+ * dropped, because it keeps a token without an expiry forever. The cluster never changes.
+ */
+export const kubeconfig = (options: {
+  readonly path?: string | undefined
+  readonly context?: string | undefined
+  readonly kubernetesNamespace?: string | undefined
+}): Effect.Effect<Connection, Misconfigured | Unauthorized, Scope.Scope> =>
+  Effect.gen(function*() {
+    const library = yield* kubernetesClient
+    const { resolve } = yield* Effect.promise(() => import("node:path"))
+    const path = options.path === undefined ? undefined : resolve(options.path)
+    const from = options.path === undefined ? "the default kubeconfig" : `the kubeconfig ${options.path}`
+    const config = yield* KubeconfigFiles.read(library, path)
+    const context = options.context ?? config.currentContext
+    const first = yield* Kubeconfig.accountOf(config, context, from)
+    let source = sourceOf(library, first, from)
+    let { tls } = yield* source
+    if (first.server.startsWith("https:")) yield* checkCertificate(tls, first.user, from)
+    const proxies = first.proxy === undefined
+      ? Proxies.asKubectl
+      : Proxies.only(first.proxy, `the proxy-url in ${from}`)
+    const { client, reconnect } = yield* NodeClient.make(() => tls, () => BearerToken.markStale(token), yield* proxies)
+    const credentials = Effect.flatMap(Effect.suspend(() => source), ({ bearer, tls: now }) => {
+      const isSame = NodeClient.isSame(now, tls)
+      tls = now
+      // The API server identifies a client certificate per connection, so a new one needs new connections.
+      return Effect.as(isSame ? Effect.void : reconnect, bearer)
+    })
+    const renewed = KubeconfigFiles.read(library, path).pipe(
+      Effect.flatMap((config) => Kubeconfig.accountOf(config, context, from)),
+      Effect.filterOrFail(({ server }) => server === first.server),
+      Effect.orElseSucceed(() => first)
+    )
+    const token = yield* BearerToken.rotating(
+      credentials,
+      Effect.flatMap(renewed, (account) => {
+        source = sourceOf(library, account, from)
+        return credentials
+      })
+    )
+    return {
+      endpoint: first.server,
+      kubernetesNamespace: options.kubernetesNamespace ?? first.kubernetesNamespace ?? "default",
+      token,
+      client
+    }
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Loads an account's credentials, through a new KubeConfig, whose cache is empty.
+const sourceOf = (library: KubeconfigFiles.Library, { cluster, tokenFile, user }: Kubeconfig.Account, from: string) => {
+  const config = new library.KubeConfig()
+  config.loadFromClusterAndUser(cluster, user)
+  return Effect.gen(function*() {
+    const request: Parameters<typeof config.applyToHTTPSOptions>[0] = {}
+    const { readFile } = yield* Effect.promise(() => import("node:fs/promises"))
+    const bearer = yield* Effect.tryPromise({
+      try: (signal) =>
+        config.applyToHTTPSOptions(request).then(() =>
+          tokenFile === undefined ? bearerOf(request.headers) : readFile(tokenFile, { encoding: "utf8", signal })
+        ),
+      catch: (error) => unavailable(error, user, from)
+    })
+    return { tls: tlsOf(request), bearer: bearer ? Redacted.make(bearer) : undefined }
+  })
+}
+
+// Otherwise every connection fails like an outage. Only at the start: later, the two files may be in the middle of a rotation.
+const checkCertificate = (
+  { cert, key }: NodeClient.TlsOptions,
+  { name }: User,
+  from: string
+): Effect.Effect<void, Misconfigured> =>
+  Effect.flatMap(Effect.promise(() => import("node:tls")), ({ createSecureContext }) =>
+    Effect.try({
+      try: () => void createSecureContext({ cert, key } as SecureContextOptions),
+      catch: (error) =>
+        new Misconfigured({
+          detail: `the client-certificate or client-key of user ${JSON.stringify(name)} in ${from} can't be used (${
+            Object(error).code
+          }); allowed: a certificate and its key, in PEM, without a passphrase`
+        })
+    }))
+
+// A program's output and a file's content may be secret. Only their names are shown.
+const unavailable = (error: unknown, user: User, from: string): Unauthorized => {
+  const { code, path, syscall } = error as Partial<NodeJS.ErrnoException>
+  const { command, installHint } = (user.exec ?? {}) as { readonly command?: unknown; readonly installHint?: unknown }
+  const program = `the exec plugin ${JSON.stringify(command)}`
+  const why = syscall?.startsWith("spawn")
+    ? `${program} can't be started (${code})${typeof installHint === "string" ? `. ${sanitize(installHint)}` : ""}`
+    : code !== undefined && path !== undefined
+    ? `${path} can't be read (${code})`
+    : command === undefined
+    ? "check the user's files or auth provider"
+    : `${program} failed, or printed no ExecCredential: run it by hand to see why`
+  return new Unauthorized({
+    detail: `the credentials of user ${JSON.stringify(user.name)} in ${from} can't be loaded: ${why}`
+  })
+}
+
+const sanitize = (text: string): string => text.replace(/\s+/g, " ").replace(/\p{Cc}/gu, "").trim().slice(0, 300)
+
+const tlsOf = (request: object): NodeClient.TlsOptions => {
+  const { ca, cert, key, passphrase, pfx, rejectUnauthorized, servername } = request as NodeClient.TlsOptions
+  return { ca, cert, key, passphrase, pfx, rejectUnauthorized, servername }
+}
+
+const endpointOfPod: Effect.Effect<string, Misconfigured> = Config.all({
+  host: Config.NonEmptyString("KUBERNETES_SERVICE_HOST"),
+  port: Config.Port("KUBERNETES_SERVICE_PORT")
+}).pipe(
+  Effect.map(({ host, port }) => `https://${host.includes(":") ? `[${host}]` : host}:${port}`),
+  Effect.mapError(() =>
+    new Misconfigured({
+      detail: "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set: this is not a pod; use layerKubeconfig"
+    })
+  )
+)
+
+const bearerOf = (headers: unknown): string | undefined => {
+  if (typeof headers !== "object" || headers === null || !("Authorization" in headers)) return undefined
+  const value = headers.Authorization
+  return typeof value === "string" && value.startsWith("Bearer ") ? value.slice(7) : undefined
+}

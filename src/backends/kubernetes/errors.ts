@@ -1,0 +1,151 @@
+/**
+ * Translates the API server's errors into the reasons of a `LockBackendError`.
+ */
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { type BackendReason, Misconfigured, Protocol, Throttled, Unauthorized } from "../../LockError.ts"
+import type { Exchange } from "../support/http/httpExchange.ts"
+
+/** The RBAC verb of a request. */
+export type Verb = "get" | "create" | "update" | "delete" | "list" | "watch"
+
+/**
+ * The reason for a response that is neither a success nor part of the protocol. `secret` is redacted.
+ *
+ * A request that the server refused outright has the outcome `none`.
+ */
+export const reasonOf = (
+  answer: Exchange,
+  asked: { readonly verb: Verb; readonly kubernetesNamespace: string; readonly secret: string | undefined }
+): BackendReason => {
+  const { status } = answer
+  const { kubernetesNamespace, verb } = asked
+  const serverMessage = messageOf(answer.body, asked.secret)
+  const where = `leases.coordination.k8s.io in namespace ${JSON.stringify(kubernetesNamespace)}`
+  if (status === 401) return notAccepted()
+  if (status === 403 && /\bis being terminated\b/.test(serverMessage)) {
+    return new Misconfigured({
+      detail:
+        `namespace ${JSON.stringify(kubernetesNamespace)} is being deleted, so nothing can be created in it (403): `
+        + "use another namespace, or create it again when it is gone",
+      outcome: "none"
+    })
+  }
+  // Don't suggest a Role here: rights for the anonymous user are rights for everybody.
+  if (status === 403 && /\bsystem:anonymous\b/.test(serverMessage)) {
+    return new Unauthorized({
+      detail: `not allowed to ${verb} ${where} (403), because the request was anonymous: no token or client `
+        + "certificate that the API server accepts was sent. Pass credentials as a token or in the kubeconfig's user",
+      outcome: "none"
+    })
+  }
+  if (status === 403) {
+    return new Unauthorized({
+      detail: `not allowed to ${verb} ${where} (403)${serverMessage}: bind a Role with the verb ${verb} on resource `
+        + "leases of apiGroup coordination.k8s.io to this account",
+      outcome: "none"
+    })
+  }
+  if (status === 404) {
+    return new Misconfigured({
+      detail: `the API server can't find ${where} (404)${serverMessage}: check the namespace and the endpoint`,
+      outcome: "none"
+    })
+  }
+  if (status === 429) {
+    return new Throttled({
+      detail: `the API server is throttling requests (429)${serverMessage}`,
+      retryAfter: retryAfterOf(answer),
+      outcome: "none"
+    })
+  }
+  // An unrelated conflict, such as over a quota, or an expired page of a list. A retry may succeed.
+  if (status >= 500 || status === 408 || status === 409 || status === 410) {
+    return new Throttled({
+      detail: `the API server could not ${verb} a lease now (${status})${serverMessage}`,
+      retryAfter: retryAfterOf(answer)
+    })
+  }
+  if (status >= 300 && status < 400) {
+    return new Misconfigured({
+      detail: `the endpoint answered with a redirect (${status}): it must be the API server itself`
+    })
+  }
+  return new Protocol({
+    detail: `the API server refused to ${verb} a lease (${status})${serverMessage}`,
+    ...(status >= 400 ? { outcome: "none" as const } : {})
+  })
+}
+
+/** The reason for the status 401. */
+export const notAccepted = (): Unauthorized =>
+  new Unauthorized({
+    detail: "the API server does not accept the credentials (401): check the token or certificate",
+    outcome: "none"
+  })
+
+/** Whether the response is a Status with this reason. */
+export const isReason = (answer: Exchange, reason: string): boolean =>
+  Option.exists(decodeStatus(answer.body), (status) => status.reason === reason)
+
+/** Whether the response comes from the API, and not from another server that does not know the path. */
+export const isStatus = (answer: Exchange): boolean => Option.isSome(decodeStatus(answer.body))
+
+/** A successful response without the expected object. */
+export const unreadable = (what: string): Protocol =>
+  new Protocol({ detail: `the API server's response is not a ${what}: is the endpoint a Kubernetes API server?` })
+
+/** A write whose response differs from what was written. */
+export const writeNotStored = (): Protocol =>
+  new Protocol({
+    detail: "the API server's response to a write is not the lease that was written: something in between, such as a "
+      + "proxy or an admission webhook, answered instead or changed the lease"
+  })
+
+/** A lease whose annotations name a different lock. */
+export const foreign = (name: string, key: string | undefined, namespace: string | undefined): Protocol =>
+  new Protocol({
+    detail: `lease ${name} is the lock of key ${JSON.stringify(key)} in namespace ${JSON.stringify(namespace)}: `
+      + "something else put it there. Delete it if it is no longer in use."
+  })
+
+/** A grant whose fencing token is not above the versions seen before. */
+export const rewound = (newest: bigint, version: bigint): Misconfigured =>
+  new Misconfigured({
+    detail:
+      `the cluster's resource versions went back, from ${newest} to ${version}: its etcd was restored from a backup, `
+      + "and fencing tokens would repeat. Restore it with a raised revision (etcdutl snapshot restore --bump-revision "
+      + "--mark-compacted), or restart this program once no resource remembers an earlier token"
+  })
+
+/** A lease that others changed in every round. */
+export const keptChanging = (): Throttled =>
+  new Throttled({
+    detail: "the lease kept changing between reading and writing it",
+    retryAfter: Option.none()
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const decodeStatus = Schema.decodeUnknownOption(Schema.fromJsonString(Schema.Struct({
+  kind: Schema.Literal("Status"),
+  message: Schema.optionalKey(Schema.String),
+  reason: Schema.optionalKey(Schema.String)
+})))
+
+const longestMessage = 300
+
+const messageOf = (body: string, secret: string | undefined): string => {
+  const message = Option.getOrUndefined(decodeStatus(body))?.message
+  if (message === undefined || message === "") return ""
+  const safe = secret === undefined ? message : message.replaceAll(secret, "<redacted>")
+  return `: ${safe.slice(0, longestMessage).replace(/\p{Cc}/gu, " ")}`
+}
+
+const retryAfterOf = ({ headers }: Exchange): Option.Option<Duration.Duration> => {
+  const text = headers["retry-after"]
+  return text !== undefined && /^[0-9]{1,6}$/.test(text) ? Option.some(Duration.seconds(Number(text))) : Option.none()
+}

@@ -1,0 +1,120 @@
+/**
+ * Finds and reads the same kubeconfig files as kubectl.
+ *
+ * Source: Kubernetes documentation, "Organizing Cluster Access Using kubeconfig Files", section "Merging kubeconfig
+ * files".
+ */
+import type * as ClientNode from "@kubernetes/client-node"
+import * as Config from "effect/Config"
+import * as ConfigProvider from "effect/ConfigProvider"
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import { refuseMarked } from "../../internal/contract/variables.ts"
+import { Misconfigured } from "../../LockError.ts"
+import { fromContent, type Kubeconfig, merged } from "./kubeconfig.ts"
+
+/** The part of `@kubernetes/client-node` that reads files. */
+export type Library = Pick<typeof ClientNode, "KubeConfig" | "loadYaml">
+
+/** Reads the file at `path`, else those that `KUBECONFIG` names, else the one in its usual place. */
+export const read = (library: Library, path: string | undefined): Effect.Effect<Kubeconfig, Misconfigured> =>
+  Effect.gen(function*() {
+    if (path !== undefined) {
+      const text = yield* textOf(path)
+      return text === undefined ? yield* unreadable(path, "there is no such file") : yield* parse(library, path, text)
+    }
+    yield* refuseMarked(["KUBECONFIG"])
+    // Read the environment itself: the program's ConfigProvider may be older, or may not use the environment.
+    const variable = Config.withDefault(Config.String("KUBECONFIG"), "")
+    const named = yield* Effect.orDie(variable.parse(ConfigProvider.fromEnv()))
+    if (named === "") return yield* readDefault(library)
+    const { delimiter } = yield* Effect.promise(() => import("node:path"))
+    const found: Array<Kubeconfig> = []
+    for (const file of named.split(delimiter)) {
+      const text = file === "" ? undefined : yield* textOf(file)
+      if (text !== undefined && text.trim() !== "") found.push(yield* parse(library, file, text))
+    }
+    if (found.length > 0) return merged(found)
+    return yield* new Misconfigured({ detail: `every file in KUBECONFIG is missing or empty: ${named}` })
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const unreadable = (file: string, why: string) =>
+  new Misconfigured({ detail: `the kubeconfig ${file} can't be read: ${why}` })
+
+const readDefault = (library: Library): Effect.Effect<Kubeconfig, Misconfigured> =>
+  Effect.gen(function*() {
+    const { homedir } = yield* Effect.promise(() => import("node:os"))
+    const { join } = yield* Effect.promise(() => import("node:path"))
+    const file = join(homedir(), ".kube", "config")
+    const text = yield* textOf(file)
+    if (text !== undefined) return yield* parse(library, file, text)
+    // The package also knows a pod's service account, and the locations on Windows.
+    const found = yield* Effect.try({
+      try: () => {
+        const config = new library.KubeConfig()
+        config.loadFromDefault()
+        const content: unknown = JSON.parse(config.exportConfig())
+        return fromContent(Object(content), (path) => path)
+      },
+      catch: () => new Misconfigured({ detail: "the default kubeconfig can't be read: pass its path" })
+    })
+    // The package invents this cluster if it finds nothing.
+    if (found.clusters.get("cluster")?.["server"] !== "http://localhost:8080") return found
+    return yield* new Misconfigured({
+      detail:
+        `there is no kubeconfig: KUBECONFIG is not set, and there is no ${file}. Pass its path, or create one as for `
+        + "kubectl"
+    })
+  })
+
+// `undefined` where there is no such file.
+const textOf = (file: string): Effect.Effect<string | undefined, Misconfigured> =>
+  Effect.tryPromise({
+    try: (signal) =>
+      import("node:fs/promises").then(({ readFile }) => readFile(file, { signal })).then(decoded).catch(
+        (error: NodeJS.ErrnoException) => error.code === "ENOENT" ? undefined : Promise.reject(error)
+      ),
+    catch: (error) => unreadable(file, `${(error as NodeJS.ErrnoException).code ?? "it is not text"}`)
+  })
+
+// PowerShell writes UTF-16.
+const decoded = (bytes: Uint8Array): string => {
+  const [first, second] = bytes
+  const encoding = first === 0xff && second === 0xfe
+    ? "utf-16le"
+    : first === 0xfe && second === 0xff
+    ? "utf-16be"
+    : "utf-8"
+  return new TextDecoder(encoding).decode(bytes)
+}
+
+const parse = (library: Library, file: string, text: string): Effect.Effect<Kubeconfig, Misconfigured> =>
+  Effect.flatMap(Effect.promise(() => import("node:path")), ({ dirname, resolve }) => {
+    const directory = dirname(resolve(file))
+    // The last of duplicate keys wins, as in JSON.
+    const content = Result.try((): unknown => library.loadYaml(firstDocument(text), { json: true }))
+    if (Result.isFailure(content)) return Effect.fail(unreadable(file, complaintOf(content.failure)))
+    return typeof content.success === "object" && content.success !== null
+      ? Effect.succeed(fromContent(content.success, (path) => resolve(directory, path)))
+      : Effect.fail(unreadable(file, "it must be a YAML file of kind Config"))
+  })
+
+// Cuts off further documents, or an empty one after a final `---`. Line numbers stay the same.
+const firstDocument = (text: string): string => {
+  const end = [...text.matchAll(/^(---|\.\.\.)(?=\s|$)/gm)].find(({ index }) =>
+    /^\s*[^\s#%]/m.test(text.slice(0, index).replace(/^---/gm, ""))
+  )
+  return text.slice(0, end?.index)
+}
+
+// A parser's error may quote the file, so its reason is shown only if it is a plain sentence.
+const complaintOf = (error: unknown): string => {
+  const { mark, reason } = error as { readonly mark?: { readonly line?: unknown }; readonly reason?: unknown }
+  if (typeof mark?.line !== "number") return "it must be a YAML file of kind Config"
+  const why = typeof reason === "string" && /^[a-z ,;()-]+$/i.test(reason) ? `: ${reason}` : ""
+  return `line ${mark.line + 1} is not YAML${why}`
+}

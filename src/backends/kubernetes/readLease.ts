@@ -1,0 +1,222 @@
+/**
+ * Reads a Lease object: who holds it, since when, and what counts as a renewal.
+ *
+ * `spec` has the fields of client-go's leader election, so its tools can read our locks and we can respect its leases.
+ * Everything else is in annotations. They count only while they name the present holder, because client-go keeps
+ * annotations when it takes a lease over.
+ */
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { drainingIf, type Holder } from "../../Holder.ts"
+import { firstToken } from "../support/tokenBlocks.ts"
+import type { Place } from "./leaseNames.ts"
+import { millisOf } from "./time.ts"
+
+/** Names of our annotations. */
+export const annotation = {
+  namespace: "effect-lock/namespace",
+  key: "effect-lock/key",
+  ownerId: "effect-lock/owner-id",
+  /** A random id of the grant. It survives renewals, and differs for the same owner id's next grant. */
+  grant: "effect-lock/grant",
+  /**
+   * A random id of the last renewal, so that a holder never repeats an earlier write, whatever others changed since.
+   */
+  renewal: "effect-lock/renewal",
+  /** A copy of `renewal`, where the first version of this library looks for it. That version writes a count here. */
+  renewals: "effect-lock/renewals",
+  /**
+   * Derived from the resourceVersion of the write that took the lock. Absent while the object still has that version.
+   */
+  fencingToken: "effect-lock/fencing-token",
+  /** The time of the last renewal, as an upper bound of the API server's time. */
+  serverTime: "effect-lock/server-time",
+  metadata: "effect-lock/metadata",
+  /** The grant that must not be renewed any more. */
+  draining: "effect-lock/draining",
+  /** Owner ids that were released with an unanswered attempt, and until when that is remembered. */
+  dead: "effect-lock/dead",
+  /** On an observation: the observed version of the lease, and when it was seen by the API server's time. */
+  seen: "effect-lock/seen",
+  seenAt: "effect-lock/seen-at"
+} as const
+
+const anything = Schema.Record(Schema.String, Schema.Unknown)
+const texts = Schema.optionalKey(Schema.NullOr(Schema.Record(Schema.String, Schema.String)))
+const optional = <S extends Schema.Constraint>(schema: S) => Schema.optionalKey(Schema.NullOr(schema))
+
+/** A Lease object. Unknown fields are preserved. */
+export const LeaseObject = Schema.StructWithRest(
+  Schema.Struct({
+    metadata: Schema.StructWithRest(
+      Schema.Struct({
+        name: Schema.String,
+        uid: Schema.String,
+        // Officially opaque before Kubernetes 1.35, but in every version a number from etcd or kine.
+        resourceVersion: Schema.String.check(Schema.isPattern(/^[0-9]{1,30}$/)),
+        annotations: texts,
+        labels: texts
+      }),
+      [anything]
+    ),
+    spec: optional(Schema.StructWithRest(
+      Schema.Struct({
+        holderIdentity: optional(Schema.String),
+        leaseDurationSeconds: optional(Schema.Int),
+        acquireTime: optional(Schema.String),
+        renewTime: optional(Schema.String),
+        leaseTransitions: optional(Schema.Int)
+      }),
+      [anything]
+    ))
+  }),
+  [anything]
+)
+
+export type LeaseObject = typeof LeaseObject.Type
+
+/** Reads an object. */
+export const decode = Schema.decodeUnknownOption(Schema.fromJsonString(LeaseObject))
+
+/** Reads a page of a list. Items that are not Leases are skipped. */
+export const decodeList = (
+  body: string
+): Option.Option<{ readonly items: ReadonlyArray<LeaseObject>; readonly next: string | undefined }> =>
+  Option.map(decodePage(body), ({ items, metadata }) => ({
+    items: (items ?? []).flatMap((item) => Option.toArray(decodeItem(item))),
+    next: metadata?.continue === "" ? undefined : metadata?.continue ?? undefined
+  }))
+
+/** The value of an annotation. */
+export const annotationOf = (lease: LeaseObject, name: keyof typeof annotation): string | undefined =>
+  lease.metadata.annotations?.[annotation[name]]
+
+/** Whether the object can be this key's lock: no annotation names a different one. */
+export const isOf = (lease: LeaseObject, place: Place): boolean =>
+  (annotationOf(lease, "key") ?? place.key) === place.key &&
+  (annotationOf(lease, "namespace") ?? place.namespace) === place.namespace
+
+/**
+ * The `holderIdentity` of an owner id: `<host>_<owner id>` as in client-go, or the id alone if the metadata has no
+ * host.
+ */
+export const identityOf = (ownerId: string, { host }: Readonly<Record<string, string>>): string =>
+  host === undefined || host === "" ? ownerId : `${host}_${ownerId}`
+
+/** Whether a `holderIdentity` belongs to this owner id. */
+export const isIdentityOf = (identity: string, ownerId: string): boolean =>
+  identity === ownerId || identity.endsWith(`_${ownerId}`)
+
+/** The lease's `holderIdentity`, expired or not. */
+export const holderIdentity = (lease: LeaseObject): string | undefined => {
+  const holder = lease.spec?.holderIdentity
+  return holder === "" || holder === null ? undefined : holder
+}
+
+/** The id of the present grant; `undefined` if the lease is free or held by other software. */
+export const grantOf = (lease: LeaseObject): string | undefined =>
+  ownerOf(lease) === undefined ? undefined : annotationOf(lease, "grant")
+
+/** Who holds it, expired or not: an owner id of this library, or other software's `holderIdentity`. */
+export const holderOf = (lease: LeaseObject): string | undefined => ownerOf(lease) ?? holderIdentity(lease)
+
+/** Whether `holder` names the present holder, as we or `kubectl get leases` show it. */
+export const isNamed = (lease: LeaseObject, holder: string): boolean =>
+  holderOf(lease) === holder || holderIdentity(lease) === holder
+
+/** Whether `ownerId` holds it by a grant of this library. */
+export const isHeldBy = (lease: LeaseObject, ownerId: string): boolean =>
+  ownerOf(lease) === ownerId && grantOf(lease) !== undefined
+
+/** Whether its present grant must not be renewed. */
+export const isDraining = (lease: LeaseObject): boolean => {
+  const grant = grantOf(lease)
+  return grant !== undefined && annotationOf(lease, "draining") === grant
+}
+
+/** The fencing token of the present grant of this library. */
+export const tokenOf = (lease: LeaseObject): bigint => {
+  const noted = annotationOf(lease, "fencingToken")
+  return noted !== undefined && /^[0-9]{1,30}$/.test(noted) ? BigInt(noted) : firstToken(lease.metadata.resourceVersion)
+}
+
+/**
+ * A value that changes with every renewal.
+ *
+ * Holders of this library write a new `renewal` each time, so changes by others (a drain, a tombstone) don't extend the
+ * lease. For other software's holders, any change counts.
+ *
+ * Versions of this library read each other's observations, so they must compute the same value: from `renewal` alone.
+ * But the first version only counts in `renewals`, and a version that ignores that annotation sees such a holder as
+ * never changing. So if there is a count, it is part of the value, which then matches no observation by such a version.
+ * (A count left by an earlier holder is constant and harmless.)
+ */
+export const versionOf = (lease: LeaseObject): string => {
+  const { resourceVersion, uid } = lease.metadata
+  const grant = grantOf(lease)
+  if (grant === undefined) return `${uid} ${resourceVersion}`
+  const count = annotationOf(lease, "renewals") ?? ""
+  return `${uid} ${grant} ${annotationOf(lease, "renewal") ?? ""}${/^[0-9]+$/.test(count) ? ` ${count}` : ""}`
+}
+
+/** Its resourceVersion: a number that grows with each write to any object of the cluster. */
+export const revisionOf = (lease: LeaseObject): bigint => BigInt(lease.metadata.resourceVersion)
+
+/** How long it lives without a renewal, in milliseconds: forever if it has no duration. */
+export const durationOf = (lease: LeaseObject): number => {
+  const seconds = lease.spec?.leaseDurationSeconds
+  return typeof seconds === "number" ? seconds * 1000 : Infinity
+}
+
+/** When it expires by the API server's clock, if a holder of this library recorded that time. */
+export const endOnServer = (lease: LeaseObject): number | undefined => {
+  const renewed = grantOf(lease) === undefined ? undefined : millisOf(annotationOf(lease, "serverTime"))
+  return renewed === undefined ? undefined : renewed + durationOf(lease)
+}
+
+/** The tombstones on the object: owner ids, and when each expires, in milliseconds since 1970. */
+export const tombstonesOf = (lease: LeaseObject): ReadonlyMap<string, number> =>
+  Option.match(decodeTexts(annotationOf(lease, "dead")), {
+    onNone: () => new Map(),
+    onSome: (noted) => new Map(Object.entries(noted).map(([ownerId, until]) => [ownerId, millisOf(until) ?? 0]))
+  })
+
+/** The holder for display. For other software, only client-go's fields are known. */
+export const shownHolder = (lease: LeaseObject, ownerId: string, remaining: number | undefined): Holder => {
+  const ours = grantOf(lease) !== undefined
+  const transitions = lease.spec?.leaseTransitions
+  return drainingIf(isDraining(lease), {
+    ownerId,
+    since: Option.flatMap(Option.fromNullishOr(lease.spec?.acquireTime), DateTime.make),
+    remaining: remaining === undefined || !Number.isFinite(remaining)
+      ? Option.none()
+      : Option.some(Duration.millis(Math.max(remaining, 1))),
+    fencingToken: ours ? Option.some(tokenOf(lease)) : Option.none(),
+    metadata: ours
+      ? Option.getOrElse(decodeTexts(annotationOf(lease, "metadata")), () => ({}))
+      : typeof transitions === "number"
+      ? { leaseTransitions: String(transitions) }
+      : {}
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const decodePage = Schema.decodeUnknownOption(Schema.fromJsonString(Schema.Struct({
+  metadata: optional(Schema.Struct({ continue: optional(Schema.String) })),
+  items: optional(Schema.Array(Schema.Unknown))
+})))
+const decodeItem = Schema.decodeUnknownOption(LeaseObject)
+
+// The annotated owner id, if it is the present holder's. client-go keeps our annotations when it takes a lease over.
+const ownerOf = (lease: LeaseObject): string | undefined => {
+  const holder = holderIdentity(lease)
+  const ownerId = annotationOf(lease, "ownerId") ?? ""
+  return holder !== undefined && ownerId !== "" && isIdentityOf(holder, ownerId) ? ownerId : undefined
+}
+
+const decodeTexts = Schema.decodeUnknownOption(Schema.fromJsonString(Schema.Record(Schema.String, Schema.String)))

@@ -1,0 +1,120 @@
+/**
+ * Renewing a grant: one write over the version that the holder wrote last. After a conflict the lease is read, and
+ * renewed if it is still the same grant. `acquire.ts` has the invariants.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Hex from "effect/encoding/Hex"
+import * as Lease from "../../Lease.ts"
+import type { AcquireRequest, Lost, Renewed, RenewRequest } from "../../LockBackend.ts"
+import type { BackendReason } from "../../LockError.ts"
+import type * as Api from "./api.ts"
+import { type Call, call, read, write } from "./call.ts"
+import * as Errors from "./errors.ts"
+import * as ReadLease from "./readLease.ts"
+import * as State from "./state.ts"
+import { millisOf, nowOf } from "./time.ts"
+import * as WriteLease from "./writeLease.ts"
+
+/** How many times one operation retries because somebody else wrote in between. */
+export const maxRounds = 6
+
+/** Renews a grant. */
+export const renew = (store: State.Store, request: RenewRequest): Effect.Effect<Renewed | Lost, BackendReason> =>
+  call(store, request, (call) =>
+    Effect.gen(function*() {
+      const { handle, ownerId, ttl } = request
+      const known = store.written.get(ownerId)
+      // A renewal that fails may have met a restore of the cluster, which gives versions out again. The next write reads.
+      store.written.delete(ownerId)
+      let lease = known !== undefined && isGrant(known, ownerId, handle, call.target) ? known : undefined
+      for (let round = 0; round < maxRounds; round++) {
+        if (lease === undefined) {
+          const seen = yield* read(call)
+          const found = seen.lease
+          if (found === undefined || !isGrant(found, ownerId, handle, call.target) || ReadLease.isDraining(found)) {
+            return whyLost(found, ownerId)
+          }
+          lease = found
+        }
+        const written = yield* prolong(call, lease, { ttl })
+        if (written !== undefined) {
+          State.remember(store.written, ownerId, written.lease)
+          return { _tag: "Renewed", handle, grantedTtl: wholeSeconds(ttl) }
+        }
+        lease = undefined
+      }
+      return yield* Errors.keptChanging()
+    }))
+
+/** Whether the lease is the grant of this owner id and handle. */
+export const isGrant = (
+  lease: ReadLease.LeaseObject,
+  ownerId: string,
+  handle: string,
+  { place }: WriteLease.Target
+): boolean => ReadLease.isHeldBy(lease, ownerId) && handleOf(lease) === handle && lease.metadata.name === place.name
+
+/** Writes a renewal; `undefined` if the lease has changed since it was read. */
+export const prolong = (
+  call: Call,
+  lease: ReadLease.LeaseObject,
+  { metadata, ttl }: Pick<AcquireRequest, "ttl"> & Partial<Pick<AcquireRequest, "metadata">>
+): Effect.Effect<Api.Written | undefined, BackendReason> =>
+  Effect.gen(function*() {
+    const clock = yield* Clock.Clock
+    let found = lease
+    for (let round = 0; round < maxRounds; round++) {
+      const times = leaseTimes(call.store, clock, ttl, found)
+      const written = yield* write(
+        call,
+        WriteLease.renew(call.target, found, { ...times, renewal: random(), metadata })
+      )
+      if (written === undefined || !isLate(written)) return written
+      found = written.lease
+    }
+    return yield* Errors.keptChanging()
+  })
+
+/**
+ * Whether the recorded server time was already further in the past than the write took: the machine was suspended just
+ * before, with all its clocks. Others would then take the lock over while we still trust the lease.
+ */
+export const isLate = ({ after, before, lease, server }: Api.Written): boolean => {
+  const noted = millisOf(ReadLease.annotationOf(lease, "serverTime"))
+  return noted !== undefined && server !== undefined && server.atLeast > noted + Lease.elapsedForTrust(before, after)
+}
+
+/** The times that a holder writes now. The duration is `ttl` or the lease's present one, whichever is longer. */
+export const leaseTimes = (
+  store: State.Store,
+  clock: Clock.Clock,
+  ttl: Duration.Duration,
+  found: ReadLease.LeaseObject | undefined
+): WriteLease.LeaseTimes => ({
+  now: nowOf(clock),
+  serverTime: State.serverTimeNow(store, Lease.stamp(clock)),
+  seconds: Math.max(secondsOf(ttl), found?.spec?.leaseDurationSeconds ?? 1)
+})
+
+/** The granted ttl. The server stored this duration or a longer one. */
+export const wholeSeconds = (ttl: Duration.Duration): Duration.Duration => Duration.seconds(secondsOf(ttl))
+
+/** A unique id. */
+export const random = (): string => Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
+
+/** The handle includes the uid, because a grant ends with its object. */
+export const handleOf = (lease: ReadLease.LeaseObject): string => `${ReadLease.grantOf(lease)}.${lease.metadata.uid}`
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const secondsOf = (ttl: Duration.Duration): number => Math.ceil(Duration.toMillis(ttl) / 1000)
+
+// Our identity without our grant means that something else overwrote the object.
+const whyLost = (lease: ReadLease.LeaseObject | undefined, ownerId: string): Lost => {
+  const holder = lease === undefined ? undefined : ReadLease.holderIdentity(lease)
+  return { _tag: "Lost", reason: holder === undefined || ReadLease.isIdentityOf(holder, ownerId) ? "Gone" : "Taken" }
+}

@@ -1,0 +1,97 @@
+/**
+ * What the operations of one Kubernetes backend share.
+ */
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import type * as Lease from "../../Lease.ts"
+import type { BackendReason } from "../../LockError.ts"
+import * as Observations from "../support/observations.ts"
+import * as Tombstones from "../support/tombstones.ts"
+import type { Answer, Api } from "./api.ts"
+import { labelOf, type Place, placeOf } from "./leaseNames.ts"
+import { type LeaseObject, revisionOf } from "./readLease.ts"
+import { type ServerTime, serverTimeAtMost } from "./time.ts"
+import type { Target } from "./writeLease.ts"
+
+/** The state of one backend. Its caches are not needed for correctness; they only save requests. */
+export interface Store {
+  readonly api: Api
+  readonly namespace: string
+  readonly label: string
+  /** The rule by which a lease of ours expires. */
+  readonly expiry: "observed" | "serverDate"
+  /** How far the clocks of API servers may differ, in milliseconds. */
+  readonly maxSkew: number
+  /** For background work. */
+  readonly scope: Scope.Scope
+  readonly observations: Observations.Observations
+  readonly tombstones: Tombstones.Tombstones
+  /** The last lease that each owner id wrote, so that its next write needs no read. */
+  readonly written: Map<string, LeaseObject>
+  /** The resourceVersion at which a waiting owner id was refused. */
+  readonly refused: Map<string, string>
+  /**
+   * By lease name, the last version that was shared with other processes, and the object that stores the observation.
+   */
+  readonly shared: Map<string, { readonly version: string; readonly observation: LeaseObject | undefined }>
+  /** The object names of keys, cached because hashing takes time. */
+  readonly places: Map<string, Place>
+  server: ServerTime | undefined
+  /** The highest resourceVersion seen. Every later write has a higher one. */
+  newest: bigint
+}
+
+/** The initial state. */
+export const make = (
+  options: Pick<Store, "api" | "namespace" | "expiry" | "maxSkew">
+): Effect.Effect<Store, never, Scope.Scope> =>
+  Effect.zipWith(labelOf(options.namespace), Effect.scope, (label, scope) => ({
+    ...options,
+    label,
+    scope,
+    observations: Observations.make(),
+    tombstones: Tombstones.make(),
+    written: new Map(),
+    refused: new Map(),
+    shared: new Map(),
+    places: new Map(),
+    server: undefined,
+    newest: 0n
+  }))
+
+/** The size limit of each cache. A forgotten entry costs one more request. */
+export const maxRemembered = 4096
+
+/** Caches `value`, and forgets the oldest entry if the cache is full. */
+export const remember = <A>(map: Map<string, A>, name: string, value: A): void => {
+  map.delete(name)
+  map.set(name, value)
+  Observations.forgetOldest(map, maxRemembered)
+}
+
+/** Where a key's lock is. */
+export const targetOf = (store: Store, key: string): Effect.Effect<Target> =>
+  Effect.suspend(() => {
+    const known = store.places.get(key)
+    if (known !== undefined) return Effect.succeed({ place: known, label: store.label })
+    return Effect.map(placeOf(store.namespace, key), (place) => {
+      remember(store.places, key, place)
+      return { place, label: store.label }
+    })
+  })
+
+/** Records the server's time and resource version from a response, and passes the response on. */
+export const recordResponse = <A extends Answer & { readonly lease: LeaseObject | undefined } | undefined>(
+  store: Store,
+  self: Effect.Effect<A, BackendReason>
+): Effect.Effect<A, BackendReason> =>
+  Effect.map(self, (answer) => {
+    if (answer?.server !== undefined) store.server = answer.server
+    const revision = answer?.lease === undefined ? 0n : revisionOf(answer.lease)
+    if (revision > store.newest) store.newest = revision
+    return answer
+  })
+
+/** An upper bound for the server's time, if it is known. */
+export const serverTimeNow = (store: Store, now: Lease.Stamp): number | undefined =>
+  store.server === undefined ? undefined : serverTimeAtMost(store.server, now)

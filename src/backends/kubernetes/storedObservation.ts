@@ -1,0 +1,98 @@
+/**
+ * Stores an observation in the cluster for other processes. Without it, a dead holder would keep its lock as long as
+ * each process checks it only once, or waits for less than the ttl.
+ *
+ * `<name of the lease>.seen` is a second Lease object, without a holder. It records the version that was seen, and
+ * when, by the API server's `Date`. Its age is the `Date` of a later read minus that time, minus their uncertainty. So
+ * no process's own clock, which may be wrong, is involved. It is written once per version, by the first process that
+ * finds a renewal overdue, so a live holder costs nothing.
+ *
+ * Why a live holder is not taken for dead:
+ *
+ * - A renewal makes a new version, which voids the observation.
+ * - After a renewal that follows the last read, the takeover is refused, because it names the version that was read.
+ * - The lease is read before the `Date` of that response is stored. An observation that a paused process writes much
+ *   later is still true.
+ * - The API servers' clocks would have to differ, or jump forward, by more than `maxSkew`. The manual warns of that,
+ *   and fencing tokens order the two holders.
+ *
+ * If the clock was set back since, the observation is replaced. Without the rights to the object, or without a `Date`,
+ * a process relies on its own memory.
+ */
+import * as Effect from "effect/Effect"
+import type { BackendReason } from "../../LockError.ts"
+import * as Observations from "../support/observations.ts"
+import * as Api from "./api.ts"
+import type { Call } from "./call.ts"
+import * as Expiry from "./expiry.ts"
+import { annotationOf, durationOf, isOf, type LeaseObject, versionOf } from "./readLease.ts"
+import * as State from "./state.ts"
+import { millisOf, type ServerTime } from "./time.ts"
+import * as WriteLease from "./writeLease.ts"
+
+/** Adopts a stored observation of the lease that was just read, or stores one if there is none. */
+export const share = (call: Call, lease: LeaseObject, answer: Api.Answer): Effect.Effect<void> =>
+  Effect.suspend(() => {
+    const { store, target: { place }, timeout } = call
+    const { after, server } = answer
+    const version = versionOf(lease)
+    if (server === undefined || store.shared.get(place.name)?.version === version) return Effect.void
+    if (!isOverdue(store, lease, answer)) return Effect.void
+    State.remember(store.shared, place.name, { version, observation: undefined })
+    // This is optional: if it takes too long, the caller still gets its refusal and not an outage.
+    return Effect.timeoutOption(ageOf(call, version, server), timeout).pipe(
+      Effect.map((age) => {
+        if (age._tag === "Some") Observations.backdate(store.observations, place.name, version, age.value, after)
+      }),
+      Effect.ignore
+    )
+  })
+
+/** Removes the stored observation of a lock that this process took, in the background, if it knows of one. */
+export const forget = ({ store, target: { place }, timeout }: Call): Effect.Effect<void> =>
+  Effect.suspend(() => {
+    const observation = store.shared.get(place.name)?.observation
+    store.shared.delete(place.name)
+    return observation === undefined
+      ? Effect.void
+      : Effect.asVoid(Effect.forkIn(Effect.ignore(Api.remove(store.api, observation, timeout)), store.scope))
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Holders record the server's time with each renewal. A time in the future means that the clock was set back.
+const isOverdue = (store: State.Store, lease: LeaseObject, answer: Api.Answer): boolean => {
+  const duration = durationOf(lease)
+  const left = Expiry.leftOnServer(lease, answer)
+  return left === undefined || left <= duration * 2 / 3 || left > duration + 2 * Expiry.uncertainty(store)
+}
+
+// The age of the stored observation, in milliseconds. Returns 0 and stores one if there is none.
+const ageOf = (
+  { store, target, timeout }: Call,
+  version: string,
+  { atLeast }: ServerTime
+): Effect.Effect<number, BackendReason> =>
+  Effect.gen(function*() {
+    const { place } = target
+    const name = `${place.name}.seen`
+    const { lease: found } = yield* Api.get(store.api, name, timeout)
+    if (found !== undefined) {
+      const seen = annotationOf(found, "seen")
+      // Something else has that name.
+      if (seen === undefined || !isOf(found, place)) return 0
+      const age = atLeast - (millisOf(annotationOf(found, "seenAt")) ?? Infinity)
+      if (seen === version && age >= -Expiry.uncertainty(store)) {
+        State.remember(store.shared, place.name, { version, observation: found })
+        return age - Expiry.uncertainty(store)
+      }
+    }
+    const leaseWrite = WriteLease.observation(target, found, { name, version, serverTime: atLeast })
+    const written = yield* (found === undefined
+      ? Api.create(store.api, leaseWrite, timeout)
+      : Api.replace(store.api, name, leaseWrite, timeout))
+    if (written !== undefined) State.remember(store.shared, place.name, { version, observation: written.lease })
+    return 0
+  })

@@ -1,0 +1,47 @@
+/**
+ * The time format of Lease objects, and estimates of the API server's time.
+ */
+import type * as Clock from "effect/Clock"
+import * as DateTime from "effect/DateTime"
+import type * as Headers from "effect/http/Headers"
+import * as Option from "effect/Option"
+import * as Lease from "../../Lease.ts"
+
+/** Formats a time of `Clock.currentTimeNanos` with exactly six fractional digits, as API servers require. */
+export const microTime = (nanos: bigint): string => {
+  const micros = nanos / 1000n
+  const millis = DateTime.formatIso(DateTime.makeUnsafe(Number(micros / 1000n)))
+  return millis.replace(/Z$/, `${String(micros % 1000n).padStart(3, "0")}Z`)
+}
+
+/** The present time in that format. */
+export const nowOf = (clock: Clock.Clock): string => microTime(clock.currentTimeNanosUnsafe())
+
+/** Parses a time from an object or header into milliseconds since 1970; `undefined` if it is invalid. */
+export const millisOf = (text: string | undefined): number | undefined =>
+  text === undefined
+    ? undefined
+    : Option.getOrUndefined(Option.map(DateTime.make(text), DateTime.toEpochMillis))
+
+/** The server's time according to a response, in milliseconds: at least `atLeast` when the response arrives. */
+export interface ServerTime {
+  readonly atLeast: number
+  /** Read before the request was sent. At that moment the server's time was at most `atLeast` plus one second. */
+  readonly askedAt: Lease.Stamp
+}
+
+/** The server's time from the `Date` header, if there is one. */
+export const serverTime = (headers: Headers.Headers, askedAt: Lease.Stamp): ServerTime | undefined => {
+  const date = millisOf(headers["date"])
+  return date === undefined ? undefined : { atLeast: date, askedAt }
+}
+
+/**
+ * An upper bound for the server's time now, in milliseconds.
+ *
+ * The header is truncated to seconds, and was written after the request was sent. So we add one second and all the time
+ * since the request. A stamp that is too late only keeps a dead holder's lease a little longer, but one that is too
+ * early would end a live holder's.
+ */
+export const serverTimeAtMost = (seen: ServerTime, now: Lease.Stamp): number =>
+  Math.ceil(seen.atLeast + 1000 + Lease.elapsedForTrust(seen.askedAt, now))

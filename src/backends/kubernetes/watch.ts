@@ -1,0 +1,180 @@
+/**
+ * Wakes a waiter when a watch on the lock's object reports a release.
+ *
+ * The watch starts at the resourceVersion at which the waiter was refused, so nothing is missed. A holder's death
+ * causes no event. Polls detect it, and the watch starts the observation for them.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as HttpClientRequest from "effect/http/HttpClientRequest"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import * as Lease from "../../Lease.ts"
+import { type BackendReason, Protocol, TimedOut, Unreachable } from "../../LockError.ts"
+import { longestBody, open } from "../support/http/httpExchange.ts"
+import { authorized, urlOf } from "./api.ts"
+import { call, read } from "./call.ts"
+import * as Errors from "./errors.ts"
+import * as Expiry from "./expiry.ts"
+import { holderIdentity, LeaseObject } from "./readLease.ts"
+import * as State from "./state.ts"
+import type { Target } from "./writeLease.ts"
+
+/** The server ends each watch after this many seconds, so a connection that died unnoticed is replaced. */
+export const watchSeconds = 240
+
+/** Ends when the lock may be free. */
+export const awaitTurn = (
+  store: State.Store,
+  request: { readonly key: string; readonly ownerId: string }
+): Effect.Effect<void, BackendReason> =>
+  Effect.gen(function*() {
+    const target = yield* State.targetOf(store, request.key)
+    const clock = yield* Effect.clockWith(Effect.succeed)
+    let from = store.refused.get(request.ownerId)
+    // Give up if watches keep ending at once, to avoid a busy loop. Polling continues.
+    let earlyEnds = 0
+    while (earlyEnds < maxEarlyEnds) {
+      if (from === undefined) {
+        const seen = yield* call(store, { key: request.key, budget: Duration.times(requestTimeout, 3) }, read)
+        if (seen.lease === undefined || Expiry.judge(store, seen.lease, seen)._tag !== "Held") return
+        from = seen.lease.metadata.resourceVersion
+      }
+      const since = Lease.stamp(clock).monotonic
+      const watch: Watch = { from, turn: false }
+      yield* follow(store, target, watch)
+      if (watch.turn) return
+      earlyEnds = Lease.stamp(clock).monotonic - since < minWatch ? earlyEnds + 1 : 0
+      // Read the lease again, because changes between two watches are missed.
+      from = undefined
+    }
+    return yield* new Unreachable({ detail: "the API server ends each watch at once" })
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const requestTimeout = Duration.seconds(10)
+const maxEarlyEnds = 3
+const minWatch = 1000
+
+interface Watch {
+  readonly from: string
+  /** The lock may be free. */
+  turn: boolean
+}
+
+const decodeEvent = Schema.decodeUnknownOption(Schema.fromJsonString(Schema.Struct({
+  type: Schema.String,
+  object: Schema.Unknown
+})))
+const decodeLease = Schema.decodeUnknownOption(LeaseObject)
+const decodeFailure = Schema.decodeUnknownOption(Schema.Struct({ code: Schema.Number }))
+
+// Runs until the lock may be free or the watch ends.
+const follow = (store: State.Store, { place }: Target, watch: Watch): Effect.Effect<void, BackendReason> => {
+  const { api } = store
+  const request = HttpClientRequest.get(urlOf(api), {
+    acceptJson: true,
+    urlParams: {
+      watch: "1",
+      fieldSelector: `metadata.name=${place.name}`,
+      resourceVersion: watch.from,
+      allowWatchBookmarks: "true",
+      timeoutSeconds: String(watchSeconds)
+    }
+  })
+  // An unread response would keep its connection open.
+  const attempt = (request: HttpClientRequest.HttpClientRequest) =>
+    Effect.tap(
+      open(api.client, request),
+      ({ bytes, status }) => status === 401 || status === 410 ? Stream.runDrain(bytes) : Effect.void
+    )
+  const opened = Effect.timeoutOrElse(authorized(api, request, requestTimeout, attempt), {
+    duration: requestTimeout,
+    orElse: () => Effect.fail(new TimedOut({ after: requestTimeout, detail: "no answer to a watch" }))
+  })
+  return Effect.flatMap(opened, ({ result, secret }) => {
+    // The version is too old to start from. Treated like the end of the watch.
+    if (result.status === 410) return Effect.void
+    const lines = bounded(result.bytes).pipe(Stream.decodeText, Stream.splitLines)
+    if (result.status !== 200) {
+      const serverMessage = result.status === 401 ? Effect.succeed("") : messageOf(result.bytes)
+      return Effect.flatMap(
+        serverMessage,
+        (body) =>
+          Effect.fail(
+            Errors.reasonOf(
+              { ...result, body },
+              { verb: "watch", kubernetesNamespace: api.kubernetesNamespace, secret }
+            )
+          )
+      )
+    }
+    return lines.pipe(
+      Stream.mapEffect((line) => onLine(store, watch, line)),
+      Stream.takeUntil((over) => over),
+      Stream.runDrain,
+      Effect.timeoutOrElse({
+        duration: Duration.seconds(watchSeconds + 30),
+        orElse: () => Effect.void
+      })
+    )
+  })
+}
+
+// An endless line would otherwise pile up in memory for as long as the watch lasts.
+const bounded = (bytes: Stream.Stream<Uint8Array, BackendReason>): Stream.Stream<Uint8Array, BackendReason> =>
+  Stream.suspend(() => {
+    let unended = 0
+    return Stream.mapEffect(bytes, (chunk) => {
+      const end = chunk.lastIndexOf(lineFeed)
+      unended = end < 0 ? unended + chunk.length : chunk.length - end - 1
+      return unended > longestBody ? Effect.fail(tooLong) : Effect.succeed(chunk)
+    })
+  })
+
+const lineFeed = 0x0a
+const tooLong = new Protocol({ detail: `a line of the watch is longer than ${longestBody} bytes` })
+
+// The body of a refusal, if it arrives promptly.
+const messageOf = (bytes: Stream.Stream<Uint8Array, BackendReason>): Effect.Effect<string, BackendReason> =>
+  Effect.suspend(() => {
+    let size = 0
+    return bytes.pipe(
+      Stream.takeUntil((chunk) => (size += chunk.length) > longestBody),
+      Stream.decodeText,
+      Stream.mkString,
+      Effect.timeoutOrElse({ duration: requestTimeout, orElse: () => Effect.succeed("") })
+    )
+  })
+
+// Whether the watch is over.
+const onLine = (store: State.Store, watch: Watch, line: string): Effect.Effect<boolean, BackendReason> =>
+  Effect.clockWith((clock): Effect.Effect<boolean, BackendReason> => {
+    if (line === "") return Effect.succeed(false)
+    const event = Option.getOrUndefined(decodeEvent(line))
+    if (event === undefined) return Effect.fail(Errors.unreadable("watch event"))
+    switch (event.type) {
+      case "ADDED":
+      case "MODIFIED": {
+        const lease = Option.getOrUndefined(decodeLease(event.object))
+        if (lease === undefined) return Effect.fail(Errors.unreadable("Lease"))
+        watch.turn = holderIdentity(lease) === undefined
+        if (!watch.turn) Expiry.observe(store, lease, Lease.stamp(clock))
+        return Effect.succeed(watch.turn)
+      }
+      case "DELETED":
+        watch.turn = true
+        return Effect.succeed(true)
+      case "ERROR":
+        return Option.exists(decodeFailure(event.object), ({ code }) => code === 410)
+          ? Effect.succeed(true)
+          : Effect.fail(new Unreachable({ detail: "the API server ended a watch with an error" }))
+      default:
+        // Bookmarks, which only say that nothing happened, and unknown types.
+        return Effect.succeed(false)
+    }
+  })

@@ -1,0 +1,261 @@
+/**
+ * Builds the Lease objects that we write. Each write is the whole object, with the uid and resourceVersion it replaces.
+ *
+ * The API server accepts it only if nothing was written in between (resourceVersion) and the object was not deleted and
+ * created again (uid). Without the uid, a write to a deleted object would recreate it.
+ */
+import * as DateTime from "effect/DateTime"
+import { closedBy, type ReleaseRequest } from "../../LockBackend.ts"
+import type { Place } from "./leaseNames.ts"
+import {
+  annotation,
+  annotationOf,
+  grantOf,
+  holderIdentity,
+  identityOf,
+  type LeaseObject,
+  tokenOf,
+  tombstonesOf
+} from "./readLease.ts"
+
+/** The part of an object that we write. The server fills in the rest. */
+export interface LeaseWrite {
+  readonly apiVersion: "coordination.k8s.io/v1"
+  readonly kind: "Lease"
+  readonly metadata: Readonly<Record<string, unknown>> & {
+    readonly name: string
+    readonly uid?: string
+    readonly annotations: Readonly<Record<string, string>>
+    readonly labels: Readonly<Record<string, string>>
+  }
+  readonly spec: Readonly<Record<string, unknown>>
+}
+
+/** The labels of our objects; `namespace` is hashed, because labels are short. */
+export const label = { manager: "app.kubernetes.io/managed-by", namespace: "effect-lock/namespace" } as const
+
+/** The value of `label.manager`. */
+export const manager = "effect-lock"
+
+/** Where an object goes. */
+export interface Target {
+  readonly place: Place
+  /** The value of `label.namespace`. */
+  readonly label: string
+}
+
+/** The times that a holder includes in each write. */
+export interface LeaseTimes {
+  /** The holder's clock, with six fractional digits. */
+  readonly now: string
+  /** An upper bound for the server's time, in milliseconds since 1970; `undefined` if the server sends no `Date`. */
+  readonly serverTime: number | undefined
+  /** Whole seconds. */
+  readonly seconds: number
+}
+
+/** Takes a free or expired lock, or creates it (`found` is `undefined`). */
+export const take = (
+  target: Target,
+  found: LeaseObject | undefined,
+  by: LeaseTimes & {
+    readonly ownerId: string
+    readonly grant: string
+    readonly metadata: Readonly<Record<string, string>>
+  }
+): LeaseWrite =>
+  write(target, found, {
+    annotations: {
+      ...unheld,
+      ownerId: by.ownerId,
+      grant: by.grant,
+      serverTime: formatTime(by.serverTime),
+      metadata: JSON.stringify(by.metadata)
+    },
+    spec: {
+      holderIdentity: identityOf(by.ownerId, by.metadata),
+      leaseDurationSeconds: by.seconds,
+      acquireTime: by.now,
+      renewTime: by.now,
+      leaseTransitions: nextTransition(found)
+    }
+  })
+
+/** Renews a lock for its holder. Its duration never shrinks. */
+export const renew = (
+  target: Target,
+  found: LeaseObject,
+  by: LeaseTimes & {
+    readonly renewal: string
+    readonly metadata?: Readonly<Record<string, string>> | undefined
+  }
+): LeaseWrite =>
+  write(target, found, {
+    annotations: {
+      ...renewalIds(by.renewal),
+      fencingToken: tokenOf(found).toString(),
+      serverTime: formatTime(by.serverTime),
+      ...(by.metadata === undefined ? {} : { metadata: JSON.stringify(by.metadata) })
+    },
+    spec: { renewTime: by.now, leaseDurationSeconds: by.seconds }
+  })
+
+/** Frees a lock the way client-go does: the object stays. */
+export const free = (target: Target, found: LeaseObject | undefined, now: string, dead?: Tombstone): LeaseWrite =>
+  write(target, found, {
+    annotations: { ...unheld, ...(dead === undefined ? {} : { dead: tombstonesWith(found, dead) }) },
+    spec: {
+      holderIdentity: undefined,
+      // The smallest duration that an API server accepts.
+      leaseDurationSeconds: 1,
+      renewTime: now,
+      acquireTime: now,
+      leaseTransitions: found?.spec?.leaseTransitions ?? 0
+    }
+  })
+
+/** Starts the cooldown: the same grant stays for exactly `seconds`, under a `closed:` owner id. */
+export const close = (
+  target: Target,
+  found: LeaseObject,
+  by: LeaseTimes & { readonly ownerId: string; readonly renewal: string }
+): LeaseWrite =>
+  write(target, found, {
+    annotations: {
+      ...keepToken(found),
+      ownerId: closedBy(by.ownerId),
+      ...renewalIds(by.renewal),
+      serverTime: formatTime(by.serverTime),
+      draining: grantOf(found)
+    },
+    spec: {
+      holderIdentity: `${holderIdentity(found)?.slice(0, -by.ownerId.length)}${closedBy(by.ownerId)}`,
+      leaseDurationSeconds: by.seconds,
+      renewTime: by.now
+    }
+  })
+
+/** Marks the present grant as one that must not be renewed. */
+export const drain = (target: Target, found: LeaseObject): LeaseWrite =>
+  write(target, found, { annotations: { ...keepToken(found), draining: grantOf(found) }, spec: {} })
+
+/** Adds a tombstone for an owner id that does not hold the lock. */
+export const addTombstone = (target: Target, found: LeaseObject, dead: Tombstone): LeaseWrite =>
+  write(target, found, { annotations: { ...keepToken(found), dead: tombstonesWith(found, dead) }, spec: {} })
+
+/**
+ * An observation: a separate object next to the lock's, without a holder. `found` is the existing observation. The key
+ * and namespace annotations name its lock.
+ */
+export const observation = (
+  target: Target,
+  found: LeaseObject | undefined,
+  by: { readonly name: string; readonly version: string; readonly serverTime: number }
+): LeaseWrite => {
+  const { metadata, ...rest } = write(target, found, {
+    annotations: { seen: by.version, seenAt: formatTime(by.serverTime) },
+    spec: {}
+  })
+  const { [label.namespace]: _, ...labels } = metadata.labels
+  // Without the namespace label, it does not appear in lists of locks.
+  return { ...rest, metadata: { ...metadata, name: by.name, labels } }
+}
+
+/**
+ * Whether the response `kept` shows what was written: the same object, holder, grant and duration.
+ *
+ * A response that shows anything else, from the server or a cache, does not confirm the write.
+ */
+export const isStored = ({ metadata, spec }: LeaseWrite, kept: LeaseObject): boolean => {
+  const holder = holderIdentity(kept)
+  return kept.metadata.name === metadata.name
+    && (metadata.uid === undefined || kept.metadata.uid === metadata.uid)
+    && (holder ?? "") === (spec["holderIdentity"] ?? "")
+    // A free lock's duration is meaningless.
+    && (holder === undefined ||
+      (kept.spec?.leaseDurationSeconds ?? undefined) === (spec["leaseDurationSeconds"] ?? undefined))
+    && annotationNames.every((name) => annotationOf(kept, name) === metadata.annotations[annotation[name]])
+}
+
+/** A released owner id, and the wall clock's time in milliseconds. */
+export interface Tombstone {
+  readonly ownerId: ReleaseRequest["ownerId"]
+  readonly wall: number
+}
+
+/**
+ * How long a tombstone is kept, in milliseconds. Clocks that differ do no harm: late writes of the owner id are refused
+ * anyway, because adding the tombstone changed the object.
+ */
+export const tombstoneTtl = 120_000
+
+/** The most tombstones on one object. */
+export const maxTombstones = 64
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Annotations = { readonly [K in keyof typeof annotation]?: string | undefined }
+
+// Written under both names, so that every version of this library sees the renewal.
+const renewalIds = (renewal: string | undefined): Annotations => ({ renewal, renewals: renewal })
+
+const unheld: Annotations = {
+  ownerId: undefined,
+  grant: undefined,
+  ...renewalIds(undefined),
+  fencingToken: undefined,
+  serverTime: undefined,
+  metadata: undefined,
+  draining: undefined
+}
+
+const write = (
+  { label: namespaceLabel, place }: Target,
+  found: LeaseObject | undefined,
+  change: { readonly annotations: Annotations; readonly spec: Readonly<Record<string, unknown>> }
+): LeaseWrite => {
+  // managedFields is large, and the server keeps it unchanged if it is left out.
+  const { managedFields: _, ...metadata } = found?.metadata ?? { name: place.name, managedFields: undefined }
+  const annotations = new Map(Object.entries(found?.metadata.annotations ?? {}))
+  const changes: Annotations = { ...change.annotations, namespace: place.namespace, key: place.key }
+  for (const name of annotationNames) {
+    if (!(name in changes)) continue
+    const value = changes[name]
+    if (value === undefined) annotations.delete(annotation[name])
+    else annotations.set(annotation[name], value)
+  }
+  return {
+    apiVersion: "coordination.k8s.io/v1",
+    kind: "Lease",
+    metadata: {
+      ...metadata,
+      annotations: Object.fromEntries(annotations),
+      labels: { ...found?.metadata.labels, [label.manager]: manager, [label.namespace]: namespaceLabel }
+    },
+    spec: { ...found?.spec, ...change.spec }
+  }
+}
+
+const annotationNames = Object.keys(annotation) as ReadonlyArray<keyof typeof annotation>
+
+// Any write changes the object's resourceVersion, so from then on the grant's token must be stored.
+const keepToken = (found: LeaseObject): Annotations =>
+  grantOf(found) === undefined ? {} : { fencingToken: tokenOf(found).toString() }
+
+const formatTime = (millis: number | undefined): string | undefined =>
+  millis === undefined ? undefined : DateTime.formatIso(DateTime.makeUnsafe(millis))
+
+const nextTransition = (found: LeaseObject | undefined): number => {
+  const last = found?.spec?.leaseTransitions
+  return typeof last === "number" && last >= 0 && last < 0x7fffffff ? last + 1 : 1
+}
+
+const tombstonesWith = (found: LeaseObject | undefined, { ownerId, wall }: Tombstone): string => {
+  const dead = found === undefined
+    ? []
+    : [...tombstonesOf(found)].filter(([id, until]) => until > wall && id !== ownerId)
+  const all = [...dead, [ownerId, wall + tombstoneTtl] as const].slice(-maxTombstones)
+  return JSON.stringify(Object.fromEntries(all.map(([id, until]) => [id, formatTime(until)])))
+}

@@ -1,0 +1,144 @@
+/**
+ * The address and credentials of a memcached, read from the layer's options and checked before anything is sent.
+ */
+import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
+import { createSecureContext, type SecureContextOptions } from "node:tls"
+import { refuseFields } from "../../internal/contract/optionWarnings.ts"
+import { invalid, Misconfigured } from "../../LockError.ts"
+
+/** The layer's options that say how to reach the server. */
+export interface AddressOptions {
+  readonly url?: string | Redacted.Redacted<string> | undefined
+  readonly host?: string | undefined
+  readonly port?: number | undefined
+  readonly path?: string | undefined
+  readonly auth?: {
+    readonly username: string
+    readonly password: string | Redacted.Redacted<string>
+  } | undefined
+  readonly tls?: boolean | Tls | undefined
+}
+
+/** TLS settings. Certificates and keys are PEM. */
+export interface Tls {
+  readonly ca?: string | undefined
+  readonly cert?: string | undefined
+  readonly key?: string | Redacted.Redacted<string> | undefined
+  readonly servername?: string | undefined
+}
+
+/** A checked address. */
+export interface Address {
+  readonly at: { readonly host: string; readonly port: number } | { readonly path: string }
+  readonly auth: { readonly username: string; readonly password: Redacted.Redacted<string> } | undefined
+  readonly tls: Tls | undefined
+}
+
+/** memcached's default port. */
+export const defaultPort = 11211
+
+/** The settings as Node's TLS takes them. */
+export const secureContextOf = ({ ca, cert, key }: Tls): SecureContextOptions => ({
+  ...(ca === undefined ? {} : { ca }),
+  ...(cert === undefined ? {} : { cert }),
+  ...(key === undefined ? {} : { key: typeof key === "string" ? key : Redacted.value(key) })
+})
+
+/** Reads the address from the options. An error never quotes the URL, which may contain a password. */
+export const read = (options: AddressOptions): Result.Result<Address, Misconfigured> => {
+  const { auth, host, path, port, tls, url } = options
+  if (auth !== undefined && (typeof auth !== "object" || auth === null)) {
+    return wrong("auth must be { username, password }")
+  }
+  // A misspelled field would be ignored, and the connection could then trust more than it should.
+  if (tls !== undefined && typeof tls !== "boolean" && refuseFields(tls, tlsOptions) !== undefined) {
+    return wrong("tls must be true, or { ca, cert, key, servername }")
+  }
+  const given = ways.filter((way) => options[way] !== undefined)
+  if (given.length !== 1) {
+    // Usually an environment variable that is not set.
+    const absent = ways.find((way) => way in options && options[way] === undefined)
+    const found = given.length > 0 ? `got ${given.join(" and ")}` : `${absent ?? "each of them"} is undefined`
+    return wrong(`pass one of url ("memcached://host:11211"), host or path (a Unix socket): ${found}`)
+  }
+  if (url !== undefined) {
+    if (port !== undefined) return wrong("port goes with host; a url has its own")
+    return Result.flatMap(
+      readUrl(typeof url === "string" ? url : Redacted.isRedacted(url) ? Redacted.value(url) : ""),
+      (read) => {
+        if (read.auth !== undefined && auth !== undefined) {
+          return wrong("url has a user and a password: leave out auth")
+        }
+        return checked(read.at, read.auth ?? auth, tls)
+      }
+    )
+  }
+  const at = path === undefined ? { host: host ?? "", port: port === undefined ? defaultPort : port } : { path }
+  return checked(at, auth, tls)
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const ways = ["url", "host", "path"] as const
+
+const tlsOptions: ReadonlySet<string> = new Set<keyof Tls>(["ca", "cert", "key", "servername"])
+
+const wrong = (detail: string): Result.Result<never, Misconfigured> => Result.fail(new Misconfigured({ detail }))
+
+const readUrl = (text: string): Result.Result<Pick<AddressOptions, "auth"> & Pick<Address, "at">, Misconfigured> => {
+  const form =
+    "url must look like memcached://host:11211, memcached://user:password@host:11211 or memcached:///path.sock"
+  if (!URL.canParse(text)) return wrong(form)
+  const { hash, hostname, password, pathname, port, protocol, search, username } = new URL(text)
+  if (protocol !== "memcached:" || search !== "" || hash !== "") return wrong(form)
+  const parts = Result.try(() => [username, password, pathname].map(decodeURIComponent))
+  if (Result.isFailure(parts)) return wrong(`${form}; write a % in it as %25`)
+  const [user = "", secret = "", path = ""] = parts.success
+  const auth = user === "" && secret === "" ? undefined : { username: user, password: Redacted.make(secret) }
+  if (hostname === "") return path.length > 1 ? Result.succeed({ at: { path }, auth }) : wrong(form)
+  if (path !== "" && path !== "/") return wrong(form)
+  const host = hostname.replace(/^\[(.*)\]$/, "$1")
+  return Result.succeed({ at: { host, port: port === "" ? defaultPort : Number(port) }, auth })
+}
+
+const checked = (
+  at: Address["at"],
+  auth: AddressOptions["auth"],
+  tls: AddressOptions["tls"]
+): Result.Result<Address, Misconfigured> => {
+  if ("path" in at) {
+    if (typeof at.path !== "string" || at.path === "" || at.path.includes("\0")) {
+      return wrong("path must name a Unix socket, such as \"/run/memcached.sock\"")
+    }
+  } else {
+    if (typeof at.host !== "string" || !/^[^\s/@?#\p{Cc}]+$/u.test(at.host)) {
+      return wrong("host must be a name or an address, such as \"127.0.0.1\"")
+    }
+    if (!Number.isInteger(at.port) || at.port < 1 || at.port > 65535) {
+      return wrong(invalid("port", at.port, "1 to 65535").message)
+    }
+  }
+  const secure = tls === true ? {} : tls === false ? undefined : tls
+  if (secure !== undefined && Result.isFailure(Result.try(() => createSecureContext(secureContextOf(secure))))) {
+    return wrong("tls: ca, cert and key must be PEM, and cert must match key")
+  }
+  if (secure?.servername !== undefined && typeof secure.servername !== "string") {
+    return wrong("tls.servername must be a name")
+  }
+  if (auth === undefined) return Result.succeed({ at, auth: undefined, tls: secure })
+  const password = typeof auth.password === "string" ? Redacted.make(auth.password) : auth.password
+  const secret = Redacted.isRedacted(password) ? Redacted.value(password) : undefined
+  if (typeof auth.username !== "string" || typeof secret !== "string") {
+    return wrong("auth must be { username, password }")
+  }
+  // They are sent as one line, separated by a space.
+  if (!/^[^\s:\p{Cc}]+$/u.test(auth.username) || !/^[^\s\p{Cc}]+$/u.test(secret)) {
+    return wrong(
+      "auth: user and password must not be empty or have spaces or control characters; the user must not have a colon"
+    )
+  }
+  return Result.succeed({ at, auth: { username: auth.username, password }, tls: secure })
+}

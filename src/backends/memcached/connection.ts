@@ -1,0 +1,126 @@
+/**
+ * The connection to memcached: one session at a time, opened on demand, with a watchdog for overdue answers.
+ */
+import * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { monotonicOf } from "../../Lease.ts"
+import { type BackendReason, Unreachable } from "../../LockError.ts"
+import { retryOnDeadConnection } from "../support/retryOnDeadConnection.ts"
+import type { Address } from "./address.ts"
+import type { Reply } from "./replyParser.ts"
+import { Session } from "./session.ts"
+
+/** Opened lazily; closed with its scope. */
+export interface Connection {
+  readonly address: Address
+  readonly clock: Clock.Clock
+  readonly scope: Scope.Scope
+  /** Unique. Session ids start with it. */
+  readonly id: string
+  session: Session | undefined
+  sessions: number
+  /** When the watchdog next checks for overdue answers. */
+  watchedAt: number
+  closed: boolean
+}
+
+/** A connection that is not open yet. */
+export const make = (address: Address, id: string): Effect.Effect<Connection, never, Scope.Scope> =>
+  Effect.gen(function*() {
+    const connection: Connection = {
+      address,
+      clock: yield* Clock.Clock,
+      scope: yield* Effect.scope,
+      id,
+      session: undefined,
+      sessions: 0,
+      watchedAt: Infinity,
+      closed: false
+    }
+    yield* Effect.addFinalizer(() =>
+      Effect.suspend(() => {
+        connection.closed = true
+        return connection.session === undefined ? Effect.void : connection.session.close
+      })
+    )
+    return connection
+  })
+
+/** Runs `use` on the open session, and opens one if needed. `timeout` limits the opening, in milliseconds. */
+export const withSession = <A, E>(
+  self: Connection,
+  timeout: number,
+  use: (session: Session) => Effect.Effect<A, E | BackendReason>
+): Effect.Effect<A, E | BackendReason> =>
+  Effect.suspend(() => {
+    if (self.closed) return Effect.fail(new Unreachable({ detail: "the backend's layer was closed" }))
+    const session = self.session !== undefined && !self.session.hasEnded
+      ? self.session
+      : (self.session = new Session(`${self.id}.${++self.sessions}`, self.address))
+    if (session.isOpen) return use(session)
+    const now = monotonicOf(self.clock)
+    const opened = watched(self, now, now + timeout, session.awaitOpen(timeout, now + timeout))
+    return Effect.flatMap(opened, () => use(session))
+  })
+
+/**
+ * Runs an operation, and retries once if an already open session turns out dead. Each request has a third of the
+ * budget.
+ */
+export const withRetry = <Request extends { readonly budget: Duration.Duration }, A>(
+  self: Connection,
+  request: Request,
+  operation: (request: Request) => Effect.Effect<A, BackendReason>
+): Effect.Effect<A, BackendReason> =>
+  Effect.suspend(() =>
+    self.session?.isOpen === true
+      ? retryOnDeadConnection(request.budget, request.budget, (budget) => operation({ ...request, budget }))
+      : operation(request)
+  )
+
+/** Sends one request. If its answer takes longer than `timeout` milliseconds, the session ends. */
+export const ask = (
+  self: Connection,
+  session: Session,
+  command: string,
+  timeout: number
+): Effect.Effect<Reply, BackendReason> =>
+  Effect.suspend(() => {
+    const now = monotonicOf(self.clock)
+    return watched(self, now, now + timeout, session.ask(command, timeout, now + timeout))
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// One watchdog serves all requests made while it runs, so a request needs no fiber or timer of its own. A watchdog
+// whose time has passed may never have started, because its caller was interrupted.
+const watched = <A>(
+  self: Connection,
+  now: number,
+  deadline: number,
+  asking: Effect.Effect<A, BackendReason>
+): Effect.Effect<A, BackendReason> => {
+  if (self.watchedAt > now && deadline >= self.watchedAt) return asking
+  const watching = Effect.suspend(() => {
+    self.watchedAt = deadline
+    return Effect.forkIn(watchdog(self, deadline), self.scope)
+  })
+  return Effect.andThen(Effect.uninterruptible(watching), asking)
+}
+
+const watchdog = (self: Connection, at: number): Effect.Effect<void> =>
+  Effect.suspend(() => Effect.sleep(Math.max(0, at - monotonicOf(self.clock)))).pipe(
+    Effect.flatMap(() => {
+      if (self.watchedAt === at) self.watchedAt = Infinity
+      self.session?.check(monotonicOf(self.clock))
+      const next = self.session?.nextDeadline ?? Infinity
+      if (next >= self.watchedAt) return Effect.void
+      self.watchedAt = next
+      return watchdog(self, next)
+    }),
+    Effect.provideService(Clock.Clock, self.clock)
+  )

@@ -1,0 +1,102 @@
+/**
+ * How a lock is stored in memcached: its name and value, and the format of its handle.
+ */
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { createHash } from "node:crypto"
+import { drainingIf, type Holder } from "../../Holder.ts"
+import { encode } from "../../internal/contract/encodedName.ts"
+
+/**
+ * The value of a lock. `grant` is unique, so a delayed write can't pass for a later grant of the same owner id. `since`
+ * is in milliseconds, on the holder's clock.
+ *
+ * As JSON it is one line that starts with a brace. A server that does not know the command before it reads that line as
+ * a command, and finds none.
+ */
+export const MemcachedRecord = Schema.Struct({
+  v: Schema.Literal(1),
+  namespace: Schema.String,
+  key: Schema.String,
+  ownerId: Schema.String,
+  grant: Schema.String,
+  since: Schema.Finite,
+  draining: Schema.optionalKey(Schema.Literal(true)),
+  metadata: Schema.Record(Schema.String, Schema.String)
+})
+
+export type MemcachedRecord = typeof MemcachedRecord.Type
+
+/** The longest name of an item, in bytes. */
+export const longestName = 250
+
+/**
+ * The item's name, in plain characters only. Encoded text contains no `:` or `#`, so no two (namespace, key) pairs
+ * share a name, hashed or not.
+ */
+export const nameOf = (namespace: string, key: string): string => {
+  const name = `effect-lock:${encode(namespace)}:${encode(key)}`
+  if (name.length <= longestName) return name
+  const digest = createHash("sha256").update(JSON.stringify([namespace, key])).digest("hex")
+  return `effect-lock#${digest}`
+}
+
+/** The name of the item that marks one grant as draining or closed. */
+export const markOf = (name: string, grant: string, what: "draining" | "closed" = "draining"): string => {
+  const marked = what === "draining" ? `${name} ${grant}` : `${name} ${grant} ${what}`
+  return `effect-lock!${createHash("sha256").update(marked).digest("hex")}`
+}
+
+/** The text of a record. */
+export const encodeRecord = (record: MemcachedRecord): string => JSON.stringify(record)
+
+/** Parses a value as a record. */
+export const decodeRecord: (text: string) => Option.Option<MemcachedRecord> = Schema.decodeUnknownOption(
+  Schema.fromJsonString(MemcachedRecord)
+)
+
+/** The holder that a record stands for. */
+export const holderOf = (record: MemcachedRecord, remaining: Option.Option<Duration.Duration>): Holder =>
+  drainingIf(record.draining === true, {
+    ownerId: record.ownerId,
+    since: DateTime.make(record.since),
+    remaining,
+    fencingToken: Option.none(),
+    metadata: record.metadata
+  })
+
+/** The longest relative expiry in seconds: memcached reads a larger number as a date. A ttl is at most a day. */
+export const longestExpiry = 30 * 24 * 60 * 60
+
+/**
+ * The expiry in seconds for a ttl. The server's clock ticks once a second, so an item of n seconds lives between n - 1
+ * and n. Hence one more. Never 0, which means forever.
+ */
+export const expiryOf = (ttl: Duration.Duration): number => Math.max(1, Math.ceil(Duration.toSeconds(ttl))) + 1
+
+/**
+ * The contents of a handle. `grant` identifies the lock. `session` and `cas` are a shortcut that is valid only on the
+ * connection that returned the cas value. `text` is the stored value, so a renewal need not read it first.
+ */
+export interface Handle {
+  readonly session: string
+  readonly cas: string
+  readonly expiry: number
+  readonly grant: string
+  readonly ownerId: string
+  readonly text: string
+}
+
+/** Five words and the value, separated by spaces. */
+export const encodeHandle = ({ cas, expiry, grant, ownerId, session, text }: Handle): string =>
+  `${session} ${cas} ${expiry} ${grant} ${encode(ownerId)} ${text}`
+
+/** Parses a handle. Returns `undefined` if it is malformed or belongs to another owner id. */
+export const decodeHandle = (handle: string, ownerId: string): Handle | undefined => {
+  const words = /^(\S+) (\d+) (\d+) (\S+) (\S+) (\{.*\})$/su.exec(handle)
+  if (words === null || words[5] !== encode(ownerId)) return undefined
+  const [, session = "", cas = "", expiry = "", grant = "", , text = ""] = words
+  return { session, cas, expiry: Number(expiry), grant, ownerId, text }
+}

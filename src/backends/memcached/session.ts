@@ -1,0 +1,277 @@
+/**
+ * One socket to memcached, from open to close. Requests are pipelined, and answered in the order they were sent.
+ *
+ * A cas value is valid only within one session, because a restarted server counts from 1 again. A restart ends the
+ * session, so a cas value from an earlier server is never compared.
+ *
+ * An overdue answer ends the session: after it, answers could no longer be matched to requests.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import * as net from "node:net"
+import * as tls from "node:tls"
+import { rounded } from "../../Holder.ts"
+import { type BackendReason, Misconfigured, Protocol, TimedOut, Unreachable } from "../../LockError.ts"
+import { explained } from "../support/socketErrors.ts"
+import { type Address, secureContextOf } from "./address.ts"
+import * as ReplyParser from "./replyParser.ts"
+
+interface Waiter {
+  readonly expected: ReplyParser.Expected
+  readonly deadline: number
+  readonly timeout: number
+  /** Drops the answer if the caller was interrupted: `Effect.callback` ignores a later result. */
+  readonly done: (answer: ReplyParser.Reply | BackendReason) => void
+}
+
+/**
+ * One socket, opened by the constructor. `connection.ts` makes a session when none is alive. `id` is unique across
+ * processes.
+ */
+export class Session {
+  readonly id: string
+  private readonly socket: net.Socket
+  private readonly plainTcp: boolean
+  private readonly secret: string | undefined
+  private readonly awaitingOpen = new Set<Waiter>()
+  private readonly sent: Array<Waiter> = []
+  private unread: Buffer = nothing
+  /** Why it ended. */
+  private ended: BackendReason | undefined
+  private hasConnected = false
+  private closed = false
+  private whenClosed: (() => void) | undefined
+  isOpen = false
+  /**
+   * The longest record, in bytes, that the server is sure to store, because it evicts to make room. It is 0 if the
+   * server does not evict, or does not report its settings.
+   */
+  maxSureRecord = 0
+
+  constructor(id: string, address: Address) {
+    this.id = id
+    const secure = address.tls !== undefined
+    this.secret = address.auth === undefined ? undefined : Redacted.value(address.auth.password)
+    this.plainTcp = !secure && "host" in address.at
+    const buffer = Buffer.allocUnsafe(readAtOnce)
+    const callback = (length: number) => {
+      this.read(buffer.subarray(0, length))
+      return true
+    }
+    const reading = { onread: { buffer, callback } }
+    this.socket = secure
+      ? tls.connect({ ...tlsOptions(address), ...reading })
+      : net.connect({ ...endpoint(address), ...reading })
+    this.socket.setNoDelay(true)
+    this.socket.setKeepAlive(true, 30_000)
+    this.socket.on(secure ? "secureConnect" : "connect", () => this.handshake(address))
+    this.socket.on("error", (error) => this.end(reasonOf(error, address, this.hasConnected && !this.isOpen)))
+    this.socket.on(
+      "end",
+      () => this.end(new Unreachable({ detail: this.isOpen ? "the server closed the connection" : hungUp }))
+    )
+    this.socket.on("close", () => {
+      this.end(new Unreachable({ detail: "the connection was closed" }))
+      this.closed = true
+      this.whenClosed?.()
+    })
+  }
+
+  get hasEnded(): boolean {
+    return this.ended !== undefined
+  }
+
+  /** Waits until the server has answered the handshake. */
+  awaitOpen(timeout: number, deadline: number): Effect.Effect<void, BackendReason> {
+    return Effect.callback((resume) => {
+      if (this.isOpen) return resume(Effect.void)
+      if (this.ended !== undefined) return resume(Effect.fail(this.ended))
+      // No lock request was sent over this connection yet.
+      const done: Waiter["done"] = (answer) =>
+        resume(
+          "line" in answer ? Effect.void : Effect.fail(answer._tag === "TimedOut" ? handshakeTimedOut(answer) : answer)
+        )
+      const waiter: Waiter = { expected: "Line", deadline, timeout, done }
+      this.awaitingOpen.add(waiter)
+      return Effect.sync(() => this.awaitingOpen.delete(waiter))
+    })
+  }
+
+  /**
+   * Sends a request and waits for its answer. An interruption drops the answer, but the request is already in flight.
+   */
+  ask(command: string, timeout: number, deadline: number): Effect.Effect<ReplyParser.Reply, BackendReason> {
+    return Effect.callback((resume) => {
+      if (this.ended !== undefined) return resume(Effect.fail(this.ended))
+      const done: Waiter["done"] = (answer) => resume("line" in answer ? Effect.succeed(answer) : Effect.fail(answer))
+      this.send(command, { expected: "Line", deadline, timeout, done })
+    })
+  }
+
+  /** When the next answer is due; `Infinity` if none is. */
+  get nextDeadline(): number {
+    let next = Infinity
+    for (const { deadline } of this.awaitingOpen) next = Math.min(next, deadline)
+    for (const { deadline } of this.sent) next = Math.min(next, deadline)
+    return next
+  }
+
+  /** Ends the session if an answer is overdue. */
+  check(now: number): void {
+    const overdue = [...this.awaitingOpen, ...this.sent].filter(({ deadline }) => deadline <= now)
+    if (overdue.length === 0) return
+    this.end(new Unreachable({ detail: "the connection was closed because an earlier answer was overdue" }), overdue)
+  }
+
+  /** Closes the socket, and waits until it is closed. */
+  get close(): Effect.Effect<void> {
+    return Effect.callback((resume) => {
+      this.end(new Unreachable({ detail: "the backend's layer was closed" }))
+      if (this.closed) return resume(Effect.void)
+      this.whenClosed = () => resume(Effect.void)
+    })
+  }
+
+  // ---------------------------------------------------------------------------
+
+  private send(command: string, waiter: Waiter): void {
+    this.sent.push(waiter)
+    this.socket.write(command)
+  }
+
+  // Handshake requests need no deadline: the callers that wait for the handshake have their own.
+  private sendHandshake(command: string, expected: ReplyParser.Expected, done: Waiter["done"]): void {
+    this.send(command, { expected, deadline: Infinity, timeout: Infinity, done })
+  }
+
+  // Send nothing harmful until we know what the server is: one that does not know a command reads its data block as
+  // commands. `mn` is the meta command that does nothing.
+  private handshake(address: Address): void {
+    const { auth } = address
+    this.hasConnected = true
+    const failed = (reason: BackendReason) => this.end(reason)
+    // One write: a full server says so and hangs up, and a second write would fail before we read that.
+    this.socket.cork()
+    if (auth !== undefined) {
+      // Any name works. The item is already expired, so a server without authentication does not keep the password.
+      const text = `${auth.username} ${Redacted.value(auth.password)}`
+      this.sendHandshake(`set effect-lock-auth 0 -1 ${Buffer.byteLength(text)}\r\n${text}\r\n`, "Line", (answer) => {
+        if (!("line" in answer)) return
+        if (answer.line !== "STORED") failed(ReplyParser.refusalOf(answer).reason)
+      })
+    }
+    // Padded with spaces: a server that wants a password hangs up on a line shorter than 6 bytes, and discards its
+    // answer about the password.
+    this.sendHandshake("mn    \r\n", "Line", (answer) => {
+      if ("line" in answer && answer.line !== "MN") failed(ReplyParser.refusalOf(answer).reason)
+    })
+    this.sendHandshake("version\r\n", "Line", (answer) => {
+      const reason = "line" in answer ? ReplyParser.tooOld(answer) : undefined
+      if (reason !== undefined) failed(reason)
+    })
+    this.sendHandshake("stats settings\r\n", "Settings", (answer) => {
+      if (!("line" in answer) || this.ended !== undefined) return
+      const settings = answer.value ?? ""
+      if (/^STAT cas_enabled no$/m.test(settings)) return failed(ReplyParser.withoutCas)
+      const sizeOf = (name: string) => Number(new RegExp(`^STAT ${name} (\\d+)$`, "m").exec(settings)?.[1] ?? 0)
+      // Half, because an item also has a name and a header. An item longer than a chunk needs room in several places.
+      const largest = Math.min(sizeOf("item_size_max"), sizeOf("slab_chunk_max"))
+      this.maxSureRecord = /^STAT evictions on$/m.test(settings) ? largest / 2 : 0
+      this.isOpen = true
+      for (const waiter of this.awaitingOpen) waiter.done(answer)
+      this.awaitingOpen.clear()
+    })
+    this.socket.uncork()
+  }
+
+  // The next read overwrites `chunk`, so what we keep of it is copied.
+  private read(chunk: Buffer): void {
+    if (this.ended !== undefined) return
+    this.unread = this.unread.length === 0 ? chunk : Buffer.concat([this.unread, chunk])
+    let at = 0
+    // A caller may send a new request as soon as it has its answer. Bytes that are already here can't answer that one.
+    let due = this.sent.length
+    while (at < this.unread.length) {
+      const waiter = due-- > 0 ? this.sent[0] : undefined
+      const found = ReplyParser.parse(this.unread, at, waiter?.expected ?? "Line")
+      if (found?._tag === "Garbage") return this.end(new Protocol({ detail: found.detail }))
+      if (found === undefined && waiter !== undefined) break
+      // An answer without a request, as a full server sends.
+      if (found === undefined || waiter === undefined) {
+        return this.end(ReplyParser.unexpected(found && this.redact(found.reply)))
+      }
+      at = found.end
+      this.sent.shift()
+      waiter.done(this.redact(found.reply))
+      if (this.hasEnded) return
+    }
+    this.unread = at === this.unread.length ? nothing : Buffer.from(this.unread.subarray(at))
+  }
+
+  // An error line may quote what we sent, and its text ends up in our errors.
+  private redact(reply: ReplyParser.Reply): ReplyParser.Reply {
+    const { secret } = this
+    return secret === undefined || !reply.line.includes("_ERROR ") || !reply.line.includes(secret)
+      ? reply
+      : { ...reply, line: reply.line.replaceAll(secret, "<redacted>") }
+  }
+
+  /** Stops sending and reading. The `overdue` waiters fail with `TimedOut`, all others with `reason`. */
+  end(reason: BackendReason, overdue: ReadonlyArray<Waiter> = []): void {
+    if (this.ended !== undefined) return
+    this.ended = reason
+    this.isOpen = false
+    const waiting = [...this.awaitingOpen, ...this.sent]
+    this.awaitingOpen.clear()
+    this.sent.length = 0
+    // Reset if possible, so that unsent data does not arrive late.
+    if (this.plainTcp && !this.socket.connecting && waiting.length > 0) this.socket.resetAndDestroy()
+    else this.socket.destroy()
+    for (const waiter of waiting) waiter.done(overdue.includes(waiter) ? timedOut(waiter) : reason)
+  }
+}
+
+const timedOut = ({ timeout }: Waiter): TimedOut => {
+  const after = Duration.millis(timeout)
+  return new TimedOut({ detail: `no answer within ${rounded(after)}`, after })
+}
+
+const handshakeTimedOut = ({ after }: TimedOut): Unreachable =>
+  new Unreachable({ detail: `the server did not answer the handshake within ${rounded(after)}; nothing was sent` })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const nothing: Buffer = Buffer.alloc(0)
+
+// A session reads into one buffer of this size, because allocating a buffer for each answer costs more than parsing it.
+const readAtOnce = 64 * 1024
+
+const endpoint = ({ at }: Address): net.NetConnectOpts =>
+  "path" in at ? { path: at.path } : { host: at.host, port: at.port }
+
+const tlsOptions = (address: Address): tls.ConnectionOptions => {
+  const secure = address.tls ?? {}
+  const { servername } = secure
+  return { ...endpoint(address), ...secureContextOf(secure), ...(servername === undefined ? {} : { servername }) }
+}
+
+const untrusted = /^(ERR_TLS|ERR_SSL|ERR_OSSL|CERT_|DEPTH_|SELF_SIGNED|UNABLE_TO_)/
+
+const hungUp = "the server hung up without an answer: it may require TLS, or have too many connections (-c)"
+
+// The socket's own error contains addresses, so only its code is passed on.
+const reasonOf = (error: Error, { at }: Address, isInHandshake: boolean): BackendReason => {
+  const code = "code" in error && typeof error.code === "string" ? error.code : error.name
+  if (isInHandshake && /^(EPIPE|ECONNRESET)$/.test(code)) return new Unreachable({ detail: `${hungUp}: ${code}` })
+  if (untrusted.test(code)) {
+    const detail = `TLS failed: ${
+      explained(code)
+    }: check tls (ca, cert, key, servername), and that the server uses TLS (-Z)`
+    return new Misconfigured({ detail })
+  }
+  const server = "path" in at ? at.path : `${at.host}:${at.port}`
+  return new Unreachable({ detail: `no connection to ${server}: ${explained(code)}` })
+}

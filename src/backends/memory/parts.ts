@@ -1,0 +1,172 @@
+/**
+ * The backend operations for parts of a lock (permits and read locks). While parts are held, the lock's grant belongs
+ * to the owner id `shared` and lasts as long as the longest part. So the plain operations find the lock held.
+ */
+import type * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import type { Holder } from "../../Holder.ts"
+import { mostInspected, type Part, whole } from "../../internal/contract/parts.ts"
+import { monotonicOf } from "../../Lease.ts"
+import type * as LockBackend from "../../LockBackend.ts"
+import { waiterOf } from "../../Status.ts"
+import { fits, needsReservation, reservedFor, type Tally, tallyOf } from "../support/freePermits.ts"
+import * as Tombstones from "../support/tombstones.ts"
+import * as Operations from "./operations.ts"
+import { SharedGrant } from "./sharedGrant.ts"
+import type { Space, Store } from "./store.ts"
+import * as WaitQueue from "./waitQueue.ts"
+
+type Caller = Pick<LockBackend.AcquireRequest, "key" | "ownerId" | "part">
+
+/** An attempt to take a part. */
+export const tryAcquire = (
+  store: Store,
+  space: Space,
+  clock: Clock.Clock,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  request: LockBackend.AcquireRequest,
+  part: Part
+): LockBackend.Acquired | LockBackend.Held => {
+  const { key, metadata, ownerId, ttl } = request
+  const now = monotonicOf(clock)
+  const grant = Operations.live(space, key, now)
+  if (Tombstones.has(store.dead, ownerId, now)) return Operations.refusal(grant, now)
+  const shared = grant instanceof SharedGrant ? grant : undefined
+  let own = shared?.parts.get(ownerId)
+  if (own === undefined ? !hasRoom(space, request, now) : own.draining) {
+    if (own === undefined && request.willWait) reserve(store, space, request, now)
+    return Operations.refusal(grant, now)
+  }
+  const expiresAt = now + Duration.toMillis(ttl)
+  if (own === undefined) {
+    own = { ...Operations.make(store, clock, request, expiresAt), part }
+    if (shared === undefined) Operations.put(space, key, new SharedGrant(own), now)
+    else shared.add(own)
+    cancelReservation(space, request)
+    // There may be room for more.
+    WaitQueue.wakeFitting(space.queues, key, fiber)
+  }
+  own.metadata = metadata
+  shared?.extend(own, expiresAt)
+  return { _tag: "Acquired", fencingToken: Option.some(BigInt(own.token)), handle: own.handle, grantedTtl: ttl }
+}
+
+/** A renewal of a part. */
+export const renew = (
+  space: Space,
+  clock: Clock.Clock,
+  { handle, key, ownerId, ttl }: LockBackend.RenewRequest
+): LockBackend.Renewed | LockBackend.Lost => {
+  const now = monotonicOf(clock)
+  const grant = Operations.live(space, key, now)
+  if (!(grant instanceof SharedGrant)) return { _tag: "Lost", reason: grant === undefined ? "Gone" : "Taken" }
+  const own = grant.parts.get(ownerId)
+  if (own === undefined || own.handle !== handle || own.draining) return { _tag: "Lost", reason: "Gone" }
+  grant.extend(own, now + Duration.toMillis(ttl))
+  return { _tag: "Renewed", handle, grantedTtl: ttl }
+}
+
+/** Releases a part, and wakes a waiter that has room. */
+export const release = (
+  store: Store,
+  space: Space,
+  clock: Clock.Clock,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  { handle, key, ownerId, unanswered }: LockBackend.ReleaseRequest
+): "Released" | "NotHeld" => {
+  const now = monotonicOf(clock)
+  Tombstones.add(store.dead, ownerId, !unanswered, now)
+  const shared = sharedOf(space, key, now)
+  const own = shared?.parts.get(ownerId)
+  const isOurs = own !== undefined && (Option.isNone(handle) || handle.value === own.handle)
+  if (isOurs) drop(space, key, shared!, ownerId)
+  WaitQueue.wakeFitting(space.queues, key, fiber)
+  return isOurs ? "Released" : "NotHeld"
+}
+
+/** Frees another holder's part, or lets it drain. Returns `undefined` if no part of the key is held. */
+export const breakPart = (
+  space: Space,
+  clock: Clock.Clock,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  { key, now: atOnce, ownerId }: LockBackend.BreakRequest
+): "Draining" | "Broken" | "NotHeld" | undefined => {
+  const shared = sharedOf(space, key, monotonicOf(clock))
+  if (shared === undefined) return undefined
+  const held = shared.parts.get(ownerId)
+  if (held === undefined) return "NotHeld"
+  if (!atOnce) {
+    held.draining = true
+    return "Draining"
+  }
+  drop(space, key, shared, ownerId)
+  WaitQueue.wakeFitting(space.queues, key, fiber)
+  return "Broken"
+}
+
+/** The holders of the key or of its parts. */
+export const holdersOf = (space: Space, key: string, now: number): ReadonlyArray<Holder> => {
+  const grant = Operations.live(space, key, now)
+  if (!(grant instanceof SharedGrant)) return grant === undefined ? [] : [Operations.holderOf(grant, now)]
+  return [...grant.parts.values()].slice(0, mostInspected).map((held) => ({
+    ...Operations.holderOf(held, now),
+    part: held.part
+  }))
+}
+
+/** The holders, and the reservation. Waiters have no place in the store: they only listen. */
+export const statusOf = (space: Space, clock: Clock.Clock, key: string): LockBackend.StatusReply => {
+  const now = monotonicOf(clock)
+  const reservation = space.reservations.get(key)
+  const wall = clock.currentTimeMillisUnsafe()
+  return {
+    holders: holdersOf(space, key, now),
+    sums: sharedOf(space, key, now)?.sums,
+    reservation: reservation !== undefined && reservation.until > now ? waiterOf(reservation, wall) : undefined
+  }
+}
+
+/**
+ * Whether a caller would get what it asks for. A caller that wants all of a free lock gets it despite any reservation.
+ */
+export const hasRoom = (space: Space, { key, ownerId, part }: Caller, now: number): boolean => {
+  const grant = Operations.live(space, key, now)
+  if (part === undefined) return grant === undefined
+  const reservation = space.reservations.get(key)
+  const others = reservation === undefined || reservation.until <= now || reservation.ownerId === ownerId
+    ? undefined
+    : reservation.part
+  return grant === undefined
+    ? fits(nothing, part, others)
+    : grant instanceof SharedGrant && fits(grant.tally, part, others)
+}
+
+/** Reserves permits for a refused waiter, if it needs a reservation and no other waiter has one. */
+export const reserve = (store: Store, space: Space, { key, ownerId, part = whole }: Caller, now: number): void => {
+  if (Tombstones.has(store.dead, ownerId, now)) return
+  const reservation = space.reservations.get(key)
+  const isFirst = reservation === undefined || reservation.until <= now
+  if (
+    reservation?.ownerId === ownerId || (isFirst && needsReservation(sharedOf(space, key, now)?.tally ?? nothing, part))
+  ) {
+    space.reservations.set(key, { ownerId, part, until: now + reservedFor })
+  }
+}
+
+/** Called when the caller got its permits or gives up. Returns whether it had a reservation. */
+export const cancelReservation = (space: Space, { key, ownerId }: Caller): boolean =>
+  space.reservations.get(key)?.ownerId === ownerId && space.reservations.delete(key)
+
+const nothing: Tally = tallyOf([])
+
+const sharedOf = (space: Space, key: string, now: number): SharedGrant | undefined => {
+  const grant = Operations.live(space, key, now)
+  return grant instanceof SharedGrant ? grant : undefined
+}
+
+const drop = (space: Space, key: string, shared: SharedGrant, ownerId: string): void => {
+  shared.remove(ownerId)
+  if (shared.parts.size === 0) space.grants.delete(key)
+}

@@ -1,0 +1,101 @@
+/**
+ * Where memory locks are kept, and which clock times them.
+ */
+import * as Clock from "effect/Clock"
+import type * as Fiber from "effect/Fiber"
+import type { Part } from "../../internal/contract/parts.ts"
+import { monotonicOf } from "../../Lease.ts"
+import * as Tombstones from "../support/tombstones.ts"
+import type * as WaitQueue from "./waitQueue.ts"
+
+/** The locks of all namespaces. */
+export interface Store {
+  /** Undefined until the first lease is taken, unless the user passed a clock. */
+  clock: Clock.Clock | undefined
+  readonly isClockGiven: boolean
+  readonly spaces: Map<string, Space>
+  readonly dead: Tombstones.Tombstones
+  lastToken: number
+}
+
+/** One grant of one key. An expired grant stays in the map for a while, but counts as absent. */
+export interface Grant {
+  readonly ownerId: string
+  readonly token: number
+  readonly handle: string
+  readonly since: number
+  metadata: Readonly<Record<string, string>>
+  expiresAt: number
+  draining: boolean
+}
+
+/** The locks of one namespace. The maps are nested so that two (namespace, key) pairs can never collide. */
+export interface Space {
+  readonly grants: Map<string, Grant>
+  /** By key: the waiter for which permits are reserved, and until when. */
+  readonly reservations: Map<string, { readonly ownerId: string; readonly part: Part; readonly until: number }>
+  readonly queues: WaitQueue.Queues
+  sweepAbove: number
+}
+
+/** An empty store. */
+export const make = (clock?: Clock.Clock): Store => ({
+  clock,
+  isClockGiven: clock !== undefined,
+  spaces: new Map(),
+  dead: Tombstones.make(),
+  lastToken: 0
+})
+
+/** One store for each clock, because programs on different clocks can't share a store. */
+export const byClock = (): (clock: Clock.Clock) => Store => {
+  const stores = new WeakMap<Clock.Clock, Store>()
+  return (clock) => {
+    const known = stores.get(clock)
+    if (known !== undefined) return known
+    const store = make()
+    stores.set(clock, store)
+    return store
+  }
+}
+
+/** The number of grants above which expired ones are first dropped. */
+export const firstSweepAbove = 1024
+
+/** The locks of a namespace. */
+export const spaceOf = (store: Store, namespace: string): Space => {
+  const known = store.spaces.get(namespace)
+  if (known !== undefined) return known
+  const space: Space = { grants: new Map(), reservations: new Map(), queues: new Map(), sweepAbove: firstSweepAbove }
+  store.spaces.set(namespace, space)
+  return space
+}
+
+/** The clock that times leases: the store's, or the fiber's if the store has none yet. */
+export const clockOf = (store: Store, fiber: Fiber.Fiber<unknown, unknown>): Clock.Clock =>
+  store.clock ?? fiber.getRef(Clock.Clock)
+
+/**
+ * Whether a fiber may take or renew a lease. It must use the clock that times the leases, or it could trust a lease
+ * that has expired. If no lease is held, the store switches to the fiber's clock.
+ */
+export const acceptsClock = (store: Store, fiber: Fiber.Fiber<unknown, unknown>): boolean => {
+  const clock = fiber.getRef(Clock.Clock)
+  if (store.isClockGiven || store.clock === clock) return true
+  if (store.clock !== undefined) {
+    const now = monotonicOf(store.clock)
+    for (const { grants } of store.spaces.values()) {
+      for (const { expiresAt } of grants.values()) if (expiresAt > now) return false
+    }
+    for (const { grants, reservations } of store.spaces.values()) {
+      grants.clear()
+      reservations.clear()
+    }
+  }
+  store.clock = clock
+  return true
+}
+
+/** The message for a fiber that uses another clock. */
+export const otherClock = "this fiber uses another clock than a lease that is held (such as TestClock and "
+  + "TestClock.withLive). Use one clock for both, or give the store its own with makeStore({ clock })"

@@ -1,0 +1,57 @@
+/**
+ * Translates the errors of the driver and the server. The numbers are those of
+ * https://www.mongodb.com/docs/manual/reference/error-codes/.
+ */
+import type { BackendReason } from "../../LockError.ts"
+import * as Requests from "../records/clients/requests.ts"
+import * as Lapses from "../support/credentialLapses.ts"
+
+/** An error of the driver, or an entry of a command's `writeErrors`. */
+export interface Failure extends Requests.Failure {
+  readonly codeName?: string
+  readonly errmsg?: string
+  readonly keyPattern?: object
+}
+
+/** Whether a write was refused because the document exists. Another unique index gives the same code. */
+export const isTaken = ({ code, keyPattern = { _id: 1 } }: Failure): boolean =>
+  code === duplicateKey && Object.keys(Object(keyPattern)).join() === "_id"
+
+/** Whether the connection has no user. The server logs it out when its user is dropped, and the driver keeps it. */
+export const isLoggedOut = ({ code, errmsg = "" }: Failure): boolean =>
+  code === 13 && /requires authentication/.test(errmsg)
+
+/** The reason that users see for a failure. An unknown code is retried: a failover has dozens. */
+export const reasonOf = (failure: Failure, credentials: Lapses.Standing): BackendReason => {
+  const { code = 0, codeName, errmsg = "", name } = failure
+  const what = `${Requests.label(codeName ?? name)}${typeof code === "number" && code ? ` (code ${code})` : ""}`
+  // Atlas has one code for all its refusals.
+  const ofAtlas = (words: RegExp) => code === 8000 && words.test(errmsg)
+  if (ofAtlas(/quota|already using/i)) return Requests.wrong(`${what}: the cluster has reached a limit of its plan`)
+  const denied = () => Requests.denied(what, "listCollections, find, insert and update, and remove to prune")
+  const isLogin = code === 18 || code === 391 || name === "MongoMissingCredentialsError" || isLoggedOut(failure)
+  if (isLogin || ofAtlas(/bad auth|authentication failed/i)) return Lapses.judged(credentials, denied())
+  if (code === 13 || code === 8000) return denied()
+  const advice = lastingRefusals.find(([codes]) => codes.includes(code))?.[1]
+    ?? (/Compatibility|Dependency|InvalidArgument|Parse/.test(what) ? checkAll : undefined)
+  if (advice !== undefined) return Requests.wrong(`${what}: ${advice}`)
+  return typeof failure.code === "number" ? Requests.busy(what) : Requests.unreachable(failure)
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const duplicateKey = 11_000
+
+const checkAll = "check the connection string, the server's version and the collection's validator"
+
+const lastingRefusals: ReadonlyArray<readonly [codes: ReadonlyArray<string | number>, advice: string]> = [
+  // A validator, a server that lacks a feature, a file that the connection string needs.
+  [[2, 9, 14, 59, 72, 73, 115, 121, 168, 238, 322, 323, 334, 40_415, "ENOENT"], checkAll],
+  [[13_297], "a database exists whose name differs only in case: spell it that way, in all processes"],
+  [[duplicateKey], "the collection has a unique index that locks can't satisfy: give them a collection of their own"],
+  [[61, 66, 31_025], "the collection is sharded by another key than _id: give locks a collection of their own"],
+  [[166], "the collection is a view: use a plain one"],
+  [[148], "locks need majority reads: set enableMajorityReadConcern"]
+]

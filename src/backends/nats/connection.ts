@@ -1,0 +1,177 @@
+/**
+ * The layer's own connection: to a server of the options, or to one that the cluster has named.
+ *
+ * The next request reconnects instead of the driver, so it learns why that fails. Pings detect a dead connection.
+ *
+ * A server that is frozen, or whose address only its cluster can reach, stays silent. So the next one is dialled
+ * beside it, and the first to answer is kept.
+ */
+import type { NatsConnection, NodeConnectionOptions } from "@nats-io/transport-node"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Random from "effect/Random"
+import type * as Scope from "effect/Scope"
+import type { BackendReason } from "../../LockError.ts"
+import * as Requests from "../records/clients/requests.ts"
+
+/** The driver's function. */
+export type Connect = (options: NodeConnectionOptions) => Promise<NatsConnection>
+
+/** Returns the open connection, or makes one. One caller at a time. */
+export const connector = (
+  connect: Connect,
+  options: NodeConnectionOptions,
+  reasonOf: (failure: Requests.Failure) => BackendReason
+): Effect.Effect<Effect.Effect<NatsConnection, BackendReason>, never, Scope.Scope> =>
+  Effect.map(
+    Effect.acquireRelease(Effect.sync(() => new Servers(connect, options, reasonOf)), (servers) => servers.close),
+    (servers) => servers.connection
+  )
+
+/** The addresses in a text with commas, as `NATS_URL` has them. The driver would use only the last. */
+export const addressesIn = (text: string): ReadonlyArray<string> =>
+  // A login may have a comma.
+  text.replace(/(?<=:\/\/)[^/]*@/g, "").split(",").map((address) => address.trim()).filter((address) => address !== "")
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** For how many milliseconds a server is dialled alone. */
+const headStart = 500
+
+interface Server {
+  /** Without one, the driver's default. */
+  readonly address: string | undefined
+  readonly namedBy?: Cluster
+}
+
+interface Cluster {
+  readonly name: string | undefined
+  /** Set if the connection was encrypted. An address has to show a certificate for the name that was dialled. */
+  readonly tls: { readonly servername: string | undefined } | undefined
+}
+
+class Servers {
+  private readonly connect: Connect
+  private readonly options: NodeConnectionOptions
+  private readonly reasonOf: (failure: Requests.Failure) => BackendReason
+  private readonly given: ReadonlyArray<Server>
+  private named: ReadonlyArray<Server> = []
+  /** The dials in progress, each with its failure. They outlive their caller: a later one gets the connection. */
+  private readonly dials = new Map<string | undefined, Promise<BackendReason | undefined>>()
+  private readonly connected = Latch.makeUnsafe()
+  private current: NatsConnection | undefined
+  private isClosed = false
+
+  constructor(connect: Connect, options: NodeConnectionOptions, reasonOf: Servers["reasonOf"]) {
+    this.connect = connect
+    this.options = options
+    this.reasonOf = reasonOf
+    // The driver refuses what is no text.
+    const addresses = [options.servers || []].flat().flatMap((it) =>
+      typeof it === "string" && it ? addressesIn(it) : it
+    )
+    this.given = addresses.length === 0 ? [{ address: undefined }] : addresses.map((address) => ({ address }))
+  }
+
+  get connection(): Effect.Effect<NatsConnection, BackendReason> {
+    return Effect.suspend(() => {
+      if (this.open !== undefined) return Effect.succeed(this.open)
+      this.connected.closeUnsafe()
+      return Effect.flatMap(
+        Effect.raceFirst(Effect.as(this.connected.await, Requests.silent), dialAll(this)),
+        (failure) => this.open === undefined ? Effect.fail(failure) : Effect.succeed(this.open)
+      )
+    })
+  }
+
+  get close(): Effect.Effect<void> {
+    return Effect.sync(() => {
+      this.isClosed = true
+      discard(this.current)
+    })
+  }
+
+  /** The servers of the options come first: behind a balancer, they are the only ones that can be reached. */
+  get inOrder(): Effect.Effect<ReadonlyArray<Server>> {
+    if (this.options.noRandomize === true) return Effect.succeed([...this.given, ...this.named])
+    return Effect.map(Effect.forEach([this.given, this.named], (it) => Random.shuffle(it)), (both) => both.flat())
+  }
+
+  dial(server: Server): { readonly isNew: boolean; readonly failure: Promise<BackendReason | undefined> } {
+    const running = this.dials.get(server.address)
+    if (running !== undefined) return { isNew: false, failure: running }
+    const failure = Promise.resolve()
+      .then(() => this.connect(optionsFor(server, this.options)))
+      .then((nats) => void this.adopt(nats, server), (error) => this.reasonOf(Object(error)))
+      .finally(() => this.dials.delete(server.address))
+    this.dials.set(server.address, failure)
+    return { isNew: true, failure }
+  }
+
+  private get open(): NatsConnection | undefined {
+    return this.current?.isClosed() === false ? this.current : undefined
+  }
+
+  private adopt(nats: NatsConnection, server: Server): void {
+    // A named address may have passed to another cluster, whose bucket has other holders.
+    const isForeign = server.namedBy !== undefined && server.namedBy.name !== nats.info?.cluster
+    if (this.isClosed || this.open !== undefined || isForeign) return discard(nats)
+    this.current = nats
+    if (this.options.ignoreClusterUpdates !== true) this.followCluster(nats, server)
+    this.connected.openUnsafe()
+  }
+
+  // A closed connection no longer has its `info`.
+  private followCluster(nats: NatsConnection, server: Server): void {
+    const events = nats.status()[Symbol.asyncIterator]()
+    const learn = (): void => {
+      const { info } = nats
+      // The driver leaves them out of an `INFO` that came before TLS began.
+      if (info?.connect_urls !== undefined) {
+        const isEncrypted = this.options.tls !== null && (info.tls_required || info.tls_available)
+        const servername = nameIn(nats.getServer()) ?? server.namedBy?.tls?.servername
+        const namedBy: Cluster = { name: info.cluster, tls: isEncrypted ? { servername } : undefined }
+        this.named = info.connect_urls
+          .filter((address) => !this.given.some((given) => given.address === address))
+          .map((address) => ({ address, namedBy }))
+      }
+      events.next().then(({ done }) => done || learn()).catch(() => {})
+    }
+    learn()
+  }
+}
+
+/** Ends when the servers of the options have failed, with the reason that says most. */
+const dialAll = Effect.fnUntraced(function*(servers: Servers) {
+  const ofGiven: Array<Promise<BackendReason | undefined>> = []
+  for (const server of yield* servers.inOrder) {
+    const { failure, isNew } = servers.dial(server)
+    if (server.namedBy === undefined) ofGiven.push(failure)
+    if (isNew) yield* Effect.timeoutOption(Effect.promise(() => failure), headStart)
+  }
+  const failures = yield* Effect.promise(() => Promise.all(ofGiven))
+  return failures.find((failure) => failure?.isRetryable === false) ?? failures[0] ?? Requests.silent
+})
+
+const optionsFor = ({ address, namedBy }: Server, options: NodeConnectionOptions): NodeConnectionOptions => {
+  const servername = nameIn(address ?? "") === undefined ? namedBy?.tls?.servername : undefined
+  return {
+    timeout: 5000,
+    pingInterval: 2000,
+    ...options,
+    ...(address !== undefined && { servers: [address] }),
+    ...(namedBy !== undefined && { port: 0 }),
+    // Copied, because the driver reads a certificate and its key at different moments, and a URL's may rotate in
+    // between.
+    ...((options.tls || namedBy?.tls) && { tls: { ...(servername && { servername }), ...options.tls } }),
+    reconnect: false,
+    waitOnFirstConnect: false
+  }
+}
+
+/** The host of `host:port`, unless it is an IP address. */
+const nameIn = (address: string): string | undefined => /^(?![\d.]+:)([^:[]+):\d+$/.exec(address)?.[1]
+
+const discard = (nats: NatsConnection | undefined): void => void nats?.close().catch(() => {})

@@ -1,0 +1,74 @@
+/**
+ * Translates the driver's errors. The numbers are those of `server/errors.json` in nats-server.
+ */
+import { type BackendReason, Unreachable } from "../../LockError.ts"
+import * as Requests from "../records/clients/requests.ts"
+import * as Lapses from "../support/credentialLapses.ts"
+
+/** What the layer knows when a request fails. */
+export interface Situation extends Lapses.Standing {
+  readonly bucket: string
+  /** The option. */
+  readonly domain: string | undefined
+  /** The JetStream domain of the server, if it has one. */
+  serverDomain: unknown
+}
+
+/** The reason that users see for a failure. */
+export const reasonOf = (failure: Requests.Failure, situation: Situation): BackendReason => {
+  const { bucket, domain } = situation
+  const { cause, code, name = "" } = failure
+  const names = `${name} ${Object(cause).name}`
+  // For several causes the driver has neither a code nor a class.
+  const says = (words: RegExp) => words.test(`${String(failure)} ${String(cause)}`)
+  if (says(/authentication timeout/i)) return lateLogin
+  const denial = /(Authorization|Authentication|Permission)\w+/.exec(names)?.[0]
+  if (denial !== undefined) {
+    const denied = Requests.denied(denial, `$KV.${bucket}.> and the JetStream API of KV_${bucket}`)
+    return denial.startsWith("Permission") ? denied : Lapses.judged(situation, denied)
+  }
+  if (name === "StreamNotFoundError") return Requests.wrong(missing(situation))
+  if (says(/max_payload/)) return Requests.wrong("the server's max_payload is too small for a lock: raise it")
+  if (name === "InvalidArgumentError") {
+    return Requests.wrong("the driver refuses the options; allowed: those of its connect function")
+  }
+  if (says(/does not support 'tls'/)) return Requests.wrong("the server does not offer TLS")
+  if (says(/maximum (account active )?connections exceeded/i)) return noRoom
+  // The same code reports a disk that fails, or a server that is stopping.
+  if (code === 10_077 && says(/maximum/)) return Requests.wrong(full("the bucket is full", "its max_bytes or max_msgs"))
+  const lasting = typeof code === "number" ? lastingRefusals[code] : undefined
+  if (lasting !== undefined) return Requests.wrong(lasting)
+  // A server that is starting or electing a leader answers the same.
+  if (/NotEnabled|NoResponders/.test(names)) {
+    return Requests.busy(`JetStream does not answer (is it enabled${domain ? `, in the domain "${domain}"` : ""}?)`)
+  }
+  return typeof code === "number" ? Requests.busy(`JetStream error ${code}`) : Requests.unreachable(failure)
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const lateLogin = new Unreachable({ detail: "the server did not get the login in time" })
+
+const noRoom = new Unreachable({ detail: "the server or the account has reached its limit of connections" })
+
+const full = (what: string, limit: string): string =>
+  `${what}: raise ${limit}, and use a bounded set of keys, because each leaves an entry`
+
+const lastingRefusals: Readonly<Record<number, string>> = {
+  10_002: full("the account's JetStream storage is full", "the account's limit"),
+  10_023: full("the server's JetStream storage is full", "its max_file_store"),
+  10_026: "the bucket or the account has reached max_consumers, and each list needs a consumer: raise it",
+  10_054: "the bucket's maximum value size is too small for a lock: remove it",
+  10_109: "the bucket is sealed, and takes no writes: use another one"
+}
+
+// A leaf node with a domain of its own does not see the hub's bucket. Creating one there would give a lock two holders.
+const missing = ({ bucket, domain, serverDomain }: Situation): string => {
+  const name = domain ?? serverDomain
+  if (!name) return `there is no such bucket: nats kv add ${bucket}`
+  const shown = typeof name === "string" && /^[\w-]{1,200}$/.test(name) ? `"${name}"` : "of this server"
+  return `there is no such bucket in the JetStream domain ${shown}. If other processes use one in another domain, `
+    + "name that in the option domain: two buckets do not exclude each other. Otherwise create it"
+}

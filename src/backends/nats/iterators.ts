@@ -1,0 +1,31 @@
+/**
+ * The driver's iterators over keys and changes, as streams.
+ *
+ * The driver leaves an iterator's consumer on the server for five minutes, and has no public way to delete it. This file
+ * uses its field `_data` for that, and no other file uses an undocumented field. Without the field, the server deletes
+ * the consumer after those minutes.
+ */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import type { BackendReason } from "../../LockError.ts"
+import * as Requests from "../records/clients/requests.ts"
+
+/** What `keys` and `watch` return. */
+export interface Items<A> extends AsyncIterable<A> {
+  readonly stop: () => void
+  readonly _data?: { readonly delete?: () => Promise<unknown> }
+}
+
+/** Stops the iterator even if it arrives after an interruption. Its `return` would wait for the next item. */
+export const streamOf = <A>(send: Requests.Send, start: () => Promise<Items<A>>): Stream.Stream<A, BackendReason> =>
+  Stream.unwrap(Effect.gen(function*() {
+    let started: Promise<Items<A>> | undefined
+    yield* Effect.addFinalizer(() => Effect.sync(() => void started?.then(stop).catch(() => {})))
+    const items = (yield* send(() => started = start()))[Symbol.asyncIterator]()
+    return Requests.pages(() => Effect.map(send(() => items.next()), (it) => [it.done ? [] : [it.value], !it.done]))
+  }))
+
+const stop = (items: Items<unknown>): Promise<unknown> | undefined => {
+  items.stop()
+  return items._data?.delete?.()
+}

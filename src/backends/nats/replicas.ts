@@ -1,0 +1,92 @@
+/**
+ * Refuses a bucket with several replicas on NATS before 2.9.21. There the leader checks a write's revision before it
+ * replicates the write, and nobody checks it again. So writes that overlap are all accepted.
+ *
+ * Source: commit 244dda8 of nats-server, to `processJetStreamMsg` in `server/stream.go`.
+ */
+import * as Effect from "effect/Effect"
+import type { BackendReason } from "../../LockError.ts"
+import * as Requests from "../records/clients/requests.ts"
+import { misconfigured } from "../support/layerOptions.ts"
+
+/** What a server says about itself to its own clients. */
+export interface Server {
+  readonly server_name: string
+  readonly version: string
+  readonly cluster?: string | undefined
+}
+
+/** What the leader says about a bucket. It has `ts` since NATS 2.10. */
+export interface Bucket {
+  readonly config: { readonly num_replicas: number }
+  readonly cluster?: {
+    readonly name?: string | undefined
+    readonly leader?: string | undefined
+    readonly replicas?: ReadonlyArray<{ readonly name: string }> | undefined
+  } | undefined
+  readonly ts?: string | undefined
+}
+
+/** The writes of a trial. `update` rejects if it is refused. */
+export interface Entries {
+  readonly put: (key: string, text: string) => Promise<number>
+  readonly update: (key: string, text: string, revision: number) => Promise<unknown>
+}
+
+/** Fails if the servers of a bucket can grant a lock twice. */
+export type Check = (server: Server | undefined, bucket: Bucket) => Effect.Effect<void, BackendReason>
+
+/**
+ * The check for one connection.
+ *
+ * A client learns only the version of its own server, which may be a leaf node or keep no replica. So each other leader
+ * before 2.10 gets one trial. Another server that is not the leader can't be judged.
+ */
+export const check = (bucketName: string, entries: Entries, send: Requests.Send): Check => {
+  const refuse = (culprit: string) =>
+    misconfigured(
+      `the bucket "${bucketName}" has several replicas, and ${culprit} can then grant a lock twice: `
+        + "use NATS 2.9.21 or newer on every server, or a bucket with one replica"
+    )
+  let last: { readonly leader: string | undefined; readonly verdict: Promise<Verdict> } | undefined
+  const verdictOn = (leader: string | undefined): Promise<Verdict> => {
+    if (last !== undefined && last.leader === leader) return last.verdict
+    const verdict = trial(entries, 10, 3)
+    const forget = () => last = undefined
+    verdict.then((found) => found === "Disturbed" && forget(), forget)
+    last = { leader, verdict }
+    return verdict
+  }
+  return (server, { cluster: { leader, name, replicas = [] } = {}, config, ts }) => {
+    if (!(config.num_replicas > 1)) return Effect.void
+    const isOurs = (member: string | undefined) => server?.cluster === name && server?.server_name === member
+    const hasReplica = isOurs(leader) || replicas.some((replica) => isOurs(replica.name))
+    const old = /^2\.(?:[0-8]\.\d+|9\.(?:1?\d|20))\b/.exec(server?.version ?? "")?.[0]
+    if (hasReplica && old !== undefined) return refuse(`NATS ${old}`)
+    if (ts !== undefined || isOurs(leader)) return Effect.void
+    return Effect.flatMap(send(() => verdictOn(leader)), (verdict) => {
+      if (verdict === "Disturbed") return Effect.fail(Requests.busy("the trial of the bucket's leader had no result"))
+      return verdict === "Failed" ? refuse("its leader") : Effect.void
+    })
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Verdict = "Passed" | "Failed" | "Disturbed"
+
+// Each round sends two writes on one revision. If another process writes that key too, both are refused, which shows
+// nothing. Sixteen keys make that rare, and leave little behind.
+const trial = (entries: Entries, rounds: number, toPass: number): Promise<Verdict> => {
+  const key = `effect-lock-trial-${globalThis.crypto.randomUUID()[0]}`
+  return entries.put(key, "")
+    .then((revision) => Promise.allSettled([entries.update(key, "", revision), entries.update(key, "", revision)]))
+    .then((writes) => {
+      const accepted = writes.filter(({ status }) => status === "fulfilled").length
+      if (accepted === 2) return "Failed"
+      if (accepted === toPass) return "Passed"
+      return rounds > 1 ? trial(entries, rounds - 1, toPass - accepted) : "Disturbed"
+    })
+}

@@ -1,0 +1,162 @@
+/**
+ * How long a holder has been silent, and how far the store's ages are believed.
+ *
+ * An age may compare two clocks: the one that stamped the write, and the one that answers the read, such as a proxy's.
+ * So an age is only a hint. Before it ends a lease, the backend writes the namespace's record `clock` and reads it back.
+ * The distance between that write and the lock's does not depend on the reading clock. This check can only lower an age.
+ * It leaves the lock's record alone, so it neither disturbs a live holder nor keeps a dead one alive.
+ *
+ * Every write resets a record's age, so a writer passes on what is known of the other holders:
+ *
+ * - `idle` is how long a holder was certainly silent: by observation or by a checked age, never by a hint.
+ * - `stamped` is the store's time of the holder's last write. Later writers leave it as it is, so the silence is always
+ *   one difference of two times. Neither errors nor rounding add up, and it costs no request.
+ * - If the store does not report `writtenAt`, the ages between the writes are summed in `idle`, each after a check.
+ *
+ * Writes that are stamped by clocks which differ are beyond this. A holder's write then looks older by that difference,
+ * once, as after a jump of the clock.
+ */
+import * as Effect from "effect/Effect"
+import * as Lease from "../../Lease.ts"
+import type { BackendReason } from "../../LockError.ts"
+import * as Observations from "../support/observations.ts"
+import { ask, type Call, type Seen } from "./call.ts"
+import { measure, type Send } from "./clockRecord.ts"
+import * as Record from "./record.ts"
+import type { Locks, Measured } from "./state.ts"
+import type { Stored } from "./store.ts"
+
+/** A lock's or a part's lease. */
+export type Timed = Pick<Record.LockRecord, "mark" | "ttl" | "idle" | "stamped">
+
+/** How long a holder has been silent, in milliseconds. Only `certain` ends a lease; `likely` is never lower. */
+export interface Silence {
+  readonly certain: number
+  readonly likely: number
+}
+
+/** The silence of the holder of `lease`, which is `seen.record` or one of its parts. Changes nothing. */
+export const silenceOf = (locks: Locks, name: string, seen: Seen, lease: Timed): Silence => {
+  const { age, before, checked, record } = seen
+  const observations = lease === record ? locks.observations : locks.queues.get(name)?.observations
+  const observed = observations === undefined
+    ? 0
+    : -Observations.peek(observations, lease === record ? name : lease.mark, sightOf(seen, lease), 0)
+  const certain = Math.max(observed, silentByAge(seen, lease, checked?.age))
+  const excess = isMeasured(locks, before.monotonic) ? locks.clock.excess : 0
+  const hint = checked !== undefined || age === undefined ? undefined : age - excess
+  return { certain, likely: Math.max(certain, silentByAge(seen, lease, hint)) }
+}
+
+/** Observes a lease under that name. What is certain counts as observed, so the next attempt needs no second check. */
+export const observe = (observations: Observations.Observations, name: string, seen: Seen, lease: Timed): void => {
+  const sight = sightOf(seen, lease)
+  Observations.timeLeft(observations, name, sight, lease.ttl)
+  const { age, at } = seen.checked ?? { age: undefined, at: seen.after }
+  const silent = silentByAge(seen, lease, age)
+  if (silent > 0) Observations.backdate(observations, name, sight.version, silent, at)
+}
+
+/** Milliseconds until the lease probably ends. 0 or less only if it has certainly ended. */
+export const leftAfter = ({ certain, likely }: Silence, { ttl }: Timed): number =>
+  ttl - (likely < ttl ? likely : certain)
+
+/** The silence of a lease by what is stored, if the record has that age. */
+export const silentByAge = (stored: Stored, lease: Timed, age: number | undefined): number => {
+  const { writtenAt } = stored
+  const idle = idleOf(stored, lease)
+  if (age === undefined) return idle
+  return Math.max(idle, (writtenAt === undefined ? idle : writtenAt - originOf(stored, lease, writtenAt)) + age)
+}
+
+/** The lease as another caller writes it. */
+export const passedOn = <A extends Timed>(stored: Stored, lease: A, silent: number): A => {
+  const { writtenAt } = stored
+  const kept = { ...lease, idle: Math.floor(silent) }
+  if (writtenAt === undefined) return kept
+  return { ...kept, stamped: { mark: lease.mark, at: Math.ceil(originOf(stored, lease, writtenAt)) } }
+}
+
+/**
+ * `seen` with a checked age, if the age would end a lease, or be lost in the write that the caller is about to send.
+ * Only the first of these fails the caller if the check fails.
+ */
+export const check = (call: Call, seen: Seen, willWrite: () => boolean): Effect.Effect<Seen, BackendReason> =>
+  Effect.suspend(() => {
+    const { locks, name } = call
+    const checked = Effect.map(
+      measure(locks, (request) => ask(call, request)),
+      (clock) => checkedBy(locks, seen, clock)
+    )
+    if (isInDoubt(locks, name, seen)) return checked
+    // A process that stays will observe the rest of the ttl, so it may lose a little.
+    const share = locks.clock.measuredAt === -Infinity ? 0 : 0.1
+    const losesAge = seen.writtenAt === undefined && leasesOf(seen).some((lease) => {
+      const { certain, likely } = silenceOf(locks, name, seen, lease)
+      return likely - certain > share * lease.ttl
+    })
+    return losesAge && willWrite() ? Effect.orElseSucceed(checked, () => seen) : Effect.succeed(seen)
+  })
+
+/**
+ * `seen` with a checked age, if the age would hide a holder from a display. A check of the last minute is enough, unless
+ * its `writtenAt` speaks for the holder. A process that may only read goes by the age as it is.
+ */
+export const checkForDisplay = (locks: Locks, name: string, seen: Seen, send: Send): Effect.Effect<Seen> =>
+  Effect.flatMap(Lease.monotonic, (now) => {
+    if (!isInDoubt(locks, name, seen)) return Effect.succeed(seen)
+    const { last } = locks.clock
+    const mayLive = last?.writtenAt !== undefined &&
+      leasesOf(seen).some((lease) =>
+        silenceOf(locks, name, seen, lease).likely >= lease.ttl &&
+        silenceOf(locks, name, checkedBy(locks, seen, last), lease).certain < lease.ttl
+      )
+    if (isMeasured(locks, now) && !mayLive) return Effect.succeed(seen)
+    return Effect.match(measure(locks, send), {
+      onSuccess: (clock) => checkedBy(locks, seen, clock),
+      onFailure: () => {
+        Object.assign(locks.clock, { last: undefined, excess: 0, measuredAt: now })
+        return seen
+      }
+    })
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// A measurement saves further checks for a minute. The clocks may be corrected.
+const isMeasured = ({ clock }: Locks, now: number): boolean => now - clock.measuredAt < 60_000
+
+const leasesOf = ({ record }: Stored): ReadonlyArray<Timed> =>
+  Record.isShared(record) ? Record.partsOf(record) : record.state === "free" ? [] : [record]
+
+const sightOf = ({ after, before }: Seen, lease: Timed): Observations.Seen => ({ version: lease.mark, before, after })
+
+const isInDoubt = (locks: Locks, name: string, seen: Seen): boolean =>
+  leasesOf(seen).some((lease) => {
+    const { certain, likely } = silenceOf(locks, name, seen, lease)
+    return certain < lease.ttl && likely >= lease.ttl
+  })
+
+// An older version that does not know parts adds the age to the record's own `idle`.
+const idleOf = ({ record }: Stored, lease: Timed): number => lease.idle + (lease === record ? 0 : record.idle)
+
+// An older version keeps `stamped` when it renews, but not the mark. A time after the record's own shows a clock that was
+// set back.
+const originOf = (stored: Stored, lease: Timed, writtenAt: number): number =>
+  lease.stamped?.mark === lease.mark ? Math.min(lease.stamped.at, writtenAt) : writtenAt - idleOf(stored, lease)
+
+const checkedBy = (locks: Locks, seen: Seen, clock: Measured): Seen => ({
+  ...seen,
+  checked: { age: distance(locks, seen, clock), at: clock.after }
+})
+
+// Without `writtenAt`, the two ages must come from one reading clock.
+const distance = ({ store }: Locks, { age = 0, writtenAt }: Stored, clock: Stored): number =>
+  Math.min(
+    age,
+    writtenAt === undefined || clock.writtenAt === undefined
+      ? age - (clock.age ?? age)
+      : clock.writtenAt - writtenAt - store.clockResolution
+  )

@@ -1,0 +1,162 @@
+/**
+ * The requests of one operation: how they share its time budget, and how a write with an unclear outcome is settled.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Lease from "../../Lease.ts"
+import { type BackendReason, Misconfigured, Protocol, Throttled, TimedOut } from "../../LockError.ts"
+import { withOutcome } from "../support/errorOutcome.ts"
+import * as FutileWrites from "./futileWrites.ts"
+import { freed, type LockName, type LockRecord, shows } from "./record.ts"
+import { type Locks, nameOf } from "./state.ts"
+import type { Request, Stored } from "./store.ts"
+
+/** One operation in progress. Times are monotonic milliseconds. */
+export interface Call extends LockName {
+  readonly locks: Locks
+  /** The record's name. */
+  readonly name: string
+  /** The timeout of each request: a third of the budget. */
+  readonly timeout: number
+  readonly deadline: number
+  mayHaveChanged: boolean
+}
+
+/** A record, and the times before and after it was read. */
+export interface Seen extends Stored {
+  readonly before: Lease.Stamp
+  readonly after: Lease.Stamp
+  /** The record's age after a check (`ages.ts`), and the time at which it was certainly that old. */
+  readonly checked?: { readonly age: number; readonly at: Lease.Stamp }
+}
+
+/** A write that was applied, or what is there instead. */
+export type Put =
+  | { readonly isDone: true; readonly stored: Stored }
+  | { readonly isDone: false; readonly seen: Seen | undefined }
+
+/** How often an operation starts again because its write was refused. */
+export const maxRounds = 6
+
+/** The failure after the last round. The core retries it. */
+export const conflicts = (rounds: number): Effect.Effect<never, Throttled> =>
+  Effect.fail(
+    new Throttled({
+      detail: `the store refused ${rounds === 1 ? "a write" : `${rounds} writes in a row`}: `
+        + "the record changes too fast, or reads are out of date",
+      retryAfter: Option.none()
+    })
+  )
+
+/** The failure of an operation whose budget is spent. */
+export const tooLate: TimedOut = new TimedOut({
+  detail: "no time was left to send the request",
+  after: Duration.zero,
+  outcome: "none"
+})
+
+/** Both local clocks, now. */
+export const stamp: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
+
+/** Runs an operation within its budget. If it fails, the reason says whether it may have changed anything. */
+export const call = <A>(
+  locks: Locks,
+  { budget, key }: { readonly budget: Duration.Duration; readonly key: string },
+  operation: (call: Call) => Effect.Effect<A, BackendReason>
+): Effect.Effect<A, BackendReason> =>
+  Effect.gen(function*() {
+    const timeout = Duration.toMillis(budget) / 3
+    const deadline = (yield* Lease.monotonic) + Duration.toMillis(budget)
+    const name = yield* nameOf(locks, key)
+    const started: Call = { locks, namespace: locks.namespace, key, name, timeout, deadline, mayHaveChanged: false }
+    return yield* locks.store.ready(Duration.millis(Math.ceil(2 * timeout))).pipe(
+      Effect.flatMap(() => operation(started)),
+      Effect.mapError((reason) => withOutcome(reason, started.mayHaveChanged ? "unknown" : "none"))
+    )
+  })
+
+/** Sends a request with its share of the budget. */
+export const ask = <A>(call: Call, request: Request<A>): Effect.Effect<A, BackendReason> =>
+  Effect.flatMap(Lease.monotonic, (now) => {
+    const left = Math.ceil(Math.min(call.timeout, call.deadline - now))
+    return left > 0 ? request(Duration.millis(left)) : Effect.fail(tooLate)
+  })
+
+/** Reads the lock's record; `undefined` if there is none. */
+export const readRecord = (call: Call): Effect.Effect<Seen | undefined, BackendReason> =>
+  Effect.gen(function*() {
+    const before = yield* stamp
+    const stored = yield* ask(call, call.locks.store.read(call.name))
+    if (stored === undefined) return undefined
+    if (stored.record.key !== call.key || stored.record.namespace !== call.namespace) return yield* foreign(call.name)
+    return { ...stored, before, after: yield* stamp }
+  })
+
+/**
+ * Replaces `version`. If the write is refused or not answered, one read decides:
+ *
+ * - Our own write is there: it is done, whatever the answer was. Drivers and proxies repeat requests, and the store
+ *   refuses the second copy because of the first.
+ * - Another version is there: the write was refused, or will be when it arrives.
+ * - The old version is there, and the write was not answered: it may still arrive, so the failure stands.
+ * - The old version is there, and the write was refused: that is no contention (`futileWrites.ts`).
+ */
+export const put = (call: Call, record: LockRecord, version: string | undefined): Effect.Effect<Put, BackendReason> =>
+  Effect.gen(function*() {
+    const answer = yield* Effect.result(ask(call, call.locks.store.write(call.name, record, version)))
+    const failure = Result.isFailure(answer) ? answer.failure : undefined
+    if (failure?.outcome === "none") return yield* failure
+    call.mayHaveChanged = true
+    if (failure?.isRetryable === false) return yield* failure
+    const stored = Result.getOrUndefined(answer)
+    if (stored !== undefined) return settled(call, { isDone: true, stored })
+    const seen = yield* Effect.mapError(readRecord(call), (reason) => reason.isRetryable ? failure ?? reason : reason)
+    if (seen !== undefined && shows(seen.record, record)) return settled(call, { isDone: true, stored: seen })
+    if (seen?.version !== version) return settled(call, { isDone: false, seen })
+    if (failure === undefined) yield* FutileWrites.note(call.locks, call.name, version)
+    else if (failure !== FutileWrites.inProgress) return yield* failure
+    return { isDone: false, seen }
+  })
+
+/**
+ * A store that ignores a condition lets everybody in, and a gateway may support one condition but not the other. So the
+ * first grant under each condition is sent twice, and counts only if the store refuses the copy.
+ */
+export const proveCondition = (
+  call: Call,
+  record: LockRecord,
+  version: string | undefined
+): Effect.Effect<void, BackendReason> =>
+  Effect.gen(function*() {
+    const { locks: { store, unproven }, name } = call
+    const condition = version === undefined ? "create" : "replace"
+    if (!unproven.has(condition)) return
+    const copy = yield* ask(call, store.write(name, record, version))
+    if (copy !== undefined) {
+      yield* Effect.ignore(ask(call, store.write(name, freed(record, record.since), copy.version)))
+      return yield* ignoresConditions
+    }
+    unproven.delete(condition)
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const settled = ({ locks, name }: Call, put: Put): Put => {
+  locks.futile.delete(name)
+  return put
+}
+
+const ignoresConditions = new Misconfigured({
+  detail: "the store accepted a write whose condition was not met, so it would give a lock to everybody; "
+    + "use a store, or a version of it, that supports conditional writes"
+})
+
+const foreign = (name: string): Protocol =>
+  new Protocol({
+    detail: `${JSON.stringify(name)} contains the record of another lock, and was left as it is; `
+      + "it was copied there, or the store shortens names"
+  })

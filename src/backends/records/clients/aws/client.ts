@@ -1,0 +1,161 @@
+/**
+ * Wraps a client of the AWS SDK for JavaScript, version 3. Answers get the service's time, and errors become reasons.
+ *
+ * The SDK's retries stay on. A repeated write is refused, and `records/call.ts` recognises that the first copy was
+ * applied.
+ */
+import * as Effect from "effect/Effect"
+import type { BackendReason } from "../../../../LockError.ts"
+import { isAccepted } from "../../../support/credentialLapses.ts"
+import { defaultConnections } from "../../../support/layerOptions.ts"
+import * as Requests from "../requests.ts"
+import { construct } from "../storeLayer.ts"
+import * as Credentials from "./credentials.ts"
+
+interface Client {
+  readonly config: { readonly region: () => Promise<string>; readonly credentials: Credentials.Provider }
+  readonly send: (command: never, options: never) => Promise<unknown>
+  readonly destroy: () => void
+}
+
+interface Command<Output> {
+  readonly middlewareStack: { readonly add: (middleware: never, options: never) => void }
+  readonly resolveMiddleware: (...args: Array<never>) => (args: never) => Promise<{ readonly output: Output }>
+}
+
+interface Answered {
+  readonly date: number
+  readonly server: string | undefined
+}
+
+/**
+ * The user's client, or one that lives as long as the scope.
+ *
+ * - `request`: turns a command into a request for `send`. Its answer has the service's `date` in milliseconds, or NaN,
+ *   and its `server` header.
+ * - `headersOf`: the lower-case names of the headers that a command would have, without sending it.
+ * - `configured`: makes the SDK find region and credentials, which may take longer than a request.
+ * - `credentials`: what is known of them.
+ */
+export const open = Effect.fnUntraced(function*(given: Client | undefined, make: () => Client, hints: Requests.Hints) {
+  const client = given ?? (yield* Effect.acquireRelease(
+    construct(make, "the AWS SDK refuses the options; allowed: what its client takes, such as { region, endpoint }"),
+    (client) => Effect.sync(() => client.destroy())
+  ))
+  const credentials = yield* Credentials.make((options) => client.config.credentials(options), hints.rights)
+  const request = <Output>(command: Command<Output>) => (abortSignal: AbortSignal) => {
+    command.middlewareStack.add(withHeaders as never, { step: "deserialize", priority: "high" } as never)
+    const answer = client.send(command as never, { abortSignal } as never) as Promise<Output & Answered>
+    if (!credentials.hasWorked) {
+      void answer.then(() => true, (failure) => isAccepted(failure?.$metadata?.httpStatusCode)).then((isAccepted) =>
+        credentials.hasWorked ||= isAccepted
+      )
+    }
+    return answer
+  }
+  const hasRegion = Effect.tryPromise({
+    try: () => client.config.region(),
+    catch: () => Requests.wrong("the region is missing or invalid: set AWS_REGION, or pass one such as eu-west-1")
+  })
+  const send = Requests.sender((failure) => reasonOf(failure, credentials, hints))
+  const headersOf = (command: Command<unknown>): Effect.Effect<ReadonlyArray<string>, BackendReason> => {
+    command.middlewareStack.add(unsent as never, { step: "build", priority: "low" } as never)
+    const answer = send(() => client.send(command as never, {} as never) as Promise<{ readonly headers: object }>)
+    return Effect.map(answer, ({ headers }) => Object.keys(headers).map((name) => name.toLowerCase()))
+  }
+  return {
+    credentials,
+    headersOf,
+    request,
+    send,
+    configured: Effect.asVoid(Effect.andThen(hasRegion, send(() => client.config.credentials())))
+  }
+})
+
+/**
+ * How many operations go at once, and the options for a new client that carries them.
+ *
+ * The core may send that many renewals, releases and attempts beside each other, so the pool gets room for all three.
+ * An agent that the user chose stays as it is. A finished client or handler has no public way to tell its size.
+ */
+export const poolOf = <Options extends { readonly requestHandler?: unknown }>(
+  options: Options,
+  given: number | undefined
+): { readonly connections: number; readonly options: Options } => {
+  const handler: HandlerOptions = Object(options.requestHandler)
+  const agents = [handler.httpAgent, handler.httpsAgent].filter((agent) => agent !== undefined)
+  const connections = given ?? (agents.length === 0 ? sdkSockets : Math.min(...agents.map(socketsOf)))
+  const all = { ...Credentials.clientOptions, ...options }
+  if (handler.handle !== undefined || typeof handler === "function") return { connections, options: all }
+  const own = { maxSockets: 3 * connections }
+  const requestHandler = { ...handler, httpAgent: handler.httpAgent ?? own, httpsAgent: handler.httpsAgent ?? own }
+  return { connections, options: { ...all, requestHandler } }
+}
+
+/** The `server` header of the answer that a failure comes from. */
+export const serverOf = (failure: Requests.Failure): string | undefined =>
+  (failure as { readonly $response?: Response }).$response?.headers?.["server"]
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// The default `maxSockets` of the SDK's `NodeHttpHandler`.
+const sdkSockets = 50
+
+type Agent = { readonly maxSockets?: number | undefined } | null
+
+interface HandlerOptions {
+  readonly handle?: unknown
+  readonly httpAgent?: Agent
+  readonly httpsAgent?: Agent
+}
+
+const socketsOf = (agent: Agent): number => {
+  const sockets = agent?.maxSockets ?? sdkSockets
+  return Number.isSafeInteger(sockets) && sockets >= 1 ? sockets : defaultConnections
+}
+
+type Response = { readonly headers?: Readonly<Record<string, string>> }
+
+type Handler = (args: unknown) => Promise<{ readonly output: object; readonly response?: Response | undefined }>
+
+const withHeaders = (next: Handler): Handler => (args) =>
+  next(args).then(({ output, response }) => ({
+    response,
+    output: { ...output, date: Date.parse(response?.headers?.["date"] ?? ""), server: response?.headers?.["server"] }
+  }))
+
+const unsent = () => ({ request: { headers } }: { readonly request: { readonly headers: object } }) =>
+  Promise.resolve({ response: {}, output: { $metadata: {}, headers } })
+
+const reasonOf = (
+  failure: Requests.Failure,
+  credentials: Credentials.Credentials,
+  hints: Requests.Hints
+): BackendReason => {
+  const name = Requests.label(failure.name)
+  const status = failure.$metadata?.httpStatusCode
+  const what = `${name} (HTTP ${status})`
+  const ofCredentials = credentials.reasonOf(failure, what)
+  if (ofCredentials !== undefined) return ofCredentials
+  if (failure.code === "ERR_INVALID_URL" || name === "EndpointError") {
+    return Requests.wrong("the AWS SDK refuses the endpoint; allowed: an http: or https: URL")
+  }
+  // A connection may break after the status has arrived.
+  if (status === undefined || failure.code === "ECONNRESET") return Requests.unreachable(failure)
+  if (name === "InvalidObjectState") return Requests.wrong(`${what}: ${archived}`)
+  const meant = meanings.find(([names]) => names.test(name))?.[1]
+  return Requests.ofStatus(meant ?? status, what, hints)
+}
+
+const archived =
+  "the lock's object was moved to an archive: keep the prefix out of rules that change the storage class, "
+  + "and delete the object if nobody holds the lock"
+
+// Errors whose HTTP status is misleading. Clock skew is retryable: the client learns the difference from the refusal.
+const meanings: ReadonlyArray<readonly [names: RegExp, status: number]> = [
+  [/Throttl|Exceeded|TimeTooSkewed|RequestTimeout|IncompleteBody|Conflict|OperationAborted|IDPCommunication/, 429],
+  [/AccessDenied|MissingAuthenticationToken/, 403],
+  [/NotFound/, 404]
+]

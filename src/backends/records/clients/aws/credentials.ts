@@ -1,0 +1,95 @@
+/**
+ * The credentials of a client of the AWS SDK: what their failures mean, and how they are looked up again.
+ *
+ * The SDK keeps keys that name no expiry for ever, and reads the shared credentials file once for the whole process.
+ */
+import * as Config from "effect/Config"
+import * as ConfigProvider from "effect/ConfigProvider"
+import * as Effect from "effect/Effect"
+import { monotonicOf } from "../../../../Lease.ts"
+import { type BackendReason, Unauthorized } from "../../../../LockError.ts"
+import * as Lapses from "../../../support/credentialLapses.ts"
+import * as Requests from "../requests.ts"
+
+/** A client's `config.credentials`. */
+export type Provider = (options?: { readonly forceRefresh?: boolean }) => Promise<unknown>
+
+/** What is known of a client's credentials. */
+export interface Credentials extends Lapses.Standing {
+  /** How many look-ups have ended. After each, the credentials may be another account's. */
+  lookUps: number
+  /** The reason, if the failure is about the credentials. A refusal starts a look-up, which the next request profits from. */
+  readonly reasonOf: (failure: Requests.Failure, what: string) => BackendReason | undefined
+}
+
+/**
+ * For a new client. `ignoreCache` is a documented option of the SDK's providers, but not of its clients, which pass it
+ * on. If they stop doing that, a look-up finds the old keys of the file again, and they are refused as before.
+ */
+export const clientOptions: object = { ignoreCache: true }
+
+/** The shortest time between two look-ups, in milliseconds. A look-up may start a program. */
+export const minLookUpInterval = 1000
+
+/** Credentials that were not used yet. `rights` are those that locks need. */
+export const make = (provider: Provider, rights: string): Effect.Effect<Credentials> =>
+  Effect.clockWith((clock) =>
+    Effect.map(agentOfEnvironment, (agent) => {
+      let nextAt = -Infinity
+      const lookUp = () => {
+        if (monotonicOf(clock) < nextAt) return
+        nextAt = monotonicOf(clock) + lookUpTimeout
+        // If it fails, the SDK keeps the credentials that it has.
+        void Promise.resolve({ forceRefresh: true }).then(provider).catch(() => {}).then(() => {
+          self.lookUps++
+          nextAt = monotonicOf(clock) + minLookUpInterval
+        })
+      }
+      const self: Credentials = {
+        hasWorked: false,
+        lookUps: 0,
+        reasonOf: (failure, what) => {
+          if (failure.name === "CredentialsProviderError") {
+            if (agent !== undefined) return Lapses.away(`the agent that ${agent} names`)
+            return Lapses.isAway(failure) ? Lapses.away("the client's provider") : Lapses.judged(self, none)
+          }
+          if (!refusals.test(failure.name ?? "")) return undefined
+          lookUp()
+          return Lapses.judged(self, Requests.denied(what, rights))
+        }
+      }
+      return self
+    })
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// After so many milliseconds, a look-up that hangs no longer keeps the next one from starting.
+const lookUpTimeout = 10_000
+
+// Keys that are over, unknown or do not fit together. STS refuses them when the SDK assumes a role.
+const refusals = new RegExp(`^(${
+  [
+    "ExpiredToken|InvalidToken|TokenRefreshRequired|InvalidAccessKeyId|SignatureDoesNotMatch", // S3
+    "UnrecognizedClient|InvalidSignature", // DynamoDB
+    "InvalidClientTokenId|InvalidIdentityToken" // STS
+  ].join("|")
+})`)
+
+const none = new Unauthorized({
+  detail: "the AWS SDK found no credentials: set AWS_PROFILE or AWS_ACCESS_KEY_ID, or give the process a role"
+})
+
+// The SDK's default chain ends with the same error whether a source is down or there is none. Only these variables tell.
+const agentOfEnvironment: Effect.Effect<string | undefined> = Effect.suspend(() =>
+  Effect.firstSuccessOf(
+    [
+      "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+      "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+      "AWS_EC2_METADATA_SERVICE_ENDPOINT"
+    ]
+      .map((name) => Effect.as(Config.NonEmptyString(name).parse(ConfigProvider.fromEnv()), name))
+  )
+).pipe(Effect.orElseSucceed(() => undefined))

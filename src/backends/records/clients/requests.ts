@@ -1,0 +1,163 @@
+/**
+ * What the requests of all client libraries have in common.
+ *
+ * A library's error and its message are never passed on, because they contain URLs, signatures and headers. Reasons
+ * have only names and codes. A failed request never has `outcome: "none"`: libraries retry, and an earlier try may have
+ * been applied.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import {
+  type BackendReason,
+  Misconfigured,
+  Protocol,
+  Throttled,
+  Unauthorized,
+  Unreachable
+} from "../../../LockError.ts"
+import { explained } from "../../support/socketErrors.ts"
+import type { StoredText } from "../textStore.ts"
+
+/** The fields that libraries' errors may have. */
+export interface Failure {
+  readonly name?: string
+  readonly code?: string | number
+  readonly statusCode?: number
+  readonly $metadata?: { readonly httpStatusCode?: number }
+  readonly cause?: unknown
+}
+
+/** Sends a request, which an interruption aborts. A failure that `isExpected` becomes the answer `undefined`. */
+export interface Send {
+  <A>(request: (signal: AbortSignal) => Promise<A>): Effect.Effect<A, BackendReason>
+  <A>(
+    request: (signal: AbortSignal) => Promise<A>,
+    isExpected: (failure: Failure) => boolean
+  ): Effect.Effect<A | undefined, BackendReason>
+}
+
+export const sender = (reasonOf: (failure: Failure) => BackendReason): Send =>
+  ((request, isExpected) =>
+    Effect.catch(
+      Effect.tryPromise({ try: (signal) => request(signal), catch: (error): Failure => Object(error) }),
+      (failure) => isExpected?.(failure) ? Effect.undefined : Effect.fail(reasonOf(failure))
+    )) as Send
+
+/**
+ * Runs `attempt` when it is first needed, and again after a failure or once its result `isStale`.
+ *
+ * Callers share one attempt, which outlives their timeouts. So a slow connection is made even if each caller gives up.
+ */
+export const onDemand = <A>(
+  attempt: Effect.Effect<A, BackendReason>,
+  isStale: (result: A) => boolean = () => false
+): Effect.Effect<Effect.Effect<A, BackendReason>, never, Scope.Scope> =>
+  Effect.map(Effect.zip(Effect.scope, Effect.context<never>()), ([scope, context]) => {
+    const bounded = within(attempt, Duration.seconds(10), () => silent)
+    let last: Fiber.Fiber<A, BackendReason> | undefined
+    return Effect.suspend(() => {
+      const exit = last?.pollUnsafe()
+      if (exit?._tag === "Success" && !isStale(exit.value)) return exit
+      if (scope.state._tag === "Closed") return Effect.fail(closed)
+      if (last === undefined || exit !== undefined) last = Fiber.runIn(Effect.runForkWith(context)(bounded), scope)
+      return Effect.flatMap(Fiber.await(last), (exit) => scope.state._tag === "Closed" ? Effect.fail(closed) : exit)
+    })
+  })
+
+/** Times out shortly before the records backend would, so that the failure can name the cause. */
+export const within = <A>(
+  self: Effect.Effect<A, BackendReason>,
+  timeout: Duration.Duration,
+  why: () => BackendReason
+) => Effect.timeoutOrElse(self, { duration: Duration.toMillis(timeout) * 0.9, orElse: () => Effect.fail(why()) })
+
+/** Reads these names, and skips those that were deleted meanwhile. */
+export const readAll = (
+  names: Stream.Stream<string, BackendReason>,
+  read: (name: string) => Effect.Effect<StoredText | undefined, BackendReason>
+): Stream.Stream<StoredText & { readonly name: string }, BackendReason> =>
+  names.pipe(
+    Stream.mapEffect((name) => Effect.map(read(name), (found) => found ? [{ ...found, name }] : []), {
+      concurrency: 16
+    }),
+    Stream.flattenIterable
+  )
+
+/** The items of all pages. Each page comes with the cursor of the next one, if there is one. */
+export const pages = <A, Next>(
+  page: (from: Next | undefined) => Effect.Effect<readonly [ReadonlyArray<A>, Next | undefined], BackendReason>
+): Stream.Stream<A, BackendReason> =>
+  Stream.paginate(
+    undefined as Next | undefined,
+    (from) => Effect.map(page(from), ([items, next]) => [items, next ? Option.some(next) : Option.none()] as const)
+  )
+
+/** The text of a download. One that is far too long for a record is cut off, and then fails to parse. */
+export const textOf = (body: unknown): Effect.Effect<string, BackendReason> =>
+  Effect.suspend(() => {
+    const stream = body as AsyncIterable<Uint8Array> & { readonly destroy?: () => void }
+    const chunks = stream[Symbol.asyncIterator]()
+    const decoder = new TextDecoder()
+    const rest = (text: string): Effect.Effect<string, BackendReason> =>
+      Effect.flatMap(
+        Effect.tryPromise({ try: () => chunks.next(), catch: unreachable }),
+        ({ done, value }) =>
+          done || text.length > 1_000_000 ? Effect.succeed(text) : rest(text + decoder.decode(value, { stream: true }))
+      )
+    return Effect.ensuring(rest(""), Effect.sync(() => stream.destroy?.()))
+  })
+
+/** HTTP dates are truncated to seconds, and may come from servers that are a second apart. */
+export const dateResolution = 2000
+
+/** An age from two HTTP dates. A proxy may have replaced the first with its own. */
+export const ageByDates = (now: Date | number | undefined, modified: Date | undefined): number =>
+  Number(now) - Number(modified) - dateResolution
+
+// -----------------------------------------------------------------------------
+// reasons
+// -----------------------------------------------------------------------------
+
+/** A name or code from a server, if it is safe to show. */
+export const label = (name: unknown): string => typeof name === "string" && /^\w{1,60}$/.test(name) ? name : "an error"
+
+/** The server gave no answer. Finds the system's code, wherever the library has put it. */
+export const unreachable = (failure: unknown): BackendReason => {
+  for (let depth = 0, error = Object(failure); depth < 5; depth++, error = Object(error.cause ?? error.errors?.[0])) {
+    if (/^[A-Z][A-Z\d_]{2,60}$/.test(error.code)) return new Unreachable({ detail: explained(error.code) })
+  }
+  return new Unreachable({ detail: `the connection failed (${label(Object(failure).name)})` })
+}
+
+export const silent: BackendReason = new Unreachable({ detail: "the server did not answer in time" })
+
+export const busy = (what: string): BackendReason =>
+  new Throttled({ detail: `${what}: the server is busy or temporarily unavailable`, retryAfter: Option.none() })
+
+export const denied = (what: string, rights: string): BackendReason =>
+  new Unauthorized({ detail: `${what}: the credentials are wrong, or lack a right; locks need ${rights}` })
+
+export const wrong = (detail: string): BackendReason => new Misconfigured({ detail })
+
+/** What to tell a user whose credentials are refused, or whose bucket or table is missing. */
+export interface Hints {
+  readonly rights: string
+  readonly missing: string
+}
+
+/** The reason of an HTTP status. */
+export const ofStatus = (status: number, what: string, { missing, rights }: Hints): BackendReason => {
+  if (status === 408 || status === 429 || (status >= 500 && status !== 501)) return busy(what)
+  if (status === 401 || status === 403) return denied(what, rights)
+  if (status < 300) {
+    return new Protocol({ detail: `${what}: the answer is not from this kind of service; is the endpoint right?` })
+  }
+  if (status === 501) return wrong(`${what}: the server does not support conditional writes, which locks need`)
+  return wrong(`${what}: ${status === 404 ? missing : "the request was refused; are endpoint and region right?"}`)
+}
+
+const closed = new Unreachable({ detail: "the layer is closed", outcome: "none" })

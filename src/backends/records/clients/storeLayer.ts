@@ -1,0 +1,150 @@
+/**
+ * Builds a backend on a store that is reached through its official client library: checks the options and opens the
+ * store.
+ */
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import type * as Scope from "effect/Scope"
+import { refuseMarked } from "../../../internal/contract/variables.ts"
+import type { LockBackend } from "../../../LockBackend.ts"
+import { type BackendReason, isRecord, type LockBackendError, Misconfigured, shape } from "../../../LockError.ts"
+import { checkConnections, checkNames, misconfigured, refused, refuseNames } from "../../support/layerOptions.ts"
+import { warnOfSpelling } from "../../support/spelling.ts"
+import * as Records from "../backend.ts"
+import { recordsIn, type TextStore } from "../textStore.ts"
+
+export type { Options, PruneOptions } from "../backend.ts"
+
+/** The allowed values of an option. A refused value is quoted only if the option `isPublic`. */
+export interface Rule {
+  readonly allowed: string
+  readonly test: (value: unknown) => boolean
+  readonly isRequired?: boolean
+  readonly isPublic?: boolean
+}
+
+/** A store, and how many operations go through its client at once, unless the option `connections` is given. */
+export interface Opened extends TextStore {
+  readonly connections: number
+}
+
+/**
+ * - `minTtl`: in milliseconds.
+ * - `rules`: one for each option except `namespace`, `connections` and `defaults`.
+ * - `withoutClient`: the options that configure a new client. They are refused alongside `client`, and required only
+ *   without it.
+ * - `variables`: those of the environment by which a new client chooses the place of the locks.
+ * - `open`: sends nothing.
+ */
+export interface Service<Options> {
+  readonly name: string
+  readonly minTtl: number
+  readonly rules: Readonly<Record<Exclude<keyof Options, keyof Records.Options>, Rule>>
+  readonly withoutClient: ReadonlyArray<string>
+  readonly variables?: (options: Options) => ReadonlyArray<string>
+  readonly open: (options: Options) => Effect.Effect<Opened, BackendReason, Scope.Scope>
+}
+
+/** The backend on a service. */
+export const make = <Options extends Records.Options>(
+  service: Service<Options>,
+  options: Options
+): Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope> => {
+  const { minTtl, name } = service
+  const known = checkNames(`the ${name} layer`, options, namesOf(service))
+  return Records.make(name, { minTtl }, options, Effect.andThen(known, open(service, options)))
+}
+
+/** Removes unused records. An unknown option is refused: a misspelt namespace would prune another one. */
+export const prune = <Options extends Records.Options>(
+  service: Service<Options>,
+  options: NoInfer<Options> & Records.PruneOptions
+): Effect.Effect<number, LockBackendError> => {
+  const known = refuseNames(options, namesOf(service, "olderThan")).pipe(
+    Effect.flatMap(() => checkConnections(options.connections))
+  )
+  return Records.prune(service.name, options, Effect.andThen(known, open(service, options)))
+}
+
+/** Makes a client. The library's error may quote a password, so `detail` is reported instead. */
+export const construct = <Client>(client: () => Client, detail: string): Effect.Effect<Client, Misconfigured> =>
+  Effect.try({ try: client, catch: () => new Misconfigured({ detail }) })
+
+/** The variables by which the AWS SDK finds what the options leave out: the endpoint, the region and the account. */
+export const awsVariables =
+  (service: "S3" | "DYNAMODB") =>
+  (
+    { options }: { readonly options?: Partial<Record<"endpoint" | "region" | "credentials", unknown>> | undefined }
+  ): ReadonlyArray<string> => [
+    ...options?.endpoint === undefined ? ["AWS_ENDPOINT_URL", `AWS_ENDPOINT_URL_${service}`] : [],
+    ...options?.region === undefined ? ["AWS_REGION"] : [],
+    ...options?.credentials === undefined ? ["AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] : []
+  ]
+
+/** A text that may be wrapped, so that no log shows it. */
+export type Secret = string | Redacted.Redacted<string>
+
+/** The text itself. */
+export const reveal = (secret: Secret = ""): string => Redacted.isRedacted(secret) ? Redacted.value(secret) : secret
+
+// -----------------------------------------------------------------------------
+// rules
+// -----------------------------------------------------------------------------
+
+export const required = (rule: Rule): Rule => ({ ...rule, isRequired: true })
+
+export const named = (pattern: RegExp, allowed: string): Rule => ({
+  allowed,
+  test: (value) => typeof value === "string" && pattern.test(value),
+  isPublic: true
+})
+
+export const secret = (pattern: RegExp, allowed: string): Rule => ({
+  allowed,
+  test: (value) => named(pattern, allowed).test(Redacted.isRedacted(value) ? Redacted.value(value) : value)
+})
+
+/** A client is recognised by a method, because it may come from another copy of its library. */
+export const client = (method: string, allowed: string): Rule => ({
+  allowed,
+  test: (value) => typeof Object(value)[method] === "function"
+})
+
+export const settings: Rule = { allowed: "an object with options of the client", test: isRecord }
+
+export const flag: Rule = { allowed: "true or false", test: (value) => typeof value === "boolean", isPublic: true }
+
+/** Servers and proxies normalise paths, so a prefix must contain nothing that they would change. */
+export const prefix: Rule = named(
+  /^(?!(.*\/)?\.*\/)[\w./=-]{0,500}$/,
+  "at most 500 letters, digits and _ - = . /, such as \"locks/\", without a leading /, //, ./ or ../"
+)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const namesOf = ({ rules }: { readonly rules: object }, ...more: ReadonlyArray<string>): ReadonlySet<string> =>
+  new Set([...Object.keys(rules), "namespace", "connections", "defaults", ...more])
+
+const open = Effect.fnUntraced(function*<Options>(service: Service<Options>, options: Options) {
+  const given = options as Readonly<Record<string, unknown>>
+  for (const [name, { allowed, isPublic, isRequired, test }] of Object.entries<Rule>(service.rules)) {
+    const value = given[name]
+    const makesClient = service.withoutClient.includes(name)
+    if (makesClient && given["client"] !== undefined) {
+      if (value !== undefined) return yield* misconfigured(`both client and ${name} are given; allowed: one of them`)
+    } else if (value === undefined ? isRequired : !test(value)) {
+      // A URL in the wrong place may have a password.
+      const isHidden = Redacted.isRedacted(value) || (typeof value === "string" && (!isPublic || /[@;?]/.test(value)))
+      const received = isHidden ? "a string in the wrong format" : shape(value)
+      return yield* refused(name, received, makesClient ? `${allowed}; or pass client` : allowed)
+    }
+  }
+  if (given["client"] === undefined) yield* refuseMarked(service.variables?.(options) ?? [])
+  const store = yield* service.open(options)
+  if ("objectPrefix" in service.rules) {
+    yield* warnOfSpelling("objectPrefix", given["objectPrefix"] as string | undefined)
+  }
+  return { ...recordsIn(store), connections: store.connections }
+})

@@ -1,0 +1,135 @@
+/**
+ * What one backend remembers about its locks. All of it is bounded, and forgetting costs requests or time, never safety.
+ */
+import * as Effect from "effect/Effect"
+import * as Semaphore from "effect/Semaphore"
+import { fileName } from "../../internal/contract/encodedName.ts"
+import type * as Lease from "../../Lease.ts"
+import type { Waiter } from "../support/freePermits.ts"
+import * as Observations from "../support/observations.ts"
+import * as Tombstones from "../support/tombstones.ts"
+import type { RecordStore, Stored } from "./store.ts"
+import type { Operation } from "./writeBatch.ts"
+import * as WriteQueue from "./writeQueue.ts"
+
+/** The state of one backend. */
+export interface Locks {
+  readonly store: RecordStore
+  readonly namespace: string
+  /** What the names of all its records start with. */
+  readonly folder: string
+  readonly observations: Observations.Observations
+  readonly dead: Tombstones.Tombstones
+  readonly lastUse: Map<string, LastUse>
+  /** The write queue of each record whose parts it has changed. */
+  readonly queues: Map<string, WriteQueue.WriteQueue<Operation>>
+  /** The version at which each waiting owner id was last refused. */
+  readonly refused: Map<string, string | undefined>
+  /** The owner ids that were refused and wait. */
+  readonly waiters: Map<string, Waiter>
+  /** The conditions that the store has not yet been seen to enforce. */
+  readonly unproven: Set<"create" | "replace">
+  /** The records whose last writes were refused without a reason (`futileWrites.ts`). */
+  readonly futile: Map<string, Futile>
+  readonly clock: StoreClock
+}
+
+/** How many writes on that version were refused, and the monotonic time of the first. */
+interface Futile {
+  readonly version: string | undefined
+  readonly count: number
+  readonly since: number
+}
+
+/** What is known of the store's clocks, from the record `clock`. */
+interface StoreClock {
+  /** Measurements run one at a time, and are counted. */
+  readonly turn: Semaphore.Semaphore
+  begun: number
+  last: Measured | undefined
+  /** By how many milliseconds the store's ages were too high, and the monotonic time of that measurement. */
+  excess: number
+  measuredAt: number
+}
+
+/** The record `clock`, the time after it was read, and the number of that measurement. */
+export interface Measured extends Stored {
+  readonly after: Lease.Stamp
+  readonly number: number
+}
+
+/** A backend that remembers nothing yet. */
+export const make = (store: RecordStore, namespace: string): Effect.Effect<Locks> =>
+  Effect.map(fileName("n", namespace), (folder) => ({
+    store,
+    namespace,
+    folder: `${folder}/`,
+    observations: Observations.make(),
+    dead: Tombstones.make(),
+    lastUse: new Map(),
+    queues: new Map(),
+    refused: new Map(),
+    waiters: new Map(),
+    unproven: new Set(store.isConditional ? [] : ["create", "replace"] as const),
+    futile: new Map(),
+    clock: { turn: Semaphore.makeUnsafe(1), begun: 0, last: undefined, excess: 0, measuredAt: -Infinity }
+  }))
+
+/** The name of a key's record. */
+export const nameOf = ({ folder }: Locks, key: string): Effect.Effect<string> =>
+  Effect.map(fileName("l", key), (name) => folder + name)
+
+/** How many entries each table keeps. */
+export const maxRemembered = 1024
+
+/** Remembers `value`, and forgets the oldest entry of a full table. */
+export const remember = <A>(table: Map<string, A>, name: string, value: A): void => {
+  table.delete(name)
+  table.set(name, value)
+  Observations.forgetOldest(table, maxRemembered)
+}
+
+/** Forgets an owner id that no longer waits. */
+export const stopsWaiting = ({ refused, waiters }: Locks, ownerId: string): void => {
+  refused.delete(ownerId)
+  waiters.delete(ownerId)
+}
+
+/** The write queue of a record. */
+export const queueOf = ({ queues }: Locks, name: string): WriteQueue.WriteQueue<Operation> => {
+  const queue = queues.get(name) ?? WriteQueue.make<Operation>()
+  remember(queues, name, queue)
+  return queue
+}
+
+/**
+ * The record as this backend released it, if nobody else seems to use the lock. That saves a read, and the store
+ * refuses a wrong guess. Each guess is used once, so a wrong one costs one request.
+ */
+export const guess = ({ lastUse }: Locks, name: string): Stored | undefined => {
+  const last = lastUse.get(name)
+  if (last?.isAlone !== true) return undefined
+  lastUse.set(name, { ...last, isAlone: false })
+  return last.released
+}
+
+/** Notes that this backend took the lock by replacing `version`. */
+export const took = ({ lastUse, observations }: Locks, name: string, version: string | undefined): void => {
+  const last = lastUse.get(name)
+  remember(lastUse, name, { released: undefined, isAlone: last === undefined || last.released?.version === version })
+  observations.known.delete(name)
+}
+
+/** Notes the record that a release left. */
+export const released = ({ lastUse }: Locks, name: string, stored: Stored): void =>
+  remember(lastUse, name, { released: stored, isAlone: lastUse.get(name)?.isAlone ?? true })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+interface LastUse {
+  readonly released: Stored | undefined
+  /** Nobody else had the lock between this backend's last two grants. */
+  readonly isAlone: boolean
+}

@@ -1,0 +1,42 @@
+/**
+ * A store as the protocol sees it: records instead of texts, checked answers, typed failures. `TextStore` in `textStore.ts`
+ * says what each function must do.
+ */
+import type * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Stream from "effect/Stream"
+import type { BackendReason } from "../../LockError.ts"
+import type { LockRecord } from "./record.ts"
+
+/** A record with its version, and its times in milliseconds if the store reports them. */
+export interface Stored {
+  readonly record: LockRecord
+  readonly version: string
+  readonly age?: number | undefined
+  readonly writtenAt?: number | undefined
+}
+
+/** A record and its name. */
+export interface Named extends Stored {
+  readonly name: string
+}
+
+/** A request that is sent when it is called with a timeout, and fails with `TimedOut` after that. */
+export type Request<A> = (timeout: Duration.Duration) => Effect.Effect<A, BackendReason>
+
+/** A store of records. */
+export interface RecordStore {
+  readonly ready: Request<void>
+  readonly read: (name: string) => Request<Stored | undefined>
+  readonly write: (name: string, record: LockRecord, version: string | undefined) => Request<Stored | undefined>
+  readonly remove: ((name: string, version: string) => Request<boolean>) | undefined
+  readonly list: ((prefix: string) => Stream.Stream<Named, BackendReason>) | undefined
+  readonly watch:
+    | ((name: string, version: string | undefined) => Stream.Stream<Stored | undefined, BackendReason>)
+    | undefined
+  readonly tellsAge: boolean
+  readonly clockResolution: number
+  readonly isConditional: boolean
+  /** How many requests its client carries at once, if that is known. */
+  readonly connections?: number | undefined
+}

@@ -1,0 +1,86 @@
+/**
+ * Who is next after a holder of the whole lock.
+ *
+ * A waiter that starves (`freePermits.ts`) names itself in the holder's record, once for each grant. That keeps nobody
+ * out, so it needs no renewal. It becomes a reservation when the holder releases, or when its cooldown ends. A takeover
+ * and a break ignore it, and so does an older version.
+ */
+import * as Duration from "effect/Duration"
+import * as Schema from "effect/Schema"
+import * as Struct from "effect/Struct"
+import { closed } from "../../Holder.ts"
+import { isPart, type Part } from "../../internal/contract/parts.ts"
+import { reservedFor, type Waiter } from "../support/freePermits.ts"
+import * as Record from "./record.ts"
+
+/** A waiter, and what it waits for. */
+export interface Successor extends Part {
+  readonly ownerId: string
+  readonly firstGrant: string
+  readonly waitsSince?: unknown
+}
+
+/** The successor of the record's holder. One that is damaged, or was named for an earlier grant, counts as none. */
+export const of = (record: Record.LockRecord): Successor | undefined => {
+  const { number, state, successor } = record
+  if (successor === undefined || state === "free" || Record.isShared(record) || !isStored(successor)) return undefined
+  return isPart(successor) && successor.behind === String(number) ? successor : undefined
+}
+
+/** That waiter as a successor. */
+export const make = (ownerId: string, { limit, permits }: Part, { firstGrant, startedAt }: Waiter): Successor => ({
+  ownerId,
+  permits,
+  limit,
+  firstGrant: String(firstGrant),
+  waitsSince: startedAt
+})
+
+/** The holder's record with this successor. Pass it through `aged` first. */
+export const named = (record: Record.LockRecord, successor: Successor): Record.LockRecord => ({
+  ...record,
+  successor: { ...successor, behind: String(record.number) }
+})
+
+/** The record after its successor gave up. Its id is noted as dead, or the text could be an earlier one again. */
+export const withdrawn = (record: Record.LockRecord, ownerId: string): Record.LockRecord =>
+  Record.without(Struct.omit(record, ["successor"]), ownerId)
+
+/** A reservation for that waiter, which lasts `ttl` milliseconds. */
+export const reservation = (successor: Successor, now: number, ttl: number = reservedFor): Record.Entry => ({
+  ...Record.entry(
+    "wanted",
+    { ownerId: successor.ownerId, ttl: Duration.millis(ttl), metadata: {} },
+    successor,
+    0n,
+    now
+  ),
+  firstGrant: successor.firstGrant,
+  waitsSince: successor.waitsSince
+})
+
+/** Released, and reserved for the successor if there is one. */
+export const released = (record: Record.LockRecord, now: number): Record.LockRecord => {
+  const successor = of(record)
+  return successor === undefined
+    ? Record.freed(record, now)
+    : Record.sharing(record, [reservation(successor, now)], now)
+}
+
+/** The reservation that follows a cooldown, `since` milliseconds after its end; `undefined` if there is none. */
+export const afterCooldown = (record: Record.LockRecord, since: number, now: number): Record.Entry | undefined => {
+  const successor = record.ownerId.startsWith(closed) && since < reservedFor ? of(record) : undefined
+  return successor && reservation(successor, now, reservedFor - since)
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const isStored = Schema.is(Schema.Struct({
+  ownerId: Schema.String,
+  permits: Schema.Int,
+  limit: Schema.Int,
+  firstGrant: Schema.String,
+  behind: Schema.String
+}))

@@ -1,0 +1,213 @@
+/**
+ * The boundary to a store of texts, which may be a user's code. Whatever it throws, fails with or returns becomes a
+ * record or a `BackendReason`, in bounded time.
+ */
+import * as Cause from "effect/Cause"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { rounded } from "../../Holder.ts"
+import { type BackendReason, LockBackendError, Protocol, TimedOut, Unreachable } from "../../LockError.ts"
+import * as Record from "./record.ts"
+import type { RecordStore, Request, Stored } from "./store.ts"
+
+/**
+ * A text as a store has it.
+ *
+ * @category models
+ */
+export interface StoredText {
+  /** The text, exactly as it was written. */
+  readonly text: string
+  /** What `write` compares. Not empty, and never used for another text of that name, even after a removal. */
+  readonly version: string
+  /**
+   * Milliseconds since the text was written, on the store's own clock. It may be negative. Leave it out, or pass `NaN`,
+   * if it is unknown.
+   *
+   * Too low delays a takeover. If all ages are too high by the same amount, the backend measures that before a takeover.
+   * An age that is too high in any other way gives a lock two holders.
+   */
+  readonly age?: number | undefined
+  /**
+   * When the text was written, in milliseconds on the clock that stamps the store's writes: the time from which `age`
+   * counts. With it, reads may be answered by clocks that differ, and permits and read locks need fewer requests. It is
+   * used only if the store has a `clockResolution`.
+   */
+  readonly writtenAt?: number | undefined
+}
+
+/**
+ * The answer to a write that was applied. Only its `version` is needed.
+ *
+ * @category models
+ */
+export type Written = Omit<StoredText, "text">
+
+/**
+ * A store that can write a text on a condition.
+ *
+ * **Details**
+ *
+ * Each request is interrupted after `timeout`. Pass it on to a driver that cannot be interrupted.
+ *
+ * @category models
+ */
+export interface TextStore {
+  /** The latest text, from the primary copy; `undefined` if there is none. */
+  readonly read: (name: string, timeout: Duration.Duration) => Effect.Effect<StoredText | undefined, BackendReason>
+  /**
+   * In one atomic step: writes the text if `version` is the present one, or if it is `undefined` and there is no text.
+   * Returns the new version, or `undefined` if the condition was not met.
+   */
+  readonly write: (
+    name: string,
+    text: string,
+    version: string | undefined,
+    timeout: Duration.Duration
+  ) => Effect.Effect<Written | undefined, BackendReason>
+  /** Whether `read` reports the age. If not, a caller must observe a dead holder for a whole ttl to replace it. */
+  readonly tellsAge: boolean
+  /**
+   * Set it if `read` reports `writtenAt`: by how many milliseconds the difference of two such times can be too large. For
+   * a clock with whole seconds, that is 1000.
+   */
+  readonly clockResolution?: number | undefined
+  /** The store is known to enforce conditions. By default each backend checks that, with two extra writes at most. */
+  readonly isConditional?: boolean | undefined
+  /** Runs before every operation, with a longer timeout than a request. Connect or load credentials here, if needed. */
+  readonly ready?: ((timeout: Duration.Duration) => Effect.Effect<void, BackendReason>) | undefined
+  /** In one atomic step: removes the text if `version` is the present one. Returns whether it did. For `prune`. */
+  readonly remove?:
+    | ((name: string, version: string, timeout: Duration.Duration) => Effect.Effect<boolean, BackendReason>)
+    | undefined
+  /** The texts whose names start with `prefix`, each within 30 seconds of the last. For `Lock.list` and `prune`. */
+  readonly list?:
+    | ((prefix: string) => Stream.Stream<
+      StoredText & {
+        /** The name that the text is stored under. */
+        readonly name: string
+      },
+      BackendReason
+    >)
+    | undefined
+  /** Each state after `version`, beginning with the current one if that differs. Wakes waiters. */
+  readonly watch?:
+    | ((name: string, version: string | undefined) => Stream.Stream<StoredText | undefined, BackendReason>)
+    | undefined
+}
+
+/** The timeout of requests outside a lock operation: those of `list`, `watch` and `prune`. */
+export const backgroundTimeout: Duration.Duration = Duration.seconds(30)
+
+/** The records in a store of texts. Its functions are called as methods, so it may be an instance of a class. */
+export const recordsIn = (store: TextStore): RecordStore => {
+  const ready = store.ready === undefined ? () => Effect.void : request("ready", (timeout) => store.ready!(timeout))
+  const stream = <A>(method: string, open: () => Stream.Stream<A, BackendReason>) =>
+    Stream.catchCause(
+      Stream.unwrap(Effect.map(ready(backgroundTimeout), open)),
+      (cause) => Stream.fail(reasonOf(method, cause))
+    )
+  const parse = ({ age, text, version, writtenAt }: StoredText): Stored | undefined => {
+    const record = Record.decode(text)
+    if (!store.tellsAge || !Number.isFinite(age)) return record && { record, version }
+    // A row that is passed on as it is may have a column of that name, in any unit.
+    const tellsTime = store.clockResolution !== undefined && Number.isFinite(writtenAt)
+    return record && { record, version, age, writtenAt: tellsTime ? writtenAt : undefined }
+  }
+  const found = (method: string, name: string) => (answer: unknown): Effect.Effect<Stored | undefined, Protocol> => {
+    if (answer === undefined) return Effect.undefined
+    if (!isStoredText(answer)) return invalid(method, `{ ${textFields} } or undefined`)
+    const stored = parse(answer)
+    return stored === undefined ? unreadable(name) : Effect.succeed(stored)
+  }
+  return {
+    tellsAge: store.tellsAge,
+    clockResolution: store.clockResolution ?? 0,
+    isConditional: store.isConditional === true,
+    ready,
+    read: (name) => request("read", (timeout) => Effect.flatMap(store.read(name, timeout), found("read", name))),
+    write: (name, record, version) =>
+      request(
+        "write",
+        (timeout) =>
+          Effect.flatMap(store.write(name, Record.encode(record), version, timeout), (answer) => {
+            if (answer === undefined) return Effect.undefined
+            return isWritten(answer) && answer.version !== version
+              ? Effect.succeed({ record, version: answer.version })
+              : invalid("write", "{ version: a new, non-empty string } or undefined")
+          })
+      ),
+    remove: store.remove && ((name, version) =>
+      request("remove", (timeout) =>
+        Effect.flatMap(
+          store.remove!(name, version, timeout),
+          (answer) => typeof answer === "boolean" ? Effect.succeed(answer) : invalid("remove", "true or false")
+        ))),
+    list: store.list && ((prefix) =>
+      stream("list", () => store.list!(prefix)).pipe(
+        Stream.timeoutOrElse({
+          duration: backgroundTimeout,
+          orElse: () => Stream.fromEffect(timedOut(backgroundTimeout))
+        }),
+        Stream.mapEffect((answer) => {
+          if (!isStoredText(answer) || typeof answer.name !== "string") {
+            return invalid("list", `items of { name: a string, ${textFields} }`)
+          }
+          // Other data may share the store.
+          const stored = parse(answer)
+          return Effect.succeed(stored === undefined ? [] : [{ ...stored, name: answer.name }])
+        }),
+        Stream.flattenIterable
+      )),
+    watch: store.watch &&
+      ((name, version) => Stream.mapEffect(stream("watch", () => store.watch!(name, version)), found("watch", name)))
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const request = <A>(method: string, send: Request<A>): Request<A> => (timeout) =>
+  Effect.suspend(() => send(timeout)).pipe(
+    Effect.timeoutOrElse({ duration: timeout, orElse: () => timedOut(timeout) }),
+    Effect.catchCause((cause) => Effect.fail(reasonOf(method, cause)))
+  )
+
+const timedOut = (after: Duration.Duration): Effect.Effect<never, TimedOut> =>
+  Effect.fail(new TimedOut({ detail: `the store did not answer within ${rounded(after)}`, after }))
+
+const isReason = Schema.is(LockBackendError.fields.reason)
+
+const reasonOf = (method: string, cause: Cause.Cause<unknown>): BackendReason => {
+  if (Cause.hasInterruptsOnly(cause)) return new Unreachable({ detail: `the store interrupted its own ${method}` })
+  const failure = Cause.squash(cause)
+  return isReason(failure) ? failure : new Protocol({
+    detail: `the store's ${method} threw, or failed with an error of its own; it must return an Effect or Stream `
+      + "that fails with a reason such as Unreachable",
+    cause: failure
+  })
+}
+
+const isWritten = Schema.is(Schema.Struct({ version: Schema.NonEmptyString }))
+
+const isStoredText = Schema.is(Schema.Struct({
+  text: Schema.String,
+  version: Schema.NonEmptyString,
+  age: Schema.optional(Schema.Number)
+}))
+
+const textFields = "text: a string, version: a non-empty string, age?: a number"
+
+const invalid = (method: string, expected: string): Effect.Effect<never, Protocol> =>
+  Effect.fail(new Protocol({ detail: `the store's ${method} gave an invalid answer; expected: ${expected}` }))
+
+const unreadable = (name: string): Effect.Effect<never, Protocol> =>
+  Effect.fail(
+    new Protocol({
+      detail: `${JSON.stringify(name)} is not a lock record that this version of effect-lock can read, and was left `
+        + "as it is; upgrade, or keep other data under other names"
+    })
+  )

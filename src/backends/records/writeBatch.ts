@@ -1,0 +1,220 @@
+/**
+ * Changes a shared record. The first operation in the queue decides for all queued operations, and sends one write.
+ *
+ * An operation's answer always comes from a write or a read that was sent during its own call.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import type { Part } from "../../internal/contract/parts.ts"
+import type * as Lease from "../../Lease.ts"
+import type { BackendReason } from "../../LockError.ts"
+import { check } from "./ages.ts"
+import { type Call, conflicts, maxRounds, proveCondition, put, readRecord, type Seen, stamp, tooLate } from "./call.ts"
+import { restamp } from "./expiry.ts"
+import { type View, viewOf, watch } from "./partExpiry.ts"
+import * as Record from "./record.ts"
+import { queueOf } from "./state.ts"
+import type { Stored } from "./store.ts"
+import * as WriteQueue from "./writeQueue.ts"
+
+/** What an operation decides for a record. */
+export interface Decision<A> {
+  readonly answer: A
+  /** The record that must be written before the answer is true. */
+  readonly next?: Record.LockRecord | undefined
+  /** The answer is a grant. */
+  readonly isGrant?: boolean
+  /** The answer is a refusal, because this part does not fit. */
+  readonly unfit?: Part | undefined
+  /** The answer if other writers win every round. Without it, the operation fails. */
+  readonly otherwise?: A | undefined
+}
+
+/** Decides for a record. `unfit` is the part of an earlier operation in the queue that was refused. */
+export type Decide<A> = (view: View, unfit?: Part) => Decision<A>
+
+/** An answer, and the version at which it was true, if that is known. */
+export interface Answered<A> {
+  readonly answer: A
+  readonly version: string | undefined
+}
+
+/** Whether an operation depends on which other holders are alive. One that only `holds` sends no check of an age. */
+export type Role = "judges" | "holds"
+
+/** An operation in the queue. */
+export interface Operation extends WriteQueue.Waiting {
+  readonly call: Call
+  readonly role: Role
+  readonly decide: Decide<unknown>
+  /** The versions on which its writes were conditional. Such a write may still arrive while its version is current. */
+  readonly sentOn: Set<string | undefined>
+  rounds: number
+  /** The `unfit` part of an earlier operation that has its answer already. */
+  behind: Part | undefined
+  outcome: Effect.Effect<Answered<unknown>, BackendReason> | undefined
+}
+
+/** Decides and writes, and starts again if another process was faster. `decide` runs in each round. */
+export const change = <A>(
+  call: Call,
+  role: Role,
+  decide: Decide<A>
+): Effect.Effect<Answered<A>, BackendReason> =>
+  Effect.suspend(() => {
+    const queue = queueOf(call.locks, call.name)
+    const operation: Operation = {
+      call,
+      role,
+      decide,
+      woken: Deferred.makeUnsafe(),
+      sentOn: new Set(),
+      rounds: 0,
+      behind: undefined,
+      outcome: undefined
+    }
+    const answered = WriteQueue.awaitTurn(queue, operation, call.timeout).pipe(
+      Effect.timeoutOrElse({ duration: 3 * call.timeout, orElse: () => Effect.fail(tooLate) }),
+      Effect.flatMap(() => operation.outcome ?? writeForAll(queue, operation))
+    )
+    return Effect.acquireUseRelease(
+      Effect.sync(() => WriteQueue.join(queue, operation)),
+      () => answered as Effect.Effect<Answered<A>, BackendReason>,
+      () => Effect.sync(() => WriteQueue.leave(queue, operation))
+    )
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Queue = WriteQueue.WriteQueue<Operation>
+
+// Another process needs a read and a write between two of ours. Writes without a gap would keep out even its renewals,
+// so a busy queue reads after three writes, then after four. One fixed rhythm could stay in step with the other's.
+const leavesGap = (busyWrites: number): boolean => busyWrites % 7 === 3 || busyWrites % 7 === 0
+
+/** What one round knows. */
+interface Round {
+  readonly version: string | undefined
+  readonly view: View
+  /** The operations that were queued before the record was read. */
+  readonly informed: ReadonlySet<Operation>
+  /** The monotonic time at which two more rounds would end. */
+  readonly afterTwoRounds: number
+}
+
+const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unknown>, BackendReason> =>
+  Effect.gen(function*() {
+    const { call } = first
+    const batch = () => queue.operations.has(first) ? [...queue.operations].filter(({ outcome }) => !outcome) : [first]
+    const { guess } = queue
+    queue.guess = undefined
+    let sentAt = yield* stamp
+    let informed = guess === undefined ? batch() : []
+    let seen = guess === undefined ? yield* readRecord(call) : { ...guess, before: sentAt, after: sentAt }
+    while (true) {
+      const unchecked = yield* viewOf(call, seen)
+      const view = seen === undefined ? unchecked : yield* checkedView(first, batch(), seen, unchecked)
+      const version = seen?.version
+      const afterTwoRounds = view.now.monotonic + 2 * (unchecked.now.monotonic - sentAt.monotonic)
+      const { decided, next } = decideAll(batch(), { version, view, informed: new Set(informed), afterTwoRounds })
+      if (first.outcome !== undefined) {
+        if (first.role === "judges" && next === undefined && seen !== undefined) yield* restamp(call, seen)
+        return yield* first.outcome
+      }
+      queue.steps++
+      sentAt = view.now
+      informed = batch()
+      if (next === undefined) {
+        seen = yield* readRecord(call)
+        continue
+      }
+      for (const operation of decided.keys()) {
+        operation.rounds++
+        operation.sentOn.add(version)
+        if (operation !== first) operation.call.mayHaveChanged = true
+      }
+      const written = yield* put(call, next, version)
+      if (!written.isDone) {
+        seen = written.seen
+        continue
+      }
+      if ([...decided.values()].some(({ isGrant }) => isGrant)) yield* proveCondition(call, next, version)
+      const isAlone = queue.written === undefined ? Record.partsOf(view.record).length === 0 : queue.written === version
+      const isAwaited = [...queue.operations].some((operation) => !decided.has(operation))
+      rememberWrite(call, queue, written.stored, yield* stamp, isAwaited ? !leavesGap(++queue.busyWrites) : isAlone)
+      // If this write was too slow, another operation may have sent a later one for the others.
+      for (const operation of batch()) {
+        const decision = decided.get(operation)
+        if (decision !== undefined) settle(operation, answered(decision.answer, written.stored.version))
+      }
+      return yield* first.outcome!
+    }
+  })
+
+// A check that fails is no reason to fail a renewal. The others then find every holder in doubt alive.
+const checkedView = (
+  first: Operation,
+  batch: ReadonlyArray<Operation>,
+  seen: Seen,
+  view: View
+): Effect.Effect<View, BackendReason> => {
+  const judges = batch.filter(({ role }) => role === "judges")
+  if (judges.length === 0) return Effect.succeed(view)
+  return check(first.call, seen, () => judges.some(({ decide }) => decide(view).next !== undefined)).pipe(
+    Effect.flatMap((checked) => checked === seen ? Effect.succeed(view) : viewOf(first.call, checked)),
+    Effect.catch((reason) => first.role === "judges" ? Effect.fail(reason) : Effect.succeed(view))
+  )
+}
+
+// Each operation decides on the record as the ones before it left it. Those that need no write are answered now.
+const decideAll = (batch: ReadonlyArray<Operation>, { informed, afterTwoRounds, version, view }: Round) => {
+  const decided = new Map<Operation, Decision<unknown>>()
+  let next: Record.LockRecord | undefined
+  let [unfit, refused]: Array<Part | undefined> = []
+  for (const operation of batch) {
+    operation.behind ??= refused
+    const decision = operation.decide(next === undefined ? view : { ...view, record: next }, unfit ?? operation.behind)
+    unfit ??= decision.unfit
+    const isFinal = (decision.next ?? next) === undefined
+    // An operation without a fallback answer has more to lose.
+    const limit = decision.otherwise === undefined ? 4 * maxRounds : maxRounds
+    const isSpent = operation.rounds >= limit || (operation.rounds > 0 && afterTwoRounds > operation.call.deadline)
+    if (informed.has(operation) && (isFinal || isSpent)) {
+      const answer = isFinal ? decision.answer : decision.otherwise
+      const isInDoubt = answer === undefined || operation.sentOn.has(version)
+      settle(operation, isInDoubt ? conflicts(operation.rounds) : answered(answer, isFinal ? version : undefined))
+      refused ??= decision.unfit
+    } else {
+      decided.set(operation, decision)
+      next = decision.next ?? next
+    }
+  }
+  return { decided, next }
+}
+
+const answered = (answer: unknown, version: string | undefined): Operation["outcome"] =>
+  Effect.succeed({ answer, version })
+
+const settle = (operation: Operation, outcome: Operation["outcome"]): void => {
+  operation.outcome = outcome
+  WriteQueue.wake(operation)
+}
+
+const rememberWrite = (
+  { locks, name }: Call,
+  queue: Queue,
+  stored: Stored,
+  now: Lease.Stamp,
+  mayGuess: boolean
+): void => {
+  const { record, version } = stored
+  const seen: Seen = { record, version, before: now, after: now }
+  watch(queue.observations, seen)
+  queue.written = version
+  // A holder of the whole lock is judged by its observation, and by the record's age, which only a read reports.
+  const isWhole = record.state !== "free" && !Record.isShared(record)
+  if (!isWhole) locks.observations.known.delete(name)
+  queue.guess = mayGuess && !isWhole ? { record, version } : undefined
+}

@@ -1,0 +1,103 @@
+/**
+ * What `layers/Redis` and `layers/EffectRedis` share: everything but the client.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
+import * as Schedule from "effect/Schedule"
+import type * as Scope from "effect/Scope"
+import * as LockBackend from "../../LockBackend.ts"
+import type { BackendReason, Misconfigured } from "../../LockError.ts"
+import * as LockOptions from "../../LockOptions.ts"
+import { type Backend, check, type InnerOperations, mergeDefaults, misconfigured } from "../support/layerOptions.ts"
+import { warnOfSpelling } from "../support/spelling.ts"
+import type { RedisClient } from "./client.ts"
+import * as Keys from "./keys.ts"
+import { everywhere, list } from "./list.ts"
+import * as Operations from "./operations.ts"
+import { awaitTurn } from "./places.ts"
+import { tokensPerGrant } from "./scripts.ts"
+import { ServerCheck } from "./serverCheck.ts"
+import { status } from "./status.ts"
+
+/** The options of both layers. */
+export interface CommonOptions {
+  readonly namespace?: string | undefined
+  readonly acceptEviction?: boolean | undefined
+  readonly defaults?: LockOptions.LockOptions | undefined
+}
+
+export const backend: Backend<BackendReason> = { name: "redis", reasonOf: identity }
+
+/** Checks the options, then makes the client. */
+export const open = (
+  connect: Effect.Effect<RedisClient, Misconfigured, Scope.Scope>,
+  options: CommonOptions
+): Effect.Effect<Operations.Locks, Misconfigured, Scope.Scope> =>
+  Effect.gen(function*() {
+    const { acceptEviction = false, namespace = "" } = options
+    if (typeof acceptEviction !== "boolean") return yield* misconfigured("acceptEviction must be true or false")
+    yield* check(options, { minTtl, granularity: 1 })
+    const client = yield* connect
+    yield* warnOfSpelling("keyPrefix", client.keyPrefix)
+    const names = Keys.make(namespace, client.keyPrefix)
+    return Operations.make(client, names, new ServerCheck(client, acceptEviction), yield* Effect.context<Scope.Scope>())
+  })
+
+/** The backend's operations. */
+export const implementation = (locks: Operations.Locks, options: CommonOptions): InnerOperations<BackendReason> => {
+  const { inbox } = locks
+  return {
+    namespace: options.namespace,
+    capabilities: capabilities(locks.client),
+    defaults: inbox === undefined
+      ? options.defaults
+      : mergeDefaults({ schedule: safetyPolls, handOver: "250 millis" }, options.defaults),
+    // Each command has a deadline of its own.
+    tryAcquire: bounded((request) => Operations.tryAcquire(locks, request)),
+    renew: bounded((request) => Operations.renew(locks, request)),
+    release: bounded((request) => Operations.release(locks, request)),
+    inspect: ({ budget, key }) => Operations.inspect(locks, key, budget),
+    status: (request) => status(locks, request),
+    awaitTurn: inbox === undefined
+      ? undefined
+      : ({ key, ownerId }) => awaitTurn(locks, inbox, key, Keys.escapeOwner(ownerId)),
+    list: (keyPrefix) => list(locks.client, locks.names, keyPrefix),
+    everywhere: () => everywhere(locks.client),
+    break: (request) => Operations.breakLock(locks, request)
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const { bounded } = LockBackend.LockBackend
+
+const minTtl = 100
+
+const capabilities = (client: RedisClient): LockBackend.Capabilities => ({
+  minTtl: Duration.millis(minTtl),
+  ttlGranularity: Duration.millis(1),
+  fencing: {
+    grade: "conditional",
+    condition:
+      "tokens grow as long as the server keeps its data. After it lost data (restart, failover, eviction), they "
+      + "grow as long as the servers' clocks do not go back. In a split brain, each master counts on its own"
+  },
+  fair: client.kind === "standalone",
+  lateWrites: "refused",
+  drain: true,
+  // All commands use one connection. In a cluster, a command may be redirected to another node.
+  ordered: client.kind === "standalone",
+  tokensPerGrant,
+  closes: true,
+  parts: true
+})
+
+// A message wakes the next waiter, so polls only cover lost messages and dead holders or waiters. Even with its jitter
+// (a fifth), no pause is longer than a lock stays reserved for a waiter.
+const safetyPolls: LockOptions.WaitSchedule = Schedule.min([
+  Schedule.exponential("1 second"),
+  Schedule.spaced("1600 millis")
+]).pipe(Schedule.jittered, LockOptions.blindly)

@@ -1,0 +1,89 @@
+/**
+ * Distributes a driver's connection events to all layers that use it. They share one set of listeners: with a layer for
+ * each tenant on one client, Node would otherwise warn of a leak.
+ */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import type { Cluster, Redis } from "ioredis"
+import { EventEmitter } from "node:events"
+import type { BackendReason } from "../../LockError.ts"
+import { diagnose } from "./discoveryErrors.ts"
+
+/** Receives the events. */
+export interface Listener {
+  readonly onReady: () => void
+  readonly onClose: () => void
+  /** Closed, and it will not reconnect by itself. */
+  readonly onEnd: () => void
+  /** `why` is set if the error does not say the cause. */
+  readonly onError: (error: unknown, why: Promise<BackendReason> | undefined) => void
+  /** A cluster lost one of its connections. */
+  readonly onNodeLost: () => void
+  /** A cluster has learned of a node, or will try a lost one again. */
+  readonly onNodeAdded: () => void
+  /** A cluster could not connect to the node at `address`, or lost it. */
+  readonly onNodeError: (error: unknown, address: string) => void
+}
+
+/** Sends events to `listener` until the returned function is called. */
+export const listen = (driver: Redis | Cluster, listener: Listener): () => void => {
+  const known = hubs.get(driver)
+  const hub = known ?? makeHub(driver)
+  hub.listeners.add(listener)
+  return () => {
+    if (!hub.listeners.delete(listener) || hub.listeners.size > 0) return
+    hubs.delete(driver)
+    hub.detach()
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+interface Hub {
+  readonly listeners: Set<Listener>
+  readonly detach: () => void
+}
+
+// The listeners of each driver. An entry is collected with its driver.
+const hubs = new WeakMap<Redis | Cluster, Hub>()
+
+const makeHub = (driver: Redis | Cluster): Hub => {
+  const listeners = new Set<Listener>()
+  const emit = (name: Exclude<keyof Listener, "onError" | "onNodeError">) => () => {
+    for (const listener of [...listeners]) listener[name]()
+  }
+  const handlers = [
+    ["ready", emit("onReady")],
+    ["close", emit("onClose")],
+    ["end", emit("onEnd")],
+    // If nobody listens to `error`, ioredis prints errors instead of emitting them. So we listen, and print them
+    // ourselves if the user does not listen.
+    ["error", ignore],
+    [EventEmitter.errorMonitor, (error: unknown) => {
+      if (driver.listenerCount("error") === 1 && error instanceof Error) print(error)
+      const why = diagnose(driver, error)
+      for (const listener of [...listeners]) listener.onError(error, why)
+    }],
+    ["-node", emit("onNodeLost")],
+    ["+node", emit("onNodeAdded")],
+    ["node error", (error: unknown, address: string) => {
+      for (const listener of [...listeners]) listener.onNodeError(error, address)
+    }]
+  ] as const
+  for (const [event, handler] of handlers) driver.on(event as string, handler)
+  const hub = {
+    listeners,
+    detach: () => {
+      for (const [event, handler] of handlers) driver.off(event as string, handler)
+    }
+  }
+  hubs.set(driver, hub)
+  return hub
+}
+
+const ignore = () => {}
+
+/** Prints what ioredis would print. */
+const print = (error: Error) => Effect.runSync(Console.error("[ioredis] Unhandled error event:", error.stack))

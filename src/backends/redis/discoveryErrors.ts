@@ -1,0 +1,51 @@
+/**
+ * Finds out why Sentinel or Cluster discovery failed.
+ *
+ * ioredis asks Sentinels and Cluster nodes over its own connections, and reports a failure there only as "closed". So
+ * we ask one of them again, over a connection whose errors we can see.
+ */
+import type { Cluster, Redis } from "ioredis"
+import type { BackendReason } from "../../LockError.ts"
+import { endpointOf, isCluster, isEncrypted, subscriberOptions } from "./connectionOptions.ts"
+import { isDiscoveryFailure, reasonOf } from "./errors.ts"
+
+/**
+ * Asks for the cause if `error` is a discovery failure. Call it from the error's listener: afterwards, a Cluster has
+ * forgotten its nodes.
+ */
+export const diagnose = (driver: Redis | Cluster, error: unknown): Promise<BackendReason> | undefined => {
+  if (!isDiscoveryFailure(error)) return undefined
+  const probe = isCluster(driver) ? driver.nodes()[0]?.duplicate(once) : sentinelOf(driver)
+  if (probe === undefined) return undefined
+  let firstError: unknown
+  probe.on("error", (error) => {
+    firstError ??= error
+  })
+  const ask = () =>
+    isCluster(driver)
+      ? probe.call("CLUSTER", "SLOTS")
+      : probe.call("SENTINEL", "get-master-addr-by-name", `${driver.options.name}`)
+  const end = (refused: unknown) => {
+    probe.disconnect()
+    const endpoint = `the ${isCluster(driver) ? "node" : "Sentinel"} ${endpointOf(probe)}`
+    return reasonOf(firstError ?? refused, endpoint, "never", isEncrypted(probe))
+  }
+  return probe.connect().then(ask).then(() => end(error), end)
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const once = { ...subscriberOptions, connectTimeout: 1000, retryStrategy: () => null }
+
+const sentinelOf = (driver: Redis): Redis => {
+  const { sentinelPassword, sentinelTLS, sentinels, sentinelUsername } = driver.options
+  // An undefined value unsets the option.
+  const options: object = {
+    ...once,
+    ...{ port: 26_379, ...sentinels?.[0], sentinels: undefined, tls: sentinelTLS },
+    ...{ username: sentinelUsername, password: sentinelPassword }
+  }
+  return driver.duplicate(options)
+}

@@ -1,0 +1,329 @@
+/**
+ * Translates errors of a Redis driver or server into a `BackendReason`, in our own words.
+ *
+ * An ioredis error carries the command's arguments, and a server's message may quote them, so neither is passed on. We
+ * pass on only the code (the first word of the server's message, or a socket's error code) and the command's name.
+ *
+ * An error's name is that of its class, which a minifier changes. So nothing may depend on the name alone.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { rounded } from "../../Holder.ts"
+import {
+  type BackendReason,
+  Misconfigured,
+  Protocol,
+  Throttled,
+  TimedOut,
+  Unauthorized,
+  Unreachable
+} from "../../LockError.ts"
+import { explained } from "../support/socketErrors.ts"
+
+/**
+ * How often the failed command was written. `never`: nothing was applied. `again`: the driver may have resent it, so
+ * the error is about the last copy only, and an earlier copy may have been applied.
+ */
+export type Sent = "never" | "once" | "again"
+
+/** The reason for a driver's error. Pass `isEncrypted` (TLS or not) only for an error while connecting. */
+export const reasonOf = (
+  error: unknown,
+  endpoint: string,
+  sent: Sent = "once",
+  isEncrypted?: boolean
+): BackendReason => {
+  // ioredis retries a Cluster that is down or moves a slot, and wraps the last error.
+  const message = messageOf(error)
+    .replace(/^Too many .* error: \S+: (?:TRYAGAIN|ASK)\b/, "TRYAGAIN")
+    .replace(/^Too many .* error: \S+: (?=CLUSTERDOWN)/, "")
+  const code = serverCode.exec(message)?.[1]
+  const known = code === undefined ? undefined : ofServer(code, message, endpoint, sent)
+  if (known !== undefined) return known
+  const outcome = sent === "never" ? "none" : undefined
+  if (hasSystemCode(error)) {
+    return ofSocket(error.code, `${endpoint}${addressOf(error, endpoint)}`, outcome, isEncrypted)
+  }
+  return ofDriver(nameOf(error), message, endpoint, sent)
+}
+
+/** Whether ioredis reports that no Sentinel or Cluster node could say where the locks are. */
+export const isDiscoveryFailure = (error: unknown): boolean =>
+  /^(All sentinels are|Failed to refresh slots)/.test(messageOf(error))
+
+/** Whether ioredis keeps asking the Sentinels. */
+export const isSearching = (error: unknown): boolean => /^All sentinels .* Retrying /.test(messageOf(error))
+
+/** The remedy for other code that disturbs the user's client. */
+export const ownConnection = "Give the locks a connection of their own: { client: client.duplicate() }"
+
+/**
+ * The reason for a command that was not answered, or not even written, in time. `blockedBy` is the blocking command of
+ * other code that is ahead of it.
+ */
+export const timedOut = (
+  endpoint: string,
+  after: Duration.Duration,
+  isSent: boolean,
+  blockedBy?: string,
+  isEncrypted = false
+): BackendReason =>
+  isSent
+    ? new TimedOut({
+      after,
+      detail: blockedBy === undefined
+        ? `${endpoint} did not answer within ${rounded(after)}; the outcome is unknown`
+        : `${endpoint} did not answer within ${
+          rounded(after)
+        }, because the client that was passed is blocked by the ${blockedBy} `
+          + `of other code; the outcome is unknown. ${ownConnection}`
+    })
+    : new Unreachable({
+      detail: `no connection to ${endpoint} within ${rounded(after)}; nothing was sent${isEncrypted ? tlsHint : ""}`,
+      outcome: "none"
+    })
+
+/** The reason for a closed connection. `hint` suggests what else may be wrong. */
+export const closed = (endpoint: string, sent: Sent = "once", hint = ""): BackendReason =>
+  sent === "never"
+    ? new Unreachable({ detail: `the connection to ${endpoint} is closed; nothing was sent${hint}`, outcome: "none" })
+    : new Unreachable({ detail: `the connection to ${endpoint} was closed; the outcome is unknown` })
+
+/** The reason for a key whose value the lock protocol did not write. */
+export const foreignData = (endpoint: string, outcome?: "none"): BackendReason =>
+  new Misconfigured({
+    detail: `${endpoint}: one of the lock's keys holds other data. Use a namespace that nobody else writes to`,
+    outcome
+  })
+
+/** Fails for an answer that none of our scripts gives. */
+export const notUnderstood = ({ endpoint }: { readonly endpoint: string }): Effect.Effect<never, BackendReason> =>
+  Effect.fail(new Protocol({ detail: `${endpoint} gave an answer that is not part of the lock protocol` }))
+
+/** The reason for a command that was answered `QUEUED`. It takes effect if and when the transaction does. */
+export const inTransaction = (): BackendReason =>
+  new Misconfigured({
+    detail: `other code has an open transaction (MULTI) on the client that was passed. ${ownConnection}`
+  })
+
+/** Whether the server does not know the script's hash. It did nothing then. */
+export const isNoScript = (error: unknown): boolean => messageOf(error).startsWith("NOSCRIPT")
+
+/** Whether the error comes from the server itself. */
+export const isReply = (error: unknown): boolean =>
+  nameOf(error) === "ReplyError" || ("command" in Object(error) && serverCode.test(messageOf(error)))
+
+/** Whether the error has a code of the system or of TLS, such as ECONNREFUSED. */
+export const hasSystemCode = (error: unknown): error is { readonly code: string } =>
+  typeof error === "object" && error !== null && "code" in error && typeof error.code === "string"
+
+/** Whether the server does not accept the user and password. A missing right is not that. */
+export const isRefusedLogin = (reason: BackendReason): boolean => refusedLogins.has(reason)
+
+/** Whether the server rejects this client, whatever the command. */
+export const isClientRejected = (error: unknown): boolean =>
+  /^(?:NOAUTH|DENIED|ERR max number of clients)/.test(messageOf(error))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const serverCode = /^([A-Z][A-Z]+)(?: |$)/
+
+const refusedLogins = new WeakSet<BackendReason>()
+
+type Outcome = "none" | undefined
+
+// The server gives these errors before it changes anything. A script can get them only at its first write. A script
+// that fails on a key of another type has not granted the lock, because the grant is its last write.
+const ofServer = (code: string, message: string, endpoint: string, sent: Sent): BackendReason | undefined => {
+  const outcome = sent === "again" ? undefined : "none"
+  const prefix = `${endpoint} answered ${code}`
+  const busy = (detail: string) => new Throttled({ detail: `${prefix}: ${detail}`, outcome, retryAfter: Option.none() })
+  const unauthorized = (detail: string) => new Unauthorized({ detail: `${prefix}: ${detail}`, outcome })
+  const refusedLogin = (detail: string) => {
+    const reason = unauthorized(detail)
+    refusedLogins.add(reason)
+    return reason
+  }
+  const misconfigured = (detail: string) => new Misconfigured({ detail: `${prefix}: ${detail}`, outcome })
+  const sentinelOptions = endpoint.startsWith("the Sentinel ")
+    ? " (sentinelUsername, sentinelPassword)"
+    : ""
+  switch (code) {
+    case "NOAUTH":
+      return refusedLogin(`it asks for a password. Put it into the url or the options${sentinelOptions}`)
+    case "WRONGPASS":
+      return refusedLogin(`user name or password is wrong, or the user is disabled${sentinelOptions}`)
+    case "NOPERM":
+      return unauthorized(missingRight(message))
+    case "DENIED":
+      return misconfigured(
+        "it is in protected mode and accepts only local connections. Give it a password, or set protected-mode no"
+      )
+    case "READONLY":
+      return new Unreachable({
+        detail:
+          `${prefix}: it is a replica, or was demoted. Locks need the master; with Sentinel, the client finds it automatically`,
+        outcome
+      })
+    case "LOADING":
+      return busy("it is loading its data")
+    case "BUSY":
+      return busy("another client's script is taking too long")
+    case "TRYAGAIN":
+      return busy(`${slotMoves}. ${checkCluster}`)
+    case "MASTERDOWN":
+    case "CLUSTERDOWN":
+    case "ASK":
+    case "NOREPLICAS":
+    case "UNBLOCKED":
+    case "EXECABORT":
+      return busy("it can't serve this key at the moment")
+    case "MISCONF":
+      return busy("it can't save to its disk and refuses writes until it can")
+    case "OOM":
+      return busy("its memory is full (maxmemory). Free some memory, or give the locks a server of their own")
+    case "MOVED":
+    case "CROSSSLOT":
+      return misconfigured(clusterNode)
+    case "FOREIGN":
+    case "WRONGTYPE":
+      return foreignData(endpoint, outcome)
+    case "NOPROTO":
+      return misconfigured("it does not speak the protocol that the client is set to")
+    case "NOSCRIPT":
+      return new Protocol({ detail: `${prefix}: the script was sent in full, so this should not happen`, outcome })
+    case "ERR":
+      return ofErr(message, endpoint, sent)
+    default:
+      return undefined
+  }
+}
+
+const slotMoves = "the key's slot is moving"
+
+const checkCluster = "If that lasts, run redis-cli --cluster check"
+
+const clusterNode = "it is a node of a Redis Cluster. Pass { client: new Cluster(…) } of ioredis instead of a url"
+
+const missingRight = (message: string): string => {
+  const command = /'([a-z]+(?:\|[a-z-]+)?)' command/.exec(message)?.[1]
+  const lacks = command === undefined ? "the user lacks a permission" : `the user may not run ${command.toUpperCase()}`
+  return `${lacks}. The documentation of the Redis backend has the ACL rule`
+}
+
+const ofErr = (message: string, endpoint: string, sent: Sent): BackendReason => {
+  // Redis 6 puts its own text before the error of a command in a script.
+  const inner = /@user_script: ?\d+: -([A-Z]+) [^]*$/.exec(message)?.[1]
+  const known = inner === undefined || inner === "ERR" ? undefined : ofServer(inner, message, endpoint, sent)
+  if (known !== undefined) return known
+  const outcome = sent === "again" ? undefined : "none"
+  // A script may have run halfway.
+  const ofScript = sent === "never" ? "none" : undefined
+  const prefix = `${endpoint} answered ERR`
+  if (/user executing the script|ACL failure in script/i.test(message)) {
+    return new Unauthorized({ detail: `${prefix}: ${missingRight(message)}`, outcome: ofScript })
+  }
+  if (/max number of clients/i.test(message)) {
+    const detail = `${prefix}: it has too many clients (maxclients)`
+    return new Throttled({ detail, outcome, retryAfter: Option.none() })
+  }
+  if (/WRONGTYPE|FOREIGN data/.test(message)) return foreignData(endpoint, outcome)
+  if (/unknown (redis )?command/i.test(message)) {
+    const name = /unknown command [`'"]([a-z]{1,20})[`'"]/i.exec(message)?.[1]?.toUpperCase() ?? "a command"
+    return new Misconfigured({
+      detail:
+        `${prefix}: it lacks ${name}, which locks need, or the command was renamed. Use Redis 6 or newer, or Valkey`,
+      outcome: /script/i.test(message) ? ofScript : outcome
+    })
+  }
+  if (/cluster support disabled/i.test(message)) {
+    return new Misconfigured({ detail: `${prefix}: it is not a Redis Cluster. Pass a url or a plain client`, outcome })
+  }
+  if (/not allowed in cluster mode/i.test(message)) {
+    return new Misconfigured({ detail: `${prefix}: ${clusterNode}`, outcome })
+  }
+  if (/invalid DB index|DB index is out of range/i.test(message)) {
+    const detail = `${prefix}: there is no database with that number (see the server's databases setting)`
+    return new Misconfigured({ detail, outcome })
+  }
+  // The command was sent before the answer to SUBSCRIBE, so the driver did not know yet that it was subscribed.
+  if (/allowed in this context/i.test(message)) return subscribed(sent)
+  return new Protocol({ detail: `${prefix} to a command of the lock protocol`, outcome: ofScript })
+}
+
+const ofTls = /^(CERT_|DEPTH_|ERR_TLS|ERR_SSL|ERR_OSSL|EPROTO|SELF_SIGNED|UNABLE_TO_|HOSTNAME_MISMATCH)/
+
+// If client and server disagree about TLS, Redis waits for more data or hangs up.
+const tlsHint = ". Does the port use TLS (rediss://), and does it require a client certificate?"
+
+const ofSocket = (code: string, endpoint: string, outcome: Outcome, isEncrypted?: boolean): BackendReason => {
+  if (ofTls.test(code)) {
+    return new Misconfigured({
+      detail: `no TLS connection to ${endpoint}: ${explained(code)}. Set ca, cert, key and servername in `
+        + "{ options: { tls } }",
+      outcome
+    })
+  }
+  if (/^ERR_(INVALID_|OUT_OF_RANGE|SOCKET_BAD_)/.test(code)) {
+    return new Misconfigured({ detail: `the connection options are invalid: ${code}`, outcome })
+  }
+  const needsTlsHint = isEncrypted !== undefined &&
+    (/^(ECONNRESET|EPIPE)$/.test(code) || (isEncrypted && code === "ETIMEDOUT"))
+  return new Unreachable({
+    detail: `no answer from ${endpoint}: ${explained(code)}${needsTlsHint ? tlsHint : ""}`,
+    outcome
+  })
+}
+
+/** The address that the client actually tried, if it is not the endpoint. */
+const addressOf = (error: object, endpoint: string): string =>
+  "address" in error && "port" in error && !new RegExp(`:${Number(error.port)}( |$)`).test(endpoint)
+    ? ` at ${error.address}:${error.port}`
+    : ""
+
+const subscribed = (sent: Sent) =>
+  new Misconfigured({
+    detail: "the client is in subscriber or monitor mode and takes no commands. Pass one that does nothing else, or "
+      + "{ client: client.duplicate() }",
+    outcome: sent === "again" ? undefined : "none"
+  })
+
+const ofDriver = (name: string, message: string, endpoint: string, sent: Sent): BackendReason => {
+  const outcome = sent === "never" ? "none" : undefined
+  if (/command timed out/i.test(message)) {
+    return new TimedOut({
+      after: Duration.zero,
+      detail: `${endpoint} did not answer within the client's commandTimeout; the outcome is unknown`
+    })
+  }
+  // After TRYAGAIN or a closed connection, ioredis asks any node, and is sent back.
+  if (/^Too many .* error: \S+: MOVED /.test(message)) {
+    const detail = `${endpoint} kept redirecting the request: ${slotMoves}, or its master is down. ${checkCluster}`
+    return new Unreachable({ detail, outcome })
+  }
+  if (/subscriber mode|monitoring mode/i.test(message)) return subscribed(sent)
+  if (/sentinel/i.test(message)) {
+    const detail = "no Sentinel could name the master. Check the Sentinels' addresses and the master's name"
+    return new Unreachable({ detail, outcome })
+  }
+  // The driver has no offline queue and did not write the command.
+  if (/enableOfflineQueue/.test(message)) return closed(endpoint, sent === "again" ? sent : "never")
+  if (/closed|disconnects|max ?retries|abort|ClusterAllFailed|slots cache/i.test(`${name} ${message}`)) {
+    return closed(endpoint, sent)
+  }
+  if (name === "ParserError" || /^(Protocol error, got|Unknown RESP type)/.test(message)) {
+    const detail = `the server at ${endpoint} does not speak the Redis protocol. For TLS, start the url with rediss://`
+    return new Unreachable({ detail, outcome })
+  }
+  return new Unreachable({ detail: `no answer from ${endpoint}: ${name === "" ? "the client failed" : name}`, outcome })
+}
+
+const messageOf = (error: unknown): string =>
+  typeof error === "object" && error !== null && "message" in error && typeof error.message === "string"
+    ? error.message
+    : ""
+
+const nameOf = (error: unknown): string => error instanceof Error ? error.name : ""

@@ -1,0 +1,303 @@
+/**
+ * `RedisClient` on ioredis.
+ *
+ * Our own client never sends a command late. It has no offline queue, and when a connection closes, commands in flight
+ * fail at once instead of being resent (`maxRetriesPerRequest: 0`). The user's client is never changed or closed.
+ */
+import * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Scope from "effect/Scope"
+import type { Cluster, Redis } from "ioredis"
+import { type BackendReason, Misconfigured } from "../../LockError.ts"
+import { Deadlines } from "../support/deadlines.ts"
+import { maxSilence, type RedisClient, type RedisScript } from "./client.ts"
+import { Command, type Sender } from "./command.ts"
+import { CommandConnection, type ConnectionUser } from "./commandConnection.ts"
+import {
+  type Connection,
+  endpointOf,
+  hazardsOf,
+  isCluster,
+  isEncrypted,
+  optionsOf,
+  sendsAgain
+} from "./connectionOptions.ts"
+import { make } from "./driver.ts"
+import { closed, inTransaction, isNoScript, reasonOf } from "./errors.ts"
+import { blockedBy, LockLocation, write } from "./location.ts"
+import { Subscriber } from "./subscriber.ts"
+import { socketOf } from "./undocumented.ts"
+
+/**
+ * Connects at the first command, so only invalid options fail here. `name` is what `CLIENT LIST` shows for our own
+ * connections, and `makeDriver` makes their client.
+ */
+export const connect = (
+  connection: Connection,
+  name: string,
+  makeDriver: typeof make = make
+): Effect.Effect<RedisClient, Misconfigured, Scope.Scope> =>
+  Effect.gen(function*() {
+    const clock = yield* Clock.Clock
+    const scope = yield* Effect.scope
+    if ("client" in connection) {
+      const { client } = connection
+      yield* hazardsOf(client)
+      return yield* open(client, new LockLocation(client), undefined, clock, scope)
+    }
+    const options = yield* optionsOf(connection)
+    // `commandConnection.ts` selects the database. A server that rejects a client says why and hangs up. Another write
+    // before we read that answer would lose it.
+    const made = makeDriver({ ...options, db: 0 })
+    const driver = yield* Effect.acquireRelease(made, (driver) => Effect.sync(() => driver.disconnect()))
+    return yield* open(driver, new LockLocation(driver, options.db), named(connection) ?? name, clock, scope)
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** The most commands that go out in one write. */
+const batch = 32
+
+const named = (connection: Connection): string | undefined =>
+  "options" in connection ? connection.options.connectionName : undefined
+
+const open = (
+  driver: Redis | Cluster,
+  location: LockLocation,
+  name: string | undefined,
+  clock: Clock.Clock,
+  scope: Scope.Scope
+) =>
+  Effect.gen(function*() {
+    const client = new IoredisClient(driver, location, name, new Deadlines(clock))
+    yield* Scope.addFinalizer(scope, Effect.sync(() => client.detach()))
+    return client
+  })
+
+class IoredisClient implements RedisClient, ConnectionUser, Sender {
+  hasWorked = false
+  readonly isEncrypted: boolean
+  readonly kind: "standalone" | "cluster"
+  readonly keyPrefix: string
+  private readonly driver: Redis | Cluster
+  /** The name of its connections, if they are ours. */
+  private readonly name: string | undefined
+  private readonly deadlines: Deadlines<Command>
+  private readonly waiting = new Set<Command>()
+  private subscriber: Subscriber | undefined
+  private readonly connection: CommandConnection
+  private readonly location: LockLocation
+  /** How many commands were sent in this turn of the event loop. */
+  private gathered = 0
+  private detached = false
+  // Since when a request has been open with no answer of any kind.
+  private silentSince: number | undefined
+
+  /** `name` is `undefined` where the driver is the user's. */
+  constructor(
+    driver: Redis | Cluster,
+    location: LockLocation,
+    name: string | undefined,
+    deadlines: Deadlines<Command>
+  ) {
+    this.driver = driver
+    this.name = name
+    this.deadlines = deadlines
+    this.kind = isCluster(driver) ? "cluster" : "standalone"
+    this.isEncrypted = isEncrypted(driver)
+    this.location = location
+    this.keyPrefix = location.keyPrefix
+    this.connection = new CommandConnection(driver, name, location, this)
+  }
+
+  get endpoint(): string {
+    return endpointOf(this.driver)
+  }
+
+  // A misdirected connection counts as ready, so that commands fail at once with the reason.
+  isReady(): boolean {
+    return this.connection.isUp || this.connection.isMisdirected
+  }
+
+  connections(): number {
+    return this.connection.made
+  }
+
+  // Our own client never sends anything twice.
+  resends(): number {
+    return this.name === undefined ? this.connection.lost : 0
+  }
+
+  run(
+    script: RedisScript,
+    keys: ReadonlyArray<string>,
+    args: ReadonlyArray<string>,
+    timeout: Duration.Duration,
+    isLast?: boolean
+  ) {
+    return this.send(
+      timeout,
+      (known) =>
+        known
+          ? write(this.driver, "evalsha", [script.sha1, keys.length, ...keys, ...args])
+          : write(this.driver, "eval", [script.source, keys.length, ...keys, ...args]),
+      isLast
+    )
+  }
+
+  command(name: string, args: ReadonlyArray<string>, timeout: Duration.Duration) {
+    return this.send(timeout, () => write(this.driver, name, args))
+  }
+
+  subscribe(channel: string, onMessage: (message: string) => void, onReconnect: () => void) {
+    return Effect.suspend(() => {
+      this.subscriber ??= new Subscriber(this.driver, this.endpoint, this.name)
+      return this.subscriber.subscribe(channel, onMessage, onReconnect)
+    })
+  }
+
+  resubscribe(again: boolean): void {
+    this.subscriber?.renew(again)
+  }
+
+  get subscriptionError(): string | undefined {
+    return this.subscriber?.problem
+  }
+
+  masters(): ReadonlyArray<Pick<RedisClient, "command" | "keyPrefix">> {
+    if (!isCluster(this.driver)) return [this]
+    return this.driver.nodes("master").map((node) => ({
+      keyPrefix: this.keyPrefix,
+      command: (name, args, timeout) => this.send(timeout, () => write(node, name, args))
+    }))
+  }
+
+  /** Stops listening, and closes the subscriber connection. It does not close the driver. */
+  detach(): void {
+    this.detached = true
+    this.connection.detach()
+    this.subscriber?.close()
+    // This includes commands that the user's client still has in flight.
+    for (const command of this.deadlines.stop()) {
+      command.fail(closed(this.endpoint, command.sentAfter === undefined ? "never" : "once"))
+    }
+  }
+
+  private send(
+    timeout: Duration.Duration,
+    write: Command["write"],
+    isLast = false
+  ): Effect.Effect<unknown, BackendReason> {
+    return Effect.callback<unknown, BackendReason>((resume) => {
+      const command = new Command(this, write, isLast, timeout, this.deadlines.now(), resume)
+      this.deadlines.add(command)
+      this.start(command)
+      return Effect.sync(() => command.abandon())
+    })
+  }
+
+  private start(command: Command): void {
+    if (this.detached) return command.fail(closed(this.endpoint, "never"))
+    if (this.connection.isUp) return this.transmit(command, true)
+    // The user's client queues it behind the commands that it will resend.
+    if (command.isLast && this.name === undefined && sendsAgain(this.driver)) {
+      return this.transmit(command, true)
+    }
+    this.waiting.add(command)
+    this.silentSince ??= command.startedAt
+    const reason = this.connection.request()
+    if (reason !== undefined) command.fail(reason)
+  }
+
+  private transmit(command: Command, known: boolean): void {
+    const resends = this.resends()
+    // Other code can't change our own client.
+    const detail = this.name === undefined ? this.location.problem : undefined
+    if (detail !== undefined) {
+      const outcome = (command.sentAfter ?? resends) === resends ? "none" : undefined
+      return command.fail(new Misconfigured({ detail, outcome }))
+    }
+    this.silentSince ??= command.startedAt
+    command.sentAfter ??= resends
+    const { nodeFailure } = this.connection
+    this.gather()
+    command.write(known).then(
+      (answer) => {
+        this.silentSince = undefined
+        if (answer === "QUEUED") return command.fail(inTransaction())
+        command.succeed(answer)
+      },
+      (error) => {
+        this.silentSince = undefined
+        if (known && isNoScript(error)) {
+          if (!command.isOver) this.transmit(command, false)
+          return
+        }
+        const sent = command.sentAfter === this.resends() ? "once" : "again"
+        const reason = reasonOf(error, this.endpoint, sent)
+        // A node that failed meanwhile is the likely cause of a closed connection.
+        const node = reason._tag === "Unreachable" ? this.connection.nodeFailure : undefined
+        command.fail(node === undefined || node === nodeFailure ? reason : reasonOf(node.error, node.endpoint, sent))
+      }
+    )
+  }
+
+  // The first command of an event loop turn is sent at once. Later ones go out in batches, because a system call costs
+  // more than a command. One big batch would make client and server take turns instead of working in parallel. Only our
+  // own connection is batched: other code may write to the user's, and may depend on its order.
+  private gather(): void {
+    const stream = this.name === undefined ? undefined : socketOf(this.driver as Redis)
+    if (stream === undefined) return
+    const before = this.gathered++
+    if (before === 0) {
+      process.nextTick(() => {
+        const { gathered } = this
+        this.gathered = 0
+        if (gathered > 1) stream.uncork()
+      })
+    } else if (before % batch === 1) {
+      if (before > 1) stream.uncork()
+      stream.cork()
+    }
+  }
+
+  /**
+   * A caller stopped waiting without an answer. A network that drops all packets does not close the connection, so our
+   * own client replaces one that has been silent for a while.
+   */
+  onSilence({ deadline, startedAt }: Command): void {
+    const now = this.deadlines.now()
+    // In a cluster, the other nodes go on answering.
+    if (now >= Math.min(deadline, startedAt + maxSilence)) this.connection.lookForFailover()
+    if (this.silentSince !== undefined && now - this.silentSince >= maxSilence) this.connection.drop()
+  }
+
+  blockedBy(): string | undefined {
+    return this.name === undefined ? blockedBy(this.driver) : undefined
+  }
+
+  leave(command: Command): void {
+    this.waiting.delete(command)
+    this.deadlines.delete(command)
+  }
+
+  isWaiting(): boolean {
+    return this.waiting.size > 0
+  }
+
+  onUp(): void {
+    this.silentSince = undefined
+    const waiting = [...this.waiting]
+    this.waiting.clear()
+    for (const command of waiting) this.transmit(command, true)
+    this.subscriber?.notifyAll()
+  }
+
+  onDown(reason: BackendReason | undefined): void {
+    this.silentSince = undefined
+    if (reason !== undefined) { for (const command of [...this.waiting]) command.fail(reason) }
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * Builds and parses the names of a lock's keys in Redis.
+ *
+ * `lock:<namespace>:{<key>}` is the record. The suffixes `:f`, `:q` and `:d:<owner id>` name its fencing token, queue
+ * and tombstones. `:q:<owner id>` is a waiter's confirmation, `:s:…` are parts, and `:r` is the reservation on a
+ * Cluster. The braces make Redis Cluster put them all in one slot. Escaping ensures that no two (namespace, key) pairs
+ * share a name, and that a namespace is a prefix that an ACL rule can name.
+ */
+
+import type { HeldName } from "../../LockBackend.ts"
+
+/** The keys of one lock. */
+export interface LockKeys {
+  /** The holder; expires with the lease. */
+  readonly record: string
+  /** The last fencing token; outlives the record. */
+  readonly fence: string
+  /** The waiters: a sorted set, in order of arrival. */
+  readonly queue: string
+}
+
+/** The names of the keys and channels of one namespace. */
+export interface Names {
+  readonly keysOf: (key: string) => LockKeys
+  /** Marks the owner id as dead. */
+  readonly tombstone: (key: string, owner: string) => string
+  /** What the channels of this namespace start with. */
+  readonly channels: string
+  /** The SCAN pattern for the records of keys that start with `keyPrefix`. */
+  readonly pattern: (keyPrefix: string) => string
+  /** The lock key for a record's name on the server; `undefined` if it is not in this namespace. */
+  readonly keyOf: (record: string) => string | undefined
+}
+
+/** The names of a namespace. The client puts `clientPrefix` before every key, but not before channels and patterns. */
+export const make = (namespace: string, clientPrefix: string): Names => {
+  const space = `lock:${escape(namespace)}:`
+  const recordOf = (key: string) => `${space}{${escape(key)}}`
+  return {
+    keysOf: (key) => {
+      const record = recordOf(key)
+      return { record, fence: `${record}:f`, queue: `${record}:q` }
+    },
+    tombstone: (key, owner) => tombstoneOf(recordOf(key), owner),
+    channels: `${clientPrefix}${space}i:`,
+    pattern: (keyPrefix) => `${literal(`${clientPrefix}${space}{${escape(keyPrefix)}`)}*}`,
+    keyOf: (record) => {
+      const start = `${clientPrefix}${space}{`
+      if (!record.startsWith(start) || !record.endsWith("}")) return undefined
+      const escaped = record.slice(start.length, -1)
+      const key = unescape(escaped)
+      return key !== "" && escape(key) === escaped ? key : undefined
+    }
+  }
+}
+
+/** The SCAN pattern for the records of all namespaces. */
+export const patternOfAll = (clientPrefix: string): string => `${literal(`${clientPrefix}lock:`)}*:{*}`
+
+/** The namespace and key of a record's name; `undefined` if it is not a record. */
+export const nameOf = (clientPrefix: string, record: string): HeldName | undefined => {
+  const [, namespace, key] = /^lock:([^:{}]*):\{([^:{}]+)\}$/.exec(record.slice(clientPrefix.length)) ?? []
+  return namespace === undefined || key === undefined
+    ? undefined
+    : { namespace: unescape(namespace), key: unescape(key) }
+}
+
+/** The key that marks an owner id as dead for this lock. */
+export const tombstoneOf = (record: string, owner: string): string => `${record}:d:${owner}`
+
+/** The key that reserves room for a waiter on a Cluster. */
+export const reservationOf = (record: string): string => `${record}:r`
+
+/** The set of the parts that began with the token `since`. A part's own key adds `:<owner id>`. */
+export const setOf = (record: string, since: string): string => `${record}:s:${since}`
+
+/** Escapes an owner id for records, queue members and messages, whose fields are separated by `|`. */
+export const escapeOwner = (ownerId: string): string =>
+  ownerId.includes("|") || ownerId.includes("%") ? ownerId.replace(/[%|]/g, escapeCharacter) : ownerId
+
+/** The inverse of `escapeOwner`. */
+export const unescapeOwner = (owner: string): string => unescape(owner)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const special = /[%{}:]/
+const specials = /[%{}:]/g
+
+const escape = (text: string): string => special.test(text) ? text.replace(specials, escapeCharacter) : text
+
+const escapeCharacter = (character: string): string =>
+  `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`
+
+const unescape = (text: string): string =>
+  text.replace(/%([0-9A-F]{2})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+
+// Escapes the characters that SCAN would read as a pattern.
+const literal = (text: string): string => text.replace(/[*?[\]\\^-]/g, "\\$&")

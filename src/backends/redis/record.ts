@@ -1,0 +1,50 @@
+/**
+ * Parses a lock's record into a `Holder`.
+ */
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { drainingIf, type Holder } from "../../Holder.ts"
+import { isPart, type Part } from "../../internal/contract/parts.ts"
+import { unescapeOwner } from "./keys.ts"
+import { integerOf } from "./scriptReply.ts"
+
+/** The holder in a record; `undefined` if the record is missing or malformed. `left` is the answer of PTTL. */
+export const holderOf = (record: unknown, left: unknown): Holder | undefined => {
+  if (typeof record !== "string") return undefined
+  const [, owner, fence, since, state, permits, limit, metadata] = format.exec(record) ?? []
+  if (owner === undefined || fence === undefined || since === undefined || metadata === undefined) return undefined
+  const millis = integerOf(left) ?? -1
+  const holder = drainingIf(state === "d", {
+    ownerId: unescapeOwner(owner),
+    since: DateTime.make(Math.floor(Number(since) / 1000)),
+    remaining: millis >= 0 ? Option.some(Duration.millis(millis)) : Option.none(),
+    fencingToken: Option.some(BigInt(fence)),
+    metadata: metadataOf(metadata)
+  })
+  if (permits === undefined) return holder
+  const part = { permits: Number(permits), limit: Number(limit) }
+  return isPart(part) ? { ...holder, part } : holder
+}
+
+/** The metadata in a record or a queue member. Others may write to the server. */
+export const metadataOf = (text: string): Holder["metadata"] =>
+  text === "{}" ? {} : Result.getOrElse(decodeMetadata(text), () => ({}))
+
+/** Whether a record says that parts of the lock are held. */
+export const isShared = (record: unknown): boolean => typeof record === "string" && sharedFormat.test(record)
+
+/** The metadata of a caller that wants a part, in the form that scripts and records use. */
+export const withPart = ({ limit, permits }: Part, metadata: string): string => `${permits} of ${limit} ${metadata}`
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const format = /^1\|([^|]*)\|(\d{1,19})\|(\d{1,19})\|([a-z])\|(?:(\d{1,7}) of (\d{1,7}) )?([^]*)$/
+
+const sharedFormat = /^1\|[^|]*\|\d+\|\d+\|s\|/
+
+const decodeMetadata = Schema.decodeUnknownResult(Schema.fromJsonString(Schema.Record(Schema.String, Schema.String)))

@@ -1,0 +1,75 @@
+/**
+ * SCAN, page by page. It ends whatever the server answers.
+ */
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { type BackendReason, Protocol } from "../../LockError.ts"
+import type { RedisClient } from "./client.ts"
+import { notUnderstood } from "./errors.ts"
+
+/** The limit on names and on pages for one scan. That many pages cover about 500 million keys, locks or not. */
+export const most = 1_000_000
+
+/**
+ * The matching names. A name that exists throughout the scan appears at least once. `endpoint` is for errors, and
+ * `timeout` is for one page.
+ *
+ * The server chooses the cursor, so a repeated cursor would loop forever. Redis never repeats one: it counts the cursor
+ * up with its bits reversed, even while a table grows or shrinks.
+ */
+export const scan = (
+  node: Pick<RedisClient, "command">,
+  { endpoint, pattern, timeout }: {
+    readonly endpoint: string
+    readonly pattern: string
+    readonly timeout: Duration.Duration
+  }
+): Stream.Stream<ReadonlyArray<string>, BackendReason> =>
+  Stream.paginate(start, (at) =>
+    Effect.flatMap(
+      node.command("SCAN", [at.cursor, "MATCH", pattern, "COUNT", pageSize], timeout),
+      (answer) => {
+        const page = pageOf(answer)
+        if (page === undefined) return notUnderstood({ endpoint })
+        const names = at.names + page.names.length
+        if (names > most) return refuse(`${endpoint} has more than ${most} locks: list them with a longer prefix`)
+        if (page.cursor === "0") return Effect.succeed([[page.names], Option.none<Position>()] as const)
+        const pages = at.pages + 1
+        if (page.cursor === at.cursor || page.cursor === at.landmark || pages > most) {
+          return refuse(`${endpoint} does not end a SCAN: its cursor repeats, or there are too many pages`)
+        }
+        // The distance between landmarks doubles each time, so every cycle eventually hits one.
+        const landmark = Number.isInteger(Math.log2(pages)) ? page.cursor : at.landmark
+        return Effect.succeed(
+          [[page.names], Option.some<Position>({ cursor: page.cursor, pages, names, landmark })] as const
+        )
+      }
+    ))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const pageSize = "500"
+
+interface Position {
+  readonly cursor: string
+  readonly pages: number
+  readonly names: number
+  /** An earlier cursor. */
+  readonly landmark: string
+}
+
+const start: Position = { cursor: "0", pages: 0, names: 0, landmark: "0" }
+
+const refuse = (detail: string): Effect.Effect<never, BackendReason> => Effect.fail(new Protocol({ detail }))
+
+const pageOf = (answer: unknown): { readonly cursor: string; readonly names: ReadonlyArray<string> } | undefined => {
+  if (!Array.isArray(answer)) return undefined
+  const [cursor, names] = answer
+  const isPage = typeof cursor === "string" && /^\d{1,20}$/.test(cursor) && Array.isArray(names)
+    && names.every((name) => typeof name === "string")
+  return isPage ? { cursor, names } : undefined
+}

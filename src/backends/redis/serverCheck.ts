@@ -1,0 +1,87 @@
+/**
+ * Checks that a server does not evict locks. It runs once for each connection, because a new connection may lead to
+ * another server.
+ */
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import { type BackendReason, Misconfigured, Unauthorized } from "../../LockError.ts"
+import type { RedisClient } from "./client.ts"
+
+/** The check of one backend. */
+export class ServerCheck {
+  private readonly client: RedisClient
+  private readonly acceptEviction: boolean
+  private checked = 0
+
+  constructor(client: RedisClient, acceptEviction: boolean) {
+    this.client = client
+    this.acceptEviction = acceptEviction
+  }
+
+  get isDone(): boolean {
+    return this.acceptEviction || (this.checked === this.client.connections() && this.client.isReady())
+  }
+
+  /**
+   * A master of a cluster that does not answer must not keep callers from the keys of the others. It is checked when the
+   * cluster's nodes change.
+   */
+  run(timeout: Duration.Duration): Effect.Effect<void, BackendReason> {
+    return Effect.suspend(() => {
+      const masters = this.client.masters()
+      const checks = (masters.length === 0 ? [this.client] : masters).map((node) => Effect.result(check(node, timeout)))
+      return Effect.flatMap(Effect.all(checks, { concurrency: "unbounded" }), (results) => {
+        const failures = results.flatMap((result) => Result.isFailure(result) ? [result.failure] : [])
+        const failure = failures.find(({ isRetryable }) => !isRetryable) ??
+          (failures.length === results.length ? failures[0] : undefined)
+        if (failure !== undefined) return Effect.fail(failure)
+        this.checked = this.client.connections()
+        return Effect.void
+      })
+    })
+  }
+}
+
+/** The eviction policy in this `INFO memory`, or `undefined` if the server does not evict. */
+export const evictingPolicy = (info: string): string | undefined => {
+  const limit = /^maxmemory:(\d+)/m.exec(info)?.[1]
+  const policy = /^maxmemory_policy:(\S+)/m.exec(info)?.[1]
+  return limit === undefined || limit === "0" || policy === undefined || policy === "noeviction" ? undefined : policy
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const check = (node: Pick<RedisClient, "command">, timeout: Duration.Duration): Effect.Effect<void, BackendReason> =>
+  Effect.flatMap(Effect.mapError(node.command("INFO", ["memory"], timeout), explained), (answer) => {
+    const policy = evictingPolicy(String(answer))
+    return policy === undefined
+      ? Effect.void
+      : Effect.fail(new Misconfigured({ detail: evicts(policy), outcome: "none" }))
+  })
+
+const evicts = (policy: string) =>
+  `the server may evict locks while they are held (maxmemory-policy ${policy}). Set maxmemory-policy noeviction, give `
+  + "locks a server of their own, or accept it with acceptEviction: true"
+
+// Explains a user without the right to INFO, or a server without the command.
+const explained = (reason: BackendReason): BackendReason => {
+  const { detail, outcome } = reason
+  const consequence = "so the layer can't check whether the server evicts locks"
+  if (!detail.includes("INFO") || reason.isRetryable) return reason
+  if (reason._tag === "Unauthorized") {
+    return new Unauthorized({
+      detail:
+        `the user may not run INFO, ${consequence}. Allow it (+info), or skip the check with acceptEviction: true`,
+      outcome
+    })
+  }
+  return reason._tag === "Misconfigured"
+    ? new Misconfigured({
+      detail: `the server has no INFO, ${consequence}. If it does not, skip the check with acceptEviction: true`,
+      outcome
+    })
+    : reason
+}

@@ -1,0 +1,80 @@
+/**
+ * A lock's status: what its script is sent, and what the answer means.
+ */
+import * as Effect from "effect/Effect"
+import { isPart, type Part, sumsOf, whole } from "../../internal/contract/parts.ts"
+import type { StatusReply, StatusRequest } from "../../LockBackend.ts"
+import type { BackendReason } from "../../LockError.ts"
+import { type Waiter, waiterOf } from "../../Status.ts"
+import { notUnderstood } from "./errors.ts"
+import { escapeOwner, reservationOf, unescapeOwner } from "./keys.ts"
+import { holdersOf, inspectRecord, type Locks, unlessMoving } from "./operations.ts"
+import { noChannels } from "./queueRights.ts"
+import { metadataOf } from "./record.ts"
+import { withRetry } from "./retry.ts"
+import { integerOf } from "./scriptReply.ts"
+import * as StatusScript from "./statusScript.ts"
+
+/** One request. While the lock's slot moves, a Cluster tells only the record. */
+export const status = (locks: Locks, request: StatusRequest): Effect.Effect<StatusReply, BackendReason> =>
+  unlessMoving(
+    locks.client,
+    request.budget,
+    (budget) => read(locks, { ...request, budget }),
+    (budget) => Effect.map(inspectRecord(locks, request.key, budget), (holders) => ({ holders }))
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// A Cluster has no queue, and a single server has no reservation.
+const read = (
+  { client, inbox, names, queues }: Locks,
+  { budget, key, ownerId = "" }: StatusRequest
+): Effect.Effect<StatusReply, BackendReason> =>
+  Effect.gen(function*() {
+    const { queue, record } = names.keysOf(key)
+    // Without the right to use queues this process's waiters poll, and so do all others of the same user.
+    const channels = inbox === undefined || queues.problem !== undefined ? noChannels : names.channels
+    const [keys, args] = [[record, queue, reservationOf(record)], [channels, escapeOwner(ownerId)]]
+    const answer = yield* withRetry(client, budget, (timeout) => client.run(StatusScript.status, keys, args, timeout))
+    if (!Array.isArray(answer) || answer.length !== 4) return yield* notUnderstood(client)
+    const [held, sums, places, reservation]: ReadonlyArray<unknown> = answer
+    return {
+      holders: yield* holdersOf(client, held),
+      sums: typeof sums === "string" ? sums.split(", ").flatMap((permits) => sumsOf({ permits })) : undefined,
+      ...queueOf(places),
+      reservation: reservedWaiter(reservation)
+    }
+  })
+
+const memberFormat = /^[^|]*\|\d+\|([^|]*)\|(?:(\d{1,7}) of (\d{1,7}) )?([^]*)$/
+
+const reservationFormat = /^([^|]*)\|\d+\|(\d{1,7})\|(\d{1,7})$/
+
+const queueOf = (answer: unknown): Pick<StatusReply, "waiters" | "waiting"> => {
+  const [time, length, ...places]: ReadonlyArray<unknown> = Array.isArray(answer) ? answer : []
+  const [now, count] = [integerOf(time), integerOf(length)]
+  if (now === undefined || count === undefined) return {}
+  const waiters = places.flatMap((member, at): ReadonlyArray<Waiter> => {
+    const fields = at % 2 === 0 && typeof member === "string" ? memberFormat.exec(member) : null
+    if (fields === null) return []
+    const [, owner = "", permits, limit, metadata = ""] = fields
+    const arrival = integerOf(places[at + 1])
+    const part = permits === undefined ? whole : partOf(permits, limit)
+    const since = arrival === undefined ? undefined : arrival / 1000
+    return [waiterOf({ ownerId: unescapeOwner(owner), part, since, metadata: metadataOf(metadata) }, now / 1000)]
+  })
+  return { waiters, waiting: count < 0 ? undefined : count }
+}
+
+const reservedWaiter = (value: unknown): Waiter | undefined => {
+  const [, owner, permits, limit] = (typeof value === "string" ? reservationFormat.exec(value) : null) ?? []
+  return owner === undefined ? undefined : waiterOf({ ownerId: unescapeOwner(owner), part: partOf(permits, limit) }, 0)
+}
+
+const partOf = (permits: string | undefined, limit: string | undefined): Part | undefined => {
+  const part = { permits: Number(permits), limit: Number(limit) }
+  return isPart(part) ? part : undefined
+}

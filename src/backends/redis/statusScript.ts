@@ -1,0 +1,98 @@
+/**
+ * The script that reads a lock's holders and waiters. It writes nothing, so it leaves out the expired parts and the dead
+ * waiters that no other script has removed yet. The forms are those of `partScripts.ts` and `placeScripts.ts`.
+ */
+import { mostInspected } from "../../internal/contract/parts.ts"
+import { mostWaiters } from "../../Status.ts"
+import { type RedisScript, script } from "./client.ts"
+import { lapsingMark, silentFor } from "./placeScripts.ts"
+import { listeners } from "./scripts.ts"
+
+/** How many places, and how many expired parts, the script looks at. It blocks the server meanwhile. */
+export const mostCounted = 10_000
+
+const pageSize = 500
+
+/**
+ * KEYS: 1 record, 2 queue, 3 reservation. On a Cluster the queue never exists, so Redis refuses the script while the
+ * slot moves. ARGV: channels (empty: there is no queue), an owner to list wherever its place is (empty: none).
+ *
+ * Replies `{holders, sums, queue, reservation}`:
+ *
+ * - `holders`: as `inspectParts` does.
+ * - `sums`: "3 of 5, 1 of 10", without the expired parts. False unless `holders` is cut off and they could be counted.
+ * - `queue`: `{now, count, member, arrival, member, arrival, …}`, with times in microseconds. `count` is -1 if the queue
+ *   is too long. False if the user may not read the queue.
+ * - `reservation`: its value, or false.
+ */
+export const status: RedisScript = script(`
+local channels, asker = ARGV[1], ARGV[2]
+local function micros()
+  local time = redis.call("TIME")
+  return time[1] * 1000000 + time[2]
+end
+-- Calls \`visit\` with each member and its score until that answers true. Answers false if there are too many.
+local function walk(set, visit)
+  for from = 0, ${mostCounted - 1}, ${pageSize} do
+    local page = redis.call("ZRANGE", set, from, from + ${pageSize - 1}, "WITHSCORES")
+    for at = 1, #page, 2 do
+      if visit(page[at], tonumber(page[at + 1])) then return true end
+    end
+    if #page < ${2 * pageSize} then return true end
+  end
+  return not redis.call("ZRANGE", set, ${mostCounted}, ${mostCounted})[1]
+end
+local record = redis.call("GET", KEYS[1])
+local holders, sums = {record, redis.call("PTTL", KEYS[1])}, false
+local since, summary = string.match(record or "", "^1|[^|]*|%d+|(%d+)|s|(.*)$")
+local set = since and KEYS[1] .. ":s:" .. since
+local members = set and redis.call("ZRANGE", set, "-${mostInspected}", "-1") or {}
+if members[1] then
+  holders = {}
+  for index, member in ipairs(members) do
+    local key = set .. ":" .. (string.match(member, "^%d+|%d+|(.*)$") or "")
+    holders[2 * index - 1], holders[2 * index] = redis.call("GET", key), redis.call("PTTL", key)
+  end
+end
+if #members == ${mostInspected} then
+  local now, ended, out = math.floor(micros() / 1000), {}, {}
+  local isCounted = walk(set, function(member, ends)
+    if ends >= now then return true end
+    local permits, limit = string.match(member, "^(%d+)|(%d+)|")
+    if limit then ended[limit] = (ended[limit] or 0) + permits end
+  end)
+  for permits, limit in string.gmatch(summary, "(%d+) of (%d+)") do
+    local left = permits - (ended[limit] or 0)
+    if left > 0 then out[#out + 1] = string.format("%d of %s", left, limit) end
+  end
+  sums = isCounted and table.concat(out, ", ")
+end
+local function hasLapsed(owner, arrival, now)
+  local state, at = string.match(redis.call("GET", KEYS[2] .. ":" .. owner) or "", "^([cd])(%d+)$")
+  if not state or (tonumber(at) < arrival and arrival <= now) then state, at = nil, arrival end
+  return now - at >= (state == "d" and ${silentFor} or ${2 * silentFor})
+end
+local function readQueue()
+  local now, count, listens = micros(), 0, {}
+  local found = {string.format("%.0f", now), 0}
+  local isCounted = walk(KEYS[2], function(member, arrival)
+    local inbox, owner = string.match(member, "^([^|]*)|%d+|([^|]*)|")
+    if not inbox then return end
+    if listens[inbox] == nil then listens[inbox] = ${listeners("inbox")} > 0 end
+    if not listens[inbox] then return end
+    if string.sub(inbox, -1) == "${lapsingMark}" and hasLapsed(owner, math.floor(arrival / 1000), math.floor(now / 1000)) then
+      return
+    end
+    count = count + 1
+    if count <= ${mostWaiters} or owner == asker then
+      found[#found + 1] = member
+      found[#found + 1] = string.format("%.0f", arrival)
+    end
+  end)
+  found[2] = isCounted and count or -1
+  return found
+end
+local mayRead, queue = false, false
+if channels ~= "" then mayRead, queue = pcall(readQueue) end
+return {holders, sums, mayRead and queue, redis.call("GET", KEYS[3])}
+`)

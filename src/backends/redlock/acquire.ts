@@ -1,0 +1,262 @@
+/**
+ * Acquires a lock on a majority of nodes, with a fencing token that each of them has accepted.
+ *
+ * The client proposes the token, based on the nodes' clocks. A node accepts it only if it is larger than every token
+ * that the node has seen. Any later holder's majority shares a node with this one, so its token is larger whatever the
+ * clocks do. Clocks only decide how often a second round is needed.
+ *
+ * A counter on each node, taking the largest of a majority, would not work. Counters drift apart: a holder with 101, 2,
+ * 2 would get 101, and the next majority could get 3.
+ */
+import type * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import { rounded } from "../../Holder.ts"
+import * as Lease from "../../Lease.ts"
+import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
+import { type BackendReason, TimedOut } from "../../LockError.ts"
+import { unapplied, unsent } from "../support/errorOutcome.ts"
+import { askAll, inBackground, type Vote } from "./askAllNodes.ts"
+import { Claim } from "./claim.ts"
+import { decide, type Verdict } from "./countVotes.ts"
+import { failuresOf } from "./errors.ts"
+import { holderOf, leadingOwner } from "./holder.ts"
+import type { Take, TakeReply } from "./node.ts"
+import type { NodeState } from "./nodeState.ts"
+import * as Quorum from "./quorum.ts"
+import { release } from "./renewAndRelease.ts"
+import { withRetry } from "./retry.ts"
+
+/** One try. */
+export const tryAcquire = (
+  quorum: Quorum.Quorum,
+  request: AcquireRequest
+): Effect.Effect<Acquired | Held, BackendReason> =>
+  Effect.clockWith((clock) => {
+    const invalid = Quorum.checkTtl(quorum, Duration.toMillis(request.ttl))
+    if (invalid !== undefined) return Effect.fail(unapplied(invalid))
+    // A caller that waits asks again anyway.
+    if (request.willWait) return new Try(quorum, request, clock).run
+    const ask = (budget: Duration.Duration) => Effect.suspend(() => new Try(quorum, { ...request, budget }, clock).run)
+    return withRetry(
+      quorum,
+      request.budget,
+      clock,
+      (budget, before) =>
+        before === undefined || before.outcome === "none" ? ask(budget) : Effect.tap(ask(budget), (reply) => {
+          // The first try's requests may still arrive, and the core sends no release after a refusal.
+          const last = { ...request, budget, handle: Option.none<string>(), unanswered: true }
+          return reply._tag === "Held" ? release(quorum, last) : Effect.void
+        })
+    )
+  })
+
+// The first round may only learn the time, and the second may meet a node that knows a larger token.
+const mostRounds = 3
+
+/** One try in flight. */
+class Try {
+  private readonly quorum: Quorum.Quorum
+  private readonly request: AcquireRequest
+  private readonly clock: Clock.Clock
+  private readonly claim: Claim
+  private readonly attempt: number
+  private readonly startedAt: Lease.Stamp
+  private readonly ttl: number
+  private readonly timeout: number
+  private votes: ReadonlyArray<Vote<TakeReply>> = []
+
+  constructor(quorum: Quorum.Quorum, request: AcquireRequest, clock: Clock.Clock) {
+    const { key, metadata, ownerId } = request
+    this.quorum = quorum
+    this.request = request
+    this.clock = clock
+    this.claim = quorum.claims.get(ownerId) ?? new Claim(key, ownerId)
+    quorum.claims.set(ownerId, this.claim)
+    this.claim.metadata = metadata
+    this.attempt = this.claim.attempt
+    this.startedAt = Lease.stamp(clock)
+    this.ttl = Duration.toMillis(request.ttl)
+    this.timeout = Quorum.timeoutOf(quorum, this.ttl, request.budget)
+  }
+
+  get run(): Effect.Effect<Acquired | Held, BackendReason> {
+    return Effect.onInterrupt(
+      Effect.flatMap(this.round(1, this.proposal()), (verdict) => this.conclude(verdict)),
+      () => this.cleanUp("nobody waits")
+    )
+  }
+
+  // ---------------------------------------------------------------------------
+  // rounds
+  // ---------------------------------------------------------------------------
+
+  private round(number: number, fence: number): Effect.Effect<Exclude<Verdict, { _tag: "Again" }>> {
+    const { attempt, claim, quorum, timeout } = this
+    const take: Take = {
+      key: claim.key,
+      ownerId: claim.ownerId,
+      attempt,
+      fence,
+      ttl: Quorum.onNodes(quorum.settings, this.ttl),
+      metadata: this.request.metadata,
+      mode: number === 1 ? "propose" : "raise"
+    }
+    const sentOver: Array<number | undefined> = []
+    const begin = (member: NodeState) => () => {
+      if (claim.isOver || claim.attempt !== attempt) return false
+      sentOver[member.index] = claim.send(member)
+      return true
+    }
+    const question = {
+      members: quorum.members,
+      ask: (member: NodeState) => {
+        const unready = member.unreadyToVote(this.clock)
+        return unready ?? member.vote(take, Quorum.listenFor(timeout), begin(member), this.clock)
+      },
+      onEnd: (member: NodeState, exit: Exit.Exit<TakeReply, BackendReason>) => {
+        const connection = sentOver[member.index]
+        if (connection !== undefined) claim.end(member, connection, exit)
+      },
+      timeout,
+      decide: (votes: ReadonlyArray<Vote<TakeReply>>, waiting: number) => {
+        this.votes = votes
+        return decide(quorum, votes, waiting)
+      }
+    }
+    return Effect.flatMap(askAll(quorum, question), (verdict) => {
+      if (verdict._tag !== "Again") return Effect.succeed(verdict)
+      const { failure, fence } = verdict
+      if (number < mostRounds) return this.round(number + 1, Math.max(fence, this.proposal()))
+      // Unless we are too slow or clocks differ too much, other callers are getting tokens faster than we can propose one.
+      return Effect.succeed(
+        failure === undefined ? { _tag: "Held", records: [], open: 0 } : { _tag: "Failed", reason: failure }
+      )
+    })
+  }
+
+  // The median of the nodes' clocks, so that no single clock decides. Proposing 0 only asks for the time.
+  private proposal(): number {
+    const now = Lease.stamp(this.clock).monotonic
+    const clocks: Array<number> = []
+    for (const member of this.quorum.members) {
+      const clock = member.clockAt(now)
+      if (clock !== undefined) clocks.push(clock)
+    }
+    clocks.sort((a, b) => a - b)
+    return clocks[Math.floor((clocks.length - 1) / 2)] ?? 0
+  }
+
+  // ---------------------------------------------------------------------------
+  // the outcome
+  // ---------------------------------------------------------------------------
+
+  private conclude(
+    verdict: Exclude<Verdict, { _tag: "Again" }>
+  ): Effect.Effect<Acquired | Held, BackendReason> {
+    const { claim, request } = this
+    if (verdict._tag === "Failed") return Effect.andThen(this.cleanUp("unknown"), this.failure(verdict.reason))
+    if (verdict._tag === "Held") return Effect.as(this.cleanUp("held"), this.held(verdict))
+    const elapsed = Lease.elapsedForTrust(this.startedAt, Lease.stamp(this.clock))
+    // Another call with this owner id may have given up meanwhile, and released this grant too.
+    if (claim.isOver || claim.attempt !== this.attempt || elapsed > this.ttl / 2) {
+      return Effect.andThen(this.cleanUp("unknown"), Effect.fail(tooSlow(elapsed)))
+    }
+    claim.fence = verdict.fence
+    return Effect.succeed({
+      _tag: "Acquired",
+      fencingToken: Option.some(BigInt(verdict.fence)),
+      handle: String(verdict.fence),
+      grantedTtl: request.ttl,
+      degraded: this.degraded
+    })
+  }
+
+  // If no node can have heard of the owner id, there is nothing to release.
+  private failure(reason: BackendReason): Effect.Effect<never, BackendReason> {
+    return Effect.suspend(() => {
+      const { claim, quorum } = this
+      if (!claim.isNowhere) return Effect.fail(reason)
+      quorum.claims.delete(claim.ownerId)
+      return Effect.fail(unsent(reason))
+    })
+  }
+
+  // A healthy node whose answer we simply did not wait for is not worth a warning.
+  private get degraded(): string | undefined {
+    const { members } = this.quorum
+    const missing = failuresOf(members, this.votes, (member) => member.isSuspect)
+    if (missing.length === 0) return undefined
+    const each = missing.map(({ reason }) => reason.detail).join("; ")
+    return `${missing.length} of ${members.length} nodes did not take part: ${each}`
+  }
+
+  private held({ open, records }: Extract<Verdict, { _tag: "Held" }>): Held {
+    const { majority } = this.quorum
+    const top = leadingOwner(records)
+    // When enough records will have expired to free a majority.
+    const free = records.map(({ remaining }) => remaining).sort((a, b) => a - b)[majority - open - 1]
+    return {
+      _tag: "Held",
+      holders: top === undefined ? [] : [holderOf(top, majority)],
+      retryAfter: free === undefined ? Option.none() : Option.some(Duration.millis(Math.max(free, 0)))
+    }
+  }
+
+  /**
+   * Frees what the try has placed, also on nodes that did not answer, so that a late request is dead. It waits for the
+   * nodes that granted the lock, so that nothing is left there when the caller gets its refusal.
+   *
+   * If the owner id already has a grant, it changes nothing, unless others hold the lock by now.
+   */
+  private cleanUp(why: "held" | "unknown" | "nobody waits"): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      const { attempt, claim, quorum, request } = this
+      // The core later sends a release for a waiter, but not for other callers.
+      if (why === "held" && (!request.willWait || this.isDead)) quorum.claims.delete(claim.ownerId)
+      if (claim.attempt !== attempt || (claim.fence !== undefined && why !== "held")) return Effect.void
+      claim.attempt++
+      claim.fence = undefined
+      const granted = (member: NodeState) => {
+        const vote = this.votes[member.index]
+        return vote?._tag === "Answered" && vote.reply._tag === "Ok" && !member.isSuspect
+      }
+      const placed = quorum.members.filter((member) => claim.mayBeOn(member) && !this.hasRefused(member))
+      const release = (member: NodeState) =>
+        member.unready ?? member.node.release(claim.releaseOf(member, attempt), Quorum.listenFor(this.timeout))
+      const others = placed.filter((member) => !granted(member) && member.unready === undefined)
+      const sent = Effect.forEach(
+        others,
+        (member) => inBackground(quorum.stragglers, Effect.suspend(() => release(member))),
+        { discard: true }
+      )
+      return Effect.andThen(
+        sent,
+        askAll(quorum, {
+          members: placed.filter(granted),
+          ask: release,
+          timeout: this.timeout,
+          decide: (_, waiting) => waiting === 0 || why === "nobody waits" ? true : undefined
+        })
+      )
+    })
+  }
+
+  // A node that has answered, and holds nothing of ours.
+  private hasRefused(member: NodeState): boolean {
+    const vote = this.votes[member.index]
+    return vote?._tag === "Answered" && (vote.reply._tag === "Held" || vote.reply._tag === "Dead")
+  }
+
+  private get isDead(): boolean {
+    return this.votes.some((vote) => vote._tag === "Answered" && vote.reply._tag === "Dead")
+  }
+}
+
+const tooSlow = (elapsed: number): BackendReason => {
+  const after = Duration.millis(Math.ceil(elapsed))
+  const detail = `the nodes took ${rounded(after)}: less than half of the lease would be left`
+  return new TimedOut({ detail, after })
+}

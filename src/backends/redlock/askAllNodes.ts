@@ -1,0 +1,208 @@
+/**
+ * Asks all nodes at once, and decides as soon as the answers allow, or at the timeout.
+ *
+ * Unanswered requests keep running. They may still take effect, and a late answer still shows that the node is alive.
+ */
+import * as Cause from "effect/Cause"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { rounded } from "../../Holder.ts"
+import { type BackendReason, Protocol, TimedOut } from "../../LockError.ts"
+import type { Deadlines, Timed } from "../support/deadlines.ts"
+import type { NodeState } from "./nodeState.ts"
+
+/** One node's answer so far. */
+export type Vote<A> =
+  | { readonly _tag: "Pending" }
+  | { readonly _tag: "Answered"; readonly reply: A }
+  | { readonly _tag: "Failed"; readonly reason: BackendReason }
+
+/**
+ * One question to all nodes.
+ *
+ * - `ask`: the request to one node, started at once in its own fiber. If it returns a reason, nothing is sent and the
+ *   node counts as failed.
+ * - `onEnd`: called when the request to a node has ended, in time or not.
+ * - `timeout`: milliseconds until the decision.
+ * - `decide`: called after each answer, with all votes and the number of answers that may still come in time. When that
+ *   is 0, it must decide.
+ */
+export interface Question<A, D> {
+  readonly members: ReadonlyArray<NodeState>
+  readonly ask: (member: NodeState) => Effect.Effect<A, BackendReason> | BackendReason
+  readonly onEnd?: (member: NodeState, exit: Exit.Exit<A, BackendReason>) => void
+  readonly timeout: number
+  readonly decide: (votes: ReadonlyArray<Vote<A>>, waiting: number) => D | undefined
+}
+
+/** The fibers that outlive their question; they end with the layer. */
+export type Stragglers = Set<Fiber.Fiber<unknown, unknown>>
+
+/** What all questions share: their leftover fibers, and one timer. */
+export interface AskContext {
+  readonly stragglers: Stragglers
+  readonly deadlines: Deadlines<Timed>
+}
+
+/** Runs `self` in the background, at most until the layer ends. */
+export const inBackground = <A, E>(stragglers: Stragglers, self: Effect.Effect<A, E>): Effect.Effect<void> =>
+  Effect.withFiber((fiber) => {
+    start(stragglers, fiber, self, ignore)
+    return Effect.void
+  })
+
+/** Asks all nodes, and returns the decision. */
+export const askAll = <A, D>(context: AskContext, question: Question<A, D>): Effect.Effect<D> =>
+  Effect.withFiber((fiber) =>
+    Effect.callback<D>((resume) => {
+      const pending = new PendingQuestion(context, question, (decision) => resume(Effect.succeed(decision)))
+      pending.begin(fiber)
+      return Effect.sync(() => pending.end())
+    })
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** One question in flight, from its sending to its decision. */
+class PendingQuestion<A, D> implements Timed {
+  deadline = Infinity
+  slot = -1
+  private readonly context: AskContext
+  private readonly question: Question<A, D>
+  private readonly onDecision: (decision: D) => void
+  private readonly votes: Array<Vote<A>> = []
+  // The nodes whose answer we wait for.
+  private readonly awaited = new Set<NodeState>()
+  private readonly startedAt: number
+  private wasExtended = false
+  private isAsked = false
+  private isOver = false
+
+  constructor(context: AskContext, question: Question<A, D>, onDecision: (decision: D) => void) {
+    this.context = context
+    this.question = question
+    this.onDecision = onDecision
+    this.startedAt = context.deadlines.now()
+  }
+
+  begin(fiber: Fiber.Fiber<unknown, unknown>): void {
+    const { awaited, context: { deadlines, stragglers }, question, votes } = this
+    const { ask, members, timeout } = question
+    for (const _ of members) votes.push(noVoteYet)
+    // If the healthy nodes are no majority, also wait for those that did not answer last time.
+    const isNeeded = 2 * members.filter(({ isSuspect }) => !isSuspect).length <= members.length
+    members.forEach((member, index) => {
+      const { connectProbe } = member
+      if (connectProbe !== undefined) start(stragglers, fiber, connectProbe, ignore)
+      const answer = ask(member)
+      // Check for a reason, not for an effect: a reason is an error, and so an effect too.
+      if (isReason(answer)) {
+        votes[index] = { _tag: "Failed", reason: answer }
+        return
+      }
+      if (!member.isSuspect || isNeeded) awaited.add(member)
+      start(stragglers, fiber, answer, (exit) => this.onExit(member, index, exit))
+    })
+    this.isAsked = true
+    if (awaited.size > 0) {
+      // Count from when all were asked, so that a pause while sending does not use up the nodes' time.
+      this.deadline = deadlines.now() + timeout
+      deadlines.add(this)
+    }
+    this.settle()
+  }
+
+  /** Nobody waits any more. */
+  end(): void {
+    this.isOver = true
+    this.context.deadlines.delete(this)
+  }
+
+  expire(): void {
+    const { awaited, context: { deadlines }, question: { members, timeout }, votes } = this
+    if (this.isOver) return
+    const now = deadlines.now()
+    // After a pause of this process, the timer fires before the answers that arrived meanwhile are read.
+    if (now - this.startedAt > timeout * 1.5 && !this.wasExtended) {
+      this.wasExtended = true
+      this.deadline = now + Math.min(timeout / 4, 20)
+      return deadlines.add(this)
+    }
+    for (const member of awaited) {
+      member.isSuspect = true
+      votes[members.indexOf(member)] = { _tag: "Failed", reason: late(member, timeout) }
+    }
+    awaited.clear()
+    this.settle()
+  }
+
+  private onExit(member: NodeState, index: number, exit: Exit.Exit<A, BackendReason>): void {
+    this.question.onEnd?.(member, exit)
+    const vote = voteOf(exit)
+    if (isAnswer(vote)) member.heard(this.context.deadlines.now())
+    // Even if other nodes were faster and nobody waited for this one.
+    else if (vote._tag === "Failed" && vote.reason._tag === "TimedOut") member.isSuspect = true
+    if (this.isOver) return
+    this.votes[index] = vote
+    this.awaited.delete(member)
+    this.settle()
+  }
+
+  private settle(): void {
+    if (this.isOver || !this.isAsked) return
+    const decision = this.question.decide(this.votes, this.awaited.size)
+    if (decision === undefined) return
+    this.end()
+    this.onDecision(decision)
+  }
+}
+
+const isReason = (answer: object): answer is BackendReason => "isRetryable" in answer
+
+const noVoteYet = { _tag: "Pending" } as const
+
+const ignore = () => {}
+
+const start = <A, E>(
+  stragglers: Stragglers,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  self: Effect.Effect<A, E>,
+  onExit: (exit: Exit.Exit<A, E>) => void
+): void => {
+  const straggler = Effect.runForkWith(fiber.context)(self)
+  const exit = straggler.pollUnsafe()
+  if (exit !== undefined) return onExit(exit)
+  stragglers.add(straggler)
+  straggler.addObserver((exit) => {
+    stragglers.delete(straggler)
+    onExit(exit)
+  })
+}
+
+const voteOf = <A>(exit: Exit.Exit<A, BackendReason>): Vote<A> => {
+  if (Exit.isSuccess(exit)) return { _tag: "Answered", reply: exit.value }
+  const reason = Cause.findErrorOption(exit.cause)
+  return {
+    _tag: "Failed",
+    reason: reason._tag === "Some"
+      ? reason.value
+      : new Protocol({ detail: "the client of a node threw; this is a bug in it", cause: Cause.squash(exit.cause) })
+  }
+}
+
+// A refusal also shows that the node is alive.
+const isAnswer = (vote: Vote<unknown>): boolean =>
+  vote._tag === "Answered" || (vote._tag === "Failed" && !isUnknown(vote.reason))
+
+// Whether a request that failed this way may have taken effect.
+const isUnknown = (reason: BackendReason): boolean => reason._tag === "TimedOut" || reason._tag === "Unreachable"
+
+const late = (member: NodeState, timeout: number): BackendReason => {
+  const after = Duration.millis(timeout)
+  const detail = `${member.node.name} did not answer within ${rounded(after)}`
+  return new TimedOut({ detail, after })
+}

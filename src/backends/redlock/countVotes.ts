@@ -1,0 +1,91 @@
+/**
+ * Counts the nodes' votes for one try.
+ */
+import * as Duration from "effect/Duration"
+import { type BackendReason, Misconfigured, TimedOut } from "../../LockError.ts"
+import type { Vote } from "./askAllNodes.ts"
+import { type NodeRecord, oldestToken, type TakeReply, tokensPerGrant } from "./node.ts"
+import type { NodeState } from "./nodeState.ts"
+import * as Quorum from "./quorum.ts"
+
+/**
+ * - `Won`: a majority has accepted the same token.
+ * - `Again`: a majority would accept another token, of at least `fence`. If the rounds run out, `failure` says why; it
+ *   is undefined if other callers were simply faster.
+ * - `Held`: enough nodes take part, but others have the lock on them. `open` nodes would have granted it.
+ * - `Failed`: too few nodes take part.
+ */
+export type Verdict =
+  | { readonly _tag: "Won"; readonly fence: number }
+  | { readonly _tag: "Again"; readonly fence: number; readonly failure: BackendReason | undefined }
+  | { readonly _tag: "Held"; readonly records: ReadonlyArray<NodeRecord>; readonly open: number }
+  | { readonly _tag: "Failed"; readonly reason: BackendReason }
+
+type Votes = ReadonlyArray<Vote<TakeReply>>
+
+/** Decides as soon as the `waiting` answers can't change the result. A tie is decided by its last vote. */
+export const decide = (quorum: Quorum.Quorum, votes: Votes, waiting: number): Verdict | undefined => {
+  const { majority } = quorum
+  const accepted = new Map<number, number>()
+  const records: Array<NodeRecord> = []
+  let willing = 0
+  let refused = 0
+  let largest = 0
+  let ahead = 0
+  let isLate = false
+  for (const vote of votes) {
+    if (vote._tag !== "Answered") continue
+    const { reply } = vote
+    if (reply._tag === "Ok") {
+      accepted.set(reply.fence, (accepted.get(reply.fence) ?? 0) + 1)
+      largest = Math.max(largest, reply.fence + tokensPerGrant)
+      willing++
+    } else if (reply._tag === "TooLow") {
+      largest = Math.max(largest, reply.stored + 1)
+      isLate ||= reply.stored <= reply.clock - oldestToken
+      willing++
+    } else if (reply._tag === "TooHigh") {
+      ahead++
+      willing++
+    } else {
+      if (reply._tag === "Held") records.push(reply.record)
+      refused++
+    }
+  }
+  let most = 0
+  for (const [fence, count] of accepted) {
+    if (count >= majority) return { _tag: "Won", fence }
+    most = Math.max(most, count)
+  }
+  if (most + waiting >= majority) return undefined
+  if (willing >= majority) {
+    const failure = ahead > 0 ? failed(quorum, votes, willing - ahead, refused) : isLate ? tooLate() : undefined
+    return { _tag: "Again", fence: largest, failure }
+  }
+  if (willing + waiting >= majority) return undefined
+  if (willing + refused >= majority) return { _tag: "Held", records, open: willing }
+  // The error lists each node's reason, so wait for all answers that may still come.
+  return waiting > 0 ? undefined : { _tag: "Failed", reason: failed(quorum, votes, willing, refused) }
+}
+
+const failed = (quorum: Quorum.Quorum, votes: Votes, granted: number, held: number): BackendReason => {
+  const seen = votes.map((vote, index): Vote<TakeReply> =>
+    vote._tag === "Answered" && vote.reply._tag === "TooHigh"
+      ? { _tag: "Failed", reason: behind(quorum.members[index]!) }
+      : vote
+  )
+  return Quorum.failed(quorum, seen, { granted, held })
+}
+
+const tooLate = (): BackendReason =>
+  new TimedOut({
+    after: Duration.millis(oldestToken / 1000),
+    detail: "the fencing token was too old when it reached a node: the request took more than a second, or that "
+      + "node's clock is ahead"
+  })
+
+const behind = ({ node: { name } }: NodeState): BackendReason =>
+  new Misconfigured({
+    detail: `the clock of ${name} is more than a minute behind the other nodes, so it refuses their fencing tokens. `
+      + "Set its clock"
+  })

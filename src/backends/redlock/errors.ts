@@ -1,0 +1,121 @@
+/**
+ * The error for a missed quorum, which carries each node's own error.
+ */
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import {
+  type BackendReason,
+  Misconfigured,
+  Protocol,
+  Throttled,
+  TimedOut,
+  Unauthorized,
+  Unreachable
+} from "../../LockError.ts"
+import type { Vote } from "./askAllNodes.ts"
+import type { NodeState } from "./nodeState.ts"
+
+/**
+ * Too few masters took part. This is the `cause` of the `LockBackendError`.
+ *
+ * **Details**
+ *
+ * - `nodes`: how many masters there are. `needed`: how many must take part.
+ * - `granted`, `held`: how many granted the lock, and how many reported another holder, if they were asked for it.
+ * - `failures`: the other masters, each with its reason.
+ *
+ * @category errors
+ */
+export class QuorumNotReached
+  extends Schema.TaggedError<QuorumNotReached>("effect-lock/QuorumNotReached")("QuorumNotReached", {
+    nodes: Schema.Int,
+    needed: Schema.Int,
+    granted: Schema.Int,
+    held: Schema.Int,
+    failures: Schema.Array(Schema.Struct({
+      node: Schema.String,
+      reason: Schema.Union([Unreachable, TimedOut, Throttled, Unauthorized, Misconfigured, Protocol])
+    }))
+  })
+{
+  override get message(): string {
+    const { failures, needed, nodes } = this
+    const each = failures.map(({ node, reason }) => `${node}: ${reason._tag}: ${reason.detail}`)
+    return `${failures.length} of ${nodes} nodes did not take part; a majority is ${needed}. ${each.join("; ")}`
+  }
+}
+
+/** The votes other than failures. */
+export interface Tally {
+  readonly granted: number
+  readonly held: number
+}
+
+/** One node that did not take part. */
+export interface NodeFailure {
+  readonly node: string
+  readonly reason: BackendReason
+}
+
+/** The nodes that failed, plus the unanswered ones for which `missed` is true. */
+export const failuresOf = (
+  members: ReadonlyArray<NodeState>,
+  votes: ReadonlyArray<Vote<unknown>>,
+  missed: (member: NodeState) => boolean = () => true
+): ReadonlyArray<NodeFailure> =>
+  members.flatMap((member, index): ReadonlyArray<NodeFailure> => {
+    const vote = votes[index]
+    if (vote === undefined || vote._tag === "Answered" || (vote._tag === "Pending" && !missed(member))) return []
+    return [{ node: member.node.name, reason: vote._tag === "Failed" ? vote.reason : member.silent }]
+  })
+
+/**
+ * The reason for a missed quorum. It is a non-retryable kind only if the non-retryable failures alone prevent a
+ * majority.
+ */
+export const notReached = (
+  nodes: number,
+  needed: number,
+  failures: ReadonlyArray<NodeFailure>,
+  tally: Tally = { granted: 0, held: 0 }
+): BackendReason => {
+  const cause = new QuorumNotReached({ nodes, needed, ...tally, failures })
+  const detail = cause.message
+  const lasting = failures.filter(({ reason }) => !reason.isRetryable)
+  if (lasting.length > nodes - needed) {
+    switch (lasting[0]!.reason._tag) {
+      case "Unauthorized":
+        return new Unauthorized({ detail, cause })
+      case "Misconfigured":
+        return new Misconfigured({ detail, cause })
+      default:
+        return new Protocol({ detail, cause })
+    }
+  }
+  const retryable = failures.map(({ reason }) => reason).filter(({ isRetryable }) => isRetryable)
+  const throttled = retryable.filter((reason) => reason._tag === "Throttled")
+  if (throttled.length > 0 && throttled.length === retryable.length) {
+    return new Throttled({ detail, cause, retryAfter: soonest(nodes - needed, failures.length, throttled) })
+  }
+  const timedOut = retryable.filter((reason) => reason._tag === "TimedOut")
+  if (timedOut.length > 0 && timedOut.length === retryable.length) {
+    return new TimedOut({ detail, cause, after: timedOut.map(({ after }) => after).reduce(Duration.max) })
+  }
+  return new Unreachable({ detail, cause })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// The time until at most `most` nodes still fail. It is unknown if a node that is needed gives no time.
+const soonest = (
+  most: number,
+  failures: number,
+  throttled: ReadonlyArray<Throttled>
+): Option.Option<Duration.Duration> => {
+  const waits = throttled.flatMap(({ retryAfter }) => Option.toArray(retryAfter)).map(Duration.toMillis)
+  const wait = waits.sort((a, b) => a - b)[failures - most - 1]
+  return wait === undefined ? Option.none() : Option.some(Duration.millis(wait))
+}

@@ -1,0 +1,94 @@
+/**
+ * Checks the `nodes` option and makes a client for each: separate Redis servers, none of them twice.
+ */
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import type * as Scope from "effect/Scope"
+import type { Redis, RedisOptions } from "ioredis"
+import { Misconfigured } from "../../LockError.ts"
+import type { Connection } from "../redis/connectionOptions.ts"
+import { connect } from "../redis/ioredis.ts"
+import { warnOfSpelling } from "../support/spelling.ts"
+import type { QuorumNode } from "./node.ts"
+import * as RedlockNode from "./redisNode.ts"
+
+/** How to reach one master. */
+export type NodeOptions =
+  | string
+  | Redacted.Redacted<string>
+  | {
+    /** The master's URL, `redis://…` or `rediss://…`. */
+    readonly url: string | Redacted.Redacted<string>
+  }
+  | {
+    /** Options of ioredis, for a client that the layer opens and closes. */
+    readonly options: RedisOptions
+  }
+  | {
+    /** Your own ioredis client. The layer never closes it. */
+    readonly client: Redis
+  }
+
+/** Makes the nodes, which connect at their first use. Fails if they can't form a quorum. */
+export const open = (
+  given: ReadonlyArray<NodeOptions>,
+  namespace: string
+): Effect.Effect<ReadonlyArray<QuorumNode>, Misconfigured, Scope.Scope> =>
+  Effect.gen(function*() {
+    if (!Array.isArray(given) || given.length === 0) {
+      return yield* new Misconfigured({
+        detail: "nodes must name the masters, such as [\"redis://a\", \"redis://b\", …]"
+      })
+    }
+    const addresses = new Map<string, number>()
+    const nodes: Array<QuorumNode> = []
+    for (const [index, node] of given.entries()) {
+      const connection = connectionOf(node)
+      if (connection === undefined) {
+        return yield* new Misconfigured({ detail: `nodes[${index}] must be a url, { options } or { client }` })
+      }
+      const client = yield* Effect.mapError(
+        connect(connection, "effect-lock"),
+        ({ detail }) => new Misconfigured({ detail: `nodes[${index}]: ${detail}` })
+      )
+      const master = masterOf(connection)
+      if (client.kind === "cluster" || master !== undefined) {
+        const detail = `nodes[${index}] ${RedlockNode.failingOver(master ?? "a Redis Cluster")}`
+        return yield* new Misconfigured({ detail })
+      }
+      const address = addressOf(client.endpoint)
+      const twin = addresses.get(address)
+      if (twin !== undefined) {
+        const detail =
+          `nodes[${twin}] and nodes[${index}] are the same server, ${client.endpoint}, which would vote twice. `
+          + "Name each server once"
+        return yield* new Misconfigured({ detail })
+      }
+      addresses.set(address, index)
+      yield* warnOfSpelling("keyPrefix", client.keyPrefix)
+      nodes.push(RedlockNode.make(client, namespace))
+    }
+    return nodes
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const connectionOf = (node: NodeOptions): Connection | undefined => {
+  if (typeof node === "string" || Redacted.isRedacted(node)) return { url: node }
+  if (typeof node !== "object" || node === null) return undefined
+  if ("url" in node && node.url !== undefined) return { url: node.url }
+  if ("options" in node && node.options !== undefined) return { options: node.options }
+  if ("client" in node && node.client !== undefined) return { client: node.client }
+  return undefined
+}
+
+const masterOf = (connection: Connection): string | undefined => {
+  const options = "options" in connection ? connection.options : "client" in connection ? connection.client.options : {}
+  return "sentinels" in options && Array.isArray(options.sentinels) ? "behind Sentinel" : undefined
+}
+
+// Catches only obvious duplicates. Two names for one machine are detected at the first connection.
+const addressOf = (endpoint: string): string =>
+  endpoint.toLowerCase().replace(/^(localhost|\[::1\]|0\.0\.0\.0)(?=:)/, "127.0.0.1")

@@ -1,0 +1,208 @@
+/**
+ * What this process knows of one node: whether it answers, whether it may vote, and what its clock says.
+ */
+import type * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { rounded } from "../../Holder.ts"
+import * as Lease from "../../Lease.ts"
+import { type BackendReason, Misconfigured, Throttled, TimedOut, Unreachable } from "../../LockError.ts"
+import { isConnectionError, unapplied } from "../support/errorOutcome.ts"
+import type { NodeInfo, QuorumNode, Take, TakeReply } from "./node.ts"
+
+/** While a node does not answer in time, it is asked for a vote at most once in this many milliseconds. */
+export const probeEvery = 100
+
+/** The timeout of a probe to a disconnected node, in milliseconds. */
+const connectProbeTimeout = 1500
+
+/** What a node reported about itself, over which connection, and when. */
+interface Identified extends NodeInfo {
+  readonly connection: number
+  readonly since: Lease.Stamp
+  /** When this run of the node last answered, in monotonic milliseconds. */
+  heardAt: number
+}
+
+/**
+ * One member of the quorum, as this process sees it. All requests to the node share this state.
+ *
+ * `guard` is how long a node must have been running before it may vote, in milliseconds; 0 turns it off. A node that
+ * restarts empty could grant a lock that is still held. After `guard`, every lease that it may have forgotten has
+ * expired.
+ *
+ * Source: S. Sanfilippo, "Distributed Locks with Redis", section "Performance, crash recovery and fsync" (delayed
+ * restarts). Here the client enforces the delay instead of the server.
+ */
+export class NodeState {
+  readonly node: QuorumNode
+  readonly index: number
+  /** It did not answer last time. Nobody waits for it, but its vote counts if it comes in time. */
+  isSuspect = false
+  private readonly guard: number
+  private readonly others: ReadonlyArray<NodeState>
+  private probedAt = -Infinity
+  private isProbing = false
+  /** The connection over which the last vote came. */
+  private answeredOver = -1
+  private info: Identified | undefined
+  private clock: { readonly micros: number; readonly at: number } | undefined
+  /** The reason while the node is down, and how many connections it had had by then. */
+  private down: { readonly after: number; readonly reason: BackendReason } | undefined
+
+  constructor(node: QuorumNode, index: number, guard: number, others: ReadonlyArray<NodeState>) {
+    this.node = node
+    this.index = index
+    this.guard = guard
+    this.others = others
+  }
+
+  private get isReachable(): boolean {
+    return this.node.isReady() || this.node.connections() === 0
+  }
+
+  /** Why the node is not worth asking now; `undefined` if it is. The first request makes the first connection. */
+  get unready(): BackendReason | undefined {
+    if (this.isReachable) return undefined
+    return this.down?.after === this.node.connections() ? this.down.reason : this.markDown("")
+  }
+
+  private markDown(why: string): BackendReason {
+    const reason = new Unreachable({ detail: `${this.node.name} is not connected${why}`, outcome: "none" })
+    this.down = { after: this.node.connections(), reason }
+    return reason
+  }
+
+  /** Like `unready`, for a vote. A node that does not answer is only asked now and then. */
+  unreadyToVote(clock: Clock.Clock): BackendReason | undefined {
+    const { unready } = this
+    if (unready !== undefined || !this.isSuspect) return unready
+    const now = Lease.stamp(clock).monotonic
+    if (now - this.probedAt < probeEvery) return this.unasked
+    this.probedAt = now
+    return undefined
+  }
+
+  /**
+   * Probes a disconnected node, one request at a time. A client that hangs while connecting only notices that through
+   * an unanswered request. The probe only asks for the identity, because it may be sent late.
+   */
+  get connectProbe(): Effect.Effect<void> | undefined {
+    if (this.isReachable || this.isProbing) return undefined
+    return Effect.suspend(() => {
+      this.isProbing = true
+      return Effect.ensuring(
+        Effect.match(this.node.identify(connectProbeTimeout), {
+          onSuccess: () => {},
+          // Only a refusal is named. The words for a failed connection vary, and each change would be logged.
+          onFailure: (reason) => {
+            if (!this.isReachable) this.markDown(isConnectionError(reason) ? "" : `: ${reason.detail}`)
+          }
+        }),
+        Effect.sync(() => {
+          this.isProbing = false
+        })
+      )
+    })
+  }
+
+  /** The reason for a node that nobody waits for any more. */
+  get silent(): BackendReason {
+    return new TimedOut({ detail: `${this.node.name} does not answer`, after: Duration.zero })
+  }
+
+  /** The reason for a node that was sent nothing. */
+  get unasked(): BackendReason {
+    const detail = `${this.node.name} did not answer before, and was not asked again`
+    return new TimedOut({ detail, after: Duration.zero, outcome: "none" })
+  }
+
+  /** The node has answered, at `now` in monotonic milliseconds. */
+  heard(now: number): void {
+    this.isSuspect = false
+    if (this.info?.connection === this.node.connections()) this.info.heardAt = now
+  }
+
+  /**
+   * Whether a vote request sent over `connection` arrives before anything that is sent now. Until the first answer it
+   * may not, because the driver resends a script that the server does not know yet.
+   */
+  keepsOrder(connection: number): boolean {
+    return connection === this.answeredOver && connection === this.node.connections()
+  }
+
+  /** The node's estimated clock in microseconds, once it has voted. */
+  clockAt(now: number): number | undefined {
+    return this.clock === undefined ? undefined : Math.floor(this.clock.micros + (now - this.clock.at) * 1000)
+  }
+
+  /**
+   * Asks for the node's vote. The vote counts only if it came over the connection on which the uptime was checked: a
+   * driver may have resent the request to a node that restarted meanwhile.
+   *
+   * `begin` is called just before sending, and can cancel it. The try may have been abandoned in an earlier round, or
+   * while the node was being identified.
+   */
+  vote(
+    take: Take,
+    timeout: number,
+    begin: () => boolean,
+    clock: Clock.Clock
+  ): Effect.Effect<TakeReply, BackendReason> {
+    const { info, node } = this
+    if (info?.connection === node.connections()) return this.voteOf(info, take, timeout, begin, clock)
+    return Effect.flatMap(Effect.mapError(node.identify(timeout), unapplied), (answer) => {
+      const info = this.identified(answer, Lease.stamp(clock))
+      this.info = info
+      return this.voteOf(info, take, timeout, begin, clock)
+    })
+  }
+
+  // A node measures its uptime by its wall clock. If its uptime reaches back to before its previous run last answered,
+  // that clock was set. Then we count only the time for which we have seen this run.
+  private identified(answer: NodeInfo, since: Lease.Stamp): Identified {
+    const before = this.info
+    // An answer always comes over the current connection.
+    const now = { connection: this.node.connections(), heardAt: since.monotonic }
+    if (before === undefined) return { ...answer, ...now, since }
+    if (before.identity === answer.identity) return { ...before, ...now }
+    const isImplausible = answer.uptime > since.monotonic - before.heardAt
+    return { ...answer, ...now, since, uptime: isImplausible ? 0 : answer.uptime }
+  }
+
+  private voteOf(
+    info: Identified,
+    take: Take,
+    timeout: number,
+    begin: () => boolean,
+    clock: Clock.Clock
+  ): Effect.Effect<TakeReply, BackendReason> {
+    const { node } = this
+    const refusal = this.refusalOf(info, clock) ?? (begin() ? undefined : this.unasked)
+    if (refusal !== undefined) return Effect.fail(unapplied(refusal))
+    return Effect.flatMap(node.take(take, timeout), (reply): Effect.Effect<TakeReply, BackendReason> => {
+      this.clock = { micros: reply.clock, at: Lease.stamp(clock).monotonic }
+      this.answeredOver = node.connections()
+      if (this.info?.connection === node.connections()) return Effect.succeed(reply)
+      return Effect.fail(new Unreachable({ detail: `${node.name} has reconnected; its vote does not count` }))
+    })
+  }
+
+  // Why the node may not vote.
+  private refusalOf(info: Identified, clock: Clock.Clock): BackendReason | undefined {
+    const { name } = this.node
+    const twin = this.others.find((other) => other.index < this.index && other.info?.identity === info.identity)
+    if (twin !== undefined) {
+      const detail = `${name} and ${twin.node.name} are one server: each node must be a separate master`
+      return new Misconfigured({ detail })
+    }
+    const left = this.guard - info.uptime - Lease.elapsedForTakeover(info.since, Lease.stamp(clock))
+    if (left <= 0) return undefined
+    const wait = Duration.millis(Math.ceil(left))
+    const detail = `${name} was restarted and may have forgotten leases. It does not vote for another `
+      + `${rounded(wait)} (maxTtl). In development, or if it loses nothing in a restart `
+      + "(appendfsync always), pass { restartGuard: false }"
+    return new Throttled({ detail, retryAfter: Option.some(wait) })
+  }
+}

@@ -1,0 +1,223 @@
+/**
+ * A quorum node on a Redis server: calls the scripts and parses their answers. An answer that is not understood is
+ * never a grant.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { decode, encode } from "../../internal/contract/encodedName.ts"
+import { closedBy, type HeldName } from "../../LockBackend.ts"
+import { type BackendReason, Misconfigured, Protocol } from "../../LockError.ts"
+import type { RedisClient } from "../redis/client.ts"
+import { scan } from "../redis/scan.ts"
+import { integerOf } from "../redis/scriptReply.ts"
+import { evictingPolicy } from "../redis/serverCheck.ts"
+import type { NodeInfo, NodeRecord, QuorumNode, TakeReply } from "./node.ts"
+import * as Scripts from "./scripts.ts"
+
+/** How long a node refuses abandoned tries that may still arrive, in milliseconds. */
+const tombstoneLife = 60_000
+
+/** Explains why a server with failover can't be a node, and what to use instead. */
+export const failingOver = (what: string): string =>
+  `is ${what}, which may lose a lock in a failover. A Redlock node must be one server without failover. For this `
+  + "server, use effect-lock/layers/Redis"
+
+const root = "effect-lock:redlock:"
+
+/** The node behind `client`, for the locks of `namespace`. */
+export const make = (client: RedisClient, namespace: string): QuorumNode => {
+  const { endpoint } = client
+  const prefix = `${root}${encode(namespace)}:`
+  const namesOf = memoizeLast((key: string) => {
+    const encoded = encode(key)
+    return { lock: `${prefix}l:{${encoded}}`, token: `${prefix}f:{${encoded}}`, dead: `${prefix}t:{${encoded}}:` }
+  })
+  const durationOf = memoizeLast(Duration.millis)
+  const run = <A>(
+    script: typeof Scripts.take,
+    keys: ReadonlyArray<string>,
+    args: ReadonlyArray<string>,
+    timeout: number,
+    read: (answer: unknown) => A | undefined
+  ): Effect.Effect<A, BackendReason> =>
+    Effect.flatMap(
+      client.run(script, keys, args, durationOf(timeout)),
+      (answer) => understood(read(answer), endpoint)
+    )
+
+  return {
+    name: endpoint,
+    isReady: () => client.isReady(),
+    connections: () => client.connections(),
+    identify: (timeout) =>
+      Effect.flatMap(
+        client.command("INFO", [], Duration.millis(timeout)),
+        (answer): Effect.Effect<NodeInfo, BackendReason> => {
+          const hazard = typeof answer === "string" ? hazardOf(answer) : undefined
+          return hazard === undefined
+            ? understood(nodeInfoOf(answer), endpoint)
+            : Effect.fail(new Misconfigured({ detail: `${endpoint} ${hazard}` }))
+        }
+      ),
+    take: ({ attempt, fence, key, metadata, mode, ownerId, ttl }, timeout) => {
+      const { dead, lock, token } = namesOf(key)
+      const args = [`1|${encode(ownerId)}|${attempt}`, String(fence), String(ttl), JSON.stringify(metadata)]
+      if (mode !== "propose") args.push(mode)
+      return run(Scripts.take, [lock, token, dead + ownerId], args, timeout, takeReplyOf)
+    },
+    renew: ({ fence, key, ownerId, ttl }, timeout) =>
+      run(Scripts.renew, [namesOf(key).lock], [encode(ownerId), fence, String(ttl)], timeout, renewalOf),
+    release: ({ attempt, tombstone, closedFor, key, ownerId }, timeout) => {
+      const { dead, lock } = namesOf(key)
+      const args = [encode(ownerId), String(attempt), String(tombstoneLife)]
+      if (closedFor !== undefined) args.push(encode(closedBy(ownerId)), String(closedFor))
+      return run(Scripts.release, tombstone ? [lock, dead + ownerId] : [lock], args, timeout, releaseOf)
+    },
+    inspect: (key, timeout) =>
+      Effect.map(run(Scripts.inspect, [namesOf(key).lock], [], timeout, inspectionOf), ({ record }) => record),
+    break: ({ key, now, ownerId }, timeout) =>
+      Effect.map(
+        run(Scripts.breakLock, [namesOf(key).lock], [encode(ownerId), now ? "now" : "drain"], timeout, breakOf),
+        (answer) => answer === "Found"
+      ),
+    list: (keyPrefix, timeout) =>
+      Effect.gen(function*() {
+        // Encoded names have no pattern characters. Only the client's key prefix may have some.
+        const start = `${client.keyPrefix}${prefix}l:{`
+        const pattern = `${escaped(start)}${encode(keyPrefix)}*`
+        const names = new Set<string>()
+        yield* Stream.runForEach(
+          scan(client, { endpoint, pattern, timeout: Duration.millis(timeout) }),
+          (page) => Effect.sync(() => page.forEach((name) => names.add(name)))
+        )
+        const keys = [...names].flatMap((name) => {
+          const key = name.startsWith(start) && name.endsWith("}") ? decode(name.slice(start.length, -1)) : undefined
+          return key === undefined ? [] : [key]
+        })
+        const inspections = yield* Effect.forEach(
+          keys,
+          (key) =>
+            Effect.map(run(Scripts.inspect, [namesOf(key).lock], [], timeout, inspectionOf), (inspection) => ({
+              key,
+              ...inspection
+            })),
+          { concurrency: 16 }
+        )
+        return inspections.flatMap(({ key, record }) => record === undefined ? [] : [{ key, record }])
+      }),
+    everywhere: (timeout) => {
+      const start = `${client.keyPrefix}${root}`
+      const pattern = `${escaped(start)}*:l:{*}`
+      return scan(client, { endpoint, pattern, timeout: Duration.millis(timeout) }).pipe(
+        Stream.flattenIterable,
+        Stream.map((name) => {
+          const [, namespace = "%", key = "%"] = /^([^:]*):l:\{([^}]+)\}$/.exec(name.slice(start.length)) ?? []
+          return { namespace: decode(namespace), key: decode(key) }
+        }),
+        Stream.filter((name): name is HeldName => name.namespace !== undefined && name.key !== undefined)
+      )
+    }
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const understood = <A>(read: A | undefined, endpoint: string): Effect.Effect<A, Protocol> =>
+  read === undefined
+    ? Effect.fail(new Protocol({ detail: `${endpoint} gave an answer that is not part of the lock protocol` }))
+    : Effect.succeed(read)
+
+// Caches the last result, because consecutive requests usually have the same argument.
+const memoizeLast = <From, To>(of: (from: From) => To) => {
+  let last: { readonly from: From; readonly to: To } | undefined
+  return (from: From): To => (last?.from === from ? last : last = { from, to: of(from) }).to
+}
+
+const oneOf = <const A extends string>(...allowed: ReadonlyArray<A>) => (answer: unknown): A | undefined =>
+  allowed.find((each) => each === answer)
+
+const renewalOf = oneOf("Ok", "Gone", "Taken")
+
+const releaseOf = oneOf("Released", "NotHeld")
+
+const breakOf = oneOf("Found", "NotFound")
+
+const takeReplyOf = (answer: unknown): TakeReply | undefined => {
+  if (!Array.isArray(answer)) return undefined
+  const [time, verdict, more, lock] = answer
+  const clock = microsOf(time)
+  if (clock === undefined) return undefined
+  if (verdict === "Dead" || verdict === "TooHigh") return { _tag: verdict, clock }
+  if (verdict === "Held") {
+    const record = recordOf(more, lock)
+    return record === undefined ? undefined : { _tag: "Held", record, clock }
+  }
+  const token = naturalOf(more)
+  if (token === undefined) return undefined
+  if (verdict === "Ok") return token === 0 ? undefined : { _tag: "Ok", fence: token, clock }
+  return verdict === "TooLow" ? { _tag: "TooLow", stored: token, clock } : undefined
+}
+
+const inspectionOf = (answer: unknown): { readonly record: NodeRecord | undefined } | undefined => {
+  if (!Array.isArray(answer)) return undefined
+  if (answer.length === 0) return { record: undefined }
+  const record = recordOf(answer[0], answer[1])
+  return record === undefined ? undefined : { record }
+}
+
+const recordOf = (left: unknown, lock: unknown): NodeRecord | undefined => {
+  const [, owner = "", token, granted, state, described] = (typeof lock === "string" ? format.exec(lock) : null) ?? []
+  const [ownerId, fence, since, remaining] = [decode(owner), naturalOf(token), microsOf(granted), integerOf(left)]
+  const metadata = metadataOf(described)
+  if (ownerId === undefined || fence === undefined || since === undefined || remaining === undefined) return undefined
+  if (metadata === undefined) return undefined
+  const record = { ownerId, fence, since: Math.floor(since / 1000), remaining, metadata }
+  return state === "d" ? { ...record, isDraining: true } : record
+}
+
+const format = /^1\|([^|]+)\|\d{1,16}\|(\d{1,16})\|([\d.]+)\|([a-z])\|([^]*)$/
+
+// Converts TIME's `seconds.microseconds` to microseconds.
+const microsOf = (text: unknown): number | undefined => {
+  const [, seconds, micros] = (typeof text === "string" ? /^(\d{1,10})\.(\d{1,6})$/.exec(text) : null) ?? []
+  return seconds === undefined ? undefined : Number(seconds) * 1_000_000 + Number(micros)
+}
+
+const naturalOf = (text: unknown): number | undefined => {
+  const number = typeof text === "string" && /^\d{1,16}$/.test(text) ? Number(text) : NaN
+  return Number.isSafeInteger(number) ? number : undefined
+}
+
+const metadataOf = (text: unknown): Readonly<Record<string, string>> | undefined => {
+  const parsed: unknown = typeof text === "string" ? Option.getOrUndefined(parse(text)) : undefined
+  if (typeof parsed !== "object" || parsed === null || Array.isArray(parsed)) return undefined
+  const entries = Object.entries(parsed)
+  return entries.every(([, value]) => typeof value === "string") ? Object.fromEntries(entries) : undefined
+}
+
+const parse = Option.liftThrowable((text: string): unknown => JSON.parse(text))
+
+const nodeInfoOf = (answer: unknown): NodeInfo | undefined => {
+  if (typeof answer !== "string") return undefined
+  const identity = /^run_id:(\w+)/m.exec(answer)?.[1]
+  const seconds = naturalOf(/^uptime_in_seconds:(\d+)/m.exec(answer)?.[1])
+  // The uptime is the difference of two whole seconds, so it can be up to one second too high.
+  return identity === undefined || seconds === undefined
+    ? undefined
+    : { identity, uptime: Math.max(seconds - 1, 0) * 1000 }
+}
+
+// Why a server can't be a node, according to its `INFO`.
+const hazardOf = (info: string): string | undefined => {
+  if (/^cluster_enabled:1/m.test(info)) return failingOver("a node of a Redis Cluster")
+  const policy = evictingPolicy(info)
+  return policy === undefined
+    ? undefined
+    : `may evict locks while they are held (maxmemory-policy ${policy}): set maxmemory-policy noeviction`
+}
+
+const escaped = (text: string): string => text.replace(/[\\*?[\]]/g, "\\$&")

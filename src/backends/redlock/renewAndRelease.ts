@@ -1,0 +1,269 @@
+/**
+ * A quorum's operations on held locks: renew, release, inspect, break and list.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type { Holder } from "../../Holder.ts"
+import type { BreakRequest, HeldKey, Lost, ReleaseRequest, Renewed, RenewRequest } from "../../LockBackend.ts"
+import type { BackendReason } from "../../LockError.ts"
+import { unapplied } from "../support/errorOutcome.ts"
+import { askAll, inBackground, type Vote } from "./askAllNodes.ts"
+import type { Claim } from "./claim.ts"
+import type { Tally } from "./errors.ts"
+import { holderOf, leadingOwner } from "./holder.ts"
+import { everyAttempt, type NodeRecord } from "./node.ts"
+import type { NodeState } from "./nodeState.ts"
+import * as Quorum from "./quorum.ts"
+import { withRetry } from "./retry.ts"
+
+/**
+ * Renews on all nodes, and succeeds if a majority did. Nodes that lack the lock (they were down, or lost their data)
+ * get it again, but count only from the next renewal on.
+ */
+export const renew = (
+  quorum: Quorum.Quorum,
+  request: RenewRequest
+): Effect.Effect<Renewed | Lost, BackendReason> =>
+  Effect.suspend(() => {
+    const { handle, key, ownerId } = request
+    const { majority, members } = quorum
+    const ttl = Duration.toMillis(request.ttl)
+    const invalid = Quorum.checkTtl(quorum, ttl)
+    if (invalid !== undefined) return Effect.fail(unapplied(invalid))
+    const timeout = Quorum.timeoutOf(quorum, ttl, request.budget)
+    const renewal = { key, ownerId, fence: handle, ttl: Quorum.onNodes(quorum.settings, ttl) }
+    const claim = quorum.claims.get(ownerId)
+    const lacking: Array<NodeState> = []
+    let isRenewed = false
+    const onReply = (member: NodeState) => (reply: "Ok" | "Gone" | "Taken") => {
+      if (reply !== "Gone") return Effect.void
+      lacking.push(member)
+      return isRenewed ? join(quorum, claim, handle, ttl, member) : Effect.void
+    }
+    return Effect.flatMap(
+      askAll(quorum, {
+        members,
+        timeout,
+        ask: (member) =>
+          member.unready ?? Effect.tap(member.node.renew(renewal, Quorum.listenFor(timeout)), onReply(member)),
+        decide: (votes, waiting): Effect.Effect<Renewed | Lost, BackendReason> | undefined => {
+          const answers = answersOf(votes)
+          const ok = answers.filter((answer) => answer === "Ok").length
+          if (ok >= majority) {
+            isRenewed = true
+            const joins = Effect.forEach(
+              lacking,
+              (member) => inBackground(quorum.stragglers, join(quorum, claim, handle, ttl, member)),
+              { discard: true }
+            )
+            return Effect.as(joins, { _tag: "Renewed", handle, grantedTtl: request.ttl })
+          }
+          // Every majority includes one of the nodes that refused, so the lease is lost.
+          if (answers.length - ok > members.length - majority) {
+            return Effect.succeed({ _tag: "Lost", reason: answers.includes("Taken") ? "Taken" : "Gone" })
+          }
+          return waiting > 0 ? undefined : Effect.fail(failed(quorum, votes, { granted: ok, held: 0 }))
+        }
+      }),
+      (outcome) => outcome
+    )
+  })
+
+/**
+ * Releases on all nodes and ends the owner id. A majority of answers is enough: what is left on the other nodes is not
+ * a lock, and expires. A cooldown needs a majority that has stored it.
+ */
+export const release = (
+  quorum: Quorum.Quorum,
+  request: ReleaseRequest
+): Effect.Effect<"Released" | "NotHeld", BackendReason> =>
+  Effect.suspend(() => {
+    const { key, ownerId, unanswered } = request
+    const { majority, members } = quorum
+    const cooldown = request.closedFor === undefined
+      ? undefined
+      : { closedFor: Quorum.onNodes(quorum.settings, Duration.toMillis(request.closedFor)) }
+    const claim = quorum.claims.get(ownerId)
+    if (claim !== undefined) claim.isOver = true
+    // Forget the claim even if this release fails. For an unknown owner id, requests may be in flight to any node.
+    quorum.claims.delete(ownerId)
+    const timeout = Quorum.timeoutOf(quorum, Infinity, request.budget)
+    const ask = (member: NodeState) => {
+      if (claim !== undefined && member.isSuspect && !claim.mayBeOn(member)) return member.unasked
+      const ofClaim = claim?.releaseOf(member) ?? { key, ownerId, attempt: everyAttempt, tombstone: true }
+      return member.unready
+        ?? member.node.release(
+          { ...ofClaim, ...cooldown, tombstone: ofClaim.tombstone || unanswered },
+          Quorum.listenFor(timeout)
+        )
+    }
+    return Effect.flatMap(
+      askAll(quorum, {
+        members,
+        timeout,
+        ask,
+        decide: (votes, waiting): Effect.Effect<"Released" | "NotHeld", BackendReason> | undefined => {
+          const answers = answersOf(votes)
+          const released = answers.filter((answer) => answer === "Released").length
+          // The other requests are in flight, ahead of whatever is sent next.
+          if (released >= majority) return Effect.succeed("Released")
+          if (answers.length - released > members.length - majority) return Effect.succeed("NotHeld")
+          if (waiting > 0) return undefined
+          if (answers.length < majority || cooldown !== undefined) return Effect.fail(failed(quorum, votes))
+          return Effect.succeed(released > 0 ? "Released" : "NotHeld")
+        }
+      }),
+      (outcome) => outcome
+    )
+  })
+
+/** Who holds the lock, or may hold it: nodes that did not answer may have its other records. */
+export const inspect = (
+  quorum: Quorum.Quorum,
+  { budget, key }: { readonly key: string; readonly budget: Duration.Duration }
+): Effect.Effect<ReadonlyArray<Holder>, BackendReason> =>
+  Effect.clockWith((clock) => withRetry(quorum, budget, clock, (budget) => inspectOnce(quorum, key, budget)))
+
+const inspectOnce = (
+  quorum: Quorum.Quorum,
+  key: string,
+  budget: Duration.Duration
+): Effect.Effect<ReadonlyArray<Holder>, BackendReason> =>
+  Effect.suspend(() => {
+    const { majority, members } = quorum
+    const timeout = Quorum.timeoutOf(quorum, Infinity, budget)
+    return Effect.flatMap(
+      askAll(quorum, {
+        members,
+        timeout,
+        ask: (member) => member.unready ?? member.node.inspect(key, Quorum.listenFor(timeout)),
+        decide: (votes, waiting): Effect.Effect<ReadonlyArray<Holder>, BackendReason> | undefined => {
+          if (waiting > 0) return undefined
+          const answers = answersOf(votes)
+          if (answers.length < majority) return Effect.fail(unapplied(Quorum.failed(quorum, votes)))
+          return Effect.succeed(holdersOf(quorum, answers))
+        }
+      }),
+      (outcome) => outcome
+    )
+  })
+
+/** Breaks on all nodes, if the owner id is the one that was seen. */
+export const breakLock = (
+  quorum: Quorum.Quorum,
+  request: BreakRequest
+): Effect.Effect<"Draining" | "Broken" | "NotHeld", BackendReason> =>
+  Effect.suspend(() => {
+    const { key, now, ownerId } = request
+    const { majority, members } = quorum
+    const timeout = Quorum.timeoutOf(quorum, Infinity, request.budget)
+    return Effect.flatMap(
+      askAll(quorum, {
+        members,
+        timeout,
+        ask: (member) => member.unready ?? member.node.break({ key, ownerId, now }, Quorum.listenFor(timeout)),
+        decide: (votes, waiting): Effect.Effect<"Draining" | "Broken" | "NotHeld", BackendReason> | undefined => {
+          if (waiting > 0) return undefined
+          const answers = answersOf(votes)
+          if (answers.length < majority) return Effect.fail(failed(quorum, votes))
+          const found = answers.filter((isFound) => isFound).length
+          // Records on a minority were not a lock.
+          const wasHeld = found > 0 && found + members.length - answers.length >= majority
+          return Effect.succeed(wasHeld ? now ? "Broken" : "Draining" : "NotHeld")
+        }
+      }),
+      (outcome) => outcome
+    )
+  })
+
+/** The held keys. Each node is asked in many small requests, each with `timeout` milliseconds. */
+export const list = (
+  quorum: Quorum.Quorum,
+  keyPrefix: string,
+  timeout: number
+): Effect.Effect<ReadonlyArray<HeldKey>, BackendReason> =>
+  Effect.gen(function*() {
+    const { majority, members } = quorum
+    const votes = yield* Effect.forEach(
+      members,
+      (member): Effect.Effect<Vote<ReadonlyArray<{ readonly key: string; readonly record: NodeRecord }>>> =>
+        Effect.match(
+          Effect.suspend(() => {
+            const { unready } = member
+            return unready === undefined ? member.node.list(keyPrefix, timeout) : Effect.fail(unready)
+          }),
+          {
+            onSuccess: (reply) => ({ _tag: "Answered", reply }),
+            onFailure: (reason) => ({ _tag: "Failed", reason })
+          }
+        ),
+      { concurrency: "unbounded" }
+    )
+    const answers = answersOf(votes)
+    if (answers.length < majority) return yield* Effect.fail(unapplied(Quorum.failed(quorum, votes)))
+    const byKey = new Map<string, Array<NodeRecord>>()
+    for (const { key, record } of answers.flat()) {
+      const known = byKey.get(key)
+      if (known === undefined) byKey.set(key, [record])
+      else known.push(record)
+    }
+    return [...byKey].flatMap(([key, records]) => {
+      const holders = holdersAmong(quorum, records, answers.length)
+      return holders.length === 0 ? [] : [{ key, holders }]
+    })
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// The failure of a write. Nothing was changed if no node can have received it.
+const failed = (quorum: Quorum.Quorum, votes: ReadonlyArray<Vote<unknown>>, tally?: Tally): BackendReason => {
+  const reason = Quorum.failed(quorum, votes, tally)
+  return votes.every((vote) => vote._tag === "Failed" && vote.reason.outcome === "none") ? unapplied(reason) : reason
+}
+
+const answersOf = <A>(votes: ReadonlyArray<Vote<A>>): ReadonlyArray<A> =>
+  votes.flatMap((vote) => vote._tag === "Answered" ? [vote.reply] : [])
+
+const holdersOf = (
+  quorum: Quorum.Quorum,
+  answers: ReadonlyArray<NodeRecord | undefined>
+): ReadonlyArray<Holder> => holdersAmong(quorum, answers.filter((record) => record !== undefined), answers.length)
+
+const holdersAmong = (
+  { majority, members }: Quorum.Quorum,
+  records: ReadonlyArray<NodeRecord>,
+  answers: number
+): ReadonlyArray<Holder> => {
+  const top = leadingOwner(records)
+  return top === undefined || top.records.length + members.length - answers < majority ? [] : [holderOf(top, majority)]
+}
+
+// Gives the lock to a node that lacks it, but only while the renewed grant is current: its release may be in flight.
+const join = (
+  quorum: Quorum.Quorum,
+  claim: Claim | undefined,
+  handle: string,
+  ttl: number,
+  member: NodeState
+): Effect.Effect<void> =>
+  Effect.suspend(() => {
+    if (claim === undefined || claim.isOver || String(claim.fence) !== handle) return Effect.void
+    const take = {
+      key: claim.key,
+      ownerId: claim.ownerId,
+      attempt: claim.attempt,
+      fence: Number(handle),
+      ttl: Quorum.onNodes(quorum.settings, ttl),
+      metadata: claim.metadata,
+      mode: "join" as const
+    }
+    const connection = claim.send(member)
+    return Effect.ignore(
+      Effect.onExit(
+        member.node.take(take, Quorum.listenFor(0)),
+        (exit) => Effect.sync(() => claim.end(member, connection, exit))
+      )
+    )
+  })

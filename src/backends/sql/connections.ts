@@ -1,0 +1,76 @@
+/**
+ * How many statements the locks can have in flight, before the client's pool queues them.
+ */
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { type Misconfigured, shape } from "../../LockError.ts"
+import { refused } from "../support/layerOptions.ts"
+import { hasOneConnection } from "./client.ts"
+
+/**
+ * `given` is the layer's option `connections`. A layer that `listens` keeps one of them. The result is `undefined` if
+ * neither the option nor the client says how many there are.
+ */
+export const statementsInFlight = (
+  client: SqlClient,
+  given: number | undefined,
+  listens: boolean
+): Effect.Effect<number | undefined, Misconfigured> => {
+  const least = listens ? 2 : 1
+  if (given !== undefined && !(Number.isSafeInteger(given) && given >= least)) {
+    const why = listens ? ", because wakeUp \"listen\" keeps one" : ""
+    return refused("connections", shape(given), `a whole number of ${least} or more${why}`)
+  }
+  return Effect.map(poolSize(client), (size) => {
+    const connections = Math.min(size, given ?? Infinity)
+    if (connections === Infinity) return undefined
+    return Math.max(connections - (listens ? 1 : 0), 1) * statementsPerConnection(client)
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** The public fields of `PgClient` and `MysqlClient` that decide the size of a pool. */
+interface Pooled {
+  readonly poolStats?: Effect.Effect<{ readonly max: number }>
+  readonly config?: {
+    readonly maxConnections?: number
+    readonly multiplex?: boolean
+    readonly multiplexConcurrency?: number
+    readonly url?: Redacted.Redacted
+    readonly poolConfig?: { readonly connectionLimit?: number; readonly uri?: string }
+  }
+}
+
+/** The default of both drivers. */
+const defaultSize = 10
+
+/** `Infinity` if the pool has no limit, or does not tell it. */
+const poolSize = (client: SqlClient): Effect.Effect<number> => {
+  if (hasOneConnection(client)) return Effect.succeed(1)
+  const { config = {}, poolStats } = client as Pooled
+  if ("~@effect/sql-mysql2/MysqlClient" in client) return Effect.succeed(mysqlPoolSize(config))
+  if (!("~@effect/sql-pg/PgClient" in client)) return Effect.succeed(Infinity)
+  // `poolStats` came with version 4.1.2. Only it tells a client of one connection from a pool of the default size.
+  return poolStats === undefined
+    ? Effect.succeed(config.maxConnections ?? defaultSize)
+    : Effect.map(poolStats, ({ max }) => max)
+}
+
+// The client ignores `poolConfig` beside a URL. mysql2 prefers the URL's limit to a missing one and to 0, which means
+// no limit.
+const mysqlPoolSize = ({ maxConnections, poolConfig, url }: NonNullable<Pooled["config"]>): number => {
+  const uri = url === undefined ? poolConfig?.uri : Redacted.value(url)
+  const inUri = uri !== undefined && URL.canParse(uri) ? new URL(uri).searchParams.get("connectionLimit") : null
+  const own = maxConnections ?? (url === undefined ? poolConfig?.connectionLimit : undefined)
+  const limit = Number(own || (inUri ?? own))
+  return Number.isNaN(limit) ? defaultSize : limit >= 1 ? limit : Infinity
+}
+
+const statementsPerConnection = (client: SqlClient): number => {
+  const { multiplex, multiplexConcurrency = 32 } = (client as Pooled).config ?? {}
+  return multiplex === true ? Math.max(multiplexConcurrency, 1) : 1
+}

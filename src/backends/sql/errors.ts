@@ -1,0 +1,299 @@
+/**
+ * Turns an error of a database or its driver into a `BackendReason`.
+ *
+ * A driver's error quotes statements, values and hosts, so only its code is passed on. The code is needed because the
+ * reason of `SqlError` is `UnknownError` for a server that is starting or read-only, and for most errors of the MySQL
+ * and SQLite drivers.
+ */
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import type { SqlError } from "effect/sql/SqlError"
+import {
+  type BackendReason,
+  Misconfigured,
+  Protocol,
+  Throttled,
+  TimedOut,
+  Unauthorized,
+  Unreachable
+} from "../../LockError.ts"
+import { judged, type Standing } from "../support/credentialLapses.ts"
+import { explained } from "../support/socketErrors.ts"
+import { type Complaint, complaintOf, isOfPreparing } from "./pooler.ts"
+
+/** An error of the client, or one that is already a `BackendReason`. */
+export type Failure = SqlError | BackendReason
+
+/** `table` is for messages about the table. A refused login is retryable if the `credentials` have worked. */
+export const reasonOf = (
+  failure: Failure,
+  table: string,
+  credentials: Standing = { hasWorked: false }
+): BackendReason => {
+  if (failure._tag !== "SqlError") return failure
+  const { code } = answerOf(failure)
+  const suffix = code === "" ? "" : ` (${code})`
+  switch (kindOf(failure)) {
+    case "neverSent":
+      return new Unreachable({ detail: `no connection to the database: ${explained(code)}`, ...unapplied })
+    case "certificate":
+      return new Misconfigured({ detail: `no TLS connection to the database: ${explained(code)}`, ...unapplied })
+    case "noTls":
+      return new Misconfigured({
+        detail:
+          `the database does not offer TLS${suffix}: turn it on there, or let the client go without it (in a URL: `
+          + "ssl-mode=PREFERRED for MySQL, sslmode=prefer for PostgreSQL)",
+        ...unapplied
+      })
+    case "closed":
+      return new Unreachable({
+        detail: "the SqlClient was closed: provide it around everything that uses the locks",
+        ...unapplied
+      })
+    case "poolFull":
+      return throttled(`the client's pool has no free connection, and does not wait for one${suffix}`)
+    case "noFile":
+      return new Unreachable({ detail: `the database file can't be opened${suffix}`, ...unapplied })
+    case "damaged":
+      return new Misconfigured({ detail: `the file is not a database, or is damaged${suffix}`, ...unapplied })
+    case "starting":
+      return new Unreachable({ detail: `the database is starting up or shutting down${suffix}`, ...unapplied })
+    case "connection":
+      return new Unreachable({
+        detail: `the connection to the database ended${code === "" ? "" : `: ${explained(code)}`}`
+      })
+    // A proxy may have forwarded the statement before it lost the server.
+    case "noServer":
+      return new Unreachable({
+        detail: `the proxy or cluster has no server that accepts statements${suffix}`
+      })
+    case "pooler":
+      return new Unreachable({
+        detail: `the pooler cannot reach the database, or has closed this connection${suffix}`
+      })
+    case "readOnly":
+      return readOnly(`; ${code}`)
+    case "readOnlyFile":
+      return new Misconfigured({ detail: `the database file can't be written${suffix}`, ...unapplied })
+    case "rolledBack":
+      return throttled(`the database rolled back the statement after a deadlock or write conflict${suffix}`)
+    case "locked":
+      return throttled(`another writer has locked the row or the database${suffix}`)
+    case "short":
+      return throttled(`the database is short of connections, memory or disk${suffix}`)
+    case "broken":
+      return new Throttled({ detail: `the database failed${suffix}`, retryAfter: Option.none() })
+    case "cancelled":
+      return new TimedOut({ after: Duration.zero, detail: `the database cancelled the statement${suffix}` })
+    case "login": {
+      // These codes also mean that the server requires TLS.
+      const why = /^(28000|1045)$/.test(code) ? ": are user and password right, and does it require TLS?" : ""
+      return judged(
+        credentials,
+        new Unauthorized({ detail: `the database refused the login${suffix}${why}`, ...unapplied })
+      )
+    }
+    case "rights":
+      return new Unauthorized({
+        detail: `the user lacks a right on ${table}${suffix}: SELECT, INSERT and UPDATE suffice`,
+        ...unapplied
+      })
+    case "noTable":
+      return noTable(table, suffix)
+    case "noDatabase":
+      return new Misconfigured({ detail: `there is no such database${suffix}`, ...unapplied })
+    case "needsTls":
+      return new Misconfigured({ detail: `the database requires TLS${suffix}`, ...unapplied })
+    case "noParameter":
+      return new Misconfigured({
+        detail: `the pooler refuses a connection parameter${suffix}: leave it out, or add it to the `
+          + "pooler's ignore_startup_parameters",
+        ...unapplied
+      })
+    case "statementLog":
+      return new Misconfigured({
+        detail: `the database uses statement-based logging${suffix}: set its binlog_format to ROW or MIXED, or the `
+          + "isolation of the locks' sessions to REPEATABLE READ",
+        ...unapplied
+      })
+    case "noPreparing":
+      return new Misconfigured({
+        detail: `the pooler does not support prepared statements${suffix}: make the client with { prepare: false }`,
+        ...unapplied
+      })
+    default:
+      return new Protocol({
+        detail: `the database answered ${code || failure.reason._tag}, which is unexpected for a lock's statements`
+      })
+  }
+}
+
+/** The lock table is missing, lacks a column of this version, or is some other table. */
+export const noTable = (table: string, suffix = ""): BackendReason =>
+  new Misconfigured({
+    detail: `${table} is missing, out of date, or not a lock table${suffix}: run migrate of `
+      + "effect-lock/layers/Sql, or see the documentation of the SQL backend",
+    ...unapplied
+  })
+
+/** The server accepts no writes. */
+export const readOnly = (suffix = ""): BackendReason =>
+  new Unreachable({
+    detail: `reached a read-only server (a replica, or a primary that was demoted${suffix}): the client's pool must `
+      + "follow the primary",
+    ...unapplied
+  })
+
+/** Whether an INSERT failed because the row exists. */
+export const isDuplicate = (failure: Failure): boolean =>
+  failure._tag === "SqlError" && answerOf(failure).code === "1062"
+
+/** Whether the statement names a setting that the server does not have. */
+export const isUnknownVariable = (failure: SqlError): boolean => answerOf(failure).code === "1193"
+
+/** Whether Postgres rolled back the statement because its notification queue is full. */
+export const isQueueFull = (failure: Failure): boolean =>
+  failure._tag === "SqlError" && answerOf(failure).code === "54000"
+
+/** Whether the statement gave up waiting for a row lock. It changed nothing. */
+export const isLockTimeout = (failure: Failure): boolean => failure._tag === "SqlError" && kindOf(failure) === "locked"
+
+/** Whether the user lacks a right that the statement needs. */
+export const isForbidden = (failure: SqlError): boolean => kindOf(failure) === "rights"
+
+/** Whether the statement was rolled back after a conflict with another writer, and can be retried at once. */
+export const wasRolledBack = (failure: Failure): boolean =>
+  failure._tag === "SqlError" && kindOf(failure) === "rolledBack"
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Kind =
+  | Complaint
+  | "neverSent"
+  | "certificate"
+  | "noTls"
+  | "closed"
+  | "poolFull"
+  | "noFile"
+  | "damaged"
+  | "starting"
+  | "connection"
+  | "readOnly"
+  | "readOnlyFile"
+  | "rolledBack"
+  | "locked"
+  | "broken"
+  | "cancelled"
+  | "rights"
+  | "noTable"
+  | "noServer"
+  | "statementLog"
+  | "unknown"
+
+// A statement that the database refused has changed nothing.
+const unapplied = { outcome: "none" } as const
+
+const throttled = (detail: string): BackendReason => new Throttled({ detail, retryAfter: Option.none(), ...unapplied })
+
+// Error numbers of MySQL and MariaDB, SQLSTATEs of Postgres, primary codes of SQLite, and socket codes.
+//
+// 2003 comes from MySQL Router, 900x from ProxySQL. 1047 comes from a Galera node outside its cluster's primary
+// component, 3032 from a member that has left its replication group. 1180, 3100 and 3101 are the commit failures of
+// both. 1152 to 1184 report the server's own end of a broken connection. 1820, 1862, 3118 and 4151 refuse an expired
+// password or a locked account.
+const kinds: ReadonlyArray<readonly [Kind, RegExp]> = [
+  ["neverSent", /^(ECONNREFUSED|ENOTFOUND|EAI_\w+|EHOSTUNREACH|ENETUNREACH|ENOENT)$/],
+  ["noFile", /^SQLITE_14$/],
+  ["damaged", /^SQLITE_(11|26)$/],
+  ["certificate", /^(HANDSHAKE_SSL_|CERT_|UNABLE_TO_|SELF_SIGNED_|DEPTH_ZERO_|ERR_(TLS|O?SSL)_)/],
+  ["noTls", /^HANDSHAKE_NO_SSL_/],
+  ["poolFull", /^POOL_(CONN|ENQUEUE)LIMIT$/],
+  ["starting", /^(57P03|1053)$/],
+  ["readOnly", /^(25006|1290|1792|1836)$/],
+  ["readOnlyFile", /^SQLITE_8$/],
+  ["noServer", /^(1047|2003|3032|9001|9002|9004)$/],
+  ["rolledBack", /^(40001|40P01|1213|1020|3101)$/],
+  ["locked", /^(55P03|1205|3572|SQLITE_[56])$/],
+  ["short", /^(53...|1021|1037|1038|1040|1041|1135|1203|1226|SQLITE_(7|13))$/],
+  ["cancelled", /^(57014|1317|1969|3024)$/],
+  ["login", /^(28...|1045|1251|1698|1820|1862|3118|4151)$/],
+  ["login", /^(AUTH_SWITCH_PLUGIN_ERROR|MYSQL_CLEAR_PASSWORD_NOT_ENABLED|PUBLIC_KEY_RETRIEVAL_NOT_ALLOWED)$/],
+  ["rights", /^(42501|1044|1142|1143|1227)$/],
+  ["noDatabase", /^(3D000|1046|1049)$/],
+  ["noTable", /^(42P01|42703|42P10|42804|42883|23...|1054|1062|1146|1364|1366|1406|SQLITE_(1|19))$/],
+  ["needsTls", /^3159$/],
+  ["statementLog", /^1665$/],
+  ["noPreparing", /^(26000|42P05|1243)$/],
+  ["connection", /^(08...|57P0\d|25P03|115[2489]|116[01]|1184|1927|2006|2013|4031)$/],
+  // Any other code of the system, and mysql2's for a lost or silent connection.
+  ["connection", /^(E[A-Z]+|PROTOCOL_(CONNECTION_LOST|SEQUENCE_TIMEOUT))$/],
+  ["broken", /^(XX...|58...|1180|3100|SQLITE_10)$/]
+]
+
+const ofReason: Partial<Record<SqlError["reason"]["_tag"], Kind>> = {
+  ConnectionError: "connection",
+  AuthenticationError: "login",
+  AuthorizationError: "rights",
+  SqlSyntaxError: "noTable",
+  DeadlockError: "rolledBack",
+  SerializationError: "rolledBack",
+  LockTimeoutError: "locked",
+  StatementTimeoutError: "cancelled"
+}
+
+const kindOf = (failure: SqlError): Kind => {
+  const { code, isFatal, routine, text } = answerOf(failure)
+  if (code === "" && closedClient.test(text)) return "closed"
+  if (code === "08P01") return complaintOf(text, routine)
+  if (code === "0A000" && isOfPreparing(text, routine)) return "noPreparing"
+  return kinds.find(([, codes]) => codes.test(code))?.[0] ?? (isFatal ? "connection" : ofReason[failure.reason._tag])
+    ?? "unknown"
+}
+
+// mysql2 and node:sqlite have no code of their own for this. PostgreSQL's client interrupts the statement.
+const closedClient = /^(Pool is closed\.|database is not open|statement has been finalized)$/
+
+/** What the server answered to the driver. */
+interface Answer {
+  readonly code: string
+  readonly text: string
+  /** The function in PostgreSQL's source that raised the error. */
+  readonly routine: string
+  /** mysql2 has given up the connection, and the server has not said why. */
+  readonly isFatal: boolean
+}
+
+type Fields = Readonly<Record<string, unknown>>
+
+// The driver's error is somewhere in the chain of causes. node:sqlite has the number in `errcode`, whose low byte is
+// the primary code. mysql2 has a number for the server's errors, and a code only for its own.
+const answerOf = ({ reason }: SqlError): Answer => {
+  let found: unknown = reason.cause
+  for (let depth = 0; depth < 4 && typeof found === "object" && found !== null; depth++) {
+    const error = found as Fields
+    const { cause, errcode, errno, fields } = error
+    const field = (name: string): string => {
+      const nested = typeof fields === "object" && fields !== null ? (fields as Fields)[name] : undefined
+      return [nested, error[name]].find((each) => typeof each === "string") ?? ""
+    }
+    const code = typeof errcode === "number"
+      ? `SQLITE_${errcode & 0xff}`
+      : typeof errno === "number" && errno > 0
+      ? String(errno)
+      : field("code")
+    const text = field("message")
+    const isFatal = error["fatal"] === true && !/^\d/.test(code)
+    if (/^[A-Z0-9_]{4,40}$/.test(code) && !/^ERR_(?!TLS_|O?SSL_)/.test(code)) {
+      return { code, text, routine: field("routine"), isFatal }
+    }
+    // PostgreSQL's driver has only a message for this, so use mysql2's code.
+    if (text === "The server does not support TLS") return { ...noAnswer, code: "HANDSHAKE_NO_SSL_SUPPORT" }
+    if (isFatal || closedClient.test(text)) return { ...noAnswer, text, isFatal }
+    found = cause
+  }
+  return noAnswer
+}
+
+const noAnswer: Answer = { code: "", text: "", routine: "", isFatal: false }

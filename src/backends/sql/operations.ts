@@ -1,0 +1,53 @@
+/**
+ * The operations that each database implements.
+ */
+import * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type { Holder } from "../../Holder.ts"
+import type * as LockBackend from "../../LockBackend.ts"
+import type { Failure } from "./errors.ts"
+import type { Refusal } from "./sight.ts"
+import type { Look } from "./status.ts"
+
+/** The operations of a backend, and one page of the held keys. */
+export interface Operations {
+  readonly tryAcquire: (
+    request: LockBackend.AcquireRequest
+  ) => Effect.Effect<LockBackend.Acquired | LockBackend.Held, Failure>
+  readonly renew: (
+    request: LockBackend.RenewRequest
+  ) => Effect.Effect<LockBackend.Renewed | LockBackend.Lost, Failure>
+  readonly release: (request: LockBackend.ReleaseRequest) => Effect.Effect<"Released" | "NotHeld", Failure>
+  readonly inspect: (
+    request: { readonly key: string; readonly budget: Duration.Duration }
+  ) => Effect.Effect<ReadonlyArray<Holder>, Failure>
+  readonly status: (request: LockBackend.StatusRequest) => Effect.Effect<LockBackend.StatusReply, Failure>
+  readonly break: (request: LockBackend.BreakRequest) => Effect.Effect<"Draining" | "Broken" | "NotHeld", Failure>
+  /** At most `pageSize` keys that start with `prefix` and come after `after`, in order. */
+  readonly page: (prefix: string, after: string) => Effect.Effect<ReadonlyArray<LockBackend.HeldKey>, Failure>
+}
+
+/** The operations for plain locks, as those for parts use them. */
+export interface Plain extends Omit<Operations, "status"> {
+  /** Reads the row for a status. */
+  readonly look: (key: string) => Effect.Effect<Look, Failure>
+  readonly tryAcquire: (request: LockBackend.AcquireRequest) => Effect.Effect<LockBackend.Acquired | Refusal, Failure>
+  /** `markers` are those of one or more owner ids, joined. */
+  readonly addTombstones: (key: string, markers: string) => Effect.Effect<unknown, Failure>
+}
+
+/** Whether a guarded transaction has locked the row. For databases where a write would wait for it without a limit. */
+export type IsGuarded = (key: string) => Effect.Effect<boolean, Failure>
+
+/** How many keys a page has, unless it is the last. */
+export const pageSize = 500
+
+/** How often an attempt starts again after a conflict. Each conflict means that another writer made progress. */
+export const maxRounds = 5
+
+/**
+ * How many milliseconds an attempt waits for a locked row or file. Others take or renew a lock in a moment. A guard is
+ * not worth waiting for, because renewals need the connection.
+ */
+export const lockWait = (budget: Duration.Duration): number =>
+  Math.max(1, Math.min(Math.floor(Duration.toMillis(budget) / 3), 250))

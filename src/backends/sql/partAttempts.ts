@@ -1,0 +1,210 @@
+/**
+ * One round of the attempts for parts of a lock: it reads the row, decides in the process, and adds the entries of all
+ * that fit, unless another grant came in between. On PostgreSQL the first statement may already grant (`partTake.ts`).
+ *
+ * No caller in line passes an earlier one that does not fit. A round grants to some, or refuses all.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { type Part, shared } from "../../internal/contract/parts.ts"
+import { monotonic } from "../../Lease.ts"
+import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
+import { fits, tallyOf } from "../support/freePermits.ts"
+import { type Members, replies, type Send } from "./batches.ts"
+import { type Dialect, oncePerMinute } from "./client.ts"
+import { type Failure, isLockTimeout } from "./errors.ts"
+import { backendNames } from "./guardLocation.ts"
+import { type IsGuarded, lockWait } from "./operations.ts"
+import { prolong } from "./partChanges.ts"
+import { afterUntil, beforeUntil, headOfReservation, maxHolders } from "./partList.ts"
+import { isWhole, readParts, refusal, type Snapshot, sweep } from "./partRead.ts"
+import type { Run } from "./partStatements.ts"
+import { takeOrRead } from "./partTake.ts"
+import * as Row from "./record.ts"
+
+/** An attempt for a part. */
+export interface Attempt extends Pick<AcquireRequest, "key" | "ownerId" | "ttl" | "budget" | "metadata" | "willWait"> {
+  readonly follows: boolean
+  readonly part: Part
+  /** Encoded. */
+  readonly owner: string
+  /** Monotonic milliseconds. Later, a conflict with another grant refuses it. */
+  readonly until: number
+  conflicts: number
+  /** It has joined PostgreSQL's queue. */
+  isQueued?: boolean
+}
+
+/** A refusal because the part does not fit. Its caller may queue or reserve. */
+export interface NoRoom {
+  readonly _tag: "NoRoom"
+  readonly found: Snapshot
+}
+
+/** The reply of a round. */
+export type Verdict = Acquired | Held | NoRoom
+
+/** `now` is monotonic. An attempt starts again after conflicts for a third of its budget. */
+export const attemptOf = (request: AcquireRequest, part: Part, now: number): Attempt => ({
+  key: request.key,
+  ownerId: request.ownerId,
+  ttl: request.ttl,
+  budget: request.budget,
+  metadata: request.metadata,
+  willWait: request.willWait,
+  follows: request.follows === true,
+  part,
+  owner: Row.ownerOf(request.ownerId),
+  until: now + Duration.toMillis(request.budget) / 3,
+  conflicts: 0
+})
+
+/** The round. */
+export const attempts = (dialect: Dialect, run: Run, isGuarded: IsGuarded | undefined): Send<Attempt, Verdict> => {
+  const base = { dialect, run, isGuarded, warnOfFull: fullWarning(dialect) }
+  return Effect.fnUntraced(function*(members) {
+    const [{ key }, ownerIds] = [members[0], members.map(({ ownerId }) => ownerId)]
+    // `takeOrRead` grants nothing while the lock has a queue.
+    const queued = members.find(({ isQueued }) => isQueued)?.owner
+    const taken = dialect === "pg" && queued === undefined
+      ? yield* takeOrRead(run, members)
+      : { found: yield* readParts(run, key, ownerIds, queued) }
+    if ("granted" in taken) return taken.granted
+    const found = yield* sweep(run, key, ownerIds, taken.found)
+    const verdicts = yield* decide(base, members, found)
+    return verdicts ?? afterConflict(members, found, yield* monotonic)
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+interface Base {
+  readonly dialect: Dialect
+  readonly run: Run
+  readonly isGuarded: IsGuarded | undefined
+  readonly warnOfFull: (key: string) => Effect.Effect<void>
+}
+
+/** `undefined` if the row must be read again. */
+type Verdicts = ReadonlyMap<Attempt, Verdict> | undefined
+
+const maxConflicts = 20
+
+// The first conflict never counts: that round may only have inserted the row.
+const afterConflict = (members: Members<Attempt>, found: Snapshot, now: number): ReadonlyMap<Attempt, Verdict> => {
+  for (const member of members) member.conflicts++
+  return replies(
+    members.filter(({ conflicts, until }) => conflicts >= maxConflicts || (conflicts > 1 && now >= until)),
+    ({ budget, part }) => ({ ...refusal(found, part), retryAfter: Option.some(Duration.millis(lockWait(budget))) })
+  )
+}
+
+const decide = Effect.fnUntraced(
+  function*(base: Base, members: Members<Attempt>, found: Snapshot): Effect.fn.Return<Verdicts, Failure> {
+    const [{ key }] = members
+    if (found.seen === undefined) return yield* Effect.as(base.run("insert", key), undefined)
+    const entries = new Map(found.entries.map((entry) => [entry.owner, entry]))
+    const retired = members.filter(({ owner, ownerId }) => found.dead.has(ownerId) || entries.get(owner)?.isDraining)
+    if (retired.length > 0) return replies(retired, ({ part }) => refusal(found, part))
+    const repeated = members.find(({ owner }) => entries.has(owner))
+    if (repeated !== undefined) {
+      const { token } = entries.get(repeated.owner)!
+      const isHeld = yield* prolong(base.run, key, [{ ...repeated, handle: token }])
+      return isHeld ? replies([repeated], ({ ttl }) => Row.acquired(BigInt(token), ttl)) : undefined
+    }
+    const [first, ...others] = fitting(inOrder(members, found), found)
+    if (first !== undefined && found.entries.length < maxHolders) {
+      return yield* grant(base, [first, ...others.slice(0, maxHolders - found.entries.length - 1)], found, found.seen)
+    }
+    if (first !== undefined) yield* base.warnOfFull(key)
+    return replies(members, (): NoRoom => ({ _tag: "NoRoom", found }))
+  }
+)
+
+/** Those that wait have been at it for longer. Behind a caller that can't pass them, they would never be served. */
+const inOrder = (members: Members<Attempt>, { first, reservation }: Snapshot): ReadonlyArray<Attempt> => {
+  const rank = ({ owner, willWait }: Attempt) =>
+    owner === first ? 0 : owner === reservation?.owner ? 1 : willWait ? 2 : 3
+  return [...members].sort((a, b) => rank(a) - rank(b))
+}
+
+/** The members that fit alongside the held parts, without taking anything from an earlier waiter. */
+const fitting = (members: ReadonlyArray<Attempt>, found: Snapshot): ReadonlyArray<Attempt> => {
+  const { first, turn } = found
+  const taken: Array<Attempt> = []
+  let [held, { reservation }] = [tallyOf(found.entries), found]
+  let isBlocked = false
+  for (const member of members) {
+    const { owner, part } = member
+    if (isWhole(found) || (first !== "" && first !== owner && turn > 0)) break
+    // The queue outranks the reservation, or two callers could wait for each other.
+    if (first === owner || reservation?.owner === owner) reservation = undefined
+    if (isBlocked && member.follows) continue
+    if (!fits(held, part, reservation)) {
+      if (member.willWait) break
+      isBlocked ||= member.follows
+      continue
+    }
+    taken.push(member)
+    held = { permits: held.permits + part.permits, least: Math.min(held.least, part.limit) }
+    // A write takes only one waiter out of the queue.
+    if (first !== "") break
+  }
+  return taken
+}
+
+const grant = Effect.fnUntraced(function*(
+  { dialect, isGuarded, run }: Base,
+  members: Members<Attempt>,
+  found: Snapshot,
+  seen: Row.Seen
+): Effect.fn.Return<Verdicts, Failure> {
+  const [{ budget, key, owner, ownerId }] = members
+  const refused = () => replies(members, () => Row.heldByRow(seen))
+  const wasWhole = seen.owner !== undefined && seen.owner !== shared
+  if (wasWhole && isGuarded !== undefined && (yield* isGuarded(key))) return refused()
+  const [next, now] = [seen.token + BigInt(Row.tokensPerGrant), BigInt(found.now)]
+  const tokenAt = (index: number) => (next < now ? now : next) + BigInt(index)
+  let length = found.entries.reduce((sum, { text }) => sum + text.length, 0)
+  const entries = members.map(({ metadata, owner, ownerId, part, ttl }, index) => {
+    const [head, tail] = [beforeUntil(owner, String(tokenAt(index))), afterUntil(part, found.now, metadata, length)]
+    length += head.length + tail.length
+    return { head, tail, marker: Row.markerOf(ownerId), ttl: Row.millisOf(ttl) }
+  })
+  const { reservation } = found
+  const values = {
+    owner,
+    marker: Row.markerOf(ownerId),
+    ttl: Math.max(...entries.map(({ ttl }) => ttl)),
+    own: headOfReservation(reservation?.owner === owner ? reservation : { owner, firstGrant: undefined }),
+    token: tokenAt(members.length - 1),
+    seen: seen.token,
+    joins: found.entries.length > 0 ? 1 : 0,
+    lockWait: `${lockWait(budget)}ms`
+  }
+  const granted = () => replies(members, ({ ttl }, index) => Row.acquired(tokenAt(index), ttl))
+  return yield* Effect.catchIf(
+    Effect.map(
+      run("grant", key, values, entries),
+      (rows): Verdicts => rows.length > 0 ? granted() : undefined
+    ),
+    // Nothing was written. This is contention, not an outage: others are writing the row, or a guard has locked it.
+    (failure: Failure) => dialect === "pg" && isLockTimeout(failure),
+    () => Effect.succeed(seen.owner === shared ? undefined : refused())
+  )
+})
+
+const fullWarning = (dialect: Dialect): (key: string) => Effect.Effect<void> => {
+  const throttled = oncePerMinute()
+  return (key) => {
+    const text = `lock ${JSON.stringify(key)} has ${maxHolders} holders, the most that a row of the lock table `
+      + "can store: further callers are refused until one of them leaves"
+    return throttled(Effect.annotateLogs(
+      Effect.logWarning(text),
+      { "effect_lock.backend": backendNames[dialect], "effect_lock.key": key }
+    ))
+  }
+}

@@ -1,0 +1,56 @@
+/**
+ * Warns if the program's own HTTP client uses HTTP/2. All lock requests then share one connection, and if that dies
+ * silently, every lock is lost with no other sign of the cause.
+ *
+ * Node's `fetch` and undici report the protocol of each request. Other clients do not, and get no warning.
+ *
+ * Source: undici's documentation, "Diagnostics Channel Support".
+ */
+import * as Effect from "effect/Effect"
+import type * as HttpClient from "effect/http/HttpClient"
+import type * as HttpClientRequest from "effect/http/HttpClientRequest"
+import { warning } from "../layerOptions.ts"
+
+/** Runs `self`, which sends `request`. Warns if the first protocol that this client reports is HTTP/2. */
+export const warnOfHttp2 = <A, E>(
+  client: HttpClient.HttpClient,
+  request: HttpClientRequest.HttpClientRequest,
+  self: Effect.Effect<A, E>
+): Effect.Effect<A, E> => {
+  // HTTP/2 needs TLS.
+  if (known.has(client) || !request.url.startsWith("https:")) return self
+  return Effect.suspend(() => {
+    const channel = globalThis.process?.getBuiltinModule?.("node:diagnostics_channel")
+    if (channel === undefined) return self
+    const { origin, pathname } = new URL(request.url)
+    let protocol: string | undefined
+    const onHeaders = (message: unknown) => {
+      const { request, socket } = message as Sent
+      if (String(request?.origin) !== origin || request?.path?.startsWith(pathname) !== true) return
+      protocol = socket?.alpnProtocol || "http/1.1"
+      known.add(client)
+    }
+    return Effect.acquireUseRelease(
+      Effect.sync(() => channel.subscribe(name, onHeaders)),
+      () => Effect.tap(self, () => protocol === "h2" ? warning((warn) => warn(usesHttp2)) : Effect.void),
+      () => Effect.sync(() => channel.unsubscribe(name, onHeaders))
+    )
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const name = "undici:client:sendHeaders"
+
+const usesHttp2 = "the locks' HttpClient uses HTTP/2, so all locks can be lost when its one connection dies silently: "
+  + "use NodeHttpClient.layerUndici of @effect/platform-node"
+
+interface Sent {
+  readonly request?: { readonly origin?: unknown; readonly path?: string }
+  readonly socket?: { readonly alpnProtocol?: string | false | null }
+}
+
+// Clients that have reported their protocol.
+const known = new WeakSet<HttpClient.HttpClient>()

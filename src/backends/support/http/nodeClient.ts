@@ -1,0 +1,160 @@
+/**
+ * Our own HTTP clients for Node, because TLS settings can't be passed through the user's `HttpClient`.
+ *
+ * Certificates rotate while a program runs, so each new connection asks for them again.
+ *
+ * `@effect/platform-node` is loaded only when such a client is made.
+ */
+import type * as Undici from "@effect/platform-node/Undici"
+import * as Effect from "effect/Effect"
+import * as HttpClient from "effect/http/HttpClient"
+import { HttpClientError, TransportError } from "effect/http/HttpClientError"
+import * as Result from "effect/Result"
+import type * as Scope from "effect/Scope"
+import type { Misconfigured } from "../../../LockError.ts"
+import * as NodeHttp from "../drivers/nodeHttp.ts"
+import { isClientCertificateError } from "../socketErrors.ts"
+import * as Proxies from "./proxies.ts"
+
+/** What TLS needs; the names are Node's. */
+export interface TlsOptions {
+  readonly ca?: string | Uint8Array | undefined
+  readonly cert?: string | Uint8Array | undefined
+  readonly key?: string | Uint8Array | undefined
+  readonly pfx?: string | Uint8Array | undefined
+  readonly passphrase?: string | undefined
+  readonly servername?: string | undefined
+  readonly rejectUnauthorized?: boolean | undefined
+}
+
+/** A client, and a way to drop its connections. */
+export interface NodeClient {
+  readonly client: HttpClient.HttpClient
+  /** Later requests use new connections. The old ones close when their requests have ended. */
+  readonly reconnect: Effect.Effect<void>
+}
+
+/**
+ * A client with its own connections, closed with the scope. `tls` gives the settings of each new connection. `onError`
+ * is called when one fails or breaks.
+ *
+ * One request per connection, so that a timeout closes the connection and the retry gets a new one. Over HTTP/2 all
+ * requests would share one, and hang with it.
+ */
+export const make = (
+  tls: () => TlsOptions,
+  onError: () => void = () => {},
+  proxies: Proxies.Proxies = Proxies.none
+): Effect.Effect<NodeClient, Misconfigured, Scope.Scope> =>
+  Effect.gen(function*() {
+    const { Dispatcher, makeUndici } = yield* NodeHttp.nodeHttpClient
+    const undici = yield* NodeHttp.undici
+    let refusal: unknown
+    const connect = connectorOf(undici.buildConnector, tls, (error) => {
+      if (isClientCertificateError(String((error as NodeJS.ErrnoException).code))) refusal = error
+      onError()
+    })
+    const agents = new Set<Undici.Dispatcher>()
+    const added = <Agent extends Undici.Dispatcher>(agent: Agent): Agent => {
+      agents.add(agent)
+      return agent
+    }
+    const retire = (agent: Undici.Dispatcher) => agent.close(() => agents.delete(agent))
+    const newAgent = () => added(new undici.Agent({ connect, allowH2: false }))
+    let agent = yield* Effect.acquireRelease(
+      Effect.sync(newAgent),
+      () => Effect.promise(() => Promise.all([...agents].map((agent) => agent.destroy())))
+    )
+    // A proxy agent keeps the TLS settings that it was made with, so it is replaced when they change.
+    const proxyAgents = new Map<string, { readonly tls: TlsOptions; readonly agent: Undici.Dispatcher }>()
+    const agentFor = (proxy: string): Undici.Dispatcher => {
+      const last = proxyAgents.get(proxy)
+      const now = Result.getOrElse(Result.try((): TlsOptions => ({ ...tls() })), () => last?.tls ?? {})
+      if (last !== undefined && (isBlank(now) || isSame(last.tls, now))) return last.agent
+      const requestTls = { ...defined(now), allowH2: false }
+      const agent = added(new undici.ProxyAgent({ uri: proxy, requestTls, allowH2: false }))
+      proxyAgents.set(proxy, { tls: now, agent })
+      if (last !== undefined) retire(last.agent)
+      return agent
+    }
+    class Current extends undici.Dispatcher {
+      override dispatch(...request: Parameters<typeof agent.dispatch>): boolean {
+        const proxy = proxies === Proxies.none ? undefined : proxies(new URL(String(request[0].origin)))
+        return (proxy === undefined ? agent : agentFor(proxy)).dispatch(...request)
+      }
+    }
+    const client = HttpClient.transform(
+      yield* Effect.provideService(makeUndici, Dispatcher, new Current()),
+      (response, request) =>
+        Effect.suspend(() => {
+          const before = refusal
+          return Effect.mapError(response, (error) => {
+            // A connection through a proxy reports its errors nowhere else.
+            if (proxies !== Proxies.none) onError()
+            // Undici reports only that the connection ended, not what the server said about the certificate.
+            return refusal === before
+              ? error
+              : new HttpClientError({ reason: new TransportError({ request, cause: refusal }) })
+          })
+        })
+    )
+    Proxies.aware.add(client)
+    return {
+      client,
+      reconnect: Effect.sync(() => {
+        const old = [agent, ...[...proxyAgents.values()].map(({ agent }) => agent)]
+        agent = newAgent()
+        proxyAgents.clear()
+        for (const agent of old) retire(agent)
+      })
+    }
+  })
+
+/** Whether both settings make the same connections. */
+export const isSame = (a: TlsOptions, b: TlsOptions): boolean =>
+  names.every((name) => String(a[name]) === String(b[name]))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const names = ["ca", "cert", "key", "pfx", "passphrase", "servername", "rejectUnauthorized"] as const
+
+type Connector = ReturnType<typeof Undici.buildConnector>
+
+/**
+ * Connects with the current result of `tls`. If that is unusable, it uses the last settings that worked: during a
+ * rotation, a file may be empty, or a certificate may not match its key.
+ */
+const connectorOf = (
+  build: typeof Undici.buildConnector,
+  tls: () => TlsOptions,
+  onError: (error: unknown) => void
+): Connector => {
+  let last: { readonly tls: TlsOptions; readonly connect: Connector } | undefined
+  return (options, callback) => {
+    const connectWith = (now: TlsOptions) => {
+      // Reuse the connector while nothing changes, because it resumes TLS sessions.
+      const current = last !== undefined && isSame(last.tls, now) ? last : {
+        tls: now,
+        connect: build({ ...defined(now), allowH2: false })
+      }
+      // The connector is typed as returning nothing.
+      const socket = current.connect(options, callback) as unknown as NodeJS.EventEmitter | undefined
+      last = current
+      socket?.once("error", onError)
+    }
+    const used = last?.tls
+    const connected = Result.try(() => {
+      const now = { ...tls() }
+      connectWith(used !== undefined && isBlank(now) ? used : now)
+    })
+    const fallback = Result.isFailure(connected) && used !== undefined ? Result.try(() => connectWith(used)) : connected
+    if (Result.isFailure(fallback)) callback(fallback.failure as Error, null)
+  }
+}
+
+const defined = (tls: TlsOptions) => Object.fromEntries(Object.entries(tls).filter(([, value]) => value !== undefined))
+
+// Node treats an empty `ca` as the system's authorities.
+const isBlank = ({ ca, cert, key }: TlsOptions): boolean => [ca, cert, key].some((pem) => pem?.length === 0)

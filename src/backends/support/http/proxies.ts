@@ -1,0 +1,119 @@
+/**
+ * The proxies that the environment names (`HTTPS_PROXY`, `HTTP_PROXY`, `NO_PROXY`), read when a client is made.
+ *
+ * Sources: Node's documentation, "Built-in Proxy Support"; Go's `golang.org/x/net/http/httpproxy`, which kubectl uses.
+ */
+import * as Config from "effect/Config"
+import * as ConfigProvider from "effect/ConfigProvider"
+import * as Effect from "effect/Effect"
+import type * as HttpClient from "effect/http/HttpClient"
+import { Misconfigured } from "../../../LockError.ts"
+import { warning } from "../layerOptions.ts"
+
+/** The proxy's URL for an origin, which may contain a password; `undefined` for a direct connection. */
+export type Proxies = (origin: URL) => string | undefined
+
+/** No proxy. */
+export const none: Proxies = () => undefined
+
+/** The rules of Node's `fetch`: proxies count only with `NODE_USE_ENV_PROXY=1` or `--use-env-proxy`. */
+export const asFetch: Effect.Effect<Proxies, Misconfigured> = Effect.suspend(() =>
+  Effect.flatMap(environment, (env) => {
+    const options = [env("NODE_OPTIONS"), ...globalThis.process?.execArgv ?? []].join(" ")
+    const isOn = env("NODE_USE_ENV_PROXY") === "1" || /(^|\s)--use-env-proxy(\s|$)/.test(options)
+    return isOn ? fromEnv(env, env("HTTPS_PROXY") || env("HTTP_PROXY"), false) : Effect.succeed(none)
+  })
+)
+
+/** The rules of kubectl: proxies always count, except for this machine itself. */
+export const asKubectl: Effect.Effect<Proxies, Misconfigured> = Effect.suspend(() =>
+  Effect.flatMap(environment, (env) => fromEnv(env, env("HTTPS_PROXY"), true))
+)
+
+/** One proxy for everything, whatever the environment says. `where` names its source in errors. */
+export const only = (url: string, where: string): Effect.Effect<Proxies, Misconfigured> =>
+  Effect.map(proxyOf(url, where), (proxy) => () => proxy)
+
+/** Clients that are known to use the proxies. */
+export const aware = new WeakSet<HttpClient.HttpClient>()
+
+/** Warns that a client which has had no answer yet may be bypassing the environment's proxy for `url`. */
+export const warnOfDirect = (client: HttpClient.HttpClient, url: string): Effect.Effect<void> =>
+  aware.has(client) || !URL.canParse(url) ? Effect.void : asFetch.pipe(
+    Effect.orElseSucceed(() => none),
+    Effect.flatMap((proxies) => proxies(new URL(url)) === undefined ? Effect.void : warning((warn) => warn(direct)))
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const direct = "the locks' HttpClient has had no answer yet, and the environment names a proxy: fetch uses the proxy, "
+  + "NodeHttpClient.layerUndici does not. Use layerNode, which has its own client, or a dispatcher that uses it "
+  + "(undici's EnvHttpProxyAgent)"
+
+type Env = (name: string) => string
+
+// Both lower-case and upper-case names are common.
+const environment: Effect.Effect<Env> = Effect.suspend(() => {
+  const provider = ConfigProvider.fromEnv()
+  const valueOf = (name: string) => Effect.orDie(Config.withDefault(Config.String(name), "").parse(provider))
+  const names = ["NODE_OPTIONS", "NODE_USE_ENV_PROXY", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"]
+  const read = Effect.forEach(names, (name) =>
+    Effect.map(
+      Effect.all([valueOf(name.toLowerCase()), valueOf(name)]),
+      ([lower, upper]) => [name, lower || upper] as const
+    ))
+  return Effect.map(read, (all) => {
+    const found = new Map<string, string>(all)
+    return (name) => found.get(name) ?? ""
+  })
+})
+
+const fromEnv = (env: Env, forHttps: string, isLocalDirect: boolean): Effect.Effect<Proxies, Misconfigured> =>
+  Effect.gen(function*() {
+    const https = yield* proxyOf(forHttps, "HTTPS_PROXY")
+    const http = yield* proxyOf(env("HTTP_PROXY"), "HTTP_PROXY")
+    if (https === undefined && http === undefined) return none
+    const { BlockList, isIP } = yield* Effect.promise(() => import("node:net"))
+    const family = (address: string) => isIP(address) === 6 ? "ipv6" as const : "ipv4" as const
+    const addresses = new BlockList()
+    if (isLocalDirect) {
+      addresses.addSubnet("127.0.0.0", 8)
+      addresses.addAddress("::1", "ipv6")
+    }
+    const names: Array<{ readonly name: string; readonly port: string | undefined }> = []
+    if (isLocalDirect) names.push({ name: "localhost", port: undefined })
+    for (const entry of env("NO_PROXY").toLowerCase().split(/[\s,]+/)) {
+      const [, network = "", length = ""] = /^([^/]+)\/(\d{1,3})$/.exec(entry) ?? []
+      if (isIP(network) !== 0 && Number(length) <= (isIP(network) === 6 ? 128 : 32)) {
+        addresses.addSubnet(network, Number(length), family(network))
+      } else if (isIP(entry) !== 0) {
+        addresses.addAddress(entry, family(entry))
+      } else if (entry !== "") {
+        const [, name = "", port] = /^(.*?)(?::(\d+))?$/.exec(entry) ?? []
+        names.push({ name: bare(name), port })
+      }
+    }
+    return ({ hostname, port, protocol }) => {
+      const host = bare(hostname)
+      const own = port || (protocol === "https:" ? "443" : "80")
+      const isDirect = (isIP(host) !== 0 && addresses.check(host, family(host)))
+        || names.some(({ name, port = own }) =>
+          port === own &&
+          (name === "*" || host === name.replace(/^\./, "") || host.endsWith(name.replace(/^\*?\.?/, ".")))
+        )
+      return isDirect ? undefined : protocol === "https:" ? https : http
+    }
+  })
+
+const bare = (host: string): string => host.toLowerCase().replace(/^\[(.*)\]$/, "$1").replace(/\.$/, "")
+
+// The error does not quote the value, which may contain a password.
+const proxyOf = (env: string, where: string): Effect.Effect<string | undefined, Misconfigured> => {
+  if (env === "") return Effect.succeed(undefined)
+  const url = env.includes("://") ? env.replace(/^socks5h:/i, "socks5:") : `http://${env}`
+  return URL.canParse(url) && /^(https?|socks5):$/.test(new URL(url).protocol)
+    ? Effect.succeed(url)
+    : Effect.fail(new Misconfigured({ detail: `${where} must be a URL with http://, https:// or socks5://` }))
+}

@@ -1,0 +1,123 @@
+/**
+ * The metadata that a holder shows to waiters: who it is, and which trace it works in.
+ */
+import { traceparent } from "../../Holder.ts"
+import { invalid, InvalidLockRequest, isRecord } from "../../LockError.ts"
+
+/**
+ * The metadata of a request that has none: the caller's trace may be added.
+ *
+ * @category models
+ */
+export const none: Metadata = Object.freeze({})
+
+/**
+ * The metadata of a request with `metadata: false`: nothing is added.
+ *
+ * @category models
+ */
+export const silence: Metadata = Object.freeze({})
+
+/**
+ * Fields for people to read. Never put a secret in them.
+ *
+ * @category models
+ */
+export type Metadata = Readonly<Record<string, string>>
+
+/**
+ * Merges the metadata of a call, of `LockDefaults` and of the backend. The first source wins for each field. `false`
+ * drops all later sources, and a source that does not fit is left out.
+ *
+ * @category validation
+ */
+export const resolve = (
+  problems: Array<InvalidLockRequest>,
+  [call, defaults, backend]: readonly [call: unknown, defaults: unknown, backend: unknown]
+): Metadata => {
+  let metadata = none
+  for (const raw of [call, defaults, backend]) {
+    if (raw === undefined) continue
+    if (raw === false) return metadata === none ? silence : metadata
+    const checked = raw === backend ? checkedOnce(problems, raw) : check(problems, raw)
+    // Invalid metadata is not measured.
+    metadata = metadata === none || problems.length > 0 ? checked : joined(metadata, checked)
+  }
+  return metadata
+}
+
+/**
+ * Adds the caller's trace to the metadata, if it fits.
+ *
+ * @category traces
+ */
+export const withTrace = (
+  metadata: Metadata,
+  { sampled, spanId, traceId }: { readonly sampled: boolean; readonly spanId: string; readonly traceId: string }
+): Metadata => {
+  if (!sampled || metadata === silence || traceparent in metadata) return metadata
+  const traced = { ...metadata, [traceparent]: `00-${traceId}-${spanId}-01` }
+  return sizeOf(traced) > most ? metadata : traced
+}
+
+/**
+ * The holder's trace, if its metadata has one. Metadata is untrusted: anything but an exact W3C `traceparent` is
+ * ignored.
+ *
+ * @category traces
+ */
+export const traceOf = (metadata: Metadata): { readonly traceId: string; readonly spanId: string } | undefined => {
+  const [, traceId = "", spanId = ""] = /^00-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}$/.exec(
+    metadata[traceparent] ?? ""
+  ) ?? []
+  return /[^0]/.test(traceId) && /[^0]/.test(spanId) ? { traceId, spanId } : undefined
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const utf8 = new TextEncoder()
+const most = 4096
+
+const sizeOf = (metadata: Metadata): number => utf8.encode(JSON.stringify(metadata)).length
+
+const joined = (first: Metadata, then: Metadata): Metadata => {
+  const both = { ...then, ...first }
+  return sizeOf(both) > most ? first : both
+}
+
+// A backend's metadata is the same for all its locks, so it is checked once.
+const known = new WeakMap<object, Metadata>()
+
+const checkedOnce = (problems: Array<InvalidLockRequest>, raw: unknown): Metadata => {
+  if (!isRecord(raw)) return check(problems, raw)
+  const before = known.get(raw)
+  if (before !== undefined) return before
+  const checked = check(problems, raw)
+  if (problems.length === 0) known.set(raw, checked)
+  return checked
+}
+
+const allowed = `false, or a record of strings, at most ${most} bytes as JSON, without unpaired surrogates`
+
+const check = (problems: Array<InvalidLockRequest>, raw: unknown): Metadata => {
+  if (!isRecord(raw)) {
+    problems.push(invalid("metadata", raw, allowed))
+    return none
+  }
+  const entries = Object.entries(raw)
+  for (const [name, value] of entries) {
+    if (typeof value !== "string" || !value.isWellFormed() || !name.isWellFormed()) {
+      problems.push(invalid(`metadata.${name.slice(0, 80).toWellFormed()}`, value, allowed))
+    }
+  }
+  // A copy: the caller may change its object while the lease is held. `fromEntries` defines own properties, so a
+  // field named `__proto__` stays a field.
+  const copy = Object.fromEntries(entries)
+  const bytes = problems.length === 0 ? sizeOf(copy) : 0
+  if (bytes > most) {
+    problems.push(new InvalidLockRequest({ field: "metadata", received: `${bytes} bytes as JSON`, allowed }))
+  }
+  return copy
+}

@@ -1,0 +1,71 @@
+/**
+ * Validates the names of locks, namespaces, holders and flights, before anything is sent.
+ */
+import { invalid, InvalidLockRequest } from "../../LockError.ts"
+
+/**
+ * Checks a key: 1 to 512 UTF-8 bytes, no control characters, no unpaired surrogates. `undefined` if it is valid.
+ *
+ * Keys are not normalised or case-folded: `a` and `A` are two locks on every backend.
+ *
+ * @category validation
+ */
+export const invalidKey = (key: string): InvalidLockRequest | undefined => invalidName("key", key, 1)
+
+/**
+ * Checks a namespace: like a key, but it may be empty.
+ *
+ * @category validation
+ */
+export const invalidNamespace = (namespace: string): InvalidLockRequest | undefined =>
+  invalidName("namespace", namespace, 0)
+
+/**
+ * Checks an owner id that an operator copied from `Lock.inspect`. `undefined` if it is valid.
+ *
+ * @category validation
+ */
+export const invalidOwnerId = (ownerId: string): InvalidLockRequest | undefined => invalidName("ownerId", ownerId, 1)
+
+/**
+ * Checks the name of a flight: like a key, but at most 128 bytes, to leave room for a key after it. It has no slash,
+ * because the first slash in the lock's key ends the name. So two flights never share a lock.
+ *
+ * @category validation
+ */
+export const invalidFlightName = (name: string): InvalidLockRequest | undefined =>
+  invalidName("name", name, 1, 128)
+    ?? (name.includes("/") ? invalid("name", name, "a name without \"/\", which ends it in the lock's key") : undefined)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const plainName = /^[\x20-\x7e]{1,512}$/
+const controlCharacter = /\p{Cc}/u
+const utf8 = new TextEncoder()
+const maxNameBytes = 512
+
+const invalidName = (
+  field: string,
+  name: string,
+  least: 0 | 1,
+  most = maxNameBytes
+): InvalidLockRequest | undefined => {
+  if (typeof name === "string" && name.length <= most && plainName.test(name)) return undefined
+  const allowed = `${least} to ${most} UTF-8 bytes without control characters or unpaired surrogates`
+  if (typeof name !== "string") return invalid(field, name, allowed)
+  if (name.length < least) return invalid(field, name, allowed)
+  if (name.length > most || utf8.encode(name).length > most) {
+    return new InvalidLockRequest({ field, received: `${utf8.encode(name).length} UTF-8 bytes`, allowed })
+  }
+  if (!name.isWellFormed()) {
+    return new InvalidLockRequest({ field, received: "a string with an unpaired surrogate", allowed })
+  }
+  if (controlCharacter.test(name)) {
+    // With the wrong line ends, a variable takes in the rest of its env file, passwords included.
+    const received = `${name.includes("=") ? "a string" : `${JSON.stringify(name)},`} with a control character`
+    return new InvalidLockRequest({ field, received, allowed })
+  }
+  return undefined
+}

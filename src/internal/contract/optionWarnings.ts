@@ -1,0 +1,123 @@
+/**
+ * Warnings about harmless mistakes in options, such as an unknown field. Each is logged once, and the program
+ * continues.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import { invalid, InvalidLockRequest, isRecord, shape } from "../../LockError.ts"
+
+/**
+ * Receives a warning about options. `text` identifies the warning, and `more` adds details to it.
+ *
+ * @category models
+ */
+export type Warn = (text: string, more?: () => string) => void
+
+/**
+ * The warnings that this process has logged. Provide a new set to have them logged again.
+ *
+ * @category references
+ */
+export const Warned: Context.Reference<Set<string>> = Context.Reference<Set<string>>("effect-lock/Warned", {
+  defaultValue: () => new Set()
+})
+
+/**
+ * Logs a warning unless the process has logged it before.
+ *
+ * @category validation
+ */
+export const warnOnce = (
+  fiber: Fiber.Fiber<unknown, unknown>,
+  log: (line: string) => void,
+  ...[text, more]: Parameters<Warn>
+): void => {
+  const warned = fiber.getRef(Warned)
+  // Names may come from data, so the number of warnings is limited to protect the log and the memory.
+  if (warned.has(text) || warned.size >= 200) return
+  warned.add(text)
+  log(more === undefined ? text : `${text} ${more()}`)
+}
+
+/**
+ * Runs a check, and logs each of its warnings unless the process has logged it before.
+ *
+ * @category validation
+ */
+export const warning = <A>(check: (warn: Warn) => A): Effect.Effect<A> =>
+  Effect.withFiber((fiber) => {
+    const lines: Array<string> = []
+    const checked = check((...warning) => warnOnce(fiber, (line) => lines.push(line), ...warning))
+    return Effect.as(Effect.forEach(lines, (line) => Effect.logWarning(line), { discard: true }), checked)
+  })
+
+/**
+ * Refuses anything but an object, and warns about each unknown option, which catches typos where no compiler does. An
+ * unknown option is not an error, because one object may serve several layers.
+ *
+ * @category validation
+ */
+export const checkFields = (
+  place: string,
+  given: object,
+  known: ReadonlySet<string>,
+  warn: Warn | undefined
+): InvalidLockRequest | undefined => {
+  if (!isRecord(given)) return invalid("options", given, "an object")
+  for (const name of unknownNames(given, known)) {
+    warn?.(`${shape(name)} is an unknown option of ${place}`, () => {
+      const near = nearest(name, known)
+      const advice = near === undefined ? `allowed: ${[...known].join(", ")}` : `did you mean "${near}"?`
+      return `and has no effect; ${advice}`
+    })
+  }
+  return undefined
+}
+
+/**
+ * Refuses anything but an object, and any unknown option. Use it where ignoring an option could do harm. `undefined` if
+ * all options are `known`.
+ *
+ * @category validation
+ */
+export const refuseFields = (given: object, known: ReadonlySet<string>): InvalidLockRequest | undefined => {
+  if (!isRecord(given)) return invalid("options", given, "an object")
+  const [name] = unknownNames(given, known)
+  return name === undefined
+    ? undefined
+    : new InvalidLockRequest({ field: shape(name), received: "an unknown option", allowed: [...known].join(", ") })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Fields that are `undefined` do not count.
+const unknownNames = (given: object, known: ReadonlySet<string>): ReadonlyArray<string> =>
+  Object.keys(given).filter((name) => !known.has(name) && Reflect.get(given, name) !== undefined)
+
+// The name that was most likely meant: at most about one letter in three is wrong, missing or extra.
+const nearest = (name: string, known: ReadonlySet<string>): string | undefined => {
+  let [near, least]: [string | undefined, number] = [undefined, Infinity]
+  for (const one of known) {
+    const most = Math.round(one.length / 3)
+    // Skips names of a very different length, which may be arbitrarily long.
+    const far = Math.abs(one.length - name.length) > most ? Infinity : distance(name.toLowerCase(), one.toLowerCase())
+    if (far <= most && far < least) [near, least] = [one, far]
+  }
+  return near
+}
+
+// Levenshtein distance: how many letters must be changed, added or removed.
+const distance = (a: string, b: string): number => {
+  let row = Array.from({ length: b.length + 1 }, (_, j) => j)
+  for (let i = 1; i <= a.length; i++) {
+    const next = [i]
+    for (let j = 1; j <= b.length; j++) {
+      next.push(Math.min(row[j]! + 1, next[j - 1]! + 1, row[j - 1]! + (a[i - 1] === b[j - 1] ? 0 : 1)))
+    }
+    row = next
+  }
+  return row[b.length]!
+}

@@ -1,0 +1,154 @@
+/**
+ * A fence in any store with conditional writes: the token is stored alongside the value, and goes with every write.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type { Lease } from "../../Lease.ts"
+import { OwnerIds } from "../lock/ownerId.ts"
+import { type FenceRejected, isLater, isSame, of, reject, type Token } from "./token.ts"
+
+/**
+ * A resource as the store has it.
+ *
+ * @category models
+ */
+export interface Stored<A> {
+  /** The resource's content. */
+  readonly value: A
+  /** What the store compares: a generation, an ETag, a resource version. It is never the fencing token. */
+  readonly version: string
+  /** The text that the last write stored alongside the value, if any. */
+  readonly mark: string | undefined
+}
+
+/**
+ * A store with conditional writes.
+ *
+ * @category models
+ */
+export interface ConditionalStore<A, E, R> {
+  /** The value of a resource that does not exist yet. */
+  readonly initial: A
+  /** The current state, from the primary copy; `undefined` if the resource does not exist. */
+  readonly read: (resource: string) => Effect.Effect<Stored<A> | undefined, E, R>
+  /**
+   * Stores `value` and `mark` in one write, if `version` is still current (`undefined`: if the resource does not
+   * exist). Returns `true` if it did, and `false` if the store reports a conflict (412, 409). A failure means that the
+   * outcome is unknown.
+   */
+  readonly write: (
+    resource: string,
+    next: {
+      /** The new content. */
+      readonly value: A
+      /** A text to store alongside it, which `read` returns. */
+      readonly mark: string
+    },
+    version: string | undefined
+  ) => Effect.Effect<boolean, E, R>
+}
+
+/**
+ * A value that a lease has claimed.
+ *
+ * @category models
+ */
+export interface ClaimedValue<A, E, R> {
+  /** The name of the claimed resource. */
+  readonly resource: string
+  /** The token that the resource has seen. */
+  readonly token: Token
+  /** The value. Fails once a later holder has claimed it. */
+  readonly read: Effect.Effect<A, E | FenceRejected, R>
+  /** Stores the result of `change`, which is called again if the value has changed meanwhile. */
+  readonly update: <E2, R2>(
+    change: (value: A) => Effect.Effect<A, E2, R2>
+  ) => Effect.Effect<A, E | E2 | FenceRejected, R | R2>
+}
+
+/** How often one write is sent while the version stays the same. Its condition lets at most one copy through. */
+const maxTries = 8
+
+/** Stores the result of `next`, and retries until the reply or a read confirms this very write. */
+const put = <A, E, R, E2, R2>(
+  store: ConditionalStore<A, E, R>,
+  resource: string,
+  next: (stored: Stored<A> | undefined) => Effect.Effect<{ readonly value: A; readonly token: Token }, E2, R2>
+): Effect.Effect<A, E | E2, R | R2> =>
+  Effect.gen(function*() {
+    const freshId = yield* OwnerIds
+    let stored = yield* store.read(resource)
+    while (true) {
+      const { token, value } = yield* next(stored)
+      const id = freshId()
+      const mark = encode(token, id)
+      const { version } = stored ?? {}
+      for (let tries = 1;; tries++) {
+        const exit = yield* Effect.exit(store.write(resource, { value, mark }, version))
+        if (Exit.isSuccess(exit) && exit.value) return value
+        // A conflict may be the reply to a retry of a request that succeeded.
+        stored = yield* store.read(resource)
+        if (decode(stored?.mark)?.id === id) return value
+        if (stored?.version !== version) break
+        if (tries === maxTries) {
+          return yield* Exit.isFailure(exit) ? Effect.failCause(exit.cause) : Effect.die(neverWrites(version))
+        }
+        yield* Effect.sleep(Duration.millis(Math.min(25 * 2 ** tries, 1000)))
+      }
+    }
+  })
+
+const neverWrites = (version: string | undefined): Error =>
+  new Error(
+    `the store refuses to write on version ${version}, although that is the current version: check what its write compares`
+  )
+
+/** The functions of `Fence.conditional`. */
+export const conditional = <A, E, R>(store: ConditionalStore<A, E, R>) => {
+  const admit = (resource: string, token: Token, stored: Stored<A> | undefined) => {
+    const seen = decode(stored?.mark)?.token
+    return seen === undefined || isLater(token, seen) ? Effect.void : reject(resource, token, seen)
+  }
+  const valueOf = (stored: Stored<A> | undefined): A => stored === undefined ? store.initial : stored.value
+
+  const claimFor = (token: Token, resource: string) => {
+    const update = <E2, R2>(change: (value: A) => Effect.Effect<A, E2, R2>) =>
+      put(store, resource, (stored) =>
+        Effect.andThen(
+          admit(resource, token, stored),
+          Effect.map(Effect.suspend(() => change(valueOf(stored))), (value) => ({ value, token }))
+        ))
+    const read = Effect.flatMap(
+      store.read(resource),
+      (stored) => Effect.as(admit(resource, token, stored), valueOf(stored))
+    )
+    return Effect.as(update(Effect.succeed), { resource, token, read, update })
+  }
+
+  return {
+    claim: (lease: Lease, resource: string = lease.key) =>
+      Effect.flatMap(of(lease), (token) => claimFor(token, resource)),
+    reset: (resource: string, { seen, to }: { readonly seen: Token; readonly to: Token }) =>
+      Effect.asVoid(put(store, resource, (stored) => {
+        const now = decode(stored?.mark)?.token
+        return now === undefined || isSame(now, seen)
+          ? Effect.succeed({ value: valueOf(stored), token: to })
+          : reject(resource, to, now)
+      }))
+  }
+}
+
+// ASCII only, so that it fits an HTTP header.
+const encode = ({ backend, ownerId, value }: Token, id: string): string =>
+  [value, encodeURIComponent(ownerId), encodeURIComponent(backend), id].join(" ")
+
+const decode = (mark: string | undefined): { readonly token: Token; readonly id: string } | undefined => {
+  const [, value, ownerId, backend, id] = /^(\d+) (\S*) (\S*) (\S+)$/.exec(mark ?? "") ?? []
+  return value === undefined
+    ? undefined
+    : {
+      token: { value: BigInt(value), ownerId: decodeURIComponent(ownerId!), backend: decodeURIComponent(backend!) },
+      id: id!
+    }
+}

@@ -1,0 +1,177 @@
+/**
+ * The fencing token of a lease, the rule by which a resource refuses it, and what a refusal does to the lease.
+ */
+import * as Effect from "effect/Effect"
+import { NodeInspectSymbol } from "effect/Inspectable"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type { Lease } from "../../Lease.ts"
+import { shown } from "../../LockError.ts"
+import type { HeldLease } from "../lock/heldLease.ts"
+import { LeaseHandle } from "../lock/leaseHandle.ts"
+
+/**
+ * A lease's fencing token, with its owner id and its backend. It is plain data, so another process can write in the
+ * holder's name.
+ *
+ * **Details**
+ *
+ * The number alone would not tell two holders apart after a restore. In JSON `value` is a string, which
+ * `Schema.toCodecJson(Fence.Token)` decodes.
+ *
+ * @category models
+ */
+export const Token = Schema.Struct({
+  /** The lease's fencing token. */
+  value: Schema.BigInt,
+  /** The lease's owner id. */
+  ownerId: Schema.String,
+  /** The name of the backend that issued it. */
+  backend: Schema.String
+})
+
+/**
+ * A lease's fencing token; see the schema of the same name.
+ *
+ * @category models
+ */
+export type Token = typeof Token.Type
+
+/**
+ * The lease has no fencing token, so late writes under it can't be refused. Either the backend has no tokens, or the
+ * lease is a permit or a read lock (`isPart`).
+ *
+ * @category errors
+ */
+export class FenceUnavailable
+  extends Schema.TaggedError<FenceUnavailable>("effect-lock/FenceUnavailable")("FenceUnavailable", {
+    key: Schema.String,
+    isPart: Schema.optional(Schema.Boolean)
+  })
+{
+  override get message(): string {
+    if (this.isPart === true) {
+      return `permits and readers of lock ${
+        JSON.stringify(this.key)
+      } have no fencing token, because several hold it at `
+        + "once: take the whole lock with Lock.guard, or leave out the fence"
+    }
+    return `the backend of lock ${JSON.stringify(this.key)} gives no fencing tokens, so a late write can't be refused: `
+      + "use a backend that does, or leave out the fence"
+  }
+  override [NodeInspectSymbol](): unknown {
+    return shown(this)
+  }
+}
+
+/**
+ * A resource refused a lease's fencing token because of the token that it has `seen`. The lease ends as
+ * `LockLost(Taken)`.
+ *
+ * **Details**
+ *
+ * `reason` says why:
+ * - `OlderToken`: a later holder has taken over.
+ * - `SameToken`: another holder showed the same number. The backend issued it twice, as it can after a restore.
+ * - `OtherBackend`: the resource has seen tokens of another backend, which can't be compared with these.
+ *
+ * @category errors
+ */
+export class FenceRejected extends Schema.TaggedError<FenceRejected>("effect-lock/FenceRejected")("FenceRejected", {
+  resource: Schema.String,
+  token: Token,
+  seen: Token
+}) {
+  get reason(): "OlderToken" | "SameToken" | "OtherBackend" {
+    if (this.token.backend !== this.seen.backend) return "OtherBackend"
+    return this.token.value === this.seen.value ? "SameToken" : "OlderToken"
+  }
+  override get message(): string {
+    const { resource, seen, token } = this
+    const name = JSON.stringify(resource)
+    const [why, advice] = {
+      OlderToken: [
+        "a later holder has taken over. Acquire the lock again",
+        "If there is no later holder, as after a restore of the backend"
+      ],
+      SameToken: [
+        "its backend issued the same number twice, as after a restore. Acquire the lock again",
+        "If that is refused too"
+      ],
+      OtherBackend: [
+        "tokens of different backends can't be compared",
+        `If the locks have moved to ${token.backend}, and no holder on ${seen.backend} is left`
+      ]
+    }[this.reason]
+    return `resource ${name} refused fencing token ${textOf(token)} because it has seen ${textOf(seen)}: ${why}. `
+      + `${advice}, accept the new token with reset(${name}, { seen, to: token })`
+  }
+  override [NodeInspectSymbol](): unknown {
+    return shown(this)
+  }
+  /** As JSON, for log writers: `JSON.stringify` refuses a bigint. */
+  override toJSON(): unknown {
+    return encode(this)
+  }
+}
+
+const encode = Schema.encodeUnknownSync(Schema.toCodecJson(Schema.suspend(() => FenceRejected)))
+const encodeToken = Schema.encodeUnknownSync(Schema.toCodecJson(Token))
+
+const textOf = ({ backend, ownerId, value }: Token): string => `${value} of ${backend} (owner ${ownerId})`
+
+/** The lease behind each token that was made in this process. */
+const leases = new WeakMap<Token, HeldLease>()
+
+/**
+ * The fencing token of a lease, for a resource to check. Fails if the lease has none, so that nothing is silently
+ * unfenced.
+ *
+ * @category fencing
+ */
+export const of = (lease: Lease): Effect.Effect<Token, FenceUnavailable> =>
+  Effect.suspend(() => {
+    const held = LeaseHandle.heldOf(lease)
+    if (Option.isNone(lease.fencingToken)) {
+      return Effect.fail(new FenceUnavailable({ key: lease.key, ...(held?.part && { isPart: true }) }))
+    }
+    const backend = held?.grant.instance.backend.name ?? "unknown"
+    const token: Token = { value: lease.fencingToken.value, ownerId: lease.ownerId, backend }
+    Object.defineProperty(token, "toJSON", { value: () => encodeToken(token) })
+    if (held !== undefined) leases.set(token, held)
+    return Effect.succeed(token)
+  })
+
+/**
+ * Whether a resource that has seen `seen` should accept `token`: it belongs to a later holder, or to the same one.
+ *
+ * @category registers
+ */
+export const isLater = (token: Token, seen: Token): boolean =>
+  token.backend === seen.backend
+  && (token.value > seen.value || (token.value === seen.value && token.ownerId === seen.ownerId))
+
+/**
+ * Whether two tokens have the same number, owner id and backend.
+ *
+ * @category registers
+ */
+export const isSame = (a: Token, b: Token): boolean =>
+  a.value === b.value && a.ownerId === b.ownerId && a.backend === b.backend
+
+/**
+ * Fails with `FenceRejected`. If `token` belongs to a lease of this process, that lease ends: whatever its backend
+ * says, another holder has the lock.
+ *
+ * @category registers
+ */
+export const reject = (resource: string, token: Token, seen: Token): Effect.Effect<never, FenceRejected> =>
+  Effect.withFiber((fiber) => {
+    const rejected = new FenceRejected({ resource, token, seen })
+    const lease = leases.get(token)
+    if (lease === undefined) return Effect.fail(rejected)
+    lease.grant.instance.telemetry.onRefused(fiber.context, rejected.reason)
+    lease.refuse(rejected)
+    // Yield, so that a guard that has just started notices the loss before the guarded work continues.
+    return Effect.andThen(Effect.yieldNow, Effect.fail(rejected))
+  })

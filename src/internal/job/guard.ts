@@ -1,0 +1,60 @@
+/**
+ * Takes a job's lock for one run that belongs to no tick of the calendar.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { format, type Holder } from "../../Holder.ts"
+import type { LockBackend } from "../../LockBackend.ts"
+import type { Restore } from "../lock/acquire.ts"
+import type { HeldLease } from "../lock/heldLease.ts"
+import { isOutage, retryThroughOutage } from "../lock/outage.ts"
+import { acquireOn } from "../lock/request.ts"
+import { runOf } from "./format.ts"
+import type { CallError } from "./holder.ts"
+import type { Job } from "./options.ts"
+import { Recorder } from "./record.ts"
+import { mayOpen } from "./rule.ts"
+import { skipTick } from "./state.ts"
+import { openCooldown } from "./withoutRecord.ts"
+
+/** After a cooldown was opened, a standby that is still in line gets the lock first. It gives it back within this. */
+const waitBehindStandby = "1 second"
+
+/** `undefined` if the run is left to another holder. Run it in the uninterruptible region of `restore`. */
+export const acquireForGuard = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  job: Job,
+  restore: Restore
+): Effect.Effect<HeldLease | undefined, CallError, I> =>
+  Effect.withFiber((fiber) => {
+    const ask = (wait: 0 | typeof waitBehindStandby) =>
+      Effect.suspend(() => acquireOn(tag, fiber, job.key, { ...job.lock, wait }, false, undefined, restore))
+    const asked = Effect.catchTag(ask(0), "LockContended", (error) =>
+      Effect.flatMap(
+        restore(openDefaultCooldown(tag, job, error.holders[0])),
+        (isOpen) => isOpen ? ask(waitBehindStandby) : Effect.fail(error)
+      ))
+    return Effect.catchTag(
+      retryThroughOutage(asked, job, restore),
+      "LockContended",
+      ({ holders }) => Effect.as(skipTick(job, holders[0]), undefined)
+    )
+  })
+
+/** The default cooldown of a tick is not meant for a caller that asks for none. Returns whether it is gone. */
+const openDefaultCooldown = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  job: Job,
+  holder: Holder | undefined
+): Effect.Effect<boolean, CallError, I> =>
+  Effect.gen(function*() {
+    const run = runOf(holder)
+    if (holder === undefined || run?.isClosed !== true || run.kind === "firm" || job.atLeastFor) return false
+    const record = run.kind === "soft" && job.instance.backend.break ? yield* new Recorder(tag, job).read : undefined
+    const isOpen = mayOpen(run, record) && (yield* openCooldown(job, holder, record!).pipe(
+      Effect.as(true),
+      Effect.catchIf((error) => !isOutage(error), () => Effect.succeed(false))
+    ))
+    if (!isOpen) yield* job.log("Warning", `job ${job.name} was skipped because of ${format(holder)}`)
+    return isOpen
+  })

@@ -1,0 +1,118 @@
+/**
+ * Validates and resolves the options of a job.
+ */
+import * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Result from "effect/Result"
+import type { LockBackend } from "../../LockBackend.ts"
+import { invalid, type InvalidLockRequest, type LockBackendError } from "../../LockError.ts"
+import { type LockOptions, optionNames, resolveDuration } from "../../LockOptions.ts"
+import { invalidKey } from "../contract/names.ts"
+import { refuseFields } from "../contract/optionWarnings.ts"
+import { BackendState } from "../lock/backendState.ts"
+import type { Level } from "../lock/telemetry.ts"
+
+/** One job on one backend instance. Times are milliseconds. */
+export interface Job {
+  readonly key: string
+  /** The key in quotes. */
+  readonly name: string
+  readonly instance: BackendState
+  readonly log: (level: Level, line: string, ...cause: ReadonlyArray<unknown>) => Effect.Effect<void>
+  readonly lock: LockOptions
+  readonly atMostFor: number
+  /** `undefined` if none was asked for. */
+  readonly atLeastFor: number | undefined
+  readonly catchUp: number
+  readonly outageBudget: number
+  readonly ifCrashed: "again" | "skip"
+  /** The backend can keep a lock closed, at most `coarseness` longer than it is asked to. */
+  readonly closes: boolean
+  readonly coarseness: number
+  readonly canRecord: boolean
+  /** A run that is cut short may be started again. */
+  readonly canTakeOver: boolean
+}
+
+/** The options of a job's lock, and the job's own. */
+interface GivenOptions extends LockOptions {
+  readonly atMostFor: Duration.Input
+  readonly atLeastFor?: Duration.Input | undefined
+  readonly catchUp?: Duration.Input | undefined
+  readonly ifCrashed?: "again" | "skip" | undefined
+}
+
+const hour = 60 * 60 * 1000
+const atMostForBounds = { above: 0, most: 365 * 24 * hour, mostIs: "a year" }
+const catchUpBounds = { most: 7 * 24 * hour, mostIs: "a week" }
+const maxDefaultAtLeastFor = 60 * 60 * 1000
+
+/** Resolves a job, or says what is invalid. */
+export const jobOf = (
+  backend: LockBackend["Service"],
+  fiber: Fiber.Fiber<unknown, unknown>,
+  key: string,
+  options: GivenOptions
+): Result.Result<Job, InvalidLockRequest | LockBackendError> => {
+  const instance = BackendState.of(backend, "acquire")
+  if (!(instance instanceof BackendState)) return Result.fail(instance)
+  const keyError = invalidKey(key)
+  if (keyError !== undefined) return Result.fail(keyError)
+  const { atLeastFor, atMostFor, catchUp = 0, ifCrashed = "again", ...lock } = options
+  const durations = Result.all([
+    resolveDuration("atMostFor", atMostFor, atMostForBounds),
+    resolveDuration("atLeastFor", atLeastFor ?? 0),
+    resolveDuration("catchUp", catchUp, catchUpBounds)
+  ])
+  if (Result.isFailure(durations)) return Result.fail(durations.failure)
+  const [most, least, late] = durations.success
+  const isValid = ifCrashed === "again" || ifCrashed === "skip"
+  // Unknown options are errors here: a misspelt `atLeastFor` would let the job run again when it must not.
+  const error = isValid ? refuseFields(lock, optionNames) : invalid("ifCrashed", ifCrashed, "\"again\" or \"skip\"")
+  if (error !== undefined) return Result.fail(error)
+  const resolved = instance.options(fiber, { ...lock, wait: 0 })
+  if (Result.isFailure(resolved)) return Result.fail(resolved.failure)
+
+  const { closes = false, minTtl, ttlGranularity } = backend.capabilities
+  const isAsked = atLeastFor !== undefined && atLeastFor !== null
+  const hasCooldown = closes && (!isAsked || least > 0)
+  const canRecord = hasCooldown && backend.break !== undefined
+  if (late > 0 && !canRecord) {
+    return Result.fail(invalid("catchUp", catchUp, isAsked && least === 0 ? noCatchUp.cooldown : noCatchUp.backend))
+  }
+  // With "skip", the remaining ttl of a crashed run keeps the tick closed. `renewEvery` stays, so a loss is noticed
+  // just as soon. The ttl is raised only for an explicit `atLeastFor`, because some backends limit it.
+  const { outageBudget, renewEvery, ttl } = resolved.success
+  const longer = ifCrashed === "skip" && least > ttl ? { ttl: least, renewEvery } : undefined
+  return Result.succeed({
+    key,
+    name: JSON.stringify(key),
+    instance,
+    log: (level, line, ...cause) => instance.telemetry.log(level, { key }, line, ...cause),
+    // `atMostFor` is a job's limit. A default `maxHold` would end the run as a crash does.
+    lock: { ...lock, maxHold: lock.maxHold ?? Infinity, ...longer, wait: 0 },
+    atMostFor: most,
+    atLeastFor: isAsked ? least : undefined,
+    catchUp: late,
+    // Retries must end well before the cooldown of another machine's run does.
+    outageBudget: Math.min(outageBudget, least / 2 || Infinity),
+    ifCrashed,
+    closes,
+    coarseness: Duration.toMillis(minTtl) + Duration.toMillis(ttlGranularity),
+    canRecord,
+    canTakeOver: hasCooldown && ifCrashed === "again"
+  })
+}
+
+/** A tick's `atLeastFor`. Default: half of the time to the next, or 0 if the backend's time is too coarse for that. */
+export const atLeastForOf = ({ atLeastFor, coarseness }: Job, interval: number): number =>
+  atLeastFor ?? (interval / 2 > coarseness ? Math.min(interval / 2, maxDefaultAtLeastFor) : 0)
+
+/** What is allowed where `catchUp` is refused. */
+export const noCatchUp = {
+  backend: "no catchUp on this backend: it must be able to keep a lock closed and to break it. On Kubernetes, and on a "
+    + "Cloud Storage endpoint that is not Google's, set the layer's expiry: \"serverDate\"",
+  cooldown: "no catchUp with an atLeastFor of 0",
+  schedule: "catchUp only with Job.schedule or Job.layer, and a schedule that follows the calendar: Schedule.cron"
+} as const

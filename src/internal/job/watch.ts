@@ -1,0 +1,82 @@
+/**
+ * What one machine has seen of one tick. Together with the record, these are the facts that the rule asks for.
+ */
+import * as Effect from "effect/Effect"
+import type { Holder } from "../../Holder.ts"
+import * as Lease from "../../Lease.ts"
+import { forOthers, runOf, says, type TickRecord } from "./format.ts"
+import { atLeastForOf, type Job } from "./options.ts"
+import type { Facts } from "./rule.ts"
+import type { DueTimes } from "./schedule.ts"
+import { patienceOf, type Timing } from "./withoutRecord.ts"
+
+/** The time on this machine. */
+export const now: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
+
+/** A machine that is no more milliseconds late than this is on time for any calendar. */
+const prompt = 250
+
+/** One machine's watch over the tick `due`. Times are milliseconds. */
+export class Watch<R> {
+  readonly due: number
+  /** When this machine came to the tick, if it was waiting for it. Otherwise it has found the tick by looking. */
+  readonly arrivedAt: Lease.Stamp | undefined
+  /** Asking for the next tick takes a copy of the schedule. So it is assumed to be far, until it matters. */
+  timing: Timing
+  /** When this machine last knew that the tick was not over. */
+  seenAt: Lease.Stamp | undefined
+  /** The holder of the last run of this tick that it has seen. */
+  runner: Holder | undefined
+  /** The starts that it knows of without the record. */
+  starts = 0
+  isStandingBy = false
+  private readonly job: Job
+  private readonly times: DueTimes<unknown, unknown, R>
+  private isTimed = false
+
+  constructor(job: Job, times: DueTimes<unknown, unknown, R>, due: number, arrivedAt: Lease.Stamp | undefined) {
+    this.job = job
+    this.times = times
+    this.due = due
+    this.arrivedAt = arrivedAt
+    this.timing = { due, next: Infinity, atLeastFor: Math.min(job.atLeastFor ?? Infinity, 2 * prompt) }
+    this.seenAt = arrivedAt && { wall: due, monotonic: arrivedAt.monotonic - (arrivedAt.wall - due) }
+  }
+
+  /** The facts, now or as of an earlier time. */
+  facts(found: TickRecord | undefined, asOf?: Lease.Stamp): Effect.Effect<Facts, never, R> {
+    return Effect.gen({ self: this }, function*() {
+      const { arrivedAt, due, job, runner, seenAt } = this
+      const at = asOf ?? (yield* now)
+      const age = seenAt === undefined ? Infinity : Lease.elapsedForTrust(seenAt, at)
+      if (age > prompt) yield* this.learnTiming
+      const isOverrun = found !== undefined && found.tick < due && due <= found.upTo
+      const record = isOverrun && !(yield* this.times.has(found.tick)) ? forOthers(found) : found
+      return {
+        ...{ job, record, timing: this.timing, now: at.wall, wasUp: arrivedAt !== undefined, seenRun: runOf(runner) },
+        trustLeft: patienceOf(this.timing) - age,
+        starts: Math.max(this.starts, says(record, "open", due) ? record!.starts : 0)
+      }
+    })
+  }
+
+  /** Stands by behind `holder`, who had the lock at `at`. `isFresh`: this machine still knew the tick not to be over. */
+  standBy(holder: Holder | undefined, at: Lease.Stamp, isFresh: boolean): Effect.Effect<void, never, R> {
+    const run = runOf(holder)
+    this.isStandingBy = true
+    if (run?.tick === this.due) this.runner = holder
+    if (run !== undefined || (holder !== undefined && isFresh)) this.seenAt = at
+    // If the run has lasted past the next tick, its cooldown ends before the one after that.
+    if (run === undefined || at.wall < this.timing.next) return Effect.void
+    return Effect.map(this.times.peek(at.wall), (next) => void (this.timing = { ...this.timing, next }))
+  }
+
+  get learnTiming(): Effect.Effect<void, never, R> {
+    return this.isTimed ? Effect.void : Effect.map(this.times.peek(this.due), (next) => this.setNext(next))
+  }
+
+  setNext(next: number): void {
+    this.timing = { due: this.due, next, atLeastFor: atLeastForOf(this.job, next - this.due) }
+    this.isTimed = true
+  }
+}

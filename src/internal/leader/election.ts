@@ -1,0 +1,221 @@
+/**
+ * Leader election for one key: taking its lock through outages, running the work of one term, and starting over.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Random from "effect/Random"
+import * as Schedule from "effect/Schedule"
+import * as Scope from "effect/Scope"
+import { type Lease, monotonic } from "../../Lease.ts"
+import * as Lock from "../../Lock.ts"
+import type { LockBackend } from "../../LockBackend.ts"
+import { type InvalidLockRequest, type LockBackendError, LockLost } from "../../LockError.ts"
+import type { LockOptions } from "../../LockOptions.ts"
+import { invalidKey } from "../contract/names.ts"
+import { FenceRejected } from "../fence/token.ts"
+import { BackendState } from "../lock/backendState.ts"
+import { LeaseHandle } from "../lock/leaseHandle.ts"
+import { IsStandingBy, loggerFor } from "../lock/telemetry.ts"
+
+/** One process's part in an election. */
+export interface Election<I> {
+  readonly tag: Context.Key<I, LockBackend["Service"]>
+  readonly key: string
+  readonly lock: LockOptions
+  /** The pauses after an outage. */
+  readonly retry: Schedule.Schedule<unknown>
+  /** Milliseconds. */
+  readonly ttl: number
+  readonly away: number
+  /** Also retries errors that are not retryable, because an operator may fix them meanwhile. */
+  readonly retriesAllErrors: boolean
+  /** Called with each backend failure, and with `undefined` when the backend answers again. */
+  readonly onOutage: (error: LockBackendError | undefined) => Effect.Effect<void>
+}
+
+type ElectionError = LockBackendError | InvalidLockRequest
+
+const slowRetry = Schedule.jittered(Schedule.spaced("30 seconds"))
+const maxAway = 30_000
+
+/** Logs why this process no longer campaigns, because `Leader.run` often runs in a fiber that is never joined. */
+export const logLeaving = <I, A, E, R>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string,
+  campaign: Effect.Effect<A, E, R>
+): Effect.Effect<A, E, I | R> =>
+  Effect.tapCause(campaign, (cause) => {
+    if (Cause.hasInterruptsOnly(cause)) return Effect.void
+    const [name, why] = [keyForLog(key), Cause.prettyErrors(cause)[0]?.message]
+    return loggerFor(tag, name)("Error", `this process has left the election of leader ${JSON.stringify(name)}: ${why}`)
+  })
+
+/** An invalid key may be of any type and size, so the log leaves it to the error to describe it. */
+export const keyForLog = (key: string): string => invalidKey(key) === undefined ? key : "?"
+
+const elect = <I>({ retriesAllErrors, key, lock, onOutage, retry, tag }: Election<I>) => {
+  const log = loggerFor(tag, key)
+  const locks = Lock.on(tag)
+  const cannotLead = `cannot become leader of ${JSON.stringify(key)}`
+  let isDown = false
+  const onFailure = (error: LockBackendError): Effect.Effect<void> => {
+    const logged = isDown ? Effect.void : error.isRetryable
+      ? log("Warning", `${cannotLead} for now; retrying: ${error.message}`)
+      : retriesAllErrors
+      ? log("Error", `${cannotLead} until this is fixed: ${error.message}`)
+      : Effect.void
+    isDown = true
+    return Effect.andThen(logged, onOutage(error))
+  }
+  const recovered = Effect.suspend(() => {
+    isDown = false
+    return Effect.andThen(log("Info", `the election of leader ${JSON.stringify(key)} has resumed`), onOutage(undefined))
+  })
+  const waiting = locks.withLock(key, { ...lock, wait: "forever" })
+  const take: Effect.Effect<Lease, ElectionError, I | Scope.Scope> = Effect.catchTag(
+    Effect.provideService(waiting, IsStandingBy, true) as typeof waiting,
+    "LockContended",
+    // An ended schedule or a full queue does not end the election.
+    (error) => error.reason === "Self" ? Effect.die(error) : Effect.delay(Effect.suspend(() => take), "1 second")
+  )
+  // `take` waits silently while another process leads, so `inspect` checks whether the outage is over.
+  const ask = Effect.suspend(() => isDown ? Effect.andThen(locks.inspect(key), Effect.andThen(recovered, take)) : take)
+    .pipe(
+      Effect.tapError((error) => error._tag === "LockBackendError" ? onFailure(error) : Effect.void),
+      Effect.retry({ schedule: retry, while: (error) => error._tag === "LockBackendError" && error.isRetryable })
+    )
+  return retriesAllErrors
+    ? Effect.retry(ask, { schedule: slowRetry, while: (error) => error._tag === "LockBackendError" })
+    : logLeaving(tag, key, ask)
+}
+
+/** Whether this is the loss of this term, and not of another lock that the work took. */
+const isLossOf = (term: Lease, reason: Cause.Reason<unknown>): boolean =>
+  Cause.isFailReason(reason) && reason.error instanceof LockLost && reason.error.ownerId === term.ownerId
+
+/** Whether a resource refused the term's token. */
+const isRefusalOf = (term: Lease, reason: Cause.Reason<unknown>): boolean =>
+  Cause.isFailReason(reason) && reason.error instanceof FenceRejected && reason.error.token.ownerId === term.ownerId
+
+/** Whether the work failed only because its term ended. */
+export const isEndOf = (term: Lease, cause: Cause.Cause<unknown>): cause is Cause.Cause<LockLost | FenceRejected> =>
+  cause.reasons.some((reason) => isLossOf(term, reason) || isRefusalOf(term, reason))
+
+/**
+ * Runs one term: `None` if it was lost, otherwise the result of `body`. The lock is released after `body` has fully
+ * ended.
+ */
+const runTerm = <I, A, E, R>(
+  election: Election<I>,
+  body: (term: Lease) => Effect.Effect<A, E, R>
+): Effect.Effect<Option.Option<A>, E | ElectionError, I | Exclude<R, Scope.Scope>> =>
+  Effect.scopedWith((scope) =>
+    Effect.flatMap(Scope.provide(elect(election), scope), (term) => {
+      const work = counted(election.tag, Effect.scoped(Effect.suspend(() => body(term))))
+      return Effect.catchCause(Effect.asSome(term.guard(work)), (cause) => {
+        if (!isEndOf(term, cause)) return Effect.failCause(cause as Cause.Cause<E>)
+        const others = cause.reasons.filter((reason) => {
+          if (!isRefusalOf(term, reason)) return !isLossOf(term, reason)
+          // A refusal from another process has not ended the lease yet.
+          LeaseHandle.heldOf(term)?.refuse((reason as Cause.Fail<FenceRejected>).error)
+          return false
+        })
+        return others.length === 0 ? Effect.succeedNone : Effect.as(
+          loggerFor(election.tag, election.key)(
+            "Warning",
+            `the work of leader ${JSON.stringify(election.key)} failed while it was being stopped`,
+            Cause.fromReasons(others)
+          ),
+          Option.none()
+        )
+      })
+    })
+  )
+
+/**
+ * Whether the term ended because a resource refused its fencing token. That may happen again, so other processes get
+ * longer to try.
+ */
+const wasRefused = (term: Lease | undefined): boolean =>
+  term !== undefined && LeaseHandle.heldOf(term)?.refusal !== undefined
+
+/** Leads term after term until `body` ends by itself, and returns its result. */
+export const leadUntilDone = <I, A, E, R>(
+  election: Election<I>,
+  body: (term: Lease) => Effect.Effect<A, E, R>,
+  refusals = 0
+): Effect.Effect<A, E | ElectionError, I | Exclude<R, Scope.Scope>> =>
+  Effect.suspend(() => {
+    let last: Lease | undefined
+    const nextTerm = Effect.suspend(() => leadUntilDone(election, body, wasRefused(last) ? refusals + 1 : 0))
+    return Effect.flatMap(
+      runTerm(election, (term) => body(last = term)),
+      (ended) =>
+        Option.isSome(ended) ? Effect.succeed(ended.value) : Effect.andThen(yieldToOthers(election, refusals), nextTerm)
+    )
+  })
+
+const counted = <I, A, E, R>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  work: Effect.Effect<A, E, R>
+): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "inspect")
+    if (!(instance instanceof BackendState)) return work
+    instance.telemetry.onLeading(fiber.context, 1)
+    return Effect.onExitPrimitive(work, () => {
+      instance.telemetry.onLeading(fiber.context, -1)
+      return undefined
+    })
+  })
+
+/**
+ * Leads term after term, forever. After each term it yields to other processes for `away`, doubled for each failure in
+ * a row. `body` returns whether it failed.
+ */
+export const leadForever = <I, R>(
+  election: Election<I>,
+  body: (term: Lease) => Effect.Effect<"failed" | "left", LockLost | FenceRejected, R>,
+  afterwards: Effect.Effect<void> = Effect.void
+): Effect.Effect<never, InvalidLockRequest, I | Exclude<R, Scope.Scope>> =>
+  Effect.gen(function*() {
+    let failures = 0
+    while (true) {
+      let since = Infinity
+      let last: Lease | undefined
+      const term = runTerm(election, (term) =>
+        Effect.flatMap(monotonic, (now) => {
+          since = now
+          return body(last = term)
+        }))
+      const ended = yield* Effect.exit(Effect.ensuring(term, afterwards))
+      if (Exit.isFailure(ended)) {
+        const error = Cause.findErrorOption(ended.cause)
+        if (Option.isSome(error) && error.value._tag === "InvalidLockRequest") return yield* Effect.fail(error.value)
+        yield* loggerFor(election.tag, election.key)(
+          "Error",
+          `the election of leader ${JSON.stringify(election.key)} failed; retrying`,
+          ended.cause
+        )
+      }
+      const hasFailed = Exit.isFailure(ended) || Option.contains(ended.value, "failed") || wasRefused(last)
+      const hasLeft = Exit.isSuccess(ended) && Option.contains(ended.value, "left")
+      if (hasLeft || (yield* monotonic) - since > election.ttl) failures = 0
+      yield* yieldToOthers(election, failures)
+      if (hasFailed) failures++
+    }
+  })
+
+/**
+ * Yields to other processes after a term, even a lost one. Otherwise a process that was asked to leave, or can't renew,
+ * would often be the first to ask again.
+ */
+const yieldToOthers = ({ away }: { readonly away: number }, failures = 0): Effect.Effect<void> =>
+  Effect.flatMap(Random.next, (random) => {
+    const pause = Math.min(away * 2 ** failures, Math.max(maxAway, away))
+    return Effect.sleep(Duration.millis(pause * (1 + random) / 2))
+  })

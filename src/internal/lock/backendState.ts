@@ -1,0 +1,212 @@
+/**
+ * The core's state for one backend instance: queues, timers and grants. Nothing here is module-global, so two
+ * backends in one process, or two tests, share nothing.
+ */
+import type * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import type * as Result from "effect/Result"
+import { LockBackend } from "../../LockBackend.ts"
+import {
+  backendError,
+  invalid,
+  type InvalidLockRequest,
+  type LockBackendError,
+  Misconfigured
+} from "../../LockError.ts"
+import { LockDefaults, type LockOptions, resolve, type ResolvedOptions } from "../../LockOptions.ts"
+import { type Warn, warnOnce } from "../contract/optionWarnings.ts"
+import type { Grant } from "./grant.ts"
+import type { LocalQueue } from "./localQueue.ts"
+import { OptionsCache } from "./optionsCache.ts"
+import { Outage } from "./outage.ts"
+import { SendQueue } from "./sendQueue.ts"
+import { Telemetry } from "./telemetry.ts"
+import { Timer } from "./timer.ts"
+import { signalWithin } from "./waitForCallback.ts"
+
+/** The core's state for one backend instance. */
+export class BackendState {
+  readonly backend: LockBackend["Service"]
+  /** Which operations enforce their own timeout. */
+  readonly isBounded: { readonly acquire: boolean; readonly renew: boolean; readonly release: boolean }
+  readonly telemetry: Telemetry
+  readonly outage: Outage
+  /** `undefined` if the driver sends everything at once. */
+  readonly sendQueue: SendQueue | undefined
+  /** How many callers wait for a lock. */
+  waiting = 0
+  /** How many of the waiters are on standby for leadership or a job. */
+  standingBy = 0
+  readonly queues = new Map<string, LocalQueue>()
+  readonly leases = new Set<Grant>()
+  /** Why the last grant was degraded, if it was. */
+  private degraded: string | undefined
+  /** The warning was logged that a cooldown on this backend ends with the process. */
+  hasWarnedOfCooldown = false
+  /** The warning was logged that locks were taken out of order. */
+  hasWarnedOfOrder = false
+  private readonly timers: Array<Timer> = []
+  private readonly limits: { readonly minTtl: number; readonly granularity: number }
+  private readonly optionsCache = new OptionsCache()
+  private acquiring = 0
+  private idle: (() => void) | undefined
+
+  private constructor(backend: LockBackend["Service"]) {
+    this.backend = backend
+    this.isBounded = {
+      acquire: LockBackend.isBounded(backend.tryAcquire),
+      renew: LockBackend.isBounded(backend.renew),
+      release: LockBackend.isBounded(backend.release)
+    }
+    this.telemetry = new Telemetry(backend.slot)
+    this.outage = new Outage(backend.name, this.telemetry)
+    this.sendQueue = backend.connections === undefined
+      ? undefined
+      : new SendQueue(this, backend.connections, backend.renewsTogether === true)
+    this.limits = {
+      minTtl: Duration.toMillis(backend.capabilities.minTtl),
+      granularity: Duration.toMillis(backend.capabilities.ttlGranularity)
+    }
+  }
+
+  /** The state of a backend, created on first use. */
+  static of(
+    backend: LockBackend["Service"],
+    operation: LockBackendError["operation"],
+    key?: string
+  ): BackendState | LockBackendError {
+    const slot = backend.slot
+    if (slot.service !== backend) {
+      const detail = "this LockBackend is a copy of another; make it with LockBackend.make"
+      return misconfigured(backend.name, operation, key, detail)
+    }
+    if (slot.closed) return closedError(backend.name, operation, key)
+    if (slot.state instanceof BackendState) return slot.state
+    if (slot.state !== undefined) {
+      const detail = "effect-lock is loaded twice, and the other copy uses this backend; give each copy its own layer"
+      return misconfigured(backend.name, operation, key, detail)
+    }
+    const { connections = 1 } = backend
+    if (!Number.isInteger(connections) || connections < 1) {
+      const detail = invalid("connections", connections, "a whole number from 1").message
+      return misconfigured(backend.name, operation, key, detail)
+    }
+    const instance = new BackendState(backend)
+    slot.state = instance
+    return instance
+  }
+
+  get isClosed(): boolean {
+    return this.backend.slot.closed
+  }
+
+  /** Options of a call, validated. */
+  options(
+    fiber: Fiber.Fiber<unknown, unknown>,
+    options: LockOptions | undefined
+  ): Result.Result<ResolvedOptions, InvalidLockRequest> {
+    const defaults = fiber.getRef(LockDefaults)
+    const cached = this.optionsCache.find(options, defaults)
+    if (cached !== undefined) return cached
+    let hasWarning = false
+    const resolved = resolve(this.limits, options, defaults, this.backend.defaults, (...warning) => {
+      hasWarning = true
+      this.warnIn(fiber)(...warning)
+    })
+    // Options with a warning are not cached: the next caller may have another log that has not seen it.
+    if (!hasWarning) this.optionsCache.add(options, defaults, resolved)
+    return resolved
+  }
+
+  /** Warns once, in the caller's log. */
+  warnIn(fiber: Fiber.Fiber<unknown, unknown>): Warn {
+    const log = (warning: string) => this.telemetry.logIn(fiber.context, "Warning", {}, warning)
+    return (...warning) => warnOnce(fiber, log, ...warning)
+  }
+
+  timerOf(fiber: Fiber.Fiber<unknown, unknown>, clock: Clock.Clock): Timer {
+    const existing = this.timers.find((timer) => timer.clock === clock)
+    if (existing !== undefined) return existing
+    // Remove the timers of clocks that no longer have a lease, such as the clock of a finished test.
+    for (let i = this.timers.length - 1; i >= 0; i--) {
+      if (this.timers[i]!.size === 0) this.timers.splice(i, 1)
+    }
+    const timer = new Timer(fiber, clock)
+    this.timers.push(timer)
+    return timer
+  }
+
+  /** How many leases, calls and waits are on a timer. */
+  get timerEntries(): number {
+    return this.timers.reduce((sum, timer) => sum + timer.size, 0)
+  }
+
+  /** Counts an acquisition in progress. The backend stays open until all of them have ended. */
+  begin(): void {
+    this.acquiring++
+  }
+  end(): void {
+    if (--this.acquiring === 0) this.idle?.()
+  }
+
+  /** Whether a grant is degraded in a new way. A master can be down for hours, and is logged only once. */
+  isNewlyDegraded({ degraded }: { readonly degraded?: string | undefined }): boolean {
+    const isNew = degraded !== undefined && degraded !== this.degraded
+    this.degraded = degraded
+    return isNew
+  }
+
+  /**
+   * Ends everything while the driver is still open: waiters fail, leases become `LockLost(BackendClosed)` and are
+   * released. It takes as long as the backend answers releases, and otherwise their budgets.
+   */
+  get close(): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      for (const queue of [...this.queues.values()]) {
+        queue.close(closedError(this.backend.name, "acquire", queue.key))
+      }
+      this.sendQueue?.close()
+      const released = Effect.suspend(() =>
+        Effect.forEach([...this.leases], (lease) => lease.close, { concurrency: "unbounded", discard: true })
+      )
+      // Checked after the releases: the acquisitions in progress may have ended by then.
+      const idle = signalWithin<void>(this, closeTimeout, (signal) => {
+        this.idle = () => signal()
+        if (this.acquiring === 0) signal()
+        return () => {
+          this.idle = undefined
+        }
+      })
+      const quiet = Effect.sync(() => {
+        for (const timer of this.timers) if (timer.size === 0) timer.disarm()
+      })
+      return Effect.andThen(Effect.andThen(released, idle), quiet)
+    })
+  }
+}
+
+// An acquisition ends within one attempt and one release, each at most a third of its ttl. This limit only matters for
+// a driver that hangs with a huge operationTimeout.
+const closeTimeout = 60_000
+
+/** The error of a call on a backend whose layer is closed. */
+export const closedError = (
+  backend: string,
+  operation: LockBackendError["operation"],
+  key: string | undefined
+): LockBackendError =>
+  misconfigured(
+    backend,
+    operation,
+    key,
+    "the layer of this backend is closed; provide it around everything that uses its locks"
+  )
+
+const misconfigured = (
+  backend: string,
+  operation: LockBackendError["operation"],
+  key: string | undefined,
+  detail: string
+): LockBackendError => backendError(backend, operation, key, new Misconfigured({ detail, outcome: "none" }))

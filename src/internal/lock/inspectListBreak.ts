@@ -1,0 +1,45 @@
+/**
+ * Backend calls for `Lock.inspect`, `Lock.list` and `Lock.break`: one call each, with the timeout that a lock would
+ * have.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Result from "effect/Result"
+import { monotonicOf } from "../../Lease.ts"
+import { backendError, type InvalidLockRequest, type LockBackendError, Misconfigured } from "../../LockError.ts"
+import { invalidKey } from "../contract/names.ts"
+import { type BackendState, closedError } from "./backendState.ts"
+import { callWithTimeout } from "./callTimeout.ts"
+import { leastWaitToSend } from "./sendQueue.ts"
+
+/** Validates `key`, and makes one call about it. */
+export const callForOperator = <A>(
+  instance: BackendState,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  operation: "inspect" | "break",
+  key: string,
+  ask: (budget: Duration.Duration) => Effect.Effect<A, LockBackendError>
+): Effect.Effect<A, LockBackendError | InvalidLockRequest> => {
+  const invalid = invalidKey(key)
+  if (invalid !== undefined) return Effect.fail(invalid)
+  const options = instance.options(fiber, undefined)
+  if (Result.isFailure(options)) return Effect.fail(options.failure)
+  const budget = options.success.operationTimeout
+  const call = { backend: instance.backend.name, operation, key, budget }
+  const sent = callWithTimeout(instance, call, Effect.suspend(() => ask(Duration.millis(budget))))
+  const unlessClosed = Effect.suspend(() =>
+    instance.isClosed ? Effect.fail(closedError(call.backend, operation, key)) : sent
+  )
+  const until = monotonicOf(fiber.getRef(Clock.Clock))
+  return instance.sendQueue?.through(call, { millis: leastWaitToSend(call), until }, unlessClosed) ?? unlessClosed
+}
+
+/** The error for an operation that the backend does not support. */
+export const unsupported = (
+  instance: BackendState,
+  operation: "list" | "break",
+  key: string | undefined,
+  detail: string
+): LockBackendError => backendError(instance.backend.name, operation, key, new Misconfigured({ detail }))

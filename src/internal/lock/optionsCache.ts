@@ -1,0 +1,64 @@
+/**
+ * A cache of validated options. Most calls of a program use the same few, and validation costs a fifth of a Redis lock.
+ */
+import * as Result from "effect/Result"
+import type { InvalidLockRequest } from "../../LockError.ts"
+import type { LockOptions, ResolvedOptions } from "../../LockOptions.ts"
+
+type Names = Array<keyof LockOptions>
+type Resolved = Result.Result<ResolvedOptions, InvalidLockRequest>
+
+/** A call's options in field order, and their resolved form. */
+interface Entry {
+  readonly defaults: LockOptions
+  readonly names: Names
+  readonly values: ReadonlyArray<unknown>
+  readonly resolved: Resolved
+}
+
+/** The number of entries. */
+const capacity = 8
+
+/** The cache of one backend instance. */
+export class OptionsCache {
+  private readonly entries: Array<Entry> = []
+  private next = 0
+
+  /** The resolved form of `given` under `defaults`, if it is cached. */
+  find(given: LockOptions | undefined, defaults: LockOptions): Resolved | undefined {
+    const names = namesOf(given)
+    if (names === undefined) return undefined
+    for (const one of this.entries) {
+      if (one.defaults === defaults && isSame(one, names, given)) return one.resolved
+    }
+    return undefined
+  }
+
+  /** Caches valid options whose values are immutable. */
+  add(given: LockOptions | undefined, defaults: LockOptions, resolved: Resolved): void {
+    const names = namesOf(given)
+    if (names === undefined || Result.isFailure(resolved)) return
+    const values = names.map((name) => given![name])
+    if (values.some((value) => typeof value === "object" || typeof value === "function")) return
+    this.entries[this.next] = { defaults, names, values, resolved }
+    this.next = (this.next + 1) % capacity
+  }
+}
+
+const none: Names = []
+
+// An object that is not a plain one may inherit options.
+const namesOf = (given: LockOptions | undefined): Names | undefined => {
+  if (given === undefined) return none
+  const isPlain = given !== null && Object.getPrototypeOf(given) === Object.prototype
+  return isPlain ? Object.getOwnPropertyNames(given) as Names : undefined
+}
+
+const isSame = (entry: Entry, names: Names, given: LockOptions | undefined): boolean => {
+  if (entry.names.length !== names.length) return false
+  for (let i = 0; i < names.length; i++) {
+    const name = names[i]!
+    if (entry.names[i] !== name || entry.values[i] !== given![name]) return false
+  }
+  return true
+}

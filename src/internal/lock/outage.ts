@@ -1,0 +1,136 @@
+/**
+ * Retries of a failing backend: the backoff, and the log lines at the start and end of an outage.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Random from "effect/Random"
+import { rounded } from "../../Holder.ts"
+import type * as Lease from "../../Lease.ts"
+import { LockBackendError, retryAfter } from "../../LockError.ts"
+import type { ResolvedOptions } from "../../LockOptions.ts"
+import { tryOr } from "./catchThrows.ts"
+import type { LockRequest } from "./localQueue.ts"
+import { isOverload } from "./sendQueue.ts"
+import { reasonText, type Telemetry } from "./telemetry.ts"
+
+/** At most one outage is logged in this many milliseconds: a flapping server would fill the log. */
+const logInterval = 60_000
+
+/** An outage in progress. */
+interface Ongoing {
+  readonly since: Lease.Stamp
+  readonly error: LockBackendError
+  /** Monotonic milliseconds of the last failure. */
+  readonly last: number
+  readonly isLogged: boolean
+}
+
+/** The outages of one backend instance. Mutable, because any reply may end the current one. */
+export class Outage {
+  ongoing: Ongoing | undefined
+  private loggedAt = -Infinity
+  private readonly name: string
+  private readonly telemetry: Telemetry
+
+  constructor(name: string, telemetry: Telemetry) {
+    this.name = name
+    this.telemetry = telemetry
+  }
+
+  /** A call failed, and will be retried for another `millis`. */
+  onFailed(
+    { caller, timer, key }: Pick<LockRequest, "caller" | "timer" | "key">,
+    error: LockBackendError,
+    millis: number
+  ): void {
+    const now = timer.now()
+    const { isLogged = false, since = now } = this.ongoing ?? {}
+    // A single failure is not an outage: a connection was closed, or a row was briefly locked.
+    const shouldLog = this.ongoing !== undefined && !isLogged && now.monotonic - this.loggedAt >= logInterval
+    this.ongoing = { since, error, last: now.monotonic, isLogged: isLogged || shouldLog }
+    if (!shouldLog) return
+    this.loggedAt = now.monotonic
+    const until = millis === Infinity ? "until it answers" : `for ${rounded(Duration.millis(millis))}`
+    this.telemetry.logIn(
+      caller,
+      "Warning",
+      { key },
+      isRefusal(error)
+        ? `${this.name} refuses requests for now (${reasonText(error)}); retrying ${until}`
+        : `${this.name} is unreachable (${reasonText(error)}); retrying ${until}`
+    )
+  }
+
+  /** The backend has answered. */
+  onAnswered(context: Context.Context<never>): void {
+    if (this.ongoing === undefined) return
+    const { error, isLogged, last, since } = this.ongoing
+    this.ongoing = undefined
+    if (!isLogged) return
+    const failed = last === since.monotonic ? "once" : `for ${rounded(Duration.millis(last - since.monotonic))}`
+    this.telemetry.logIn(
+      context,
+      "Info",
+      {},
+      isRefusal(error)
+        ? `${this.name} accepts requests again, after it failed ${failed}`
+        : `${this.name} is reachable again, after it failed ${failed}`
+    )
+  }
+}
+
+/**
+ * The backoff in milliseconds after `failures` failures in a row. It is exponential from 50 ms with full jitter, at
+ * most 2 s and `most`, and at least what the backend asked for.
+ */
+export const pauseAfter = (
+  error: LockBackendError,
+  context: Context.Context<never>,
+  failures: number,
+  most = Infinity
+): number => {
+  const ceiling = Math.min(50 * 2 ** Math.min(failures, 10), 2000, most)
+  const askedFor = Option.match(retryAfter(error), { onNone: () => 0, onSome: Duration.toMillis })
+  return Math.max(1, ceiling * randomFraction(context), askedFor)
+}
+
+/** A random number from 0 to 1, for jitter. */
+export const randomFraction = (context: Context.Context<never>): number =>
+  tryOr(() => Context.get(context, Random.Random).nextDoubleUnsafe(), () => 0.5)
+
+/**
+ * Retries `ask` for the outage budget, for callers that wait for an answer but not for the lock. Only the pauses are
+ * interruptible, through `restore`. `isQuiet`: the caller does not depend on the answer, so no outage is logged.
+ */
+export const retryThroughOutage = <A, E, R>(
+  ask: Effect.Effect<A, E, R>,
+  { instance, key, outageBudget }: Pick<LockRequest, "instance" | "key"> & Pick<ResolvedOptions, "outageBudget">,
+  restore: <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>,
+  isQuiet = false
+): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const timer = instance.timerOf(fiber, fiber.getRef(Clock.Clock))
+    const now = () => timer.now().monotonic
+    const until = now() + outageBudget
+    const attempt = (failures: number): Effect.Effect<A, E, R> =>
+      Effect.catch(ask, (error) => {
+        if (!isOutage(error)) return Effect.fail(error)
+        const pause = pauseAfter(error, fiber.context, failures)
+        const left = until - now()
+        if (pause >= left) return Effect.fail(error)
+        if (!isQuiet && !isOverload(error)) instance.outage.onFailed({ caller: fiber.context, timer, key }, error, left)
+        return Effect.andThen(restore(Effect.sleep(Duration.millis(pause))), attempt(failures + 1))
+      })
+    return attempt(0)
+  })
+
+/** The server has answered, and refuses only for now: it is busy, or a session has expired. */
+export const isRefusal = ({ isRetryable, reason }: LockBackendError): boolean =>
+  isRetryable && (reason._tag === "Throttled" || reason._tag === "Unauthorized")
+
+/** Whether a call may succeed if it is tried again. */
+export const isOutage = (error: unknown): error is LockBackendError =>
+  error instanceof LockBackendError && error.isRetryable

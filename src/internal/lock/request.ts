@@ -1,0 +1,372 @@
+/**
+ * From a caller's request to a lease: validation, detecting a caller that would wait for itself, and tying the lease to
+ * its scope.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import type * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Scope from "effect/Scope"
+import type { Lease } from "../../Lease.ts"
+import type { LockBackend } from "../../LockBackend.ts"
+import {
+  backendError,
+  invalid,
+  type InvalidLockRequest,
+  type LockBackendError,
+  LockContended,
+  type LockLost,
+  Misconfigured
+} from "../../LockError.ts"
+import type { LockOptions, ResolvedOptions } from "../../LockOptions.ts"
+import { invalidKey } from "../contract/names.ts"
+import { fitTogether, isPart, mostPermits, type Part, whole } from "../contract/parts.ts"
+import { acquire, type AcquireError, type Restore } from "./acquire.ts"
+import { BackendState } from "./backendState.ts"
+import type { Grant } from "./grant.ts"
+import { watchedBy } from "./guardedScope.ts"
+import type { HeldLease } from "./heldLease.ts"
+import { LeaseHandle } from "./leaseHandle.ts"
+import type { LockRequest } from "./localQueue.ts"
+import { callerOf, CurrentRegion, findHeld, ofScope, type Region } from "./region.ts"
+import { attributesOf, isTraced, spanned, WaitTrace } from "./spans.ts"
+
+/** What a caller wants: a part or the whole lock, and whether to give up at the first refusal. */
+interface Wanted {
+  readonly part?: Part | undefined
+  readonly ifAvailable: boolean
+}
+
+/** Acquires a lease in the caller's scope, or in its inner scope `into`. `undefined` only with `ifAvailable`. */
+export const scopedLease = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string,
+  options: LockOptions | undefined,
+  { ifAvailable, part }: Wanted,
+  into?: Scope.Scope
+): Effect.Effect<Lease | undefined, AcquireError | InvalidLockRequest, I | Scope.Scope> =>
+  Effect.uninterruptibleMask((restore) =>
+    // Acquire in a step of its own: a pending interruption can still cut off the effect that the mask returns.
+    Effect.withFiber((fiber) => {
+      const scope = Context.getUnsafe(fiber.context, Scope.Scope)
+      return Effect.flatMap(
+        acquireOn(tag, fiber, key, options, ifAvailable, scope, restore, part),
+        (lease) => lease === undefined ? Effect.undefined : keepInScope(lease, into ?? scope, fiber, restore)
+      )
+    })
+  )
+
+/** Acquires a lease in the scope `into`, for a function that guards the work itself and hides that scope from it. */
+export const leaseToGuard = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string,
+  options: LockOptions | undefined,
+  into: Scope.Scope
+): Effect.Effect<Lease, AcquireError | InvalidLockRequest, I> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.withFiber((fiber) =>
+      Effect.flatMap(
+        acquireOn(tag, fiber, key, options, false, undefined, restore),
+        (lease) => keepInScope(lease!, into, fiber, restore)
+      )
+    )
+  )
+
+/** Runs an effect under its own lease. `None` only with `ifAvailable`. */
+export const guardedLease = <I, A, E, R>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  effect: Effect.Effect<A, E, R>,
+  key: string,
+  options: LockOptions | undefined,
+  { ifAvailable, part }: Wanted
+): Effect.Effect<Option.Option<A>, E | AcquireError | InvalidLockRequest | LockLost, I | R> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.withFiber((fiber) =>
+      Effect.flatMap(
+        acquireOn(tag, fiber, key, options, ifAvailable, undefined, restore, part),
+        (lease) =>
+          lease === undefined
+            ? Effect.succeedNone
+            : Effect.onExitPrimitive(Effect.asSome(restore(lease.guard(effect))), (exit) => lease.endWith(exit))
+      )
+    )
+  )
+
+/** Narrows the error type of an `ifAvailable` call, where contention is `None`. */
+export const withoutContention = <A, E, R>(
+  self: Effect.Effect<A, E | LockContended, R>
+): Effect.Effect<A, E, R> => self as Effect.Effect<A, E, R>
+
+/**
+ * Acquires on the backend of `tag`; must be run at once, in the uninterruptible region that `restore` belongs to. `scope`
+ * is the user's scope, if the lease goes there.
+ */
+export const acquireOn = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  key: string,
+  options: LockOptions | undefined,
+  ifAvailable: boolean,
+  scope: Scope.Scope | undefined,
+  restore: Restore,
+  part?: Part
+): Effect.Effect<HeldLease | undefined, AcquireError | InvalidLockRequest> => {
+  const invalid = invalidKey(key) ?? (part && invalidPart(part, options))
+  if (invalid !== undefined) return Effect.fail(invalid)
+  const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire", key)
+  if (!(instance instanceof BackendState)) return Effect.fail(instance)
+  const resolved = instance.options(fiber, options)
+  if (Result.isFailure(resolved)) return Effect.fail(resolved.failure)
+  if (part !== undefined && instance.backend.capabilities.parts !== true) return Effect.fail(noParts(instance, key))
+  if (!ifAvailable && isSelf(instance, key, resolved.success, fiber, part, scope !== undefined)) {
+    return refuseSelf(instance, key, fiber)
+  }
+  const timer = instance.timerOf(fiber, fiber.getRef(Clock.Clock))
+  const { context: caller } = fiber
+  const request = {
+    instance,
+    key,
+    part,
+    // A default `restFor` applies only to a whole lock.
+    options: part !== undefined && resolved.success.restFor > 0
+      ? { ...resolved.success, restFor: 0 }
+      : resolved.success,
+    ifAvailable,
+    fiber,
+    caller,
+    trace: undefined,
+    timer,
+    scope
+  }
+  return isTraced(fiber) ? traced(request, restore) : acquire(request, restore)
+}
+
+const invalidPart = ({ limit, permits }: Part, options: LockOptions | undefined): InvalidLockRequest | undefined => {
+  if (!isPart({ permits: 1, limit })) return invalid("limit", limit, `a whole number from 1 to ${mostPermits}`)
+  if (!isPart({ permits, limit })) return invalid("permits", permits, `a whole number from 1 to the limit, ${limit}`)
+  return options?.restFor === undefined
+    ? undefined
+    : invalid("restFor", options.restFor, "no restFor with permits or read locks: only a whole lock can stay closed")
+}
+
+const noParts = ({ backend }: BackendState, key: string): LockBackendError => {
+  const detail = "this backend has no permits and no read locks. For at most n at once, take one of n locks with "
+    + "Lock.withLockOfAny; or use Redis, SQL, S3, DynamoDB, MongoDB, NATS or Azure Blob Storage"
+  return backendError(backend.name, "acquire", key, new Misconfigured({ detail, outcome: "none" }))
+}
+
+const traced = (request: LockRequest, restore: Restore): ReturnType<typeof acquire> => {
+  let trace: WaitTrace | undefined
+  return spanned(
+    "Lock.wait",
+    request.instance.telemetry.attributes(request),
+    (span) => {
+      trace = span && new WaitTrace(span, request.options.metadata)
+      return Effect.suspend(() => acquire({ ...request, trace }, restore))
+    },
+    (exit) => {
+      const outcome = Exit.isFailure(exit)
+        ? undefined
+        : exit.value
+        ? attributesOf(exit.value, request.instance.telemetry)
+        : contended
+      return { exit, attributes: { ...outcome, "effect_lock.attempts": trace?.attempts } }
+    }
+  )
+}
+
+// Contention is not a failure for an `ifAvailable` call.
+const contended = { "effect_lock.outcome": "contended" }
+
+/** Validates a request and resolves its options, for callers that will acquire repeatedly later. */
+export const checkRequest = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string,
+  options: LockOptions | undefined
+): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockBackendError, I> =>
+  Effect.withFiber((fiber): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockBackendError> => {
+    const invalid = invalidKey(key)
+    if (invalid !== undefined) return Effect.fail(invalid)
+    const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
+    return instance instanceof BackendState
+      ? Effect.fromResult(instance.options(fiber, options))
+      : Effect.fail(instance)
+  })
+
+/** The lease of `key` that the running code is known to hold, if it is trusted. */
+export const heldBy = (
+  instance: BackendState,
+  key: string,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Lease | undefined => {
+  const lease = inRegion(instance, key, fiber, (lease) => lease.remainingMillis() > 0)
+  return lease && new LeaseHandle(lease)
+}
+
+/** The same, if the lease keeps all others out: it is the whole lock, or all of its permits. */
+export const heldAloneBy = (
+  instance: BackendState,
+  key: string,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Lease | undefined => {
+  const isAlone = ({ part }: HeldLease) => part === undefined || part.permits === part.limit
+  const lease = inRegion(instance, key, fiber, (lease) => isAlone(lease) && lease.remainingMillis() > 0)
+  return lease && new LeaseHandle(lease)
+}
+
+/** The innermost lease of `key`, or of a part of it, that the running code runs under and for which `is` is true. */
+const inRegion = (
+  instance: BackendState,
+  key: string,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  is: (lease: HeldLease) => boolean,
+  except?: Region
+): HeldLease | undefined => {
+  const isWanted = (lease: HeldLease) => lease.grant.instance === instance && is(lease)
+  return findHeld(fiber, (region) => region === except ? undefined : region.leases.find(key, isWanted))
+}
+
+/** Fails with `LockContended(Self)`, and counts that like other contention. */
+export const refuseSelf = (
+  instance: BackendState,
+  key: string,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Effect.Effect<never, LockContended> => {
+  const refusal = Exit.fail(
+    new LockContended({ key, reason: "Self", attempts: 0, waited: Duration.zero, holders: [] })
+  )
+  instance.telemetry.onGivenUp(fiber.context, refusal)
+  return refusal
+}
+
+/** Counts a call for several keys as given up, once. `Self` was already counted where it was detected. */
+export const countOnce = <I, A, E extends AcquireError | InvalidLockRequest, R>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  self: Effect.Effect<A, E, R>
+): Effect.Effect<A, E, I | R> =>
+  Effect.tapError(self, (error) =>
+    Effect.withFiber((fiber): Effect.Effect<void, never, I> => {
+      const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
+      const isCounted = error._tag === "LockContended" && error.reason === "Self"
+      if (instance instanceof BackendState && !isCounted) instance.telemetry.onGivenUp(fiber.context, Exit.fail(error))
+      return Effect.void
+    }))
+
+/** Resolves the options of a caller that wants all or any of the sorted `keys`. */
+export const resolveFor = (
+  instance: BackendState,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  wanted: "all" | "any",
+  keys: ReadonlyArray<string>,
+  options: LockOptions | undefined
+): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockContended> =>
+  Effect.tap(Effect.fromResult(instance.options(fiber, options)), (resolved) =>
+    wanted === "all"
+      ? warnOfOrder(instance, keys[0]!, fiber)
+      : refuseHolderOfAll(instance, keys, resolved, fiber))
+
+/** Refuses a caller that wants any of `keys` and holds all of them: it would wait for itself. */
+const refuseHolderOfAll = (
+  instance: BackendState,
+  keys: ReadonlyArray<string>,
+  options: ResolvedOptions,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Effect.Effect<void, LockContended> =>
+  keys.every((key) => isSelf(instance, key, options, fiber)) ? refuseSelf(instance, keys[0]!, fiber) : Effect.void
+
+/** Warns once if locks from `first` on are taken while a later key is held, which can deadlock. */
+const warnOfOrder = (
+  instance: BackendState,
+  first: string,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Effect.Effect<void> => {
+  if (instance.hasWarnedOfOrder) return Effect.void
+  const held = findHeld(
+    fiber,
+    ({ leases: { last } }) =>
+      last?.grant.instance === instance && last.key > first && last.remainingMillis() > 0 ? last : undefined
+  )?.key
+  if (held === undefined) return Effect.void
+  instance.hasWarnedOfOrder = true
+  return instance.telemetry.log(
+    "Warning",
+    { key: first },
+    `the lock ${JSON.stringify(first)} is taken while ${
+      JSON.stringify(held)
+    } is held: callers that take them in different `
+      + "orders can wait for each other forever. Take all of them in one withLocks or guardAll."
+  )
+}
+
+// Only a caller that would wait forever is refused; a bounded wait just waits. A holder of a part that wants a second
+// part may queue behind a caller that waits for the first. It may take several only within one scope, plain or of
+// `Lock.scoped`, as with Effect's semaphore: there it may be waiting for a worker's early release. A guard in a plain
+// scope must fit beside them.
+const isSelf = (
+  instance: BackendState,
+  key: string,
+  options: ResolvedOptions,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  part?: Part,
+  isForScope = true
+): boolean => {
+  const queue = options.wait === Infinity ? instance.queues.get(key) : undefined
+  if (queue === undefined) return false
+  const isLasting = (lease: HeldLease) => lease.grant.holder === lease && lease.grant.isInUse && lease.isOpenEnded
+  const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
+  const addsUp = part !== undefined && isForScope
+  const isBesideParts = addsUp && queue.grant === undefined && watchedBy(scope!) !== undefined
+  const ofOwnScope = isBesideParts ? ofScope(fiber.getRef(CurrentRegion), scope!) : undefined
+  if (inRegion(instance, key, fiber, isLasting, ofOwnScope) !== undefined) return true
+  // A plain scope is no region. Another caller, or another scope, may well wait for one of its leases.
+  if (scope === undefined) return false
+  const [callerId, detached] = [callerOf(fiber), fiber.getRef(CurrentRegion)?.detached]
+  const isInScope = ({ holder }: Grant) =>
+    holder?.taker?.scope === scope && holder.taker.callerId === callerId &&
+    (detached === undefined || holder.taker.detached === detached) && isLasting(holder)
+  if (queue.grant !== undefined && isInScope(queue.grant)) return true
+  if (queue.parts === undefined || addsUp) return false
+  const own = [...queue.parts].filter(isInScope).map((grant) => grant.part!)
+  return !fitTogether([...own, part ?? whole])
+}
+
+/**
+ * Ties the lease to `into`. The lease gets its own child scope, which an early release closes, so that a long-lived scope
+ * keeps nothing of a finished lease.
+ */
+const keepInScope = (
+  lease: HeldLease,
+  into: Scope.Scope,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  restore: Restore
+): Effect.Effect<Lease> => {
+  const own = lease.ownScope = Scope.forkUnsafe(into)
+  if (lease.taker !== undefined) joinRegion(lease, lease.taker.scope, fiber)
+  // If the scope is already closed, this releases the lease at once.
+  const kept = Scope.addFinalizerExit(own, (exit) => lease.endWith(exit))
+  // A caller that was interrupted meanwhile, for example by a timeout, never learns of the lease: release it.
+  return Effect.onExitPrimitive(
+    Effect.flatMap(kept, () => restore(Effect.succeed(new LeaseHandle(lease)))),
+    (exit) => {
+      lease.hasReachedCaller = Exit.isSuccess(exit)
+      return lease.hasReachedCaller ? undefined : lease.endEarly(Exit.interrupt())
+    }
+  )
+}
+
+/** If `scope` is that of a `Lock.scoped`, it watches the lease from now on, and the running code is known to hold it. */
+const joinRegion = (lease: HeldLease, scope: Scope.Scope, fiber: Fiber.Fiber<unknown, unknown>): void => {
+  const watched = watchedBy(scope)
+  if (watched === undefined) return
+  lease.useInRegion()
+  const region = ofScope(fiber.getRef(CurrentRegion), scope)
+  region?.leases.add(lease)
+  lease.watch(() => {
+    if (lease.ended === "Released") region?.leases.delete(lease)
+  })
+  watched.add(lease)
+}

@@ -1,0 +1,92 @@
+/** Builds the layers for SQL URLs. Each has its own client, by default with as few connections as locks need. */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type { SqlClient } from "effect/sql/SqlClient"
+import type { SqlError } from "effect/sql/SqlError"
+import { mysqlClient, pgClient, sqliteClient } from "../../backends/support/drivers/sqlClients.ts"
+import type * as Sql from "../../layers/Sql.ts"
+import { backendError } from "../../LockError.ts"
+import { hasNoTls, mysqlEncryption, postgresEncryption } from "./encryption.ts"
+import type { Address } from "./parse.ts"
+import { type Common, duration, flag, type Locks, type Open, secret, text, word } from "./urlOptions.ts"
+
+export const postgres: Open = (address, common) =>
+  Effect.gen(function*() {
+    const PgClient = yield* pgClient
+    const wakeUp = word<"poll" | "listen">(address, "wakeUp")
+    const login = loginOf(address, 5432)
+    const client = PgClient.layer({
+      ...{ ...login, maxConnections: Number(text(address, "connections") ?? (wakeUp === "listen" ? 3 : 2)) },
+      ...{ ssl: false, stream: yield* postgresEncryption(address, login) },
+      applicationName: text(address, "application_name"),
+      connectTimeout: duration(address, "connect_timeout"),
+      startupOptions: text(address, "options"),
+      // A connection pooler may lose prepared statements.
+      prepare: flag(address, "pgbouncer") !== true
+    })
+    return yield* onClient(client, { ...common, table: text(address, "table"), wakeUp })
+  })
+
+export const mysql: Open = (address, common) =>
+  Effect.gen(function*() {
+    const MysqlClient = yield* mysqlClient
+    const { isOptional, ssl } = yield* mysqlEncryption(address)
+    const socketPath = text(address, "socketPath")
+    const timeout = duration(address, "connectTimeout") ?? duration(address, "connect_timeout")
+    const clientOf = (encryption: { readonly ssl?: object | undefined }) =>
+      MysqlClient.layer({
+        ...{ ...loginOf(address, 3306), maxConnections: Number(text(address, "connections") ?? 2) },
+        poolConfig: {
+          ...(encryption.ssl === undefined ? {} : { ssl: encryption.ssl }),
+          ...(socketPath === undefined ? {} : { socketPath }),
+          ...(timeout === undefined || !Duration.isFinite(timeout)
+            ? {}
+            : { connectTimeout: Duration.toMillis(timeout) })
+        }
+      }) as Layer.Layer<SqlClient, SqlError>
+    const client = isOptional
+      ? Layer.catch(
+        clientOf({ ssl }),
+        (error) => hasNoTls(error) ? clientOf({}) : Layer.effectContext(Effect.fail(error))
+      )
+      : clientOf({ ssl })
+    return yield* onClient(client, { ...common, table: text(address, "table") })
+  })
+
+export const sqlite: Open = (address, common) =>
+  Effect.gen(function*() {
+    const SqliteClient = yield* sqliteClient
+    // Wait for other writers in Effect. The driver's own wait would block the whole process.
+    const client = SqliteClient.layer({ filename: address.path, busyTimeout: 0 })
+    return yield* onClient(client, { ...common, table: text(address, "table") })
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** The address and the login. As in libpq, an option overrides the same part of the URL. */
+const loginOf = (address: Address, defaultPort: number) => ({
+  host: text(address, "host") ?? address.hosts[0]?.host,
+  port: Number(text(address, "port") ?? address.hosts[0]?.port ?? defaultPort),
+  database: text(address, "dbname") ?? (address.path.slice(1) || undefined),
+  username: text(address, "user") ?? address.user,
+  password: secret(address, "password") ?? address.password
+})
+
+const onClient = (
+  client: Layer.Layer<SqlClient, SqlError>,
+  options: Common & Sql.Options
+): Effect.Effect<Locks> =>
+  Effect.map(
+    Effect.promise(() => Promise.all([import("../../layers/Sql.ts"), import("../../backends/sql/errors.ts")])),
+    ([Sql, { reasonOf }]) => {
+      // Some clients connect at once. Report their errors in the same form as those of a lock operation.
+      const clientWithLockErrors = Layer.catch(client, (error) =>
+        Layer.effectContext(
+          Effect.fail(backendError("sql", "build", undefined, reasonOf(error, options.table ?? "the lock table")))
+        ))
+      return Layer.provide(Sql.layer(options), clientWithLockErrors)
+    }
+  )

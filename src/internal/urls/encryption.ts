@@ -1,0 +1,64 @@
+/**
+ * Decides whether a database connection uses TLS and how the certificate is checked, from libpq's and MySQL's options.
+ *
+ * If the URL names a certificate authority, the certificate is checked against it even in the modes that only encrypt.
+ */
+import * as Effect from "effect/Effect"
+import type { SqlError } from "effect/sql/SqlError"
+import type { Duplex } from "node:stream"
+import type { ConnectionOptions } from "node:tls"
+import type { Misconfigured } from "../../LockError.ts"
+import type { Address } from "./parse.ts"
+import { pemOf, tlsOf } from "./tls.ts"
+import { text } from "./urlOptions.ts"
+
+/** The socket factory for the PostgreSQL client. `undefined` if the client should connect by itself, without TLS. */
+export const postgresEncryption = (
+  address: Address,
+  { host = "localhost", port }: { readonly host: string | undefined; readonly port: number }
+): Effect.Effect<(() => Duplex) | undefined, Misconfigured> =>
+  Effect.gen(function*() {
+    const root = text(address, "sslrootcert")
+    const asked = text(address, "sslmode") ?? (text(address, "ssl") === undefined ? undefined : "require")
+    const mode = asked ?? (root === undefined ? "prefer" : "verify-full")
+    if (mode === "disable" || host.startsWith("/")) return undefined
+    const isOptional = mode === "prefer" || mode === "allow"
+    const pem = yield* pemOf(address, { ca: "sslrootcert", cert: "sslcert", key: "sslkey" }, !isOptional)
+    // Anyone can get a certificate for some name from a public authority, so with `system` the name must be checked.
+    const isFull = mode === "verify-full" || (root === "system" && mode !== "no-verify")
+    const isChecked = mode === "verify-ca" || (root !== undefined && mode !== "no-verify")
+    const tls: ConnectionOptions = Object.assign(pem, isFull ? {} : isChecked ? anyName : unchecked)
+    const { postgresStream } = yield* Effect.promise(() => import("./postgresStream.ts"))
+    return () => postgresStream({ host, port }, tls, isOptional ? mode : "require")
+  })
+
+/** The `ssl` option for mysql2. If `isOptional` is set, a server without TLS is accepted. */
+export const mysqlEncryption = (
+  address: Address
+): Effect.Effect<{ readonly ssl: object | undefined; readonly isOptional: boolean }, Misconfigured> =>
+  Effect.map(tlsOf(address, !/^(DISABLED|PREFERRED)$/.test(text(address, "ssl-mode") ?? "")), (tls) => {
+    const driver = text(address, "ssl")
+    const prisma = text(address, "sslaccept")
+    const mode = text(address, "ssl-mode")
+      ?? (driver === undefined ? undefined : driver.includes("true") ? "VERIFY_CA" : "REQUIRED")
+      ?? (prisma === undefined ? undefined : prisma === "strict" ? "VERIFY_IDENTITY" : "REQUIRED")
+      ?? (Object.keys(tls).length === 0 ? "DISABLED" : "VERIFY_CA")
+    const rejectUnauthorized = mode.startsWith("VERIFY_") || "ca" in tls
+    return {
+      ssl: mode === "DISABLED"
+        ? undefined
+        : Object.assign(tls, { rejectUnauthorized, verifyIdentity: mode === "VERIFY_IDENTITY" }),
+      isOptional: mode === "PREFERRED"
+    }
+  })
+
+/** Whether mysql2 failed because the server does not support TLS. */
+export const hasNoTls = ({ reason: { cause } }: SqlError): boolean =>
+  typeof cause === "object" && cause !== null && "code" in cause && cause.code === "HANDSHAKE_NO_SSL_SUPPORT"
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const anyName: ConnectionOptions = { checkServerIdentity: () => undefined }
+const unchecked: ConnectionOptions = { rejectUnauthorized: false }

@@ -1,0 +1,262 @@
+/**
+ * Parses `scheme://[user[:password]@]host[:port][,host[:port]…][/path][?option=value&…]` by the table in `schemes.ts`.
+ * Surrounding quotes and whitespace are ignored, because files and secret stores often add them.
+ *
+ * `new URL` will not do: it refuses several hosts with ports, and its error contains the whole text, password included.
+ * No message here quotes a user, a password or a value.
+ */
+import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
+import { Misconfigured } from "../../LockError.ts"
+import { type Kind, shownValue, type Value, valueOf } from "./optionValues.ts"
+import { type Form, forms, paths, type Scheme } from "./schemes.ts"
+
+/** A parsed and validated URL. */
+export interface Address {
+  readonly scheme: Scheme
+  readonly user: string | undefined
+  readonly password: Redacted.Redacted<string> | undefined
+  readonly hosts: ReadonlyArray<Host>
+  /** Decoded. Either `""` or beginning with a slash. A trailing slash is kept only in a prefix. */
+  readonly path: string
+  readonly options: Readonly<Record<string, Value>>
+  /** The URL with its secrets masked. This is the only form that may be shown. */
+  readonly shown: string
+}
+
+/** One server, or the path of its socket. `port` is `undefined` if the scheme has no ports. */
+export interface Host {
+  readonly host: string
+  readonly port: number | undefined
+}
+
+type Read<A> = Result.Result<A, Misconfigured>
+
+const invalid = (detail: string): Result.Result<never, Misconfigured> => Result.fail(new Misconfigured({ detail }))
+
+/** The supported schemes, for messages. */
+export const schemes = Object.keys(forms).map((scheme) => `${scheme}:`).join(" ")
+
+/** Parses a URL. A failure says what is wrong and shows a valid example. */
+export const parse = (text: string): Read<Address> => {
+  if (typeof text !== "string") return invalid(`the lock URL is missing; allowed schemes: ${schemes}`)
+  const bare = text.trim().replace(/^(["'])(.*)\1$/s, "$2").trim()
+  if (bare === "") {
+    return invalid(
+      `the lock URL is empty (is its variable set to an empty string?); allowed schemes: ${schemes}`
+    )
+  }
+  return Result.mapError(read(bare), ({ detail }) =>
+    new Misconfigured({
+      detail: unexpandedVariable.test(bare)
+        ? `the URL seems to contain a variable that was not expanded; ${detail}`
+        : detail
+    }))
+}
+
+/** The options that a scheme takes. */
+export const optionNames = ({ options }: Form): ReadonlyArray<string> =>
+  Object.entries(options).flatMap(([name, kind]) => isUnsupported(kind) ? [] : [name])
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Matches `${NAME}`, `$(NAME)` and `{{ name }}` anywhere, and `$NAME` and `%NAME%` as the whole text.
+const unexpandedVariable = /\$[{(]\s*[\w.{]|\{\{|^\$\w+$|^%\w+%$/
+
+// Schemes of other clients, and what to write instead.
+const otherSchemes: Readonly<Record<string, string>> = {
+  ...{ unix: "redis+unix: for the socket of a Redis", "redis+socket": "redis+unix:", "redis-socket": "redis+unix:" },
+  ...{ "valkey+sentinel": "redis+sentinel:", "valkey+cluster": "redis+cluster:", jdbc: "the rest of the URL" }
+}
+
+const read = (text: string): Read<Address> => {
+  const found = /^([a-z][a-z0-9+.-]*):(?:\/\/([^/?#]*))?([^?#]*)(?:\?([^#]*))?(#.*)?$/is.exec(text)
+  if (found === null) return invalid(`the lock URL is not a valid URL; allowed schemes: ${schemes}`)
+  const [, given = "", authority, rawPath = "", query, fragment] = found
+  const scheme = given.toLowerCase()
+  if (!isScheme(scheme)) {
+    const other = Object.hasOwn(otherSchemes, scheme)
+      ? `instead of ${scheme}: write ${otherSchemes[scheme]}`
+      : undefined
+    return invalid(`${other ?? "the URL's scheme is not supported"}; allowed schemes: ${schemes}`)
+  }
+  const form: Form = forms[scheme]
+  const refuse = (why: string) => invalid(`${scheme}: ${why}; example: ${form.example}`)
+  if (fragment !== undefined) return refuse("a # must be written as %23")
+  if (/[\s\p{Cc}]/u.test(text)) return refuse("spaces, newlines and control characters must be percent-encoded")
+  if (/,[a-z+]+:$/i.test(authority ?? "") && rawPath.startsWith("//")) {
+    return refuse("is a list of URLs: write the scheme and the login only once, then the hosts")
+  }
+  // Otherwise the first half of a password with a slash would be read as the host.
+  if (rawPath.includes("@")) return refuse("an @ in the path must be written as %40, and a / in a password %2F")
+  const reader: Reader = { form, refuse }
+  return Result.gen(function*() {
+    const at = authority?.lastIndexOf("@") ?? -1
+    const { password, user } = yield* credentialsOf(reader, at < 0 ? undefined : authority?.slice(0, at))
+    const hosts = yield* hostsOf(reader, authority?.slice(at + 1) ?? "")
+    const path = yield* pathOf(reader, rawPath)
+    const options = yield* optionsOf(reader, query)
+    yield* checkHostOrSocket(reader, { hosts, path, options })
+    const shown = show(scheme, { authority, user, password, hosts, path, options })
+    return { scheme, user, password, hosts, path, options, shown }
+  })
+}
+
+/** Checks that the URL names either a host or a socket. */
+const checkHostOrSocket = (
+  { form: { socket }, refuse }: Reader,
+  { hosts, options, path }: Pick<Address, "hosts" | "options" | "path">
+): Read<void> => {
+  if (socket === undefined) return Result.void
+  const other = socket === "path" ? path : options[socket] ?? ""
+  if (hosts.length === 0 && other === "") {
+    return refuse(
+      `needs a host, or a socket in ${socket === "path" ? "its path" : `option ${socket}`}`
+    )
+  }
+  return socket === "path" && hosts.length > 0 && other !== "" ? refuse("takes no path after a host") : Result.void
+}
+
+const isScheme = (scheme: string): scheme is Scheme => Object.hasOwn(forms, scheme)
+
+interface Reader {
+  readonly form: Form
+  readonly refuse: (why: string) => Result.Result<never, Misconfigured>
+}
+
+const decoded = ({ refuse }: Reader, part: string, what: string): Read<string> => {
+  const text = Result.try(() => decodeURIComponent(part))
+  if (Result.isFailure(text)) return refuse(`${what} has an invalid escape; a literal % must be written as %25`)
+  return text.success.includes("\0") ? refuse(`${what} has a NUL character`) : Result.succeed(text.success)
+}
+
+const credentialsOf = (
+  reader: Reader,
+  text: string | undefined
+): Read<Pick<Address, "user" | "password">> =>
+  Result.gen(function*() {
+    if (text === undefined) return { user: undefined, password: undefined }
+    const { form, refuse } = reader
+    if (form.credentials === "none") return yield* refuse("takes no user or password")
+    if (/[@/]/.test(text)) return yield* refuse("an @ or / in a user or password must be written as %40 or %2F")
+    const colon = text.indexOf(":")
+    const user = yield* decoded(reader, colon < 0 ? text : text.slice(0, colon), "the user")
+    const password = colon < 0 ? undefined : yield* decoded(reader, text.slice(colon + 1), "the password")
+    // Templates produce this when no password is set.
+    if (user === "" && (password ?? "") === "") return { user: undefined, password: undefined }
+    if (form.credentials === "both" && (user === "" || (password ?? "") === "")) {
+      return yield* refuse(
+        `needs both a user and a password, or neither${form.insteadOfUser ? `: ${form.insteadOfUser}` : ""}`
+      )
+    }
+    return {
+      user: user === "" ? undefined : user,
+      password: (password ?? "") === "" ? undefined : Redacted.make(password ?? "", { label: "password" })
+    }
+  })
+
+const hostsOf = (reader: Reader, text: string): Read<ReadonlyArray<Host>> =>
+  Result.gen(function*() {
+    const { form: { hosts: [min, max, why], port: defaultPort, named, socket }, refuse } = reader
+    const parts = text === "" || (max === 0 && text === "localhost") ? [] : text.split(",")
+    if (parts.length < min || parts.length > max) {
+      return yield* refuse(why ?? (parts.length === 0 ? "needs a host" : `takes at most ${max} hosts`))
+    }
+    const hosts: Array<Host> = []
+    for (const part of parts) {
+      if (named !== undefined) {
+        if (!named.test(part)) return yield* refuse("has an invalid name after the //")
+        hosts.push({ host: part, port: undefined })
+        continue
+      }
+      const [, host, number = ""] = /^(\[[0-9a-f:.]+\]|[^:[\]]+)(?::(\d{0,5}))?$/i.exec(part) ?? []
+      const isSocket = socket === "host" && /^%2f/i.test(host ?? "")
+      if (host === undefined || (!isSocket && (/\$[{(]/.test(host) || !URL.canParse(`http://${host}`)))) {
+        return yield* refuse("has an invalid host or port (an IPv6 address needs brackets)")
+      }
+      const port = number === "" ? defaultPort : Number(number)
+      if (port === undefined || port < 1 || port > 65_535) return yield* refuse("the port must be 1 to 65535")
+      if (isSocket) hosts.push({ host: yield* decoded(reader, host, "the host"), port })
+      else hosts.push({ host: new URL(`http://${host}`).hostname.replace(/^\[(.*)\]$/, "$1"), port })
+    }
+    return new Set(hosts.map(({ host, port }) => `${host} ${port}`)).size < hosts.length
+      ? yield* refuse("names the same server twice")
+      : hosts
+  })
+
+const pathOf = (reader: Reader, text: string): Read<string> =>
+  Result.gen(function*() {
+    const { form, refuse } = reader
+    const parts: Array<string> = []
+    for (const raw of text.split("/")) {
+      const part = yield* decoded(reader, raw, "the path")
+      if (part.includes("/")) return yield* refuse("the path must not contain %2F")
+      if (part === "." || part === "..") return yield* refuse("the path must not contain . or .. as a segment")
+      parts.push(part)
+    }
+    const joined = parts.join("/")
+    const path = form.path === "prefix" ? joined : joined.replace(/\/$/, "")
+    const [allowed, why] = paths[form.path]
+    return allowed.test(path) ? path : yield* refuse(why)
+  })
+
+const optionsOf = (reader: Reader, text: string | undefined): Read<Address["options"]> =>
+  Result.gen(function*() {
+    const { form, refuse } = reader
+    // Check this before any name is quoted in a message: the name might be part of a password.
+    if (text?.includes("@") === true) {
+      return yield* refuse("an @ after the ? must be written as %40, and a ? in a password %3F")
+    }
+    const options: Record<string, Value> = {}
+    for (const pair of (text ?? "").split("&").filter((pair) => pair !== "")) {
+      const equals = pair.indexOf("=")
+      const name = yield* decoded(reader, equals < 0 ? pair : pair.slice(0, equals), "the name of an option")
+      const other = /^[A-Za-z][\w-]{0,49}$/.test(name) ? form.others?.(name) : undefined
+      const kind = Object.hasOwn(form.options, name) ? form.options[name] : other
+      if (kind === "ignored") continue
+      if (kind === undefined) {
+        // Text after a secret may be the rest of that secret, after an unencoded &.
+        const isName = /^[A-Za-z][\w-]{0,29}$/.test(name) && !Object.values(options).some(Redacted.isRedacted)
+        return yield* refuse(`unknown option${isName ? ` ${name}` : ""}; allowed: ${optionNames(form).join(", ")}`)
+      }
+      if (isUnsupported(kind)) return yield* refuse(`option ${name} is not supported: ${kind.instead}`)
+      if (Object.hasOwn(options, name)) return yield* refuse(`option ${name} is given twice`)
+      const value = equals < 0 ? "" : yield* decoded(reader, pair.slice(equals + 1), `option ${name}`)
+      const read = valueOf(kind, value)
+      if (typeof read === "object" && "allowed" in read) return yield* refuse(`option ${name} must be ${read.allowed}`)
+      options[name] = read
+    }
+    return options
+  })
+
+const isUnsupported = (kind: Kind): kind is { readonly instead: string } =>
+  typeof kind === "object" && "instead" in kind
+
+const show = (
+  scheme: Scheme,
+  { authority, hosts, options, password, path, user }: Omit<Address, "scheme" | "shown"> & {
+    readonly authority: string | undefined
+  }
+): string => {
+  const form: Form = forms[scheme]
+  const credentials = user === undefined && password === undefined
+    ? ""
+    : `${encodeURIComponent(user ?? "")}${password === undefined ? "" : ":***"}@`
+  const servers = hosts.map(({ host, port }) =>
+    `${host.startsWith("/") ? encodeURIComponent(host) : host.includes(":") ? `[${host}]` : host}${
+      port === form.port ? "" : `:${port}`
+    }`
+  )
+  const pairs = Object.entries(options)
+  // Nobody has checked the names of the driver's options. After a secret, one may be the rest of that secret.
+  const firstSecret = pairs.findIndex(([, value]) => Redacted.isRedacted(value))
+  const query = pairs.filter(([name], index) =>
+    firstSecret < 0 || index <= firstSecret || Object.hasOwn(form.options, name)
+  )
+    .map(([name, value]) => `${name}=${shownValue(value)}`)
+  return `${scheme}:${authority === undefined ? "" : "//"}${credentials}${servers.join(",")}${
+    path.split("/").map(encodeURIComponent).join("/")
+  }${query.length === 0 ? "" : `?${query.join("&")}`}`
+}

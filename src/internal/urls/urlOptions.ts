@@ -1,0 +1,49 @@
+/**
+ * Typed readers for the options of a URL. Each returns `undefined` if the option is not set.
+ */
+import * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Layer from "effect/Layer"
+import * as Redacted from "effect/Redacted"
+import type { LockBackend } from "../../LockBackend.ts"
+import type { LockBackendError, Misconfigured } from "../../LockError.ts"
+import type { LockOptions } from "../../LockOptions.ts"
+import type { Address } from "./parse.ts"
+
+/** The options that every layer takes. */
+export interface Common {
+  readonly namespace: string | undefined
+  /** Only if the URL has it: not every layer knows it. */
+  readonly connections?: number
+  readonly defaults: LockOptions
+}
+
+/** A backend layer with no requirements. */
+export type Locks = Layer.Layer<LockBackend, LockBackendError>
+
+/** Makes the layer of a scheme. */
+export type Open = (address: Address, common: Common) => Effect.Effect<Locks, Misconfigured>
+
+export const text = ({ options }: Address, name: string): string | undefined => {
+  const value = options[name]
+  return typeof value === "string" ? value : undefined
+}
+
+export const flag = ({ options }: Address, name: string): boolean | undefined => {
+  const value = options[name]
+  return typeof value === "boolean" ? value : undefined
+}
+
+export const duration = ({ options }: Address, name: string): Duration.Duration | undefined => {
+  const value = options[name]
+  return Duration.isDuration(value) ? value : undefined
+}
+
+export const secret = ({ options }: Address, name: string): Redacted.Redacted<string> | undefined => {
+  const value = options[name]
+  return Redacted.isRedacted(value) ? value : undefined
+}
+
+/** An option whose value is one of the words that `schemes.ts` allows. */
+export const word = <Word extends string>(address: Address, name: string): Word | undefined =>
+  text(address, name) as Word | undefined

@@ -1,0 +1,136 @@
+/**
+ * On every backend whoever stands by can tell a run that was cut short from one that has ended, and `catchUp` either works
+ * or is refused.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Cause, Clock, Deferred, Duration, Effect, Fiber, Layer, Schedule, type Scope, Semaphore } from "effect"
+import { Job, Lock, LockBackend } from "effect-lock"
+import { FaultyBackend } from "effect-lock/testing"
+import { backendsAndStores, isMissing, type Make, withEitherExpiry } from "../support/everyBackend.ts"
+import { start } from "../support/stubBackend.ts"
+
+/** As `Schedule.cron` would be with a single tick. */
+const once = (due: number) =>
+  Schedule.fromStep(
+    Effect.succeed((now: number) =>
+      now < due ? Effect.succeed([due, Duration.millis(due - now)] as [number, Duration.Duration]) : Cause.done(due)
+    )
+  )
+
+describe("a job that is interrupted is taken over, and closed when it has ended", { concurrent: true }, () => {
+  for (const backend of backendsAndStores) {
+    it.live.skipIf(isMissing(backend))(`on ${backend.name}`, () =>
+      Effect.gen(function*() {
+        const make = yield* backend.start
+        // First: to connect may take longer than it is until the tick.
+        const services = [yield* make("jobs"), yield* make("jobs")]
+        const due = (yield* Clock.currentTimeMillis) + 2000
+        const began: Array<number> = []
+        const isBegun = yield* Deferred.make<void>()
+        const machines = yield* Effect.forEach(services, (service, index) =>
+          Effect.gen(function*() {
+            const work = Effect.suspend(() =>
+              began.push(index) === 1 ? Effect.andThen(Deferred.succeed(isBegun, undefined), Effect.never) : Effect.void
+            )
+            const job = Job.schedule(work, "k", once(due), { atMostFor: "10 minutes", atLeastFor: "10 minutes" })
+            return { fiber: yield* Effect.forkChild(Effect.provideService(job, LockBackend, service), start), service }
+          }))
+        yield* Deferred.await(isBegun)
+        const [first, second] = began[0] === 0 ? machines : machines.toReversed()
+        // So that the other one stands by.
+        yield* Effect.sleep("500 millis")
+        yield* Fiber.interrupt(first!.fiber)
+        assert.strictEqual(yield* Fiber.join(second!.fiber), due)
+        const { closes = false } = second!.service.capabilities
+        assert.lengthOf(began, closes ? 2 : 1)
+        const holders = yield* Effect.provideService(Lock.inspect("k"), LockBackend, second!.service)
+        assert.deepStrictEqual(holders.map(({ ownerId }) => ownerId.slice(0, 11)), closes ? ["closed:job-"] : [])
+      }))
+  }
+})
+
+describe("catchUp", { concurrent: true }, () => {
+  const options = { atMostFor: "10 minutes", catchUp: "1 hour" } as const
+  const withoutIt = ["kubernetes", "gcs observed"]
+
+  const dailyAt = (time: number) => {
+    const at = new Date(time)
+    return Schedule.cron(`${at.getUTCSeconds()} ${at.getUTCMinutes()} ${at.getUTCHours()} * * *`, "UTC")
+  }
+  /** A busy server may not answer in time. */
+  const until = <E, R>(condition: Effect.Effect<boolean, E, R>) =>
+    Effect.repeat(Effect.orElseSucceed(condition, () => false), {
+      schedule: Schedule.spaced("50 millis"),
+      until: (isSo) => isSo
+    })
+  const isClosed = ({ ownerId }: { readonly ownerId: string }) => ownerId.startsWith("closed:")
+  // Servers that all start at once keep each other from answering.
+  const fewAtOnce = Semaphore.makeUnsafe(3).withPermits(1)
+
+  for (const backend of withEitherExpiry) {
+    const isOffered = !withoutIt.includes(backend.name)
+    const claim = isOffered ? "runs a tick once at which no machine was up" : "is refused when the layer is built"
+    const check = (make: Make): Effect.Effect<void, unknown, Scope.Scope> => isOffered ? catchesUp(make) : refuses(make)
+    const test = () => fewAtOnce(Effect.scoped(Effect.flatMap(backend.start, check)))
+    it.live.skipIf(isMissing(backend))(`${claim}, on ${backend.name}`, test, 600_000)
+  }
+
+  const catchesUp = Effect.fnUntraced(function*(make: Make) {
+    const ticks: Array<number> = []
+    const work = Effect.gen(function*() {
+      const { duration, now } = yield* Schedule.CurrentMetadata
+      ticks.push(now + Duration.toMillis(duration))
+    })
+    /** Starts a machine whose job is due each day at that time, and gives the calls of its backend. */
+    const machine = Effect.fnUntraced(function*(time: number) {
+      const { calls, service } = yield* Effect.flatMap(make("catch-up"), FaultyBackend.make)
+      yield* Effect.provideService(Layer.build(Job.layer(work, "k", dailyAt(time), options)), LockBackend, service)
+      return calls
+    })
+    const operator = yield* make("catch-up")
+    const budget = Duration.seconds(10)
+    const holdersOf = (key: string) => operator.inspect({ key, budget })
+
+    // The job's first start only leaves a record. Its time of day differs, so that the missed tick is later at any speed.
+    yield* Effect.scoped(Effect.gen(function*() {
+      const calls = yield* machine((yield* Clock.currentTimeMillis) - 60_000)
+      yield* until(Effect.gen(function*() {
+        const record = (yield* calls).find(({ request }) => request.key !== "k")
+        return record !== undefined && (yield* holdersOf(record.request.key)).some(isClosed)
+      }))
+    }))
+    assert.deepStrictEqual(ticks, [])
+    const missed = Math.floor((yield* Clock.currentTimeMillis) / 1000 + 1) * 1000
+    yield* until(Effect.map(Clock.currentTimeMillis, (now) => now > missed))
+
+    yield* Effect.scoped(Effect.gen(function*() {
+      yield* Effect.all([machine(missed), machine(missed)])
+      yield* until(Effect.suspend(() => {
+        const hasRun = ticks.length > 0
+        return Effect.map(holdersOf("k"), (holders) => hasRun && holders.every(isClosed))
+      }))
+    }))
+    assert.deepStrictEqual(ticks, [missed])
+
+    // Without the cooldown, only the record stops a machine that starts later.
+    yield* until(Effect.gen(function*() {
+      const [holder] = yield* holdersOf("k")
+      if (holder !== undefined) yield* operator.break!({ key: "k", ownerId: holder.ownerId, now: true, budget })
+      return holder === undefined
+    }))
+    const calls = yield* machine(missed)
+    yield* until(Effect.gen(function*() {
+      const before = yield* calls
+      yield* Effect.sleep("200 millis")
+      return before.at(-1)?.ended?.outcome === "success" && (yield* calls).length === before.length
+    }))
+    assert.deepStrictEqual(ticks, [missed])
+  })
+
+  const refuses = Effect.fnUntraced(function*(make: Make) {
+    const built = Layer.build(Job.layer(Effect.void, "k", dailyAt(0), options))
+    const error = yield* Effect.flip(Effect.provideService(built, LockBackend, yield* make("catch-up")))
+    assert.strictEqual(error._tag, "InvalidLockRequest")
+    assert.match(error.message, /catchUp.*serverDate/)
+  })
+})

@@ -1,0 +1,110 @@
+/**
+ * What a job's record can be trusted for on a real server: over a failover, a dead connection, and without rights. Days
+ * pass by setting the machines' clocks.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Effect, Logger, Schedule } from "effect"
+import { Job, Lock, LockBackend } from "effect-lock"
+import * as RedisLock from "effect-lock/layers/Redis"
+import { isInstalled, start, until, visitor } from "../backends/redis/redisLocks.ts"
+import { settableClock } from "../stress/torture/workerFaults.ts"
+import { redisPair } from "../support/servers/RedisPair.ts"
+import { relay } from "../support/servers/relay.ts"
+
+const nightly = Schedule.cron("0 2 * * *", "UTC")
+const recordKey = "effect-lock/tick/8254c329a92850f6d539dd376f4816ee"
+
+/** A machine of the job "k" that starts at this time in November, and lasts as long as the scope. */
+const machine = Effect.fn(
+  function*(url: string, time: string, options: Partial<Job.JobOptions>, work?: Effect.Effect<void>) {
+    const seen = { runs: 0, looks: 0, lines: [] as Array<string> }
+    const real = yield* Effect.orDie(RedisLock.make({ url, acceptEviction: true }))
+    const service = yield* LockBackend.make({
+      ...real,
+      inspect: (request) =>
+        Effect.tap(real.inspect(request), () => Effect.sync(() => request.key === "k" && seen.looks++))
+    })
+    const { clock, set } = settableClock(yield* Clock.Clock)
+    set(Date.parse(`2026-11-${time}Z`) - (yield* Clock.currentTimeMillis))
+    const counted = Effect.andThen(work ?? Effect.void, Effect.sync(() => seen.runs++))
+    yield* Job.schedule(counted, "k", nightly, { atMostFor: "1 minute", ...options }).pipe(
+      Effect.provideService(LockBackend, service),
+      Effect.provideService(Clock.Clock, clock),
+      Effect.provide(Logger.layer([Logger.make(({ message }) => void seen.lines.push(String(message)))])),
+      Effect.forkScoped({ startImmediately: true })
+    )
+    return seen
+  }
+)
+
+/** How often a machine runs the job at its start. It looks a second time only when it has done so. */
+const runsAt = (url: string, time: string, catchUp: Job.JobOptions["catchUp"] = "6 hours") =>
+  Effect.scoped(Effect.gen(function*() {
+    const seen = yield* machine(url, time, { catchUp })
+    yield* until("it looks again", Effect.sync(() => seen.looks >= 2))
+    return seen.runs
+  }))
+
+const ownerOf = (url: string, key: string) =>
+  Effect.map(Lock.inspect(key), ([holder]) => holder?.ownerId ?? "").pipe(
+    Effect.provide(RedisLock.layer({ url, acceptEviction: true }))
+  )
+
+/** As if the cooldown were over. */
+const open = (url: string) =>
+  Effect.flatMap(ownerOf(url, "k"), (ownerId) => Lock.break("k", ownerId, { now: true })).pipe(
+    Effect.provide(RedisLock.layer({ url, acceptEviction: true }))
+  )
+
+describe.skipIf(!isInstalled("redis-server"))("a job on Redis", { concurrent: true }, () => {
+  it.live("repeats no tick after a failover that loses nothing", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      assert.strictEqual(yield* runsAt(pair.master().url, "20T12:00"), 0)
+      assert.strictEqual(yield* runsAt(pair.master().url, "21T03:00"), 1)
+      yield* pair.switchOver
+      yield* open(pair.master().url)
+      assert.strictEqual(yield* runsAt(pair.master().url, "21T04:00"), 0)
+    }))
+
+  it.live("repeats a tick whose record a failover has lost, but only with catchUp", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      yield* runsAt(pair.master().url, "20T12:00")
+      const { call } = yield* visitor(pair.master().port)
+      // `WAIT` is for the writes of its own connection.
+      yield* Effect.andThen(call("SET", "later", "1"), call("WAIT", 1, 0))
+      yield* pair.part
+      assert.strictEqual(yield* runsAt(pair.master().url, "21T03:00"), 1)
+      yield* pair.crash
+      assert.strictEqual(yield* runsAt(pair.master().url, "21T03:10", 0), 0)
+      assert.strictEqual(yield* runsAt(pair.master().url, "21T03:20"), 1)
+    }))
+
+  it.live("records its run after a connection that has died at the end of it", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const way = yield* relay(server.port)
+      yield* runsAt(server.url, "20T12:00")
+      const dies = Effect.sync(() => way.set({ withholdRequests: true, withholdReplies: true }))
+      const seen = yield* machine(`redis://127.0.0.1:${way.port}`, "21T03:00", { catchUp: "6 hours" }, dies)
+      yield* until(
+        "it warns",
+        Effect.sync(() => seen.lines.some((line) => line.includes("could not write its record")))
+      )
+      way.heal("reset")
+      yield* until("it is recorded", Effect.map(ownerOf(server.url, recordKey), (id) => id.startsWith("closed:done-")))
+      assert.strictEqual(seen.runs, 1)
+    }))
+
+  it.live("runs and warns under an access rule that names only its own key", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      yield* visitor.call("ACL", "SETUSER", "job", "on", ">secret", "~lock::{k}*", "allchannels", "+@all")
+      const seen = yield* machine(`redis://job:secret@127.0.0.1:${server.port}`, "21T01:59:59", {})
+      yield* until("it has run", Effect.map(ownerOf(server.url, "k"), (id) => id.startsWith("closed:job-")))
+      assert.strictEqual(seen.runs, 1)
+      assert.lengthOf(seen.lines.filter((line) => line.startsWith("job ")), 1)
+      assert.match(seen.lines.join("\n"), /could not write its record.*effect-lock\/tick\//)
+    }))
+})

@@ -1,0 +1,339 @@
+/** Jobs by the calendar: each tick is done once, whatever happens to the machine that began it. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Fiber, Option, Schedule } from "effect"
+import { Job, Lock, type LockBackend, LockDefaults } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { unreachable } from "../support/stubBackend.ts"
+import { type Machine, machines, type Options, pass } from "./machines.ts"
+
+describe("a job by the calendar", () => {
+  it.effect("runs once at each tick, on machines whose clocks are minutes apart", () =>
+    Effect.gen(function*() {
+      const { begin, lines, runs } = yield* machines
+      for (const [name, minutes] of [["a", 0], ["b", -4], ["c", 4]] as const) {
+        const { clock } = yield* begin(name, Effect.sleep("1 second"))
+        clock.set(minutes * 60_000)
+      }
+      yield* pass(200)
+      assert.deepStrictEqual(runs, [
+        "c begins 56",
+        "c done 56",
+        "c begins 116",
+        "c done 116",
+        "c begins 176",
+        "c done 176"
+      ])
+      assert.deepStrictEqual(lines, [])
+    }))
+
+  it.effect("comes to its tick from a moment between two nanoseconds, too", () =>
+    Effect.gen(function*() {
+      const { begin, runs } = yield* machines
+      // As after a pause with jitter. With less than a nanosecond left a sleep is over at once, and time stands still.
+      yield* TestClock.setTime(3_540_000 + 5 / 7)
+      yield* begin("a", Effect.void)
+      yield* TestClock.adjust("10 minutes")
+      assert.deepStrictEqual(runs, ["a begins 60", "a done 60"])
+    }))
+
+  it.effect("says it once where atLeastFor keeps it from being run at each tick", () =>
+    Effect.gen(function*() {
+      const { begin, lines, runs } = yield* machines
+      for (const name of ["a", "b"]) yield* begin(name, Effect.void, { atLeastFor: "90 minutes" })
+      yield* pass(250)
+      assert.deepStrictEqual(runs.filter((run) => run.includes("begins")), ["a begins 60", "a begins 180"])
+      assert.lengthOf(lines, 1)
+      assert.match(lines[0]!, /^Warn: atLeastFor of job "k" is not less than .* ticks may be skipped/)
+    }))
+
+  it.effect("is taken over where the run is interrupted or its lock is lost, and not where it fails", () =>
+    Effect.gen(function*() {
+      const { begin, runs, told } = yield* machines
+      const a = yield* begin("a", Effect.sleep("20 minutes"))
+      yield* begin("b", Effect.andThen(Effect.sleep("20 minutes"), Effect.fail("no")))
+      yield* pass(70)
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(5)
+      assert.deepStrictEqual(runs.splice(0), ["a begins 60", "b begins 70"])
+      assert.lengthOf(told("job \"k\" is taken over: the run of"), 1)
+      assert.isEmpty(told("ttl left"), "the run that has ended is shown with a lease")
+      const c = yield* begin("c", Effect.sleep("20 minutes"))
+      yield* pass(60)
+      assert.deepStrictEqual(runs.splice(0), ["b begins 120"])
+      const [holder] = yield* c.on(Lock.inspect("k"))
+      yield* c.on(Lock.break("k", holder!.ownerId, { now: true }))
+      yield* pass(40)
+      assert.lengthOf(runs, 2, runs.join())
+      assert.match(runs.join(), /^c begins 135,c done 155$/)
+    }))
+
+  it.effect("runs at no tick twice where the clock is set back, and at none that came long ago", () =>
+    Effect.gen(function*() {
+      const { begin, runs, told } = yield* machines
+      const { clock } = yield* begin("a", Effect.void)
+      yield* pass(61)
+      // Before the tick that was just run.
+      clock.set(-10 * 60_000)
+      yield* pass(20)
+      clock.set(0)
+      yield* pass(40)
+      assert.deepStrictEqual(runs, ["a begins 60", "a done 60", "a begins 120", "a done 120"])
+      // As a machine that slept: its clock goes on, its timers have not.
+      clock.set(80 * 60_000)
+      yield* pass(30)
+      assert.lengthOf(runs, 4, runs.join())
+      assert.lengthOf(told("misses its tick of 1970-01-01T03:00:00.000Z: this machine reached it"), 1)
+      yield* pass(15)
+      assert.strictEqual(runs.at(-1), "a done 160")
+    }))
+
+  it.effect("is not run by a machine that stood still while it asked", () =>
+    Effect.gen(function*() {
+      const { begin, runs, told } = yield* machines
+      let asked = 0
+      const a = yield* begin("a", Effect.void, {}, (memory) => ({
+        tryAcquire: (request) => {
+          // Its clock goes on.
+          if (++asked === 1) a.clock.set(20 * 60_000)
+          return memory.tryAcquire(request)
+        }
+      }))
+      yield* pass(61)
+      assert.deepStrictEqual(runs, [])
+      assert.lengthOf(told("misses its tick of 1970-01-01T01:00:00.000Z: no machine is running it"), 1)
+    }))
+
+  it.effect("leaves out the ticks that come while it runs, and says so", () =>
+    Effect.gen(function*() {
+      const { begin, runs, told } = yield* machines
+      for (const name of ["a", "b"]) yield* begin(name, Effect.sleep("90 minutes"))
+      yield* pass(190)
+      assert.deepStrictEqual(runs.map((run) => run.slice(2)), ["begins 60", "done 150", "begins 180"])
+      assert.lengthOf(told("misses its tick of 1970-01-01T02:00:00.000Z: the previous run was still going"), 1)
+    }))
+
+  it.effect("is not mistaken for the one before by a machine that was frozen over that", () =>
+    Effect.gen(function*() {
+      const { begin, runs, told } = yield* machines
+      const due: Array<number> = []
+      const work = Effect.andThen(
+        Effect.map(
+          Schedule.CurrentMetadata,
+          ({ duration, now }) => due.push((now + Duration.toMillis(duration)) / 60_000)
+        ),
+        Effect.sleep("20 minutes")
+      )
+      const a = yield* begin("a", work)
+      const b = yield* begin("b", work)
+      yield* pass(65)
+      yield* b.awake.close
+      yield* pass(56)
+      yield* b.awake.open
+      yield* pass(4)
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(30)
+      assert.deepStrictEqual(runs, ["a begins 60", "a done 80", "a begins 120", "b begins 125", "b done 145"])
+      assert.deepStrictEqual(due, [60, 120, 120])
+      assert.deepStrictEqual(told("misses"), [])
+    }))
+
+  it.effect("is closed after its run also where a try to get its lock was not answered", () =>
+    Effect.gen(function*() {
+      const { begin, runs } = yield* machines
+      let lost = 0
+      const replace = (memory: LockBackend["Service"]) => ({
+        tryAcquire: (request: Parameters<typeof memory.tryAcquire>[0]) =>
+          Effect.flatMap(
+            memory.tryAcquire(request),
+            (answer) =>
+              answer._tag === "Acquired" && ++lost === 1 ? Effect.fail(unreachable("acquire")) : Effect.succeed(answer)
+          )
+      })
+      const a = yield* begin("a", Effect.sleep("1 minute"))
+      const b = yield* begin("b", Effect.sleep("1 minute"), {}, replace)
+      yield* TestClock.adjust("60.5 minutes")
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(2)
+      assert.deepStrictEqual(runs, ["a begins 60", "b begins 61", "b done 62"])
+      assert.isAbove(lost, 1)
+      const [holder] = yield* b.on(Lock.inspect("k"))
+      assert.match(holder!.ownerId, /^closed:job-/)
+    }))
+
+  it.effect("is left alone where a crash ends the tick, or the backend can't tell how a run has ended", () =>
+    Effect.gen(function*() {
+      const forgetful = ({ capabilities }: LockBackend["Service"]) => ({
+        capabilities: { ...capabilities, closes: false }
+      })
+      const ways: ReadonlyArray<readonly [Options, typeof forgetful | undefined]> = [
+        [{ ifCrashed: "skip" }, undefined],
+        [{}, forgetful]
+      ]
+      for (const [index, [options, replace]] of ways.entries()) {
+        yield* Effect.scoped(Effect.gen(function*() {
+          const { begin, runs, told } = yield* machines
+          const a = yield* begin("a", Effect.sleep("20 minutes"), options, replace)
+          yield* begin("b", Effect.sleep("20 minutes"), options, replace)
+          yield* pass(70)
+          yield* Fiber.interrupt(a.fiber)
+          yield* pass(49)
+          assert.deepStrictEqual(runs, [`a begins ${60 + index * 120}`])
+          assert.lengthOf(told("is not taken over when its run is cut short"), 2 * index)
+        }))
+        yield* pass(1)
+      }
+    }))
+
+  it.effect("ends with its schedule, and tells the run which tick it is", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const due: Array<number> = []
+      const note = Effect.map(
+        Schedule.CurrentMetadata,
+        ({ attempt, duration, now }) => due.push(attempt, (now + Duration.toMillis(duration)) / 60_000)
+      )
+      const schedule = Schedule.cron("0 * * * *", "UTC").pipe(
+        Schedule.while(({ attempt }) => Effect.succeed(attempt <= 2))
+      )
+      const { fiber } = yield* begin("a", note, { schedule })
+      yield* pass(200)
+      assert.isTrue(Exit.isSuccess(yield* Fiber.await(fiber)))
+      assert.deepStrictEqual(due, [1, 60, 2, 120])
+    }))
+
+  it.effect("is run again by the only machine after each orderly restart", () =>
+    Effect.gen(function*() {
+      const { begin, runs } = yield* machines
+      let machine = yield* begin("a", Effect.sleep("5 minutes"))
+      yield* pass(60)
+      for (const name of ["b", "c", "d", "e"]) {
+        yield* pass(1)
+        yield* Fiber.interrupt(machine.fiber)
+        yield* pass(1)
+        machine = yield* begin(name, Effect.sleep("5 minutes"))
+      }
+      yield* pass(10)
+      assert.deepStrictEqual(runs.slice(-3), ["d begins 66", "e begins 68", "e done 73"])
+    }))
+
+  it.effect("is given up after three runs that interrupt themselves", () =>
+    Effect.gen(function*() {
+      const { begin, begun, told } = yield* machines
+      for (const name of ["a", "b", "c", "d", "e"]) yield* begin(name, Effect.delay(Effect.interrupt, "1 minute"))
+      yield* pass(119)
+      assert.lengthOf(begun(), 3)
+      assert.lengthOf(told("Error: job \"k\" gives up its tick of 1970-01-01T01:00:00.000Z"), 1)
+    }))
+
+  it.effect("is taken over after a caller that came between two runs", () =>
+    Effect.gen(function*() {
+      const { begin, runs } = yield* machines
+      const a = yield* begin("a", Effect.sleep("10 minutes"))
+      const other = yield* begin("other", Effect.void, { schedule: Schedule.spaced("1 day") })
+      yield* pass(61)
+      yield* Effect.forkChild(other.on(Lock.guard(Effect.sleep("2 minutes"), "k")))
+      yield* pass(1)
+      yield* begin("b", Effect.void)
+      yield* pass(1)
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(5)
+      assert.deepStrictEqual(runs, ["a begins 60", "b begins 65", "b done 65"])
+    }))
+
+  it.effect("is started again if its work is the first to notice that the lock is lost", () =>
+    Effect.gen(function*() {
+      const { begin, runs, told } = yield* machines
+      // As if the process had stood still for longer than its ttl.
+      const standsStill = Effect.sync(() => a.clock.set(40_000))
+      const a: Machine = yield* begin(
+        "a",
+        Effect.andThen(standsStill, Effect.suspend(() => a.on(Job.assertGuarded("k"))))
+      )
+      yield* pass(62)
+      assert.deepStrictEqual(runs, ["a begins 60", "a begins 60", "a done 60"])
+      assert.isEmpty(told("failed"))
+    }))
+
+  it.effect("is not lost in silence while the backend keeps the free lock for a waiter that never comes", () =>
+    Effect.gen(function*() {
+      const { begin, told } = yield* machines
+      let isReserved = false
+      const reserved = { _tag: "Held", holders: [], retryAfter: Option.none() } as const
+      const a = yield* begin("a", Effect.never)
+      yield* begin("b", Effect.void, {}, (memory) => ({
+        tryAcquire: (request) =>
+          isReserved && request.key === "k" ? Effect.succeed(reserved) : memory.tryAcquire(request),
+        awaitTurn: () => Effect.never
+      }))
+      yield* pass(61)
+      isReserved = true
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(20)
+      assert.lengthOf(told("misses its tick of 1970-01-01T01:00:00.000Z"), 1)
+    }))
+
+  it.effect("runs each second on a server that is 100 ms away", () =>
+    Effect.gen(function*() {
+      const { begin, begun, lines } = yield* machines
+      const far = <Q, A, E>(call: (request: Q) => Effect.Effect<A, E>) => (request: Q) =>
+        Effect.delay(call(request), "100 millis")
+      const a = yield* begin("a", Effect.void, { schedule: Schedule.cron("* * * * * *", "UTC") }, (memory) => ({
+        ...{ tryAcquire: far(memory.tryAcquire), release: far(memory.release) },
+        ...{ inspect: far(memory.inspect), break: far(memory.break!) }
+      }))
+      yield* TestClock.adjust("10.5 seconds")
+      yield* Effect.forkChild(Fiber.interrupt(a.fiber))
+      yield* pass(1)
+      assert.deepStrictEqual([begun().length, lines], [10, []])
+    }))
+
+  it.effect("is limited by atMostFor, and not by a default maxHold", () =>
+    Effect.gen(function*() {
+      const { begin, runs } = yield* machines
+      yield* Effect.provideService(begin("a", Effect.sleep("7 minutes")), LockDefaults, { maxHold: "5 minutes" })
+      yield* pass(90)
+      assert.deepStrictEqual(runs, ["a begins 60", "a done 67"])
+    }))
+
+  for (const atLeastFor of [undefined, "25 minutes"] as const) {
+    const does = atLeastFor === undefined ? "by default stops only its tick" : "that was asked for stops all"
+    it.effect(`has a cooldown that ${does}`, () =>
+      Effect.gen(function*() {
+        const { begin, begun, lines } = yield* machines
+        yield* TestClock.setTime(30 * 60_000)
+        const a = yield* begin("a", Effect.void, { atLeastFor })
+        yield* begin("b", Effect.void, { atLeastFor, schedule: Schedule.cron("10 * * * *", "UTC") })
+        // Its clock is behind, so it comes to the first tick when the lock is free again.
+        const { clock } = yield* begin("c", Effect.void, { atLeastFor })
+        clock.set(-14 * 60_000)
+        yield* pass(42)
+        const guard = (options?: Options) => a.on(Job.guard(Effect.void, "k", { atMostFor: "1 minute", ...options }))
+        assert.strictEqual((yield* guard({ atLeastFor: "1 second" }))._tag, "None")
+        assert.strictEqual((yield* guard())._tag, atLeastFor === undefined ? "Some" : "None")
+        yield* pass(38)
+        assert.deepStrictEqual(begun(), ["a begins 60", ...atLeastFor === undefined ? ["b begins 70"] : []])
+        assert.deepStrictEqual(lines, [])
+      }))
+  }
+
+  it.effect("keeps the tick of a second schedule when a run of the first lasts past its own next tick", () =>
+    Effect.gen(function*() {
+      const { begin, begun } = yield* machines
+      yield* TestClock.setTime(30 * 60_000)
+      yield* begin("a", Effect.sleep("61 minutes"))
+      yield* begin("b", Effect.void, { schedule: Schedule.cron("30 1 * * *", "UTC") })
+      yield* pass(100)
+      assert.match(begun().join(), /^a begins 60,b begins 12[12]$/)
+    }))
+
+  it.effect("lets the tick of a second schedule wait for a run of the first", () =>
+    Effect.gen(function*() {
+      const { begin, lines, runs } = yield* machines
+      yield* TestClock.setTime(30 * 60_000)
+      yield* begin("a", Effect.sleep("40 minutes"))
+      yield* begin("b", Effect.void, { schedule: Schedule.cron("10 * * * *", "UTC") })
+      yield* pass(80)
+      assert.match(runs.join(), /^a begins 60,a done 100,b begins 10[01],b done 10[01]$/)
+      assert.deepStrictEqual(lines, [])
+    }))
+})

@@ -1,0 +1,222 @@
+/**
+ * Contention, outage and loss are told apart, at every moment at which a call may end.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Cause, Duration, Effect, Exit, Fiber, Option } from "effect"
+import { Lock, LockBackendError, LockContended, LockLost, type LockOptions, Throttled, withLock } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { backend, start, steal, unreachable } from "../support/stubBackend.ts"
+
+const errorOf = <A, E>(exit: Exit.Exit<A, E> | undefined): unknown =>
+  exit === undefined ? undefined : Option.getOrUndefined(Exit.findErrorOption(exit))
+
+const busy = new LockBackendError({
+  backend: "test",
+  operation: "acquire",
+  key: "k",
+  reason: new Throttled({ detail: "503", retryAfter: Option.none() })
+})
+
+describe("a wait that ends in the line", () => {
+  it.effect("is contention, also if the holder leaves at that very moment", () =>
+    Effect.gen(function*() {
+      for (let offset = -2; offset <= 2; offset++) {
+        const { count, provide } = yield* backend()
+        const holder = yield* Effect.forkChild(
+          Lock.guard(Effect.sleep(200 + offset), "k", { ttl: "30 seconds" }).pipe(provide),
+          start
+        )
+        const waiter = yield* Effect.forkChild(
+          Effect.exit(Lock.guard(Effect.void, "k", { wait: "200 millis" }).pipe(provide)),
+          start
+        )
+        yield* TestClock.adjust("1 second")
+        yield* Fiber.join(holder)
+        const exit = yield* Fiber.join(waiter)
+        const error = errorOf(exit)
+        if (Exit.isSuccess(exit)) continue
+        assert.isTrue(error instanceof LockContended && error.reason === "WaitOver", String(error))
+        assert.isAtMost(count("acquire"), 2)
+      }
+    }))
+
+  it.effect("is an outage behind one whose first try was not answered yet", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.never }))
+      const call = (options: LockOptions) =>
+        Effect.forkChild(Effect.exit(Lock.guard(Effect.void, "k", options).pipe(provide)), start)
+      yield* call({ outageBudget: "1 second" })
+      const parked = yield* call({ wait: "1 second" })
+      yield* TestClock.adjust("1 minute")
+      const error = errorOf(yield* Fiber.join(parked))
+      assert.isTrue(error instanceof LockBackendError && error.reason._tag === "TimedOut", String(error))
+      assert.include(String(error), "1s")
+    }))
+
+  it.effect("is an outage behind one who is in an outage, each by its own budget", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
+      const call = (options: LockOptions) =>
+        Effect.forkChild(Effect.exit(Lock.guard(Effect.void, "k", options).pipe(provide)), start)
+      const patient = yield* call({ outageBudget: "1 hour" })
+      const parked = yield* call({ outageBudget: "5 seconds" })
+      const bounded = yield* call({ outageBudget: "1 hour", wait: "5 seconds" })
+      yield* TestClock.adjust("8 seconds")
+      for (const fiber of [parked, bounded]) {
+        const exit = fiber.pollUnsafe()
+        assert.isTrue(
+          exit !== undefined && Exit.isSuccess(exit) && errorOf(exit.value) instanceof LockBackendError,
+          String(exit)
+        )
+      }
+      assert.isUndefined(patient.pollUnsafe())
+      yield* Fiber.interrupt(patient)
+    }))
+
+  it.effect("is contention, also if who is in front was granted too little of a lease and lost it again", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          Effect.map(
+            real.tryAcquire(request),
+            (reply) => reply._tag === "Acquired" ? { ...reply, grantedTtl: Duration.seconds(1) } : reply
+          ),
+        renew: (request) => Effect.andThen(Effect.ignore(steal(real, "k")), real.renew(request)),
+        release: (request) => Effect.delay(real.release(request), "1 second")
+      }))
+      const first = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k", { ttl: "30 seconds" })), start)
+      const second = yield* Effect.forkChild(
+        Effect.exit(provide(Lock.guard(Effect.void, "k", { wait: "200 millis" }))),
+        start
+      )
+      yield* TestClock.adjust("500 millis")
+      assert.instanceOf(errorOf(yield* Fiber.join(second)), LockContended)
+      assert.lengthOf(yield* real.inspect({ key: "k", budget: real.capabilities.minTtl }), 1)
+      yield* Effect.forkChild(Fiber.interrupt(first), start)
+    }))
+})
+
+describe("one who does not wait", () => {
+  it.effect("is told of the outage of whoever is in front, and not that somebody has the lock", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
+      const patient = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide), start)
+      yield* TestClock.adjust("1 second")
+      const tries = count("acquire")
+      for (
+        const call of [Lock.guardIfAvailable(Effect.void, "k"), Lock.guard(Effect.void, "k", { wait: 0 })]
+      ) {
+        const exit = yield* Effect.exit(call.pipe(provide))
+        assert.isTrue(errorOf(exit) instanceof LockBackendError, String(exit))
+      }
+      assert.strictEqual(count("acquire"), tries)
+      yield* Fiber.interrupt(patient)
+    }))
+
+  it.effect("comes next behind a release that is under way, and waits for no more than that", () =>
+    Effect.gen(function*() {
+      for (const [answers, expected] of [[true, "in"], [false, undefined]] as const) {
+        const { provide } = yield* backend((real) => ({
+          release: (request) => answers ? Effect.andThen(Effect.sleep("1 second"), real.release(request)) : Effect.never
+        }))
+        yield* TestClock.adjust(0)
+        const holder = yield* Effect.forkChild(
+          Lock.guard(Effect.sleep("1 second"), "k", { ttl: "30 seconds" }).pipe(provide),
+          start
+        )
+        yield* TestClock.adjust("500 millis")
+        const during = yield* Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide)
+        assert.isTrue(Option.isNone(during))
+        yield* TestClock.adjust("600 millis")
+        const next = yield* Effect.forkChild(Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide), start)
+        const third = yield* Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide)
+        assert.isTrue(Option.isNone(third), "who comes next is in front of it")
+        yield* TestClock.adjust("30 seconds")
+        assert.deepStrictEqual(yield* Fiber.join(next), Option.fromUndefinedOr(expected))
+        yield* Fiber.join(holder)
+      }
+    }))
+
+  it.effect("asks again, within one operation timeout, where the server is busy and says so", () =>
+    Effect.gen(function*() {
+      for (const [refusals, gets] of [[2, true], [1000, false]] as const) {
+        let asked = 0
+        const { provide } = yield* backend((real) => ({
+          tryAcquire: (request) => ++asked <= refusals ? Effect.fail(busy) : real.tryAcquire(request)
+        }))
+        const call = yield* Effect.forkChild(
+          Effect.exit(Lock.guardIfAvailable(Effect.succeed("in"), "k", { ttl: "30 seconds" }).pipe(provide)),
+          start
+        )
+        yield* TestClock.adjust("5 seconds")
+        assert.isAbove(asked, 2)
+        const exit = yield* Fiber.join(call)
+        if (gets) assert.deepStrictEqual(exit, Exit.succeed(Option.some("in")))
+        else assert.strictEqual(errorOf(exit), busy)
+      }
+    }))
+})
+
+describe("what a loss is told with", () => {
+  it.effect("the failure that the work had of its own, if it was lost while its finalizers ran", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      yield* TestClock.adjust(0)
+      const work = yield* Effect.forkChild(
+        Effect.fail("card declined").pipe(
+          Effect.ensuring(Effect.sleep("20 seconds")),
+          Lock.guard("k", { ttl: "30 seconds" }),
+          provide,
+          Effect.exit
+        ),
+        start
+      )
+      yield* steal(real, "k")
+      yield* TestClock.adjust("30 seconds")
+      const exit = yield* Fiber.join(work)
+      const failures = Exit.isFailure(exit)
+        ? exit.cause.reasons.filter(Cause.isFailReason).map(({ error }) => error)
+        : []
+      assert.isTrue(failures[0] instanceof LockLost)
+      assert.strictEqual(failures[1], "card declined")
+      assert.lengthOf(failures, 2)
+    }))
+})
+
+describe("a caller that was interrupted", () => {
+  it.effect("gives back what it was granted at that moment, so that it can ask again in the same scope", () =>
+    Effect.gen(function*() {
+      const { holder, provide } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.tap(real.tryAcquire(request), () => Effect.sleep("200 millis"))
+      }))
+      const caller = yield* Effect.forkChild(
+        Effect.scoped(Effect.gen(function*() {
+          const first = yield* withLock("k", { ttl: "30 seconds" }).pipe(Effect.timeoutOption("150 millis"))
+          assert.isTrue(Option.isNone(first))
+          assert.isUndefined(yield* holder("k"))
+          yield* withLock("k", { ttl: "30 seconds" })
+        })).pipe(provide),
+        start
+      )
+      yield* TestClock.adjust("10 seconds")
+      yield* Fiber.join(caller)
+    }))
+})
+
+describe("waiting for oneself", () => {
+  it.effect("is told only of a lease that nothing else would end", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      for (const options of [{ renewEvery: false }, { maxHold: "20 seconds" }] as const) {
+        const caller = yield* Effect.forkChild(
+          Effect.scoped(Effect.gen(function*() {
+            yield* withLock("k", { ttl: "30 seconds", ...options })
+            yield* withLock("k", { ttl: "30 seconds" })
+          })).pipe(provide),
+          start
+        )
+        yield* TestClock.adjust("1 minute")
+        yield* Fiber.join(caller)
+      }
+    }))
+})

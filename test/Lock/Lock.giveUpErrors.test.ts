@@ -1,0 +1,23 @@
+/**
+ * Contention is told as contention and an outage as an outage, whatever the moment at which a wait ends.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import * as core from "effect-lock"
+import * as memory from "effect-lock/layers/Memory"
+import { sized } from "../support/size.ts"
+import { verdictOf } from "./verdicts.ts"
+
+describe("whoever gives up", () => {
+  it.effect("is told what was so", () =>
+    Effect.gen(function*() {
+      const counts = { ran: 0, contention: 0, outage: 0 }
+      const histories = sized({ whole: 10_000, sample: 400 })
+      for (let seed = 0; seed < histories; seed++) {
+        const { shown, told, wrong } = yield* verdictOf({ core, memory }, seed)
+        for (const each of told) counts[each]++
+        if (wrong !== undefined) assert.fail(`${wrong}\n${shown}`)
+      }
+      for (const [what, count] of Object.entries(counts)) assert.isAbove(count, histories / 10, what)
+    }), 900_000)
+})

@@ -1,0 +1,67 @@
+/** A lease that passes from one caller of a process to the next, on every backend, where a user asks for it. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Option, Stream } from "effect"
+import { LockBackend, withLock } from "effect-lock"
+import { backendsAndStores, isMissing } from "../support/everyBackend.ts"
+
+const callers = 16
+
+// With all that means something in the names of some server.
+const namespace = "hand over/{1}:%2F*"
+
+describe("callers of one process pass the lock on without a request, each with a larger fencing token", () => {
+  for (const backend of backendsAndStores) {
+    it.live.skipIf(isMissing(backend))(`on ${backend.name}`, () =>
+      Effect.gen(function*() {
+        const make = yield* backend.start
+        const real = yield* make(namespace)
+        let requests = 0
+        const counted = <Request, A, E>(verb: (request: Request) => Effect.Effect<A, E>) => (request: Request) =>
+          Effect.suspend(() => {
+            requests++
+            return verb(request)
+          })
+        const service = yield* LockBackend.make({
+          ...real,
+          tryAcquire: counted(real.tryAcquire),
+          renew: counted(real.renew),
+          release: counted(real.release)
+        })
+        const tokens: Array<bigint> = []
+        const lease = Effect.tap(
+          withLock("k", { ttl: "60 seconds", handOver: "15 seconds" }),
+          ({ fencingToken }) =>
+            Effect.sync(() => {
+              tokens.push(...Option.toArray(fencingToken))
+            })
+        )
+        yield* Effect.gen(function*() {
+          const first = yield* lease
+          // Who looks into another namespace is told of this one.
+          const { everywhere } = yield* make("")
+          const seen = everywhere === undefined ? undefined : yield* Stream.runCollect(everywhere())
+          const cannotTell = ["memory", "memcached"].includes(backend.name)
+          assert.deepStrictEqual(
+            seen?.find(({ key }) => key === "k"),
+            cannotTell ? undefined : { namespace, key: "k" }
+          )
+          const others = []
+          for (let i = 1; i < callers; i++) {
+            others.push(yield* Effect.forkDetach(Effect.scoped(lease), { startImmediately: true }))
+          }
+          yield* first.release
+          yield* Effect.forEach(others, Fiber.join)
+        }).pipe(Effect.scoped, Effect.provideService(LockBackend, service))
+        assert.strictEqual(requests, 2)
+        if (real.capabilities.fencing.grade === "none") {
+          return assert.lengthOf(tokens, 0)
+        }
+        assert.deepStrictEqual(
+          tokens,
+          Array.from({ length: callers }, (_, index) => tokens[0]! + BigInt(index))
+        )
+        const next = yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, real))
+        assert.isTrue(Option.getOrThrow(next.fencingToken) > tokens.at(-1)!)
+      }))
+  }
+})

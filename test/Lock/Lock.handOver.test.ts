@@ -1,0 +1,467 @@
+/** A lease that passes from one caller of this process to the next without a request. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
+import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
+import { backend as plainBackend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { many } from "./pool.ts"
+
+/** A backend whose leases are handed over, unless a call says otherwise. */
+const backend: typeof plainBackend = (replace = () => ({})) =>
+  plainBackend((real, sent) => ({ defaults: { handOver: "250 millis" }, ...replace(real, sent) }))
+
+const tokenOf = (lease: { readonly fencingToken: Option.Option<bigint> }) => Option.getOrThrow(lease.fencingToken)
+
+/** A caller that holds `k` for so long and notes what it got. */
+const caller = (got: Array<{ ownerId: string; token: bigint }>, work: Duration.Input, options?: LockOptions) =>
+  Effect.scoped(Effect.gen(function*() {
+    const lease = yield* withLock("k", options)
+    got.push({ ownerId: lease.ownerId, token: tokenOf(lease) })
+    yield* lease.guard(Effect.sleep(work))
+  }))
+
+const asked = (sent: ReadonlyArray<{ readonly verb: string }>) => sent.map(({ verb }) => verb).join(" ")
+
+describe("a lease is handed over", () => {
+  it.effect("to those who wait, in order, each with a larger token, for one grant and one release", () =>
+    Effect.gen(function*() {
+      const { provide, real, sent } = yield* backend()
+      const got: Array<{ ownerId: string; token: bigint }> = []
+      const fibers = []
+      for (let i = 0; i < 10; i++) fibers.push(yield* provide(caller(got, "5 millis")).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("60 millis")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(asked(sent), "acquire release")
+      assert.strictEqual(new Set(got.map(({ ownerId }) => ownerId)).size, 1)
+      for (let i = 1; i < 10; i++) assert.isTrue(got[i]!.token > got[i - 1]!.token)
+      const next = yield* real.tryAcquire({
+        ...{ key: "k", ownerId: "other", ttl: Duration.seconds(1), metadata: {}, willWait: false },
+        budget: Duration.seconds(1)
+      })
+      assert.isTrue(next._tag === "Acquired" && tokenOf(next) > got[9]!.token)
+    }))
+
+  it.effect("also to a caller with a short maxHold, which keeps its place in the line", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const order: Array<number> = []
+      const callers = [{}, { maxHold: "2 seconds" } as const, {}].map((options, index) =>
+        Lock.guard(Effect.map(Effect.sleep("5 millis"), () => order.push(index)), "k", options)
+      )
+      const all = yield* provide(Effect.all(callers, { concurrency: "unbounded" })).pipe(Effect.forkChild(start))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(all)
+      assert.deepStrictEqual([order, asked(sent)], [[0, 1, 2], "acquire release"])
+    }))
+
+  it.effect("at most for a while, so that other processes get it too", () =>
+    Effect.gen(function*() {
+      const store = Memory.makeStoreUnsafe()
+      const ours = yield* Memory.make({ store })
+      const theirs = yield* Memory.make({ store })
+      const busy = (): Effect.Effect<void, unknown, LockBackend> =>
+        Effect.suspend(() => Effect.andThen(Lock.guard(Effect.sleep("20 millis"), "k"), busy()))
+      for (let i = 0; i < 3; i++) {
+        yield* busy().pipe(Effect.provideService(LockBackend, ours), Effect.forkChild(start))
+      }
+      const other = yield* Effect.clockWith((clock) => Effect.sync(() => clock.currentTimeMillisUnsafe())).pipe(
+        Lock.guard("k"),
+        Effect.provideService(LockBackend, theirs),
+        Effect.forkChild(start)
+      )
+      yield* TestClock.adjust("400 millis")
+      const exit = other.pollUnsafe()
+      assert.isDefined(exit)
+    }))
+
+  it.effect("and after that the next of this process leaves the lock to others, where the backend has no queue", () =>
+    Effect.gen(function*() {
+      const store = Memory.makeStoreUnsafe()
+      const defaults = { handOver: "250 millis" } as const
+      const ours = yield* Memory.make({ store, defaults })
+      const theirs = yield* Memory.make({ store, defaults })
+      const busy = (): Effect.Effect<void, unknown, LockBackend> =>
+        Effect.suspend(() => Effect.andThen(Lock.guard(Effect.sleep("1 milli"), "k"), busy()))
+      for (let i = 0; i < 5; i++) {
+        yield* busy().pipe(Effect.provideService(LockBackend, ours), Effect.forkChild(start))
+      }
+      const now = Effect.map(Clock.Clock, (clock) => clock.currentTimeMillisUnsafe())
+      const waits: Array<number> = []
+      const other = Effect.gen(function*() {
+        const asked = yield* now
+        yield* Effect.andThen(
+          Effect.tap(now, (at) => Effect.sync(() => waits.push(at - asked))),
+          Effect.sleep("1 milli")
+        )
+          .pipe(Lock.guard("k"))
+        yield* Effect.sleep("20 millis")
+      })
+      yield* Effect.forever(other).pipe(Effect.provideService(LockBackend, theirs), Effect.forkChild(start))
+      yield* TestClock.adjust("2 seconds")
+      // Once 63 have passed on what they had; then others are known to want it, and nine do.
+      assert.isAtMost(Math.max(...waits.slice(1)), 20)
+      assert.isAtLeast(waits.length, 40)
+    }))
+
+  it.effect("and nobody stands aside for longer than that, however slow the backend was", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.andThen(Effect.sleep("3 seconds"), real.tryAcquire(request))
+      }))
+      const fibers = []
+      for (let i = 0; i < 2; i++) fibers.push(yield* provide(caller([], "1 second")).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("10 seconds")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(asked(sent), "acquire release acquire release")
+      assert.isAtMost(sent[2]!.at - sent[1]!.at, 250)
+    }))
+
+  it.effect("not while a guard of it still runs", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const order: Array<string> = []
+      const slow = Effect.gen(function*() {
+        const scope = yield* Scope.make()
+        const lease = yield* withLock("k").pipe(Scope.provide(scope))
+        yield* Effect.never.pipe(
+          Effect.onInterrupt(() =>
+            Effect.andThen(Effect.sleep("30 millis"), Effect.sync(() => order.push("cleaned up")))
+          ),
+          lease.guard,
+          Effect.forkDetach(start)
+        )
+        yield* Effect.sleep("1 milli")
+        yield* lease.release
+      })
+      yield* provide(slow).pipe(Effect.forkChild(start))
+      yield* provide(caller([], "1 second")).pipe(Effect.forkChild(start))
+      yield* TestClock.adjust("10 millis")
+      assert.strictEqual(asked(sent), "acquire release acquire")
+      yield* TestClock.adjust("2 seconds")
+    }))
+
+  it.effect("on to the next, or back, when who got it is interrupted before it runs", () =>
+    Effect.gen(function*() {
+      const { provide, real, sent } = yield* backend()
+      const scope = yield* Scope.make()
+      yield* provide(withLock("k")).pipe(Scope.provide(scope))
+      const got: Array<{ ownerId: string; token: bigint }> = []
+      const second = yield* provide(caller([], 1)).pipe(Effect.forkChild(start))
+      const third = yield* provide(caller(got, 1)).pipe(Effect.forkChild(start))
+      yield* Effect.sync(() => {
+        Effect.runSync(Scope.close(scope, Exit.void))
+        second.interruptUnsafe()
+      })
+      yield* TestClock.adjust("10 millis")
+      yield* Fiber.await(third)
+      assert.strictEqual(got.length, 1)
+      assert.strictEqual(asked(sent), "acquire release")
+      const alone = yield* Scope.make()
+      yield* provide(withLock("k")).pipe(Scope.provide(alone))
+      const last = yield* provide(caller([], 1)).pipe(Effect.forkChild(start))
+      yield* Effect.sync(() => {
+        Effect.runSync(Scope.close(alone, Exit.void))
+        last.interruptUnsafe()
+      })
+      yield* TestClock.adjust("10 millis")
+      assert.deepStrictEqual(yield* real.inspect({ key: "k", budget: Duration.seconds(1) }), [])
+    }))
+
+  it.effect("is asked for anew when the process stood still between hand-over and use", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const clock = yield* Clock.Clock
+      let lead = 0
+      const late: Clock.Clock = {
+        ...clock,
+        sleep: (duration) => clock.sleep(duration),
+        currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe() + lead,
+        currentTimeNanosUnsafe: () => clock.currentTimeNanosUnsafe() + BigInt(lead) * 1_000_000n,
+        monotonicTimeNanosUnsafe: () => clock.monotonicTimeNanosUnsafe() + BigInt(lead) * 1_000_000n
+      } as Clock.Clock
+      const here = Effect.provideService(Clock.Clock, late)
+      const scope = yield* Scope.make()
+      yield* provide(withLock("k", { ttl: "10 seconds", renewEvery: false })).pipe(Scope.provide(scope), here)
+      const second = yield* provide(Effect.scoped(Effect.flatMap(
+        withLock("k", { ttl: "10 seconds", renewEvery: false }),
+        (lease) => lease.remaining
+      ))).pipe(here, Effect.forkChild(start))
+      yield* Effect.sync(() => {
+        Effect.runSync(Scope.close(scope, Exit.void))
+        lead = 9_000
+      })
+      yield* TestClock.adjust("10 millis")
+      assert.isTrue(Duration.toMillis(yield* Fiber.join(second)) > 9000)
+      assert.strictEqual(asked(sent), "acquire release acquire release")
+    }))
+
+  const unlike: ReadonlyArray<readonly [string, LockOptions, LockOptions]> = [
+    ["another ttl", { ttl: "30 seconds", safetyMargin: "1 second" }, { ttl: "20 seconds", safetyMargin: "1 second" }],
+    ["another margin", {}, { safetyMargin: "3 seconds" }],
+    ["other metadata", { metadata: { job: "a" } }, { metadata: { job: "b" } }],
+    ["a holder that does not want it", { handOver: false }, {}],
+    ["a caller that does not want it", {}, { handOver: false }]
+  ]
+  for (const [what, first, second] of unlike) {
+    it.effect(`not to one with ${what}`, () =>
+      Effect.gen(function*() {
+        const { provide, sent } = yield* backend()
+        const fibers = []
+        for (const options of [first, second]) {
+          fibers.push(yield* provide(caller([], 1, options)).pipe(Effect.forkChild(start)))
+        }
+        yield* TestClock.adjust("10 millis")
+        yield* Fiber.awaitAll(fibers)
+        assert.strictEqual(asked(sent), "acquire release acquire release")
+      }))
+  }
+
+  it.effect("not after a while, not beyond the tokens that came with it", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      const fibers = []
+      for (let i = 0; i < 16 * 3; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("100 millis")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("acquire"), 3)
+      const slow = []
+      for (let i = 0; i < 3; i++) slow.push(yield* provide(caller([], "300 millis")).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("2 seconds")
+      yield* Fiber.awaitAll(slow)
+      assert.strictEqual(count("acquire"), 6)
+    }))
+
+  it.effect("63 times at most, also where there are no tokens", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend((real) => ({
+        capabilities: {
+          ...real.capabilities,
+          fencing: { grade: "none", condition: "it has none" },
+          tokensPerGrant: undefined
+        }
+      }))
+      const fibers = []
+      for (let i = 0; i < 65; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("100 millis")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("acquire"), 2)
+    }))
+
+  it.effect("not for longer than a quarter of the ttl, whatever it says", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      const options = { ttl: "4 seconds", handOver: "4 seconds" } as const
+      const fibers = []
+      for (let i = 0; i < 3; i++) {
+        fibers.push(yield* provide(caller([], "600 millis", options)).pipe(Effect.forkChild(start)))
+      }
+      yield* TestClock.adjust("2 seconds")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("acquire"), 2)
+    }))
+
+  it.effect("not if the lock is to rest", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      const fibers = []
+      for (let i = 0; i < 2; i++) {
+        fibers.push(yield* provide(caller([], 1, { restFor: "1 second" })).pipe(Effect.forkChild(start)))
+      }
+      yield* TestClock.adjust("10 seconds")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("release"), 2)
+    }))
+
+  it.effect("not for longer than it says, from the grant on", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      const fibers = []
+      for (let i = 0; i < 10; i++) fibers.push(yield* provide(caller([], "60 millis")).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("acquire"), 2)
+    }))
+
+  it.effect("not with less trust than a grant must have", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          Effect.delay(real.tryAcquire(request), "0 millis").pipe(
+            (grant) => Effect.flatMap(grant, (reply) => Effect.delay(Effect.succeed(reply), "240 millis"))
+          )
+      }))
+      const options = { ttl: "1 second", renewEvery: false } as const
+      const fibers = []
+      for (let i = 0; i < 2; i++) {
+        fibers.push(yield* provide(caller([], "230 millis", options)).pipe(Effect.forkChild(start)))
+      }
+      yield* TestClock.adjust("2 seconds")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("acquire"), 2)
+    }))
+
+  it.effect("not if it has tokens and reserves none", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend((real) => ({
+        capabilities: { ...real.capabilities, tokensPerGrant: undefined }
+      }))
+      const fibers = []
+      for (let i = 0; i < 3; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("100 millis")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("acquire"), 3)
+    }))
+
+  it.effect("not while a renewal fails, nor when it was drained and that is known", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend(() => ({ renew: () => Effect.fail(unreachable("renew")) }))
+      const options = { ttl: "400 millis", renewEvery: "40 millis", handOver: "100 millis" } as const
+      const fibers = []
+      for (let i = 0; i < 2; i++) {
+        fibers.push(yield* provide(caller([], "60 millis", options)).pipe(Effect.forkChild(start)))
+      }
+      yield* TestClock.adjust("400 millis")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("acquire"), 2)
+    }))
+
+  it.effect("and with it the renewal under way: what it says is for who has the lease now", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({
+        renew: () => Effect.delay(Effect.succeed({ _tag: "Lost" as const, reason: "Gone" as const }), "20 millis")
+      }))
+      const options = { ttl: "1 second", renewEvery: "100 millis" } as const
+      const first = yield* provide(Lock.guard(Effect.sleep("105 millis"), "k", options)).pipe(Effect.forkChild(start))
+      const second = yield* provide(Lock.guard(Effect.sleep("1 second"), "k", options)).pipe(
+        Effect.flip,
+        Effect.forkChild(start)
+      )
+      yield* TestClock.adjust("140 millis")
+      assert.isTrue(Exit.isSuccess(yield* Fiber.await(first)))
+      const lost = yield* Fiber.join(second)
+      assert.strictEqual(lost._tag === "LockLost" && lost.reason, "Gone")
+    }))
+
+  it.effect("not after an attempt that stayed without an answer", () =>
+    Effect.gen(function*() {
+      let tries = 0
+      const { count, provide } = yield* backend((real) => ({
+        tryAcquire: (request) => ++tries === 1 ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
+      }))
+      const fibers = []
+      for (let i = 0; i < 2; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.awaitAll(fibers)
+      assert.strictEqual(count("release"), 2)
+    }))
+
+  it.effect("not when the layer closes", () =>
+    Effect.gen(function*() {
+      const scope = yield* Scope.make()
+      const service = yield* Memory.make().pipe(Scope.provide(scope))
+      const provide = Effect.provideService(LockBackend, service)
+      const exits = []
+      for (let i = 0; i < 3; i++) {
+        exits.push(yield* Lock.guard(Effect.never, "k").pipe(provide, Effect.exit, Effect.forkChild(start)))
+      }
+      yield* Scope.close(scope, Exit.void)
+      for (const fiber of exits) {
+        const exit = yield* Fiber.join(fiber)
+        assert.isTrue(Exit.isFailure(exit))
+      }
+    }))
+
+  it.effect("what the one before holds on to is not trusted any more", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const scope = yield* Scope.make()
+      const lease = yield* provide(withLock("k")).pipe(Scope.provide(scope))
+      const second = yield* provide(caller([], "1 second")).pipe(Effect.forkChild(start))
+      yield* Scope.close(scope, Exit.void)
+      const lost = yield* Effect.flip(lease.check)
+      assert.strictEqual(lost.reason, "Released")
+      yield* TestClock.adjust("500 millis")
+      assert.strictEqual((yield* Effect.flip(lease.check)).reason, "Released")
+      yield* lease.release
+      yield* TestClock.adjust("1 second")
+      assert.isTrue(Exit.isSuccess(yield* Fiber.await(second)))
+    }))
+
+  it.effect("a caller whose wait ended is passed over", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(start))
+      const impatient = yield* provide(caller([], 1, { wait: "10 millis" })).pipe(Effect.flip, Effect.forkChild(start))
+      const patient = yield* provide(caller([], 1)).pipe(Effect.forkChild(start))
+      yield* TestClock.adjust("40 millis")
+      assert.strictEqual((yield* Fiber.join(impatient))._tag, "LockContended")
+      yield* Fiber.join(patient)
+      assert.strictEqual(asked(sent), "acquire release")
+    }))
+
+  it.effect("not to a caller on another clock", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const clock = yield* Clock.Clock
+      const other: Clock.Clock = Object.assign(Object.create(clock), {})
+      const first = yield* provide(caller([], "5 millis")).pipe(Effect.forkChild(start))
+      const second = yield* provide(caller([], 1)).pipe(
+        Effect.provideService(Clock.Clock, other),
+        Effect.forkChild(start)
+      )
+      yield* TestClock.adjust("20 millis")
+      yield* Fiber.awaitAll([first, second])
+      assert.strictEqual(asked(sent), "acquire release acquire release")
+    }))
+
+  it.effect("9 times and for 50 ms at most where the backend had refused us: others wait, too", () =>
+    Effect.gen(function*() {
+      for (const [work, holders] of [[1, 10], [30, 2]] as const) {
+        const { provide, real } = yield* backend()
+        const other = yield* hold(real, "k", "other")
+        const got: Array<{ ownerId: string; token: bigint }> = []
+        const fibers = []
+        for (let i = 0; i < 20; i++) fibers.push(yield* provide(caller(got, work)).pipe(Effect.forkChild(start)))
+        yield* TestClock.adjust("10 millis")
+        yield* other.release
+        yield* TestClock.adjust("10 seconds")
+        yield* Fiber.awaitAll(fibers)
+        assert.lengthOf(got.filter(({ ownerId }) => ownerId === got[0]!.ownerId), holders)
+      }
+    }))
+
+  it.effect("for longer if it is one of several permits", () =>
+    Effect.gen(function*() {
+      const cases = [
+        [Permits.make("k", 2).takeScoped(1), 4],
+        [Permits.make("k", 4).takeScoped(2), 4],
+        [Permits.make("k", 10).takeScoped(1), 9]
+      ] as const
+      for (const [take, holders] of cases) {
+        const { provide, real } = yield* backend()
+        const other = yield* hold(real, "k", "other")
+        const owners: Array<string> = []
+        const work = Effect.flatMap(take, ({ ownerId }) => Effect.as(Effect.sleep("30 millis"), owners.push(ownerId)))
+        const callers = yield* many(100, () => Effect.scoped(work)).pipe(provide, Effect.forkChild(start))
+        yield* TestClock.adjust("10 millis")
+        yield* other.release
+        // Each grant lets more callers ask. They all must have asked before the time moves on.
+        yield* Effect.repeat(Effect.yieldNow, { times: 50 })
+        yield* TestClock.adjust("300 millis")
+        yield* Fiber.interrupt(callers)
+        assert.lengthOf(owners.filter((ownerId) => ownerId === owners[0]), holders)
+      }
+    }))
+
+  it.effect("not to one whose wait ends in the very moment", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const first = yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(start))
+      const late = yield* provide(caller([], 1, { wait: "20 millis" })).pipe(Effect.exit, Effect.forkChild(start))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(first)
+      assert.isTrue(Exit.isFailure(yield* Fiber.join(late)))
+      assert.strictEqual(asked(sent), "acquire release")
+    }))
+})

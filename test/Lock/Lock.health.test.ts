@@ -1,0 +1,96 @@
+/** `Lock.health`: what a probe asks. */
+import { assert, describe, it } from "@effect/vitest"
+import { DateTime, Duration, Effect, Fiber, Option } from "effect"
+import { Leader, Lock } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+
+describe("Lock.health", () => {
+  it.effect("says how much is held and waited for; that somebody else has a lock is healthy", () =>
+    Effect.gen(function*() {
+      const { provide, real, sent } = yield* backend()
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })
+      yield* hold(real, "theirs", "other")
+      yield* Effect.forEach(
+        ["ours", "ours", "theirs"],
+        (key) => Effect.forkChild(provide(Lock.guard(Effect.never, key)), start)
+      )
+      yield* TestClock.adjust("1 minute")
+      const before = sent.length
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 1, waiting: 2 })
+      assert.strictEqual(sent.length, before, "it asks nobody")
+    }))
+
+  it.effect("does not count who stands by for a lead, whose outage it tells all the same", () =>
+    Effect.gen(function*() {
+      let down = false
+      const { provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) => down ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
+      }))
+      yield* hold(real, "lead", "other")
+      yield* Effect.forkChild(provide(Leader.run("lead", () => Effect.never)), start)
+      yield* TestClock.adjust("10 seconds")
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })
+      down = true
+      yield* TestClock.adjust("20 seconds")
+      assert.isTrue(Option.isSome((yield* Effect.flip(provide(Lock.health))).outage))
+    }))
+
+  it.effect("fails while something is held and not renewed, and while work outlives its lease", () =>
+    Effect.gen(function*() {
+      let down = true
+      const { provide } = yield* backend((real) => ({
+        renew: (request) => down ? Effect.fail(unreachable("renew")) : real.renew(request)
+      }))
+      const begin = (key: string) =>
+        Effect.forkChild(provide(Effect.exit(Lock.guard(Effect.uninterruptible(Effect.sleep("1 minute")), key))), start)
+      const fiber = yield* begin("k")
+      yield* TestClock.adjust("15 seconds")
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 1, waiting: 0 })
+      yield* TestClock.adjust("6 seconds")
+      const { leases: [overdue], message, outage } = yield* Effect.flip(provide(Lock.health))
+      assert.strictEqual(overdue?.state, "InJeopardy")
+      assert.strictEqual(overdue?.key, "k")
+      assert.strictEqual(DateTime.toEpochMillis(overdue!.lastConfirmed), 0)
+      assert.strictEqual(Duration.toMillis(overdue!.remaining), 7500)
+      assert.isTrue(Option.isNone(outage), "nobody waits")
+      assert.strictEqual(message, "memory: lock \"k\" is overdue for renewal, and will be lost in 7s 500ms")
+      yield* TestClock.adjust("10 seconds")
+      const { leases: [lost] } = yield* Effect.flip(provide(Lock.health))
+      assert.strictEqual(lost?.state, "Lost")
+      yield* TestClock.adjust("30 seconds")
+      yield* Fiber.join(fiber)
+      down = false
+      yield* begin("k")
+      yield* TestClock.adjust("25 seconds")
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 1, waiting: 0 })
+    }))
+
+  it.effect("fails while the backend does and somebody waits for it", () =>
+    Effect.gen(function*() {
+      let down = true
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => down ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
+      }))
+      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k")), start)
+      yield* TestClock.adjust("10 seconds")
+      const { leases, outage } = yield* Effect.flip(provide(Lock.health))
+      assert.deepStrictEqual(leases, [])
+      const { error, since } = Option.getOrThrow(outage)
+      assert.strictEqual(DateTime.toEpochMillis(since), 0)
+      assert.strictEqual(error.reason._tag, "Unreachable")
+      down = false
+      yield* TestClock.adjust("5 seconds")
+      yield* Fiber.join(caller)
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })
+    }))
+
+  it.effect("an outage that nobody waits for any more is nobody's trouble", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
+      const caller = yield* Effect.forkChild(Effect.exit(provide(Lock.guard(Effect.void, "k"))), start)
+      yield* TestClock.adjust("40 seconds")
+      yield* Fiber.join(caller)
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })
+    }))
+})

@@ -1,0 +1,298 @@
+/** Several locks at once: all of some keys, or any one of them. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Fiber, Logger, Option, type Scope } from "effect"
+import { type Lease, Lock, LockBackend, LockContended, type LockOptions, withLock } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
+import { backend, start, steal } from "../support/stubBackend.ts"
+
+/** Programs that share a store, as processes share a server. */
+const programs = (count: number) =>
+  Effect.gen(function*() {
+    const store = Memory.makeStoreUnsafe()
+    yield* TestClock.adjust(0)
+    return yield* Effect.forEach(Array.from({ length: count }), () =>
+      Effect.map(Memory.make({ store }), (service) => ({
+        service,
+        on: Effect.provideService(LockBackend, service),
+        holders: (key: string) => service.inspect({ key, budget: service.capabilities.minTtl })
+      })))
+  })
+
+describe("keys that are no list", () => {
+  it.effect("are refused, also a string, which would be taken for its characters", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      for (const keys of ["account/7", "a", "", Object("account/7"), 7, { key: "a" }, undefined, null]) {
+        for (const ask of [Lock.guardAll(Effect.void, keys), Lock.withLocks(keys), Lock.withLockOfAny(keys)]) {
+          const error = yield* Effect.flip(provide(Effect.asVoid<unknown, Error, LockBackend | Scope.Scope>(ask)))
+          assert.include<object>(error, { _tag: "InvalidLockRequest", field: "keys" })
+          assert.include(error.message, "put a single key in brackets")
+        }
+      }
+      assert.isEmpty(sent)
+    }))
+})
+
+describe("keys without an end", () => {
+  function* endless(keyAt: (index: number) => string) {
+    for (let index = 0;; index++) yield keyAt(index)
+  }
+  const lists = [
+    [Lock.guardAll(Effect.void, endless((index) => `${index}`)), "keys is more than 1,000,000 different keys"],
+    [Lock.withLocks(endless(() => "a")), "keys is a list of more than 10,000,000 entries"],
+    [Lock.withLockOfAny(endless((index) => "a".repeat(index + 1))), "key is "]
+  ] as const
+
+  it.effect("are refused before anything is sent", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      for (const [ask, message] of lists) {
+        const error = yield* Effect.flip(provide(Effect.asVoid<unknown, Error, LockBackend | Scope.Scope>(ask)))
+        assert.include<object>(error, { _tag: "InvalidLockRequest" })
+        assert.include(error.message, message)
+      }
+      assert.isEmpty(sent)
+    }))
+
+  it.effect("but a key that is repeated counts once", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      assert.lengthOf(yield* provide(Lock.withLocks(Array.from({ length: 1_000_001 }, () => "a"))), 1)
+    }))
+})
+
+describe("the locks of all keys", () => {
+  it.effect("are taken in one order, so that nobody waits in a circle, and released together", () =>
+    Effect.gen(function*() {
+      const [a, b] = yield* programs(2)
+      const inside = new Set<string>()
+      const taken = new Map<string, number>()
+      const orders = [["x", "y", "z"], ["z", "y", "x"], ["y", "z"], ["x", "x"]]
+      const work = (keys: ReadonlyArray<string>) =>
+        Effect.acquireUseRelease(
+          Effect.sync(() => {
+            for (const key of new Set(keys)) {
+              assert.isFalse(inside.has(key))
+              inside.add(key)
+            }
+          }),
+          () => Effect.sleep("10 millis"),
+          () =>
+            Effect.sync(() => {
+              for (const key of new Set(keys)) {
+                inside.delete(key)
+                taken.set(key, (taken.get(key) ?? 0) + 1)
+              }
+            })
+        ).pipe(Lock.guardAll(keys))
+      const callers = Array.from({ length: 40 }, (_, index) => (index % 2 === 0 ? a! : b!).on(work(orders[index % 4]!)))
+      const all = yield* Effect.forkChild(Effect.all(callers, { concurrency: "unbounded" }), start)
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(all)
+      assert.deepStrictEqual(taken, new Map([["x", 30], ["y", 30], ["z", 30]]))
+    }))
+
+  it.effect("taken inside of one that comes after them are worth a warning, once", () =>
+    Effect.gen(function*() {
+      const [a, b] = yield* programs(2)
+      const lines: Array<string> = []
+      const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
+      const inner = Lock.guardAll(Effect.void, ["a", "c"])
+      yield* Effect.provide(a!.on(Lock.guard(b!.on(inner), "b")), logger)
+      yield* Effect.provide(a!.on(Lock.guard(inner, "A")), logger)
+      assert.deepStrictEqual(lines, [])
+      yield* Effect.provide(b!.on(Lock.guard(Effect.andThen(inner, inner), "b")), logger)
+      assert.lengthOf(lines.filter((line) => line.includes("the lock \"a\" is taken while \"b\" is held")), 1)
+      const three = Effect.forEach(["A", "b", "B"], (key) => withLock(key))
+      yield* Effect.provide(a!.on(Lock.scoped(Effect.andThen(three, inner))), logger)
+      assert.lengthOf(lines.filter((line) => line.includes("the lock \"a\" is taken while \"b\" is held")), 2)
+    }))
+
+  it.effect("share one wait, and who does not get the next gives back those before at once", () =>
+    Effect.gen(function*() {
+      const [a, b] = yield* programs(2)
+      yield* a!.on(withLock("b"))
+      const first = yield* Effect.forkChild(a!.on(Lock.guard(Effect.sleep("300 millis"), "a")), start)
+      const caller = yield* Effect.forkChild(
+        Effect.scoped(Effect.gen(function*() {
+          const exit = yield* Effect.exit(Lock.withLocks(["c", "b", "a"], { wait: "1 second" }))
+          return { exit, left: yield* Lock.inspect("a") }
+        })).pipe(b!.on),
+        start
+      )
+      yield* TestClock.adjust("500 millis")
+      yield* Fiber.join(first)
+      assert.lengthOf(yield* b!.holders("a"), 1)
+      yield* TestClock.adjust("600 millis")
+      const { exit, left } = yield* Fiber.join(caller)
+      const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+      assert(error instanceof LockContended && error.key === "b", String(error))
+      assert.strictEqual(Math.round(Duration.toMillis(error.waited)), 1000)
+      assert.deepStrictEqual(left, [])
+    }))
+
+  it.effect("leave nothing when the caller is interrupted in the middle", () =>
+    Effect.gen(function*() {
+      const [a, b] = yield* programs(2)
+      yield* a!.on(withLock("c"))
+      const caller = yield* Effect.forkChild(Effect.scoped(Lock.withLocks(["a", "b", "c"])).pipe(b!.on), start)
+      yield* TestClock.adjust("100 millis")
+      assert.lengthOf(yield* b!.holders("b"), 1)
+      yield* Fiber.interrupt(caller)
+      assert.deepStrictEqual([...yield* b!.holders("a"), ...yield* b!.holders("b")], [])
+    }))
+
+  it.effect("end the work, and the region that took them, when one of them is lost", () =>
+    Effect.gen(function*() {
+      const ways = {
+        guardAll: Effect.never.pipe(Lock.guardAll(["a", "b"])),
+        scoped: Lock.scoped(Effect.andThen(Lock.withLocks(["a", "b"]), Effect.never))
+      }
+      for (const [name, way] of Object.entries(ways)) {
+        const [a] = yield* programs(1)
+        const caller = yield* Effect.forkChild(Effect.flip(way.pipe(a!.on)), start)
+        yield* TestClock.adjust("1 second")
+        yield* steal(a!.service, "b")
+        yield* TestClock.adjust("30 seconds")
+        const error = yield* Fiber.join(caller)
+        assert.isTrue(error._tag === "LockLost" && error.key === "b", name)
+      }
+    }))
+
+  it.effect("stay taken until the work has stopped, which is told the first loss", () =>
+    Effect.gen(function*() {
+      const { count, provide, real } = yield* backend()
+      const work = Effect.onInterrupt(Effect.never, () => Effect.sleep("15 seconds"))
+      const caller = yield* Effect.forkChild(Effect.flip(provide(Lock.guardAll(work, ["a", "b", "c"]))), start)
+      for (const key of ["b", "a"]) {
+        yield* steal(real, key)
+        yield* TestClock.adjust("10 seconds")
+      }
+      assert.strictEqual(count("release"), 0)
+      yield* TestClock.adjust("5 seconds")
+      assert.include<object>(yield* Fiber.join(caller), { _tag: "LockLost", key: "b" })
+      assert.strictEqual(count("release"), 3)
+    }))
+
+  it.effect("start no work if the first is lost during the wait for the last", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      const other = yield* steal(real, "b")
+      const caller = yield* Effect.forkChild(Effect.flip(provide(Lock.guardAll(Effect.die("ran"), ["a", "b"]))), start)
+      yield* steal(real, "a")
+      yield* TestClock.adjust("10 seconds")
+      yield* other.release
+      yield* TestClock.adjust("5 seconds")
+      assert.include<object>(yield* Fiber.join(caller), { _tag: "LockLost", key: "a" })
+    }))
+
+  it.effect("end the work of guardAll when one of them is released, but not that of Lock.scoped", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const work = Effect.flatMap(Lock.current("b"), (lease) => Option.getOrThrow(lease).release)
+      const error = yield* Effect.flip(provide(Lock.guardAll(work, ["a", "b"])))
+      assert.include<object>(error, { _tag: "LockLost", key: "b", reason: "Released" })
+      const left = Effect.andThen(work, Effect.forEach(["a", "b"], Lock.current))
+      const found = yield* provide(Lock.scoped(Effect.andThen(Lock.withLocks(["a", "b"]), left)))
+      assert.deepStrictEqual(found.map(Option.isSome), [true, false])
+    }))
+
+  it.effect("are refused without a key, or with one that can't be, before anything is sent", () =>
+    Effect.gen(function*() {
+      const [a] = yield* programs(1)
+      for (const [keys, field] of [[[], "keys"], [["a", ""], "key"]] as const) {
+        const error = yield* Effect.flip(Effect.scoped(Lock.withLocks(keys))).pipe(a!.on)
+        assert.isTrue(error._tag === "InvalidLockRequest" && error.field === field)
+      }
+      const restless = yield* Effect.flip(Effect.scoped(Lock.withLockOfAny(["a"], { slice: 0 }))).pipe(a!.on)
+      assert.isTrue(restless._tag === "InvalidLockRequest" && restless.field === "slice")
+      assert.deepStrictEqual(yield* a!.holders("a"), [])
+    }))
+})
+
+describe("the lock of any key", () => {
+  it.effect("is held by as many as there are keys, everybody is served, and each key's token grows", () =>
+    Effect.gen(function*() {
+      const all = yield* programs(3)
+      const tokens = new Map<string, bigint>()
+      const seen = { inside: 0, most: 0, served: 0 }
+      const work = (lease: Lease) =>
+        Effect.gen(function*() {
+          const token = Option.getOrThrow(lease.fencingToken)
+          assert.isTrue(token > (tokens.get(lease.key) ?? 0n))
+          tokens.set(lease.key, token)
+          seen.most = Math.max(seen.most, ++seen.inside)
+          yield* Effect.sleep("50 millis")
+          seen.inside--
+          seen.served++
+        })
+      const call = Effect.scoped(Effect.flatMap(Lock.withLockOfAny(["a", "b", "c"]), work))
+      const callers = yield* Effect.forkChild(
+        Effect.forEach(Array.from({ length: 60 }), (_, index) => call.pipe(all[index % 3]!.on), {
+          concurrency: "unbounded"
+        }),
+        start
+      )
+      yield* TestClock.adjust("2 minutes")
+      yield* Fiber.join(callers)
+      assert.deepStrictEqual(seen, { inside: 0, most: 3, served: 60 })
+    }))
+
+  it.effect("is contention when the wait is over, and leaves nothing", () =>
+    Effect.gen(function*() {
+      const [a, b] = yield* programs(2)
+      yield* a!.on(Lock.withLocks(["a", "b"]))
+      const options: LockOptions = { wait: "2500 millis" }
+      const caller = yield* Effect.forkChild(
+        Effect.flip(Effect.scoped(Lock.withLockOfAny(["a", "b"], options))).pipe(b!.on),
+        start
+      )
+      yield* TestClock.adjust("2400 millis")
+      assert.isUndefined(caller.pollUnsafe())
+      yield* TestClock.adjust("200 millis")
+      const error = yield* Fiber.join(caller)
+      assert(error._tag === "LockContended")
+      // Not of the last slice alone.
+      assert.strictEqual(Math.round(Duration.toMillis(error.waited)), 2500)
+      assert.isAtLeast(error.attempts, 6)
+    }))
+
+  it.effect("is refused at once to who holds them all, and would wait for itself", () =>
+    Effect.gen(function*() {
+      const [a, b] = yield* programs(2)
+      const all = ["a", "b"]
+      const any = Lock.withLockOfAny(all)
+      for (const again of [Lock.guardAll(Effect.scoped(any), all), Effect.andThen(Lock.withLocks(all), any)]) {
+        const caller = yield* Effect.forkChild(Effect.flip(Effect.scoped(a!.on(again))), start)
+        yield* TestClock.adjust(0)
+        const exit = caller.pollUnsafe()
+        assert.deepInclude(exit?._tag === "Success" ? exit.value : {}, { _tag: "LockContended", reason: "Self" })
+      }
+      // One that somebody else holds will be free.
+      const other = yield* Effect.forkChild(b!.on(Lock.guard(Effect.sleep("3 seconds"), "b")), start)
+      const caller = yield* Effect.forkChild(a!.on(Lock.guard(Effect.scoped(any), "a")), start)
+      yield* TestClock.adjust("5 seconds")
+      yield* Fiber.join(other)
+      assert.strictEqual((yield* Fiber.join(caller)).key, "b")
+    }))
+})
+
+describe("the lease of the running code", () => {
+  it.effect("is found by its key in a guard and in a region, and nowhere else", () =>
+    Effect.gen(function*() {
+      const [a] = yield* programs(1)
+      const found = Effect.map(Lock.current("k"), Option.map(({ key }) => key))
+      const seen = yield* Effect.gen(function*() {
+        return [
+          yield* found,
+          yield* Lock.guard(found, "k"),
+          yield* Lock.scoped(Effect.andThen(withLock("k"), found)),
+          yield* Lock.guard(Lock.detached(found), "k"),
+          yield* Lock.guard(found, "other")
+        ]
+      }).pipe(a!.on)
+      const [k, none] = [Option.some("k"), Option.none<string>()]
+      assert.deepStrictEqual(seen, [none, k, k, none, none])
+    }))
+})

@@ -1,0 +1,431 @@
+/** More requests than a driver's pool carries: they wait in the core. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
+import { Job, Lock, LockBackendError, Permits, withLock } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { backend, hold, start } from "../support/stubBackend.ts"
+import { log, many, pooled, timed } from "./pool.ts"
+
+const fork = Effect.forkChild(start)
+
+const assertOverload = (error: unknown): void => {
+  assert.instanceOf(error, LockBackendError)
+  assert.strictEqual(error.reason._tag, "TimedOut")
+  assert.strictEqual(error.outcome, "none")
+  assert.match(
+    error.message,
+    /not sent within .*the server answers.*a longer ttl or, except on SQLite, more connections/
+  )
+}
+
+/** One connection, which the renewals of 12 locks keep busy for good. A timeout is one second. */
+const fullOfRenewals = Effect.gen(function*() {
+  const made = yield* pooled({ connections: 1, roundTrip: 100 })
+  const { lines, logged } = log()
+  const options = { ttl: "30 seconds", operationTimeout: "1 second" } as const
+  const holders = yield* fork(
+    many(12, (n) => Lock.guard(Effect.never, `held-${n}`, { ...options, renewEvery: "1 second" })).pipe(
+      made.provide,
+      logged
+    )
+  )
+  made.link.roundTrip = 10
+  yield* TestClock.adjust("500 millis")
+  made.link.roundTrip = 100
+  yield* TestClock.adjust("3 seconds")
+  const run = <A, E>(self: Effect.Effect<A, E, Effect.Services<typeof Lock.health>>) =>
+    fork(timed(self).pipe(made.provide, logged))
+  return { ...made, holders, lines, options, run }
+})
+
+describe("a burst of callers", () => {
+  it.effect("is served in order, and the server is not called unreachable", () =>
+    Effect.gen(function*() {
+      const { link, provide } = yield* pooled({ connections: 2 })
+      const { lines, logged } = log()
+      const served: Array<number> = []
+      const work = (n: number) => Lock.guard(Effect.sync(() => served.push(n)), `k${n}`, { ttl: "4 seconds" })
+      const callers = yield* fork(many(300, work).pipe(provide, logged))
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(callers)
+      assert.deepStrictEqual(served, Array.from({ length: 300 }, (_, n) => n))
+      assert.isAtMost(link.mostInDriver, 4)
+      assert.lengthOf(lines, 1)
+      assert.match(lines[0]!, /answers, but this process has more requests than its 2 connections can carry/)
+    }))
+
+  it.effect("costs no lease, even if it wants more than the pool can renew", () =>
+    Effect.gen(function*() {
+      const { count, link, provide } = yield* pooled({ connections: 2, roundTrip: 50 })
+      const { lines, logged } = log()
+      const callers = yield* fork(
+        many(300, (n) => Lock.guard(Effect.never, `k${n}`, { ttl: "6 seconds" })).pipe(provide, logged)
+      )
+      yield* TestClock.adjust("20 seconds")
+      assert.isUndefined(callers.pollUnsafe())
+      // 40 requests a second renew 80 locks every two seconds.
+      assert.approximately(count("acquire"), 80, 10)
+      assert.isAtMost(link.mostInDriver, 6)
+      assert.isEmpty(lines.filter((line) => !line.includes("answers, but")))
+      yield* Effect.andThen(fork(Fiber.interrupt(callers)), TestClock.adjust("10 seconds"))
+    }))
+
+  it.effect("sends no more attempts than a slow server answers in time, however large the pool is", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 128, workers: 1 })
+      const { lines, logged } = log()
+      const held = Lock.guard(Effect.sleep("8 seconds"), "held", { ttl: "4 seconds" })
+      const burst = many(400, (n) => Lock.guard(Effect.sleep("9 seconds"), `k${n}`))
+      const callers = yield* fork(Effect.all([held, burst], { concurrency: 2 }).pipe(provide, logged))
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(callers)
+      assert.isEmpty(lines.filter((line) => !line.includes("answers, but")))
+    }))
+
+  it.effect("uses the whole pool for a server that is only distant, also if it was nearer before", () =>
+    Effect.gen(function*() {
+      const { link, provide } = yield* pooled({ connections: 32 })
+      for (const roundTrip of [2, 800]) {
+        link.roundTrip = roundTrip
+        const callers = yield* fork(
+          many(350, (n) => Lock.guard(Effect.sleep("1 minute"), `k${n}`, { ttl: "1 hour" })).pipe(provide, log().logged)
+        )
+        yield* TestClock.adjust(8 * roundTrip)
+        link.mostInDriver = 0
+        yield* TestClock.adjust(roundTrip)
+        assert.strictEqual(link.mostInDriver, 32)
+        yield* TestClock.adjust("5 minutes")
+        yield* Fiber.join(callers)
+      }
+    }))
+
+  it.effect("trusts a lease from when its attempt was sent, not from when it began to wait", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* pooled({ connections: 1, roundTrip: 100 })
+      const left = (n: number) =>
+        Effect.scoped(
+          Effect.flatMap(withLock(`k${n}`, { ttl: "2 seconds", safetyMargin: 100 }), (lease) => lease.remaining)
+        )
+      const callers = yield* fork(many(30, left).pipe(provide, log().logged))
+      yield* TestClock.adjust("1 minute")
+      // In the driver, an attempt may still stand behind one release.
+      assert.sameMembers([...new Set((yield* Fiber.join(callers)).map(Duration.toMillis))], [1800, 1700])
+      assert.strictEqual(count("renew"), 0)
+    }))
+
+  it.effect("that poll for held locks does not keep out a caller for a free one", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* pooled({ connections: 1, roundTrip: 50 })
+      const options = { ttl: "4 seconds" } as const
+      yield* many(100, (n) => hold(real, `k${n}`, "other"))
+      const pollers = yield* fork(
+        many(100, (n) => Lock.guard(Effect.void, `k${n}`, options)).pipe(provide, log().logged)
+      )
+      yield* TestClock.adjust("8 seconds")
+      const free = yield* fork(Lock.guardIfAvailable(Effect.void, "free", options).pipe(provide))
+      yield* TestClock.adjust("200 millis")
+      assert.deepStrictEqual(free.pollUnsafe(), Exit.succeed(Option.some(undefined)))
+      yield* Effect.andThen(fork(Fiber.interrupt(pollers)), TestClock.adjust("10 seconds"))
+    }))
+
+  it.effect("with a short wait hears how the attempt before it ends, if that waits for a connection", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 1 })
+      const call = (n: number) => timed(Lock.guard(Effect.sleep(1000), `k${n % 50}`, { wait: 100 }))
+      const callers = yield* fork(many(100, call).pipe(provide))
+      yield* TestClock.adjust("10 seconds")
+      const told = (yield* Fiber.join(callers)).map(({ error }) => error?._tag)
+      assert.deepStrictEqual(told, [...Array(50).fill(undefined), ...Array(50).fill("LockContended")])
+    }))
+
+  it.effect("of jobs runs each of them, though each attempt may be too late", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 1, roundTrip: 50 })
+      const { lines, logged } = log()
+      const options = { atMostFor: "1 minute", ttl: "4 seconds", outageBudget: "30 seconds" } as const
+      const jobs = yield* fork(many(60, (n) => Job.guard(Effect.void, `job-${n}`, options)).pipe(provide, logged))
+      yield* TestClock.adjust("1 minute")
+      assert.isTrue((yield* Fiber.join(jobs)).every(Option.isSome))
+      assert.isEmpty(lines.filter((line) => !line.includes("answers, but")))
+    }))
+
+  it.effect("for any of several keys waits for longer than the outage budget", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 1, roundTrip: 50 })
+      const any = (n: number) => Effect.scoped(Lock.withLockOfAny([`a${n}`, `b${n}`], { ttl: "2 seconds" }))
+      const callers = yield* fork(Effect.exit(many(100, any)).pipe(provide, log().logged))
+      yield* TestClock.adjust("1 minute")
+      assert.isTrue(Exit.isSuccess(yield* Fiber.join(callers)))
+    }))
+})
+
+describe("renewals", () => {
+  it.effect("go in the order in which their leases end", () =>
+    Effect.gen(function*() {
+      const { holders, run } = yield* fullOfRenewals
+      yield* Effect.andThen(fork(Fiber.interrupt(holders)), TestClock.adjust("5 seconds"))
+      const urgent = yield* run(Lock.guard(Effect.sleep("20 seconds"), "urgent", { ttl: "1500 millis" }))
+      // All 30 are renewed at once, which takes twice the urgent lease's ttl.
+      const renewAll = Effect.flatMap(
+        many(30, (n) => withLock(`k${n}`)),
+        (leases) => Effect.forEach(leases, (lease) => lease.renew, { concurrency: "unbounded" })
+      )
+      const others = yield* run(Effect.scoped(renewAll))
+      yield* TestClock.adjust("30 seconds")
+      assert.isUndefined((yield* Fiber.join(others)).error)
+      assert.isUndefined((yield* Fiber.join(urgent)).error)
+    }))
+
+  it.effect("that the backend combines keep 1,000 locks on two connections, and leave room for callers", () =>
+    Effect.gen(function*() {
+      let roundTrip = 0
+      const slowly = <A, E>(self: Effect.Effect<A, E>) => Effect.suspend(() => Effect.delay(self, roundTrip))
+      const { provide, sent } = yield* backend((real) => ({
+        connections: 2,
+        renewsTogether: true,
+        tryAcquire: (request) => slowly(real.tryAcquire(request)),
+        renew: (request) => slowly(real.renew(request)),
+        release: (request) => slowly(real.release(request))
+      }))
+      const options = { ttl: "3 seconds", wait: 0 } as const
+      const holders: Array<Fiber.Fiber<never, unknown>> = []
+      // One a millisecond, so that a renewal is always due.
+      for (let n = 0; n < 1000; n++) {
+        holders.push(yield* fork(Lock.guard(Effect.never, `k${n}`, options).pipe(provide)))
+        yield* TestClock.adjust(1)
+      }
+      roundTrip = 50
+      const callers = yield* fork(Effect.replicateEffect(Lock.guard(Effect.void, "free", options), 20).pipe(provide))
+      yield* TestClock.adjust("4 seconds")
+      yield* Fiber.join(callers)
+      assert.isEmpty(holders.filter((holder) => holder.pollUnsafe() !== undefined))
+      // Two requests every 50 ms for 4 seconds.
+      const requests = new Set(sent.flatMap(({ at, verb }) => verb === "renew" ? [at] : []))
+      assert.isAtMost([...requests].filter((at) => at > 1000).length, 160)
+      yield* Effect.andThen(fork(Fiber.interruptAll(holders)), TestClock.adjust("1 minute"))
+    }))
+
+  it.effect("are not held back by attempts that hang", () =>
+    Effect.gen(function*() {
+      const { link, provide } = yield* pooled({ connections: 2 })
+      link.hangs = (operation, key) => operation === "acquire" && key !== "held"
+      const held = yield* fork(Lock.guard(Effect.sleep("4 seconds"), "held", { ttl: "1 second" }).pipe(provide))
+      yield* fork(many(10, (n) => Lock.guard(Effect.void, `k${n}`)).pipe(provide, log().logged, Effect.ignore))
+      yield* TestClock.adjust("2 minutes")
+      yield* Fiber.join(held)
+    }))
+
+  it.effect("are not sent for a lease that has ended while they waited", () =>
+    Effect.gen(function*() {
+      const { link, provide, sent } = yield* pooled({ connections: 1 })
+      const slow = { ttl: "40 seconds", operationTimeout: "10 seconds", renewEvery: "500 millis" } as const
+      const short = {
+        ttl: "12 seconds",
+        operationTimeout: "4 seconds",
+        renewEvery: "1 second",
+        maxHold: "3 seconds"
+      } as const
+      const stubborn = Effect.uninterruptible(Effect.sleep("20 seconds"))
+      const both = [Lock.guard(Effect.sleep("20 seconds"), "slow", slow), Lock.guard(stubborn, "short", short)]
+      yield* fork(Effect.forEach(both, Effect.exit, { concurrency: 2 }).pipe(provide, log().logged))
+      yield* TestClock.adjust("100 millis")
+      link.roundTrip = 4000
+      yield* TestClock.adjust("1 second")
+      link.roundTrip = 20
+      yield* TestClock.adjust("30 seconds")
+      assert.deepStrictEqual(sent.filter(({ ownerId }) => ownerId === sent[1]!.ownerId).map(({ verb }) => verb), [
+        "acquire",
+        "release"
+      ])
+    }))
+})
+
+describe("while renewals fill the pool", () => {
+  for (const [wait, took] of [[0, 2000], [500, 2000], [7500, 7500]] as const) {
+    it.effect(`a caller with a wait of ${wait} ms learns it after ${took} ms, and nothing is sent for it`, () =>
+      Effect.gen(function*() {
+        const { count, holders, options, run } = yield* fullOfRenewals
+        const caller = yield* run(Lock.guard(Effect.void, "k", { ...options, wait }))
+        yield* TestClock.adjust("10 seconds")
+        const ended = yield* Fiber.join(caller)
+        assertOverload(ended.error)
+        assert.approximately(ended.took, took, 1)
+        assert.deepStrictEqual([count("acquire"), count("release")], [12, 0])
+        assert.isUndefined(holders.pollUnsafe())
+        yield* Effect.andThen(fork(Fiber.interrupt(holders)), TestClock.adjust("5 seconds"))
+      }))
+  }
+
+  it.effect("a caller that waits forever reads it in the log once a minute, and those behind it get the error", () =>
+    Effect.gen(function*() {
+      const { holders, lines, options, provide, run } = yield* fullOfRenewals
+      const first = yield* run(Lock.guard(Effect.void, "k", options))
+      yield* TestClock.adjust("90 seconds")
+      const behind = yield* Effect.all([
+        run(Lock.guard(Effect.void, "k", { ...options, wait: "3 seconds" })),
+        run(Lock.guardIfAvailable(Effect.void, "k", options)),
+        run(Effect.scoped(Lock.withLockOfAny(["a", "b"], { ...options, wait: "1 second" }))),
+        run(Permits.make("p", 5, options).withPermitsIfAvailable(1)(Effect.void))
+      ])
+      yield* TestClock.adjust("3 seconds")
+      for (const fiber of behind) assertOverload((yield* Fiber.join<{ readonly error: unknown }, never>(fiber)).error)
+      assert.deepStrictEqual(yield* provide(Lock.health), { held: 12, waiting: 1 })
+      assert.lengthOf(lines, 2)
+      assert.isTrue(lines.every((line) => line.includes("than its one connection can carry")))
+      yield* Effect.andThen(fork(Fiber.interrupt(holders)), TestClock.adjust("5 seconds"))
+      assert.isUndefined((yield* Fiber.join(first)).error)
+    }))
+
+  it.effect("a caller whose wait went to other holders of permits is told of contention", () =>
+    Effect.gen(function*() {
+      const { link, provide, real } = yield* pooled({ connections: 1 })
+      const other = yield* pooled({ roundTrip: 0 }, real)
+      const permits = Permits.make("k", 1, { ttl: "4 seconds" })
+      yield* fork(permits.withPermit(Effect.sleep(2950)).pipe(other.provide))
+      yield* TestClock.adjust(1)
+      const slowAttempt = Effect.andThen(Effect.sync(() => link.roundTrip = 500), Lock.guard(Effect.void, "slow"))
+      yield* fork(permits.withPermit(Effect.void).pipe(provide))
+      const second = yield* fork(
+        Effect.flip(Permits.make("k", 1, { ttl: "4 seconds", wait: 3000 }).withPermit(Effect.void)).pipe(provide)
+      )
+      yield* fork(Effect.delay(slowAttempt, 2965).pipe(provide))
+      yield* TestClock.adjust("10 seconds")
+      assert.strictEqual((yield* Fiber.join(second))._tag, "LockContended")
+    }))
+
+  it.effect("inspect and break wait like an attempt", () =>
+    Effect.gen(function*() {
+      const { holders, run } = yield* fullOfRenewals
+      const [inspected, broken] = [yield* run(Lock.inspect("held-0")), yield* run(Lock.break("held-0", "someone"))]
+      yield* TestClock.adjust("10 seconds")
+      assertOverload((yield* Fiber.join(inspected)).error)
+      assertOverload((yield* Fiber.join(broken)).error)
+      yield* Effect.andThen(fork(Fiber.interrupt(holders)), TestClock.adjust("5 seconds"))
+    }))
+
+  it.effect("a caller that is interrupted before it was sent leaves at once", () =>
+    Effect.gen(function*() {
+      const { count, holders, options, run } = yield* fullOfRenewals
+      const caller = yield* run(Effect.timeoutOption(Lock.guard(Effect.void, "k", options), "300 millis"))
+      yield* TestClock.adjust("1 second")
+      assert.approximately((yield* Fiber.join(caller)).took, 300, 1)
+      yield* Effect.andThen(fork(Fiber.interrupt(holders)), TestClock.adjust("5 seconds"))
+      assert.deepStrictEqual([count("acquire"), count("release")], [12, 12])
+    }))
+})
+
+describe("a release that waits for a connection", () => {
+  const options = { ttl: "30 seconds", operationTimeout: "1 second" } as const
+
+  it.effect("keeps a holder for two timeouts at most, and is still sent before the layer closes", () =>
+    Effect.gen(function*() {
+      const scope = yield* Scope.make()
+      const { count, link, provide, real, store } = yield* pooled({ connections: 1, roundTrip: 2 }).pipe(
+        Scope.provide(scope)
+      )
+      const work = Effect.sleep("1 second")
+      const callers = yield* fork(
+        many(60, (n) => timed(Lock.guard(work, `k${n}`, options))).pipe(provide, log().logged)
+      )
+      yield* TestClock.adjust("500 millis")
+      link.roundTrip = 100
+      yield* TestClock.adjust("2700 millis")
+      assert.isAtMost(Math.max(...(yield* Fiber.join(callers)).map(({ took }) => took)), 3120)
+      assert.isBelow(count("release"), 30)
+      assert.isNotEmpty(yield* real.inspect({ key: "k59", budget: real.capabilities.minTtl }))
+      const closing = yield* fork(Effect.map(Scope.close(scope, Exit.void), () => count("release")))
+      yield* TestClock.adjust("10 seconds")
+      assert.strictEqual(yield* Fiber.join(closing), 60)
+      assert.isTrue([...store.spaces.values()].every(({ grants }) => grants.size === 0))
+    }))
+
+  it.effect("does not make a layer close more slowly in an outage", () =>
+    Effect.gen(function*() {
+      const scope = yield* Scope.make()
+      const { link, provide } = yield* pooled({ connections: 2, roundTrip: 2 }).pipe(Scope.provide(scope))
+      yield* fork(many(20, (n) => Effect.exit(Lock.guard(Effect.never, `k${n}`, options))).pipe(provide, log().logged))
+      yield* TestClock.adjust("1 second")
+      link.hangs = () => true
+      const closing = yield* fork(timed(Scope.close(scope, Exit.void)))
+      yield* TestClock.adjust("10 seconds")
+      assert.isAtMost((yield* Fiber.join(closing)).took, 2001)
+    }))
+
+  it.effect("keeps an interrupted waiter for one timeout at most, and still takes it out of the server's queue", () =>
+    Effect.gen(function*() {
+      const { count, link, provide, real } = yield* pooled({ connections: 1, roundTrip: 2 })
+      yield* many(60, (n) => hold(real, `k${n}`, "other"))
+      const waiter = (n: number) => timed(Effect.timeoutOption(Lock.guard(Effect.void, `k${n}`, options), "1 second"))
+      const callers = yield* fork(many(60, waiter).pipe(provide, log().logged))
+      yield* TestClock.adjust("999 millis")
+      link.roundTrip = 100
+      yield* TestClock.adjust("10 seconds")
+      assert.isAtMost(Math.max(...(yield* Fiber.join(callers)).map(({ took }) => took)), 2100)
+      assert.strictEqual(count("release"), 60)
+    }))
+})
+
+describe("the pool", () => {
+  it.effect("is an outage when nothing is answered for a timeout", () =>
+    Effect.gen(function*() {
+      const { link, provide } = yield* pooled({ connections: 2 })
+      const { lines, logged } = log()
+      link.hangs = () => true
+      const callers = yield* fork(
+        many(100, (n) => timed(Lock.guard(Effect.void, `k${n}`, { ttl: "4 seconds" }))).pipe(provide, logged)
+      )
+      yield* TestClock.adjust("1 minute")
+      for (const { error, took } of yield* Fiber.join(callers)) {
+        assert.match(String(error), /no answer within/)
+        // The outage budget after a first failure, one more attempt, and a release.
+        assert.isAtMost(took, 4000 + 5 * 1000)
+      }
+      assert.isTrue(lines.some((line) => line.includes("is unreachable")))
+      assert.isFalse(lines.some((line) => line.includes("answers, but")))
+    }))
+
+  it.effect("lets waiting callers go as soon as the layer closes", () =>
+    Effect.gen(function*() {
+      const scope = yield* Scope.make()
+      const { link, provide } = yield* pooled({ connections: 1 }).pipe(Scope.provide(scope))
+      link.hangs = () => true
+      const calls = [Lock.guard(Effect.void, "a"), Lock.guard(Effect.void, "b"), Effect.asVoid(Lock.inspect("c"))]
+      const [, ...waiting] = yield* Effect.forEach(calls, (call) => fork(timed(call).pipe(provide, log().logged)))
+      const closing = yield* fork(Scope.close(scope, Exit.void))
+      yield* TestClock.adjust("1 minute")
+      for (const { error, took } of yield* Effect.forEach(waiting, Fiber.join)) {
+        assert.match(String(error), /layer of this backend is closed/)
+        assert.strictEqual(took, 0)
+      }
+      yield* Fiber.join(closing)
+    }))
+
+  it.effect("counts the waiting operations on the parts of one lock as one, up to 128 of them", () =>
+    Effect.gen(function*() {
+      const slowly = <A, E>(self: Effect.Effect<A, E>) => Effect.delay(self, "20 millis")
+      const { provide, sent } = yield* backend((real) => ({
+        connections: 1,
+        tryAcquire: (request) => slowly(real.tryAcquire(request)),
+        renew: (request) => slowly(real.renew(request)),
+        release: (request) => slowly(real.release(request))
+      }))
+      const read = Effect.flatMap(many(200, () => Lock.withReadLockIfAvailable("k")), (leases) => {
+        const each = (how: "renew" | "release") => many(200, (n) => Option.getOrThrow(leases[n]!)[how])
+        return Effect.andThen(each("renew"), each("release"))
+      })
+      const readers = yield* fork(Effect.scoped(read).pipe(provide))
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(readers)
+      const together = Map.groupBy(sent, ({ at, verb }) => `${verb} ${at}`)
+      assert.deepStrictEqual([...together.values()].map(({ length }) => length), [1, 128, 71, 1, 128, 71, 1, 128, 71])
+    }))
+
+  for (const connections of [0, 1.5, Number.NaN]) {
+    it.effect(`can't have ${connections} connections`, () =>
+      Effect.gen(function*() {
+        const { provide } = yield* backend(() => ({ connections }))
+        const error = yield* Effect.flip(Lock.guard(Effect.void, "k").pipe(provide))
+        assert.match(error.message, /Misconfigured: connections is .*allowed: a whole number from 1/)
+      }))
+  }
+})

@@ -1,0 +1,138 @@
+/**
+ * A lease that is lost in a scope: `Lock.scoped` interrupts the work, and under `Effect.scoped` the log says that it goes on.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Deferred, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
+import { Job, Leader, Lock, type LockBackend, Permits, withLock } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
+import { logged } from "../repo/messages/Said.ts"
+import { backend, hold, start, steal } from "../support/stubBackend.ts"
+
+type Work = Effect.Effect<unknown, unknown, LockBackend>
+
+/** Runs `work`, and takes the key "k" from it. Gives how it has ended a minute later, if it has, and its lines of a loss. */
+const robbed = (work: Work) =>
+  Effect.gen(function*() {
+    const { provide, real } = yield* backend()
+    yield* hold(real, "taken", "another")
+    const { lines, result } = yield* logged(Effect.gen(function*() {
+      const fiber = yield* Effect.forkChild(provide(work), start)
+      yield* TestClock.adjust("1 second")
+      yield* steal(real, "k")
+      yield* TestClock.adjust("1 minute")
+      const exit = fiber.pollUnsafe()
+      yield* Fiber.interrupt(fiber)
+      return exit
+    }))
+    const exit = yield* Effect.fromResult(result)
+    const end = exit === undefined ? "goes on" : Option.getOrUndefined(Exit.findErrorOption(exit))
+    return { end, losses: lines.filter((line) => line.includes("was lost")) }
+  })
+
+const forever = <E, R>(take: Effect.Effect<unknown, E, R>) => Effect.andThen(take, Effect.never)
+
+const takes = {
+  withLock: withLock("k"),
+  withLockIfAvailable: Lock.withLockIfAvailable("k"),
+  withReadLock: Lock.withReadLock("k"),
+  withLocks: Lock.withLocks(["j", "k"]),
+  withLockOfAny: Lock.withLockOfAny(["k", "taken"]),
+  takeScoped: Permits.make("k", 3).takeScoped(1)
+}
+
+describe("Lock.scoped is interrupted when a lease in its scope is lost", () => {
+  for (const [name, take] of Object.entries(takes)) {
+    it.effect(`that ${name} took in detached code`, () =>
+      Effect.gen(function*() {
+        const { end } = yield* robbed(forever(take).pipe(Lock.detached, Lock.scoped))
+        assert.include(end, { _tag: "LockLost", key: "k" })
+      }))
+  }
+
+  it.effect("that a fiber from elsewhere took", () =>
+    Effect.gen(function*() {
+      const given = yield* Deferred.make<Scope.Scope>()
+      const worker = Effect.flatMap(Deferred.await(given), (scope) => Scope.provide(withLock("k"), scope))
+      const owner = Lock.scoped(forever(Effect.flatMap(Effect.scope, (scope) => Deferred.succeed(given, scope))))
+      const { end } = yield* robbed(Effect.andThen(Effect.forkChild(worker), owner))
+      assert.include(end, { _tag: "LockLost", key: "k" })
+    }))
+
+  it.effect("which only the detached code holds: the rest waits its turn", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const worker = Effect.gen(function*() {
+        const lease = yield* withLock("k")
+        assert.strictEqual((yield* Job.assertGuarded("k")).ownerId, lease.ownerId)
+        assert.include(yield* Effect.flip(Lock.guard(Effect.void, "k")), { reason: "Self" })
+        yield* Effect.sleep("1 second")
+        yield* lease.release
+      })
+      const program = Effect.gen(function*() {
+        const fiber = yield* Effect.forkChild(Lock.detached(worker), start)
+        assert.isTrue(Option.isNone(yield* Lock.current("k")))
+        yield* Lock.guard(Fiber.join(fiber), "k")
+      })
+      const fiber = yield* Effect.forkChild(provide(Lock.scoped(program)), start)
+      yield* TestClock.adjust("2 seconds")
+      yield* Fiber.join(fiber)
+    }))
+})
+
+describe("the line about a lost lease", () => {
+  const goesOn = /\. The work in its scope goes on without the lock.* use Lock\.scoped instead of Effect\.scoped$/
+
+  const unguarded: Readonly<Record<string, Work>> = {
+    ...Object.fromEntries(Object.entries(takes).map(([name, take]) => [name, Effect.scoped(forever(take))])),
+    "a scope inside Lock.scoped": Lock.scoped(Effect.scoped(forever(withLock("k")))),
+    "a layer": Layer.launch(Layer.effectDiscard(withLock("k"))),
+    "a guard that has ended": Effect.scoped(forever(Effect.flatMap(withLock("k"), ({ guard }) => guard(Effect.void)))),
+    "a guard in the background": Effect.scoped(
+      forever(Effect.flatMap(withLock("k"), ({ guard }) => Effect.forkChild(guard(Effect.never))))
+    ),
+    "the guard of another lock": Effect.scoped(Effect.andThen(withLock("k"), Lock.guard(Effect.never, "j"))),
+    "a race with its loss that is over": Effect.scoped(
+      forever(Effect.flatMap(withLock("k"), ({ lost }) => Effect.raceFirst(lost, Effect.sleep(1))))
+    )
+  }
+  for (const [name, work] of Object.entries(unguarded)) {
+    it.effect(`says that the work goes on, and names Lock.scoped: ${name}`, () =>
+      Effect.gen(function*() {
+        const { end, losses } = yield* robbed(work)
+        assert.deepStrictEqual([end, losses.length], ["goes on", 1])
+        assert.match(losses[0]!, goesOn)
+      }))
+  }
+
+  it.effect("says so too if the layer closes before the scope", () =>
+    Effect.gen(function*() {
+      const { lines } = yield* logged(Effect.scoped(Effect.provide(withLock("k"), Memory.layer())))
+      assert.lengthOf(lines, 1)
+      assert.match(lines[0]!, goesOn)
+    }))
+
+  const guarded: Readonly<Record<string, Work>> = {
+    "Lock.guard": Effect.scoped(Lock.guard(Effect.never, "k")),
+    "Lock.guardAll": Effect.scoped(Lock.guardAll(Effect.never, ["j", "k"])),
+    "Lock.guardAll that waits for its next key": Effect.scoped(Lock.guardAll(Effect.never, ["k", "taken"])),
+    "Lock.scoped": Lock.scoped(forever(withLock("k"))),
+    "lease.guard": Effect.scoped(Effect.flatMap(withLock("k"), ({ guard }) => guard(Effect.never))),
+    "lease.guard in the guard of another lock": Effect.scoped(
+      Effect.flatMap(withLock("k"), ({ guard }) => Lock.guard(guard(Effect.never), "j"))
+    ),
+    "a race with lease.lost": Effect.scoped(
+      Effect.flatMap(withLock("k"), ({ lost }) => Effect.raceFirst(Effect.never, lost))
+    ),
+    "a leader": Leader.run("k", () => Effect.never),
+    "a job": Job.guard(Effect.never, "k", { atMostFor: "1 hour" })
+  }
+  for (const [name, work] of Object.entries(guarded)) {
+    it.effect(`says that the work may be incomplete: ${name}`, () =>
+      Effect.gen(function*() {
+        const { losses } = yield* robbed(work)
+        assert.lengthOf(losses, 1)
+        assert.match(losses[0]!, /\. The work under it may be incomplete$/)
+      }))
+  }
+})

@@ -1,0 +1,236 @@
+/** `Lock.status` and `Permits.status` in memory and on records, in virtual time. */
+import { assert, describe, it } from "@effect/vitest"
+import { Context, DateTime, Duration, Effect, Fiber, Option, Schema } from "effect"
+import { Lock, LockBackend, Permits, Status, type StatusReply } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import * as Records from "effect-lock/layers/Records"
+import { FaultyBackend } from "effect-lock/testing"
+import { TestClock } from "effect/testing"
+import * as KeyValueLock from "../../examples/custom-backend/KeyValueLock.ts"
+import * as KeyValueStore from "../../examples/custom-backend/KeyValueStore.ts"
+import { holderOf } from "../../src/backends/redlock/holder.ts"
+import { reader } from "../../src/internal/contract/parts.ts"
+import { waiterOf } from "../../src/Status.ts"
+import { MemoryRecords } from "../backends/records/memoryRecords.ts"
+import { backend, type Service, start } from "../support/stubBackend.ts"
+
+const { none, some } = Option
+const hour = { ttl: "1 hour" } as const
+const on = (service: Service) => Effect.provideService(LockBackend, service)
+const lineOn = (service: Service) => on(service)(Effect.map(Lock.status("k"), Status.format))
+
+/** A caller that holds or waits until it is interrupted. */
+const caller = (
+  service: Service,
+  guard: (self: Effect.Effect<never>) => Effect.Effect<unknown, unknown, LockBackend>
+) => Effect.tap(Effect.forkScoped(on(service)(guard(Effect.never)), start), TestClock.adjust(0))
+
+const permits = (count: number, limit: number) => Permits.make("k", limit, hour).withPermits(count)
+
+const take = (service: Service, ownerId: string, part: { permits: number; limit: number }, willWait = false) =>
+  service.tryAcquire({
+    key: "k",
+    ownerId,
+    part,
+    willWait,
+    ttl: Duration.hours(1),
+    metadata: {},
+    budget: Duration.hours(1)
+  })
+
+describe("a status", () => {
+  it.effect("of a free lock has no limit, and no waiters where the backend has no queue", () =>
+    Effect.gen(function*() {
+      const status = yield* on((yield* backend()).service)(Permits.status("k"))
+      assert.deepStrictEqual(
+        { ...status },
+        {
+          ...{ holders: [], permits: some(0), limit: none(), readers: some(0) },
+          ...{ waiting: none(), waiters: none(), reservation: none(), waitingHere: 0 }
+        }
+      )
+      assert.strictEqual(Status.format(status), "free")
+    }))
+
+  it.effect("sums permits and readers, under the smallest limit", () =>
+    Effect.gen(function*() {
+      const { service } = yield* backend()
+      yield* caller(service, Lock.guardRead("k", hour))
+      assert.strictEqual(yield* lineOn(service), "1 reader")
+      assert.deepStrictEqual((yield* on(service)(Lock.status("k"))).limit, none())
+      yield* caller(service, permits(1, 9))
+      const strict = yield* caller(service, permits(2, 5))
+      assert.strictEqual(yield* lineOn(service), "3 of 5 permits held and 1 reader")
+      yield* Fiber.interrupt(strict)
+      assert.strictEqual(yield* lineOn(service), "1 of 9 permits held and 1 reader")
+    }))
+
+  it.effect("has a whole lock as 1 of 1, and a cooldown as 0 of 0, which does not drain", () =>
+    Effect.gen(function*() {
+      const { service } = yield* backend()
+      const held = yield* on(service)(Lock.guard(Lock.status("k"), "k", { restFor: "1 minute" }))
+      assert.deepStrictEqual([held.permits, held.limit, Status.format(held)], [some(1), some(1), "held"])
+      const closed = yield* on(service)(Lock.status("k"))
+      assert.deepStrictEqual([closed.permits, closed.limit], [some(0), some(0)])
+      assert.deepStrictEqual(closed.holders.map(({ draining, rests }) => [rests, draining]), [[true, undefined]])
+      assert.strictEqual(Status.format(closed), "in a cooldown for another 1m")
+    }))
+
+  it.effect("counts each waiter of this process once, whether the backend knows it or not", () =>
+    Effect.gen(function*() {
+      const { service, store } = yield* backend()
+      const other = yield* Memory.make({ store })
+      yield* caller(other, permits(3, 5))
+      const waiters = yield* Effect.forEach([3, 3, 1], (count) => caller(service, permits(count, 5)))
+      assert.isTrue(Option.isNone(yield* on(service)(Lock.guardIfAvailable(Effect.void, "k"))))
+      const reserved = "3 of 5 permits held; 3 of 5 permits reserved for a waiter"
+      assert.strictEqual(yield* lineOn(service), `${reserved}; 2 more waiting in this process`)
+      assert.strictEqual(yield* lineOn(other), reserved)
+      assert.strictEqual((yield* on(service)(Lock.status("another"))).waitingHere, 0)
+      yield* Fiber.interruptAll(waiters.toReversed())
+      assert.strictEqual(yield* lineOn(service), "3 of 5 permits held")
+    }))
+
+  it.effect("counts the callers behind a holder of this process, through a hand-over", () =>
+    Effect.gen(function*() {
+      const { service } = yield* backend()
+      const guard = Lock.guard("k", { ...hour, handOver: "1 second" })
+      const first = yield* Effect.forkScoped(on(service)(guard(Effect.sleep(100))), start)
+      yield* Effect.replicateEffect(caller(service, guard), 2)
+      assert.strictEqual(yield* lineOn(service), "held; 2 waiting in this process")
+      yield* Effect.andThen(TestClock.adjust(100), Fiber.join(first))
+      assert.strictEqual(yield* lineOn(service), "held; 1 waiting in this process")
+    }))
+
+  it.effect("lists 100 waiters, and counts neither a holder's place nor this process's own twice", () =>
+    Effect.gen(function*() {
+      const ahead = Array.from({ length: 120 }, (_, n) => waiterOf({ ownerId: `w${n}`, since: n }, 40_000))
+      const { real, service } = yield* backend((real) => ({
+        status: (request) =>
+          Effect.map(real.inspect(request), (holders): StatusReply => {
+            const own = waiterOf({ ownerId: request.ownerId! }, 0)
+            const waiters = [waiterOf({ ownerId: "holder" }, 0), ...ahead, own]
+            return { holders, waiters, waiting: 500, reservation: own }
+          })
+      }))
+      yield* take(real, "holder", { permits: 3, limit: 3 })
+      yield* Effect.replicateEffect(caller(service, permits(1, 3)), 3)
+      const status = yield* on(service)(Lock.status("k"))
+      assert.deepStrictEqual(status.waiters, some(ahead.slice(0, 100)))
+      assert.strictEqual(
+        Status.format(status),
+        "3 of 3 permits held; 499 waiting, the longest for 40s; 2 more waiting in this process"
+      )
+    }))
+
+  it.effect("goes through JSON and back by its schema, and into a log without one", () =>
+    Effect.gen(function*() {
+      const waiter = waiterOf({ ownerId: "w", part: reader, since: 1000.5, metadata: { a: "\u0000\"" } }, 3000)
+      const { service } = yield* backend((real) => ({
+        status: (request) => Effect.map(real.status!(request), (reply) => ({ ...reply, waiters: [waiter], waiting: 1 }))
+      }))
+      yield* take(service, "holder", { permits: 2, limit: 3 })
+      yield* take(service, "next", { permits: 2, limit: 3 }, true)
+      yield* on(service)(Lock.break("k", "holder"))
+      const status = yield* on(service)(Lock.status("k"))
+      const codec = Schema.fromJsonString(Schema.toCodecJson(Status.Status))
+      const back: Status.Status = yield* Schema.decodeEffect(codec)(yield* Schema.encodeEffect(codec)(status))
+      assert.deepStrictEqual(back, status)
+      const { holders, ...rest } = JSON.parse(JSON.stringify(status))
+      assert.deepInclude(holders[0], { ownerId: "holder", draining: true })
+      assert.deepStrictEqual(rest, {
+        ...{ permits: 2, limit: 3, readers: 0, waiting: 1, waitingHere: 0 },
+        waiters: [
+          {
+            ownerId: "w",
+            part: reader,
+            since: "1970-01-01T00:00:01.000Z",
+            waitedMillis: 2000,
+            metadata: { a: "\u0000\"" }
+          }
+        ],
+        reservation: {
+          ownerId: "next",
+          part: { permits: 2, limit: 3 },
+          since: null,
+          waitedMillis: null,
+          metadata: null
+        }
+      })
+    }))
+
+  it.effect("counts more holders than it lists. A backend without the member is inspected, and can't", () =>
+    Effect.gen(function*() {
+      const { real, service: older } = yield* backend(() => ({ status: undefined }))
+      yield* take(real, "first", { permits: 2, limit: 5000 })
+      yield* take(real, "waiter", { permits: 5000, limit: 5000 }, true)
+      assert.strictEqual(yield* lineOn(older), "2 of 5000 permits held")
+      yield* TestClock.adjust("5 seconds")
+      for (let n = 0; n < 1200; n++) yield* take(real, `r${n}`, reader)
+      assert.strictEqual(yield* lineOn(real), "2 of 5000 permits held and 1200 readers")
+      const status = yield* on(older)(Lock.status("k"))
+      assert.deepStrictEqual([status.permits, status.limit, status.readers], [none(), none(), none()])
+      assert.strictEqual(Status.format(status), "at least 1000 holders")
+    }))
+
+  it.effect("comes from a backend with only the four operations", () =>
+    Effect.gen(function*() {
+      const service = yield* KeyValueLock.make(KeyValueStore.make())
+      yield* Effect.replicateEffect(caller(service, Lock.guard("k")), 3)
+      assert.strictEqual(yield* lineOn(service), "held; 2 waiting in this process")
+      assert.isTrue(Option.isNone((yield* on(service)(Lock.status("k"))).waiters))
+    }))
+
+  it("on Redlock shows a drain once too few masters would renew", () => {
+    const drains = (...states: ReadonlyArray<boolean>) => {
+      const record = { ownerId: "a", fence: 1, since: 0, remaining: 1, metadata: {} }
+      const records = states.map((isDraining) => isDraining ? { ...record, isDraining } : record)
+      return holderOf({ ownerId: "a", records }, 2).draining === true
+    }
+    const found = [drains(true, false, false), drains(true, true, false), drains(true, false), drains(false)]
+    assert.deepStrictEqual(found, [false, true, true, false])
+  })
+
+  it.effect("fails as inspect does, on a backend service of one's own too", () =>
+    Effect.gen(function*() {
+      class Own extends Context.Service<Own, Service>()("test/Own") {}
+      const { inject, service } = yield* FaultyBackend.make((yield* backend()).real)
+      assert.isDefined(service.status)
+      const errorsOf = (key: string) =>
+        Effect.forEach(
+          [Lock.on(Own).inspect, Lock.on(Own).status, Permits.on(Own).status],
+          (ask) => Effect.map(Effect.flip<unknown, Error, Own>(ask(key)), ({ message }) => message),
+          { concurrency: "unbounded" }
+        ).pipe(Effect.provideService(Own, service), Effect.map((messages) => [...new Set(messages)]))
+      assert.lengthOf(yield* errorsOf(""), 1)
+      yield* inject({ _tag: "Hang" })
+      const hanging = yield* Effect.forkChild(errorsOf("k"), start)
+      yield* TestClock.adjust("1 minute")
+      assert.lengthOf(yield* Fiber.join(hanging), 1)
+    }))
+
+  it.effect("on records is one read, and shows a reservation for as long as its waiter asks", () =>
+    Effect.gen(function*() {
+      const records = new MemoryRecords()
+      const open = Records.make(records.store())
+      const [one, other] = [yield* open, yield* open]
+      yield* take(one, "holder", { permits: 2, limit: 3 })
+      yield* TestClock.adjust("1 second")
+      for (let n = 0; n < 4; n++) {
+        yield* take(one, "waiter", { permits: 2, limit: 3 }, true)
+        yield* TestClock.adjust("2 seconds")
+      }
+      records.operations()
+      const status = yield* on(other)(Lock.status("k"))
+      assert.deepStrictEqual(records.operations(), ["read"])
+      assert.deepStrictEqual([status.waiting, status.waiters], [none(), none()])
+      assert.deepStrictEqual(Option.getOrThrow(status.reservation), {
+        ...{ ownerId: "waiter", part: some({ permits: 2, limit: 3 }), metadata: none() },
+        ...{ since: DateTime.make(1000), waited: some(Duration.seconds(8)) }
+      })
+      yield* TestClock.adjust("4 seconds")
+      assert.strictEqual(yield* lineOn(other), "2 of 3 permits held")
+      yield* TestClock.adjust("1 hour")
+      assert.strictEqual(yield* lineOn(other), "free")
+    }))
+})

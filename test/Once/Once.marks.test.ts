@@ -1,0 +1,207 @@
+/** Marks in stores that take different keys for one, refuse long names, fail and forget. */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Once } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { KeyValueStore } from "effect/persistence"
+import { SqlClient } from "effect/sql/SqlClient"
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { mysqlDatabase, mysqls } from "../backends/sql/databases.ts"
+
+class Refused extends Error {
+  readonly _tag = "Refused"
+}
+
+/** As a table of MySQL with its usual collation; a test can have it refuse other names. */
+const folding = () => {
+  const fold = (name: string) => name.normalize("NFD").replaceAll(/\p{M}/gu, "").toLowerCase().trimEnd()
+  const kept = new Map<string, string>()
+  const refuses: Record<"get" | "set", (name: string) => boolean> = {
+    get: () => false,
+    set: (name) => name.length > 191
+  }
+  const ask = <A>(verb: "get" | "set", name: string, answer: (name: string) => A) =>
+    Effect.suspend(() => refuses[verb](name) ? Effect.fail(new Refused(name)) : Effect.succeed(answer(fold(name))))
+  return {
+    refuses,
+    get: (name: string) => ask("get", name, (name) => kept.get(name)),
+    set: (name: string, text: string) => ask("set", name, (name) => kept.set(name, text)),
+    remove: (name: string) => Effect.sync(() => kept.delete(fold(name)))
+  }
+}
+
+interface Asked {
+  readonly fingerprint?: string
+  readonly fails?: boolean
+  readonly meanwhile?: Effect.Effect<unknown, unknown>
+}
+
+/** Asks for a step in a new process; answers what is said, and how often it was done by that. */
+const ask = <E>(
+  store: Once.MarkStore<E>,
+  key: string,
+  { fails = false, fingerprint = "1", meanwhile = Effect.void }: Asked = {}
+) =>
+  Effect.suspend(() => {
+    let runs = 0
+    const { step } = Once.marks(store, { fingerprint, ifFailed: "stop" })
+    const work = Effect.suspend(() => {
+      runs++
+      return fails ? Effect.fail({ _tag: "Broken" } as const) : Effect.orDie(meanwhile)
+    })
+    // A key of a step may be longer than a lock's.
+    return Once.run("steps", step(key, () => work)).pipe(
+      Effect.match({ onFailure: (error) => error, onSuccess: ({ _tag }) => ({ _tag }) }),
+      Effect.map((outcome) => ({ outcome, said: (outcome as { readonly _tag: string })._tag, runs })),
+      Effect.provide(Memory.layer())
+    )
+  })
+
+const says = <E>(store: Once.MarkStore<E>, key: string, said: string, asked?: Asked) =>
+  Effect.map(ask(store, key, asked), (answer) => {
+    assert.strictEqual(answer.said, said, `${key}: ${String(answer.outcome)}`)
+    assert.strictEqual(answer.runs, said === "Done" || said === "Broken" ? 1 : 0, key)
+    return answer.outcome
+  })
+
+/** A mark as version 6233748 writes it, under the key itself. */
+const earlier = (fingerprint = "1", failure?: string) =>
+  JSON.stringify({ fingerprint, at: "2026-11-21T00:40:00.000Z", token: "1", failure })
+
+const long = `refund/${"x".repeat(250)}`
+const alike = ["refund/Ab9x", "refund/aB9X", "refund/Ab9x ", "refund/Áb9x", long, long.toUpperCase(), `${long}y`]
+
+const keepsApart = <E>(store: Once.MarkStore<E>) =>
+  Effect.gen(function*() {
+    for (const key of alike) yield* says(store, key, "Done")
+    for (const key of alike) yield* says(store, key, "AlreadyDone")
+    for (const key of alike) yield* says(store, key, "DoneDifferently", { fingerprint: "2" })
+  })
+
+describe("the mark of a step", () => {
+  it.effect("is no other key's, in a store that folds case and limits names", () => keepsApart(folding()))
+
+  it.live("is no other key's, in files", () =>
+    Effect.gen(function*() {
+      const folder = yield* Effect.acquireRelease(
+        Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-marks-"))),
+        (folder) => Effect.sync(() => rmSync(folder, { recursive: true }))
+      )
+      const store = KeyValueStore.KeyValueStore.pipe(Effect.provide(KeyValueStore.layerFileSystem(folder)))
+      yield* keepsApart(yield* Effect.provide(store, NodeServices.layer))
+    }))
+
+  for (const server of mysqls) {
+    it.live.skipIf(!server.isThere)(`is no other key's, in a table of ${server.name}`, () =>
+      Effect.gen(function*() {
+        const client = yield* yield* mysqlDatabase(server)
+        yield* client`ALTER DATABASE CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci`.unprepared
+        const store = KeyValueStore.KeyValueStore.pipe(
+          Effect.provide(KeyValueStore.layerSql()),
+          Effect.provideService(SqlClient, client)
+        )
+        yield* keepsApart(yield* store)
+      }))
+  }
+
+  it.effect("is found under either of its names, if the store refuses the other", () =>
+    Effect.gen(function*() {
+      for (const at of [0, 1]) {
+        const name = (yield* Once.markNames("seed"))[at]!
+        const refused = folding()
+        refused.refuses.set = (asked) => asked === name
+        // What can't be written under its own name fails the call, but not the next one.
+        assert.propertyVal(yield* ask(refused, "seed"), "said", at === 0 ? "Refused" : "Done")
+        yield* says(refused, "seed", "AlreadyDone")
+      }
+    }))
+
+  it.effect("is there for every version when the process has died before it was written a second time", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      let writes = 0
+      const dying = {
+        ...store,
+        set: (name: string, text: string) => ++writes > 1 ? Effect.die("killed") : store.set(name, text)
+      }
+      yield* Effect.exit(ask(dying, "seed"))
+      assert.strictEqual(writes, 2)
+      assert.include(yield* store.get("seed"), "fingerprint")
+      yield* says(store, "seed", "AlreadyDone")
+    }))
+
+  it.effect("may be where the store does not answer: then nothing is done", () =>
+    Effect.gen(function*() {
+      for (const key of ["seed", long]) {
+        const store = folding()
+        for (const refused of yield* Once.markNames(key)) {
+          store.refuses.get = (name) => name === refused
+          yield* says(store, key, "Refused")
+        }
+      }
+    }))
+
+  it.effect("is not written over one that may be another key's", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      for (const other of [earlier(), "a setting of the user's"]) {
+        const key = `seed ${other.length}`
+        yield* says(store, key, "Done", { meanwhile: store.set(key.toUpperCase(), other) })
+        assert.strictEqual(yield* store.get(key), other)
+        yield* says(store, key, "AlreadyDone")
+      }
+      yield* says(store, "Rates", "Done")
+      yield* says(store, "rates", "Done")
+      assert.include(yield* store.get("rates"), `"Rates"`)
+    }))
+
+  it.effect("of an earlier version counts", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      yield* store.set("seed", earlier())
+      yield* says(store, "seed", "AlreadyDone")
+      yield* says(store, "seed", "DoneDifferently", { fingerprint: "2" })
+      // It may be the one of "seed": the store can't tell.
+      yield* says(store, "SEED", "AlreadyDone")
+      yield* store.set("broken", earlier("1", "no space left"))
+      yield* says(store, "broken", "FailedBefore")
+    }))
+})
+
+describe("a mark is removed", () => {
+  it.effect("under the names that the error says, whichever are there, or under the key alone", () =>
+    Effect.gen(function*() {
+      const both = yield* Once.markNames("seed")
+      assert.deepStrictEqual(both, ["effect-lock-mark-seed", "seed"])
+      for (
+        const [error, asked] of [["FailedBefore", { fails: true }], ["DoneDifferently", { fingerprint: "0" }]] as const
+      ) {
+        for (const [there, removed] of [[both, both], [both, ["seed"]], [["seed"], ["seed"]]]) {
+          const store = folding()
+          yield* ask(store, "seed", asked)
+          for (const name of both) if (!there!.includes(name)) yield* store.remove(name)
+          const outcome = yield* says(store, "seed", error)
+          assert(outcome instanceof Once.FailedBefore || outcome instanceof Once.DoneDifferently)
+          assert.deepStrictEqual(outcome.names, there)
+          assert.include(
+            outcome.message,
+            `remove its mark from the store: ${there!.map((name) => `"${name}"`).join(" and ")}.`
+          )
+          for (const name of removed!) yield* store.remove(name)
+          yield* says(store, "seed", "Done")
+          yield* says(store, "seed", "AlreadyDone")
+        }
+      }
+    }))
+
+  it.effect("and what an earlier version has done since counts", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      yield* says(store, "seed", "Broken", { fails: true })
+      yield* store.set("seed", earlier())
+      yield* says(store, "seed", "AlreadyDone")
+    }))
+})

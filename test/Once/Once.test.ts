@@ -1,0 +1,104 @@
+/** Work that is done once over all processes. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Exit, Fiber, Option } from "effect"
+import { Lock, LockBackend, Once } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { KeyValueStore } from "effect/persistence"
+import { TestClock } from "effect/testing"
+import { start } from "../support/stubBackend.ts"
+
+const processes = (count: number) =>
+  Effect.gen(function*() {
+    const store = Memory.makeStoreUnsafe()
+    const backends = yield* Effect.forEach(Array.from({ length: count }), () => Memory.make({ store }))
+    return backends.map((backend) => Effect.provideService(LockBackend, backend))
+  })
+
+describe("Once.run", () => {
+  it.effect("is done by one of 30 processes, and found done by the others", () =>
+    Effect.gen(function*() {
+      let version: string | undefined
+      let works = 0
+      const step = {
+        done: Effect.sync(() => Option.fromUndefinedOr(version)),
+        work: () =>
+          Effect.suspend(() => {
+            works++
+            return Effect.andThen(Effect.sleep("5 seconds"), Effect.sync(() => version = "v2"))
+          })
+      }
+      const fibers = []
+      for (const on of yield* processes(30)) fibers.push(yield* Effect.forkChild(on(Once.run("schema", step)), start))
+      for (let i = 0; i < 100; i++) yield* TestClock.adjust("500 millis")
+      const outcomes = yield* Effect.forEach(fibers, Fiber.join)
+      assert.strictEqual(works, 1)
+      assert.lengthOf(outcomes.filter(({ _tag }) => _tag === "Done"), 1)
+      assert.isTrue(outcomes.every(({ value }) => value === "v2"))
+    }))
+
+  it.effect("is done by the next one if the lock of the first is lost", () =>
+    Effect.gen(function*() {
+      const [a, b] = yield* processes(2)
+      let by: string | undefined
+      const step = (name: string) => ({
+        done: Effect.sync(() => Option.fromUndefinedOr(by)),
+        work: () => Effect.andThen(Effect.sleep("20 seconds"), Effect.sync(() => by = name))
+      })
+      const first = yield* Effect.forkChild(Effect.exit(a!(Once.run("schema", step("a"), { ttl: "9 seconds" }))), start)
+      yield* TestClock.adjust("100 millis")
+      const second = yield* Effect.forkChild(b!(Once.run("schema", step("b"), { ttl: "9 seconds" })), start)
+      const [holder] = yield* a!(Lock.inspect("schema"))
+      yield* a!(Lock.break("schema", holder!.ownerId))
+      for (let i = 0; i < 80; i++) yield* TestClock.adjust("500 millis")
+      assert.isTrue(Exit.isFailure(yield* Fiber.join(first)))
+      assert.deepStrictEqual(yield* Fiber.join(second), { _tag: "Done", value: "b" })
+    }))
+})
+
+describe("Once.marks", () => {
+  const store = Effect.map(KeyValueStore.KeyValueStore, (store) => store).pipe(
+    Effect.provide(KeyValueStore.layerMemory)
+  )
+
+  it.effect("tells that a step is done, by whom it is asked next, and refuses another one of that name", () =>
+    Effect.gen(function*() {
+      const [on] = yield* processes(1)
+      const kept = yield* store
+      const { step } = Once.marks(kept, { fingerprint: "3" })
+      const first = yield* on!(Once.run("schema", step("schema", () => Effect.succeed("migrated"))))
+      assert.deepStrictEqual(first, { _tag: "Done", value: "migrated" })
+      const second = yield* on!(Once.run("schema", step("schema", () => Effect.die("again"))))
+      assert.strictEqual(second._tag === "AlreadyDone" && second.value.fingerprint, "3")
+      const other = Once.marks(kept, { fingerprint: "4" })
+      const error = yield* Effect.flip(on!(Once.run("schema", other.step("schema", () => Effect.die("again")))))
+      assert.instanceOf(error, Once.DoneDifferently)
+      yield* kept.set("foreign", "something")
+      const foreign = yield* Effect.flip(on!(Once.run("foreign", step("foreign", () => Effect.void))))
+      assert.match(foreign.message, /something else/)
+    }))
+
+  it.effect("lets the next one try after a failure, or nobody", () =>
+    Effect.gen(function*() {
+      const [on] = yield* processes(1)
+      for (const ifFailed of ["next", "stop"] as const) {
+        const { step } = Once.marks(yield* store, { fingerprint: "3", ifFailed })
+        yield* Effect.flip(on!(Once.run("schema", step("schema", () => Effect.fail("no space left")))))
+        const next = yield* Effect.exit(on!(Once.run("schema", step("schema", () => Effect.void))))
+        assert.strictEqual(Exit.isSuccess(next), ifFailed === "next")
+        if (Exit.isFailure(next)) {
+          const error = yield* Effect.flip(next)
+          assert.instanceOf(error, Once.FailedBefore)
+          assert.include(String(error), "no space left")
+        }
+      }
+    }))
+
+  it.effect("does not take an interruption for a failure", () =>
+    Effect.gen(function*() {
+      const [on] = yield* processes(1)
+      const { step } = Once.marks(yield* store, { fingerprint: "3", ifFailed: "stop" })
+      const working = yield* Effect.forkChild(on!(Once.run("schema", step("schema", () => Effect.never))), start)
+      yield* Fiber.interrupt(working)
+      assert.strictEqual((yield* on!(Once.run("schema", step("schema", () => Effect.void))))._tag, "Done")
+    }))
+})

@@ -1,0 +1,130 @@
+/** A burst of keys waits in the core: a backend has no more operations in flight than its page says. */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Effect, FileSystem, Latch, Layer } from "effect"
+import { LockBackend } from "effect-lock"
+import * as File from "effect-lock/layers/File"
+import * as Records from "effect-lock/layers/Records"
+import { Doubles, FaultyBackend } from "effect-lock/testing"
+import { writeFileSync } from "node:fs"
+import { assertInFlight, type Gate, gateTo } from "../support/inFlight.ts"
+import { deafPort } from "../support/servers/deafPort.ts"
+import { etcdServer } from "../support/servers/EtcdServer.ts"
+import { GcsServer } from "../support/servers/GcsServer.ts"
+import { kubeconfigFor, kubernetesServer } from "../support/servers/KubernetesServer.ts"
+import { memcachedServer } from "../support/servers/MemcachedServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { azurite, dynalite, minio, mongodb, nats, pageOf } from "../support/servers/stores.ts"
+import { backendAt, tried } from "./records/clients/locks.ts"
+import { MemoryRecords } from "./records/memoryRecords.ts"
+
+const folder = Effect.flatMap(FileSystem.FileSystem, (fs) => fs.makeTempDirectoryScoped()).pipe(
+  Effect.provide(NodeServices.layer)
+)
+
+const kubernetesUrl = (port: number) =>
+  Effect.map(folder, (folder) => {
+    writeFileSync(`${folder}/config`, kubeconfigFor(`http://127.0.0.1:${port}`))
+    return `k8s://default?kubeconfig=${encodeURIComponent(`${folder}/config`)}`
+  })
+
+const gcsUrl = (port: number) => `gs://locks/app/?endpoint=http://127.0.0.1:${port}`
+
+const having = (url: string, connections: number) => `${url}${url.includes("?") ? "&" : "?"}connections=${connections}`
+
+const assertAt = (url: string, gate: Gate) =>
+  Effect.provideServiceEffect(assertInFlight(gate, 5), LockBackend, backendAt(having(url, 5)))
+
+/** A gate inside this process. */
+const localGate = () => {
+  const latch = Latch.makeUnsafe(true)
+  let stopped = 0
+  const gate: Gate = { close: () => latch.closeUnsafe(), stopped: () => stopped, open: () => latch.openUnsafe() }
+  const pass = Effect.suspend(() => {
+    stopped++
+    return Effect.ensuring(latch.await, Effect.sync(() => stopped--))
+  })
+  return { gate, pass }
+}
+
+describe("the number of operations at once", () => {
+  it.live("is the one on the backend's page, or the one in its URL", () =>
+    Effect.gen(function*() {
+      const port = yield* deafPort
+      const urls = {
+        ...Object.fromEntries(
+          [minio, dynalite, mongodb, nats, azurite].map(({ backend, url }) => [backend, url(port)])
+        ),
+        gcs: gcsUrl(port),
+        etcd: `etcd://127.0.0.1:${port}`,
+        kubernetes: yield* kubernetesUrl(port),
+        memcached: `memcached://127.0.0.1:${port}`,
+        file: `file://${yield* folder}/locks`
+      }
+      for (const [page, url] of Object.entries(urls)) {
+        const stated = /(\d+)(?= operations \[at once)|(?<=`maxPoolSize`, by default )\d+/.exec(pageOf(page))?.[0]
+        assert.strictEqual((yield* backendAt(url)).connections, Number(stated), page)
+        assert.strictEqual((yield* backendAt(having(url, 700))).connections, 700, page)
+        assert.match(yield* tried(backendAt(having(url, 0))), /connections.*1 to 9999/, page)
+      }
+    }))
+
+  it.live("is kept by the backends that wrap another", () =>
+    Effect.gen(function*() {
+      const inner = Records.layer(new MemoryRecords().store(), { connections: 3 })
+      for (const wrapped of [FaultyBackend.layer(inner), Doubles.loseAfter(inner, "1 second")]) {
+        assert.strictEqual(Context.get(yield* Layer.build(wrapped), LockBackend).connections, 3)
+      }
+    }))
+
+  it.live("is not taken from a store's own field of that name", () =>
+    Effect.gen(function*() {
+      const store = { ...new MemoryRecords().store(), connections: 1 }
+      assert.isUndefined((yield* Records.make(store)).connections)
+    }))
+})
+
+describe("a burst of keys waits in the core", () => {
+  it.live("on Cloud Storage", () =>
+    Effect.gen(function*() {
+      const gate = yield* gateTo(Number(new URL(yield* new GcsServer().listen).port))
+      yield* assertAt(gcsUrl(gate.port), gate)
+    }))
+
+  it.live("on Kubernetes", () =>
+    Effect.gen(function*() {
+      const gate = yield* gateTo((yield* kubernetesServer()).port)
+      yield* assertAt(yield* kubernetesUrl(gate.port), gate)
+    }))
+
+  it.live.skipIf(!isInstalled("etcd"))("on etcd", () =>
+    Effect.gen(function*() {
+      const gate = yield* gateTo((yield* etcdServer()).port)
+      yield* assertAt(`etcd://127.0.0.1:${gate.port}`, gate)
+    }))
+
+  it.live.skipIf(!isInstalled("memcached"))("on Memcached", () =>
+    Effect.gen(function*() {
+      const gate = yield* gateTo((yield* memcachedServer()).port, /^m[gs] /gm)
+      yield* assertAt(`memcached://127.0.0.1:${gate.port}`, gate)
+    }))
+
+  it.live("on files", () =>
+    Effect.gen(function*() {
+      const { gate, pass } = localGate()
+      const fs = yield* FileSystem.FileSystem
+      const made = Effect.provideService(
+        File.make({ directory: `${yield* folder}/locks`, connections: 5 }),
+        FileSystem.FileSystem,
+        { ...fs, readDirectory: (path) => Effect.andThen(pass, fs.readDirectory(path)) }
+      )
+      yield* Effect.provideServiceEffect(assertInFlight(gate, 5), LockBackend, made)
+    }).pipe(Effect.provide(NodeServices.layer)))
+
+  it.live("on a store of one's own", () =>
+    Effect.gen(function*() {
+      const { gate, pass } = localGate()
+      const made = Records.make(new MemoryRecords().store({ ready: () => pass }), { connections: 5 })
+      yield* Effect.provideServiceEffect(assertInFlight(gate, 5), LockBackend, made)
+    }))
+})

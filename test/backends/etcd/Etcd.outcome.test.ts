@@ -1,0 +1,80 @@
+/** What went wrong on the way to etcd, and whether anything can have been taken: at each stage of a connection. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Redacted } from "effect"
+import type { LockBackendError } from "effect-lock"
+import type * as Etcd from "effect-lock/layers/Etcd"
+import { certificate } from "../../support/servers/certificate.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import {
+  cutsWhenAsked,
+  hasNoAddress,
+  refuses,
+  saysNothing,
+  server,
+  type Stage,
+  told
+} from "../../support/servers/stages.ts"
+import { backend } from "./etcdLocks.ts"
+
+/** An HTTP server that answers everything alike, or closes the connection instead where it is asked for `cut`. */
+const answering = (status: number, body: string, cut = "nothing"): Stage =>
+  server((socket) =>
+    socket.on("data", (chunk) => {
+      const text = String(chunk)
+      if (text.includes(cut)) socket.destroy()
+      // A body may come by itself.
+      else if (text.startsWith("POST ")) {
+        socket.write(`HTTP/1.1 ${status} X\r\ncontent-length: ${body.length}\r\n\r\n${body}`)
+      }
+    })
+  )
+
+const login = { auth: { user: "u", password: Redacted.make("p") } }
+const granted = JSON.stringify({ header: { cluster_id: "1", raft_term: "1", revision: "5" }, TTL: "86400" })
+const error = (code: number, message: string) => JSON.stringify({ code, message: `etcdserver: ${message}` })
+
+type Expected = readonly [stage: string, at: Stage, expected: string, options?: Partial<Etcd.Options>, budget?: number]
+
+const open = (at: Stage, options: Partial<Etcd.Options> = {}) =>
+  Effect.flatMap(at, ({ host, port }) => backend({ endpoints: [`http://${host}:${port}`], ...options }))
+
+/** Nothing can have been taken, so nothing is released: each of them may take an hour, and would. */
+const stages: ReadonlyArray<Expected> = [
+  ["refuses the connection", refuses, "Unreachable, none"],
+  ["has no address", hasNoAddress, "Unreachable, none"],
+  ["cuts the login", cutsWhenAsked, "Unreachable, none", login],
+  ["refuses the login", answering(400, error(3, "authentication failed")), "Unauthorized, none", login],
+  ["wants a login", answering(400, error(3, "user name is empty")), "Unauthorized, none"],
+  ["allows nothing", answering(403, error(7, "permission denied")), "Unauthorized, none"],
+  ["is behind something that allows nothing", answering(403, "<html>"), "Unauthorized, none"],
+  ["has no gateway", answering(404, "404 page not found"), "Misconfigured, none"],
+  ["is full", answering(429, error(8, "mvcc: database space exceeded")), "Misconfigured, none"]
+]
+
+const silences: ReadonlyArray<Expected> = [
+  ["does not answer the login", saysNothing, "Unreachable, none", login, 600],
+  ["says nothing when it is asked for a lock", saysNothing, "TimedOut, unknown", {}, 600],
+  ["cuts the connection when it is asked for a lock", answering(200, granted, "kv/txn"), "Unreachable, unknown"]
+]
+
+describe("an etcd that", { concurrent: true }, () => {
+  it.live.each(stages)("%s", ([, at, expected, options]) =>
+    Effect.gen(function*() {
+      const { service } = yield* open(at, options)
+      assert.strictEqual(yield* told(Effect.succeed(service)), expected)
+    }))
+
+  it.live.skipIf(!isInstalled("openssl"))("has a certificate that nobody signed", () =>
+    Effect.gen(function*() {
+      const { host, port } = yield* server(() => {}, yield* certificate)
+      const { service } = yield* backend({ endpoints: [`https://${host}:${port}`] })
+      assert.strictEqual(yield* told(Effect.succeed(service)), "Unreachable, none")
+    }))
+
+  it.live.each(silences)("%s", ([, at, expected, options, budget = 3_600_000]) =>
+    Effect.gen(function*() {
+      const { tryAcquire } = yield* open(at, options)
+      const { outcome, reason }: LockBackendError = yield* Effect.flip(tryAcquire("a", { budget }))
+      assert.strictEqual(`${reason._tag}, ${outcome}`, expected)
+    }))
+})

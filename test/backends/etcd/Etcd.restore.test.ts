@@ -1,0 +1,95 @@
+/** An etcd that is set back to an earlier state, or killed, under a program that goes on. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Latch, Option } from "effect"
+import { BackendLaws } from "effect-lock/testing"
+import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { ask, backend, base64, grantOf, keysUnder, leases } from "./etcdLocks.ts"
+
+describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older state", () => {
+  it.live("gives no fencing token twice: locks are Misconfigured until its revision has passed what was known", () =>
+    Effect.gen(function*() {
+      const server = yield* etcdServer()
+      const endpoints = [server.url]
+      const a = yield* backend({ endpoints })
+      const early = grantOf(yield* a.tryAcquire("early", { key: "early" }))
+      const restore = yield* keepEtcd(server)
+      const late = grantOf(yield* a.tryAcquire("late", { key: "late" }))
+      let known = 0n
+      for (let round = 0; round < 5; round++) {
+        const { fencingToken, handle } = grantOf(yield* a.tryAcquire(`a${round}`))
+        known = Option.getOrThrow(fencingToken)
+        yield* a.release(`a${round}`, handle)
+      }
+      yield* restore
+
+      const error = yield* Effect.flip(a.tryAcquire("b"))
+      assert.strictEqual(error.reason._tag, "Misconfigured")
+      assert.match(error.message, /restored from an older state.*--bump-revision/)
+      // Its transaction was applied, so it has to be given back.
+      assert.strictEqual(error.outcome, "unknown")
+      assert.strictEqual(yield* a.release("b", undefined, { unanswered: true }), "Released")
+      assert.deepStrictEqual(yield* keysUnder(server.url, "effect-lock/test/locks/k"), [])
+
+      // What it still knows goes on, what it has forgotten is told at once.
+      assert.strictEqual((yield* a.renew("early", early.handle, { key: "early" }))._tag, "Renewed")
+      const lost = yield* a.renew("late", late.handle, { key: "late" })
+      assert.deepStrictEqual(lost, { _tag: "Lost", reason: "Gone" })
+
+      for (let round = 0; round < 30; round++) yield* ask(server.url, "kv/put", { key: base64("noise"), value: "" })
+      const { fencingToken } = grantOf(yield* a.tryAcquire("c"))
+      assert.isAbove(Number(Option.getOrThrow(fencingToken)), Number(known))
+    }))
+
+  it.live("lets a forgotten holder neither renew nor release a new grant with the same revision", () =>
+    Effect.gen(function*() {
+      const server = yield* etcdServer()
+      const restore = yield* keepEtcd(server)
+      const a = yield* backend({ endpoints: [server.url] })
+      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      yield* restore
+      const b = yield* backend({ endpoints: [server.url] })
+      assert.strictEqual(grantOf(yield* b.tryAcquire("b")).handle, handle)
+
+      assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Taken" })
+      assert.strictEqual(yield* a.release("a", handle, { closedFor: 60_000 }), "NotHeld")
+      assert.strictEqual((yield* b.renew("b", handle))._tag, "Renewed")
+    }))
+
+  it.live("keeps the law of it", () =>
+    Effect.gen(function*() {
+      const server = yield* etcdServer()
+      const make = Effect.map(backend({ endpoints: [server.url] }), ({ service }) => service)
+      const law = BackendLaws.all.find(({ id }) => id === "fencing/over-a-rewind")
+      const environment = BackendLaws.LawEnvironment.make({
+        first: yield* make,
+        second: yield* make,
+        rewind: keepEtcd(server)
+      })
+      assert.isUndefined(law!.inapplicable(environment))
+      yield* Effect.provideService(law!.check, BackendLaws.LawEnvironment, environment)
+    }))
+})
+
+describe.skipIf(!isInstalled("etcd"))("etcd that is killed while a lock is asked for", () => {
+  it.live("comes back without the lock, if it was not taken before", () =>
+    Effect.gen(function*() {
+      // Everything is written to the disk at once, so that what is there does not depend on when it is killed.
+      const server = yield* etcdServer("--backend-batch-limit", "1")
+      const [tried, leased] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+      // The lease is made when a transaction has been refused for want of it, if there is one so early; later ones stay away.
+      const a = yield* backend({ endpoints: [server.url] }, (path, _body, send) =>
+        path === "lease/grant"
+          ? Effect.andThen(Effect.timeoutOption(tried.await, 300), Effect.ensuring(send, leased.open))
+          : path === "kv/txn" && !leased.isOpen()
+          ? Effect.ensuring(send, tried.open)
+          : Effect.never)
+      const asking = yield* Effect.forkChild(a.tryAcquire("a"))
+      yield* leased.await
+      yield* Fiber.interrupt(asking)
+      yield* server.kill
+      yield* server.start
+      assert.lengthOf(yield* leases(server.url), 1)
+      assert.deepStrictEqual(yield* keysUnder(server.url, "effect-lock/test/locks/"), [])
+    }))
+})

@@ -1,0 +1,89 @@
+/**
+ * What distinct keys leave on the disk, and how it is removed.
+ */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, FileSystem, Option } from "effect"
+import * as File from "../../../src/layers/File.ts"
+import type { Acquired, Held } from "../../../src/LockBackend.ts"
+import { disk, failing, failure, freshDirectory, open } from "./diskLocks.ts"
+
+const olderThan = "10 minutes"
+const longKey = "k".repeat(300)
+
+const tokenOf = (reply: Acquired | Held): bigint => {
+  assert(reply._tag === "Acquired")
+  return Option.getOrThrow(reply.fencingToken)
+}
+
+/** Makes what is in a lock's directory, or the directory itself, look old. */
+const age = (path: string) =>
+  Effect.flatMap(disk, (fs) => fs.utimes(path, (Date.now() - 660_000) / 1000, (Date.now() - 660_000) / 1000))
+
+const prune = (options: File.PruneOptions) => Effect.provide(File.prune(options), NodeServices.layer)
+
+describe("prune", () => {
+  it.live("removes the locks that nobody has and nobody took for long, and nothing else", () =>
+    Effect.gen(function*() {
+      const directory = yield* freshDirectory
+      const locks = `${directory}/n-`
+      const fs = yield* disk
+      const { inspect, release, tryAcquire } = yield* open(directory)
+      const tokens = new Map<string, bigint>()
+      for (const key of ["free", longKey, "recent", "dead", "held"]) {
+        tokens.set(key, tokenOf(yield* tryAcquire(`owner of ${key}`, { key, ttl: 60_000 })))
+        if (key !== "dead" && key !== "held") yield* release(`owner of ${key}`, undefined, key)
+      }
+      const [record] = yield* fs.readDirectory(`${locks}/l-dead`)
+      yield* age(`${locks}/l-dead/${record}`)
+      yield* fs.copy(`${locks}/l-free`, `${locks}/l-copied`)
+      yield* fs.makeDirectory(`${locks}/l-empty`)
+      yield* fs.writeFileString(`${locks}/l-file`, "")
+      for (const name of yield* fs.readDirectory(locks)) if (name !== "l-recent") yield* age(`${locks}/${name}`)
+
+      assert.strictEqual(yield* prune({ directory, olderThan }), 3)
+      const left = ["l-copied", "l-empty", "l-file", "l-held", "l-recent"]
+      assert.deepStrictEqual((yield* fs.readDirectory(locks)).sort(), left)
+      assert.deepStrictEqual(yield* fs.readDirectory(`${directory}/tmp`), [])
+      assert.strictEqual((yield* inspect("held"))[0]?.ownerId, "owner of held")
+      for (const key of ["free", longKey, "recent", "dead"]) {
+        assert.isTrue(tokenOf(yield* tryAcquire(`next of ${key}`, { key })) > tokens.get(key)!, key)
+      }
+    }))
+
+  it.live("leaves a lock free that it can't remove", () =>
+    Effect.gen(function*() {
+      const directory = yield* freshDirectory
+      const { release, tryAcquire } = yield* open(directory)
+      tokenOf(yield* tryAcquire("a"))
+      yield* release("a")
+      yield* age(`${directory}/n-/l-k`)
+      const { fs, state } = failing((method, path) => method === "rename" && path.includes("/tmp/"), failure("EIO"))
+      const error = yield* File.prune({ directory, olderThan }).pipe(
+        Effect.provideServiceEffect(FileSystem.FileSystem, Effect.map(disk, fs)),
+        Effect.provide(NodeServices.layer),
+        Effect.flip
+      )
+      assert.deepStrictEqual([error.operation, error.reason._tag, state.failed], ["prune", "Unreachable", 1])
+      tokenOf(yield* tryAcquire("b"))
+    }))
+
+  it.live("refuses options that are wrong before it makes anything", () =>
+    Effect.gen(function*() {
+      const directory = yield* freshDirectory
+      const wrong: ReadonlyArray<readonly [unknown, RegExp]> = [
+        [undefined, /olderThan/],
+        [{ directory }, /olderThan must be a duration of at least 10 minutes/],
+        [{ directory, olderThan: "9 minutes" }, /olderThan/],
+        [{ directory, olderThan: NaN }, /olderThan/],
+        [{ directory: 7, olderThan }, /directory must be a path/],
+        [{ directory, olderThan, dryRun: true }, /dryRun/]
+      ]
+      for (const [options, message] of wrong) {
+        const { reason } = yield* Effect.flip(prune(options as File.PruneOptions))
+        assert.strictEqual(reason._tag, "Misconfigured")
+        assert.match(reason.detail, message)
+      }
+      assert.isFalse(yield* Effect.flatMap(disk, (fs) => fs.exists(directory)))
+    }))
+})

@@ -1,0 +1,38 @@
+/** What a process saw unchanged, kept for the next. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Path, PlatformError } from "effect"
+import type { FileStore } from "../../../src/backends/file/disk.ts"
+import { observationName, parse, recordName } from "../../../src/backends/file/fileNames.ts"
+import { unchangedFor } from "../../../src/backends/file/storedObservation.ts"
+import { Disk, fileSystemOf, missing, type Step } from "./modelDisk.ts"
+
+const directory = "/locks/l-k"
+const seen = { generation: "1700000000000001", mtime: 9000, length: 6 }
+
+describe("a kept observation", () => {
+  it.effect("is not old because the clock was set back between our look at the time and its writing", () =>
+    Effect.gen(function*() {
+      const disk = new Disk(1)
+      for (const made of ["/locks/tmp", directory]) disk.makeDirectory(made)
+      disk.put(`${directory}/${recordName(seen.generation)}`, "record", seen.mtime)
+      let wall = 10_000
+      const step: Step = (method, _, run) =>
+        Effect.suspend(() => {
+          if (method === "link") {
+            // Another process is faster, by the clock that was set back a moment ago.
+            wall = 5000
+            disk.put(`${directory}/${observationName(seen)}`, JSON.stringify({ boot: "", millis: 0 }), wall)
+          }
+          const answer = run()
+          return PlatformError.isPlatformError(answer) ? Effect.fail(answer) : Effect.succeed(answer)
+        })
+      const store = {
+        fs: fileSystemOf(disk, step, () => wall, { readFileString: () => Effect.fail(missing) }),
+        path: yield* Path.Path,
+        self: { bootId: "", pidNs: "" },
+        freshPath: () => "/locks/tmp/ours",
+        scope: yield* Effect.scope
+      } as unknown as FileStore
+      assert.strictEqual(yield* unchangedFor(store, directory, parse(disk.names(directory)), seen), 0)
+    }).pipe(Effect.provide(Path.layer)))
+})

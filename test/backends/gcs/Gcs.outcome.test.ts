@@ -1,0 +1,284 @@
+/**
+ * What went wrong on the way to the bucket, whether anything can have been changed, and what is logged: at each stage of a
+ * connection.
+ */
+import { NodeHttpClient } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { type Duration, Effect, Fiber, type Layer, Logger, Option, type Scope } from "effect"
+import { Lock, LockBackend, type LockBackendError, withLock } from "effect-lock"
+import { FetchHttpClient, type HttpClient } from "effect/http"
+import { createServer } from "node:tls"
+import * as Gcs from "../../../src/layers/Gcs.ts"
+import { tcpServer } from "../../stress/fuzz/respServer.ts"
+import { certificate } from "../../support/servers/certificate.ts"
+import { deafPort } from "../../support/servers/deafPort.ts"
+import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { grantOf, open, pass, ttl, verbs } from "./gcsLocks.ts"
+
+const told = ({ outcome, reason }: LockBackendError) => `${reason._tag}, ${outcome}`
+
+const answer = (status: number, reason = "backendError"): Fault => ({
+  _tag: "Answer",
+  reply: problem(status, reason),
+  applied: false
+})
+const cut: Fault = { _tag: "Reset", applied: false }
+
+type Where = Effect.Effect<Gcs.StorageClient, never, Scope.Scope>
+
+const storage = (apiEndpoint: string, headers = async () => ({ authorization: "Bearer x" })): Gcs.StorageClient => ({
+  apiEndpoint,
+  customEndpoint: true,
+  useAuthWithCustomEndpoint: true,
+  authClient: { getRequestHeaders: headers }
+})
+
+const at = (port: Effect.Effect<number, never, Scope.Scope>, scheme = "http"): Where =>
+  Effect.map(port, (port) => storage(`${scheme}://127.0.0.1:${port}`))
+
+const serving = (fault: GcsServer["fault"], scheme = "http"): Where =>
+  Effect.suspend(() => {
+    const server = new GcsServer()
+    server.fault = fault
+    return Effect.map(server.listen, (endpoint) => storage(endpoint.replace("http", scheme)))
+  })
+
+const hangingUp = Effect.map(
+  tcpServer((_, peer) => {
+    peer.hangUp()
+    return 0
+  }),
+  ({ port }) => port
+)
+
+const unsigned = Effect.flatMap(certificate, (options) =>
+  Effect.acquireRelease(
+    Effect.callback<{ readonly port: number; readonly close: () => void }>((resume) => {
+      const server = createServer(options)
+      server.listen(0, "127.0.0.1", () => {
+        const address = server.address()
+        const port = typeof address === "object" && address !== null ? address.port : 0
+        resume(Effect.succeed({ port, close: () => server.close() }))
+      })
+    }),
+    ({ close }) => Effect.sync(close)
+  ))
+
+type Stage = readonly [stage: string, where: Where, told: RegExp, logged?: RegExp]
+
+const stages: ReadonlyArray<Stage> = [
+  ["refuses the connection", at(deafPort), /^Unreachable, none: .*ECONNREFUSED/],
+  ["has no address", Effect.succeed(storage("http://nowhere.invalid")), /^Unreachable, none: .*(ENOTFOUND|EAI_AGAIN)/],
+  ["speaks no TLS", serving(() => undefined, "https"), /^Unreachable, none: .*SSL/],
+  ["hangs up within the handshake", at(hangingUp, "https"), /^Unreachable, none: .*ECONNRESET/],
+  ...isInstalled("openssl")
+    ? [[
+      "has a certificate that nobody signed",
+      at(Effect.map(unsigned, ({ port }) => port), "https"),
+      /^Unreachable, none: .*SELF_SIGNED/
+    ]] as const
+    : [],
+  [
+    "is not asked, because the credentials' server is away",
+    Effect.succeed(storage("http://127.0.0.1:1", () => Promise.reject({ code: "ECONNREFUSED" }))),
+    /^Unreachable, none: the credentials .*ECONNREFUSED/
+  ],
+  ["knows nobody of that name", serving(() => answer(401, "authError")), /^Unauthorized, none: insert: HTTP 401/],
+  ["allows nothing", serving(() => answer(403, "forbidden")), /^Unauthorized, none: insert: HTTP 403/]
+]
+
+const endsByItself = /could not release.*expires after its ttl/
+
+// Of these it takes a part of the operation's time to find out.
+const hanging: ReadonlyArray<Stage> = [
+  [
+    "is not asked, because the credentials' server hangs",
+    Effect.succeed(storage("http://127.0.0.1:1", () => new Promise(() => {}))),
+    /^TimedOut, none: the credentials/
+  ],
+  ["says nothing", serving(() => ({ _tag: "Hang", applied: false })), /^TimedOut, unknown: /, endsByItself]
+]
+
+// Here a lock may be left, which is then given back for as long as an operation may take.
+const cutting: ReadonlyArray<Stage> = [
+  ["hangs up when it was asked", at(hangingUp), /^Unreachable, unknown: /, endsByItself],
+  ["loses the answers", serving(() => ({ _tag: "Reset", applied: true })), /^Unreachable, unknown: /, endsByItself]
+]
+
+const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient>]> = [
+  ["undici", NodeHttpClient.layerUndici],
+  ["fetch", FetchHttpClient.layer]
+]
+
+describe.each(clients)("a program that does not wait, over %s, of a server that", (_, client) => {
+  const failing = ([stage, where, expected, logged]: Stage, operationTimeout: Duration.Input) =>
+    Effect.gen(function*() {
+      const lines: Array<string> = []
+      const backend = yield* Gcs.make({ bucket: "locks", storage: yield* where, expiry: "serverDate" })
+      const error = yield* withLock("k", { wait: 0, ttl: "4 hours", operationTimeout }).pipe(
+        Effect.scoped,
+        Effect.flip,
+        Effect.provideService(LockBackend, backend),
+        Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))]))
+      )
+      assert(error._tag === "LockBackendError", `${stage}: ${error.message}`)
+      assert.match(`${told(error)}: ${error.reason.detail}`, expected)
+      assert.lengthOf(lines, logged === undefined ? 0 : 1, lines.join("\n"))
+      if (logged !== undefined) assert.match(lines[0] ?? "", logged)
+    }).pipe(Effect.provide(client))
+
+  // Whoever waited for a part of this hour, although nothing was sent, would not end in time.
+  it.live.each(stages)("%s", (stage) => failing(stage, "1 hour"))
+  it.live.each(hanging)("%s", (stage) => failing(stage, "600 millis"))
+  // A busy machine is to see the end of the connection before the end of the operation.
+  it.live.each(cutting)("%s", (stage) => failing(stage, "2 seconds"))
+})
+
+describe("a verb of several requests", () => {
+  const cases: ReadonlyArray<readonly [what: string, insert: Fault | undefined, get: Fault | undefined, string]> = [
+    ["a create that may have arrived, and a look that failed", cut, cut, "Unreachable, unknown"],
+    ["a create that was out of order, and a look that was refused", answer(503), answer(403), "Unauthorized, unknown"],
+    [
+      "a create that was refused because of its condition, and a look that failed",
+      undefined,
+      cut,
+      "Unreachable, unknown"
+    ],
+    ["a create that was not allowed", answer(403, "forbidden"), undefined, "Unauthorized, none"],
+    ["a create that was too much", answer(429, "rateLimitExceeded"), cut, "Throttled, unknown"]
+  ]
+  it.effect.each(cases)("that ends after %s", ([what, insert, get, expected]) =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      const a = yield* open(server)
+      grantOf(yield* a.tryAcquire("a"))
+      server.fault = ({ method }) => method === "insert" ? insert : get
+      assert.strictEqual(told(yield* Effect.flip(a.tryAcquire("b"))), expected, what)
+    }))
+
+  it.effect("and a poll, which only looks, can't have changed anything", () =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      const a = yield* open(server)
+      grantOf(yield* a.tryAcquire("a"))
+      yield* a.tryAcquire("b")
+      server.fault = () => cut
+      assert.strictEqual(told(yield* Effect.flip(a.tryAcquire("b"))), "Unreachable, none")
+      assert.strictEqual(told(yield* Effect.flip(a.inspect())), "Unreachable, none")
+    }))
+})
+
+describe("a program", () => {
+  const use = (server: GcsServer, wait: Duration.Input) =>
+    Effect.gen(function*() {
+      const { service } = yield* open(server)
+      const using = yield* Effect.succeed("ran").pipe(
+        Lock.guard("k", { ttl, wait }),
+        Effect.provideService(LockBackend, service),
+        Effect.result,
+        Effect.forkChild({ startImmediately: true })
+      )
+      for (let second = 0; second < 60 && using.pollUnsafe() === undefined; second++) yield* pass(1000)
+      return yield* Fiber.join(using)
+    })
+
+  it.effect("that does not wait for a lock waits for a server that asks to be asked again", () =>
+    Effect.gen(function*() {
+      for (const status of [408, 409, 429, 500, 502, 503, 504]) {
+        for (const wait of [0, "5 seconds"] as const) {
+          const server = new GcsServer()
+          server.failNext("insert", answer(status))
+          const result = yield* use(server, wait)
+          assert.strictEqual(result._tag, "Success", `${status}, wait ${wait}`)
+        }
+      }
+    }))
+
+  it.effect("sends no release of what was refused", () =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      server.settings.forbidden.add("insert")
+      assert.strictEqual((yield* use(server, "1 minute"))._tag, "Failure")
+      assert.deepStrictEqual(server.methods(), ["insert"])
+    }))
+
+  it.effect("that waits is not thrown out by credentials that were replaced at that moment", () =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      const holder = yield* open(server)
+      const { handle } = grantOf(yield* holder.tryAcquire("holder", { ttl: 600_000 }))
+      const { service } = yield* open(server)
+      const waiting = yield* withLock("k").pipe(
+        Effect.scoped,
+        Effect.provideService(LockBackend, service),
+        Effect.forkChild({ startImmediately: true })
+      )
+      for (let round = 0; round < 5; round++) {
+        yield* pass("6 seconds")
+        server.failNext("get", answer(401, "authError"))
+      }
+      yield* pass("6 seconds")
+      assert.isUndefined(waiting.pollUnsafe())
+      yield* holder.release("holder", handle)
+      yield* pass("10 seconds")
+      yield* Fiber.join(waiting)
+    }))
+})
+
+describe("a program whose credentials' source hangs", () => {
+  it.effect("keeps its locks with the last ones, and asks for new ones once at a time", () =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      let readings = 0
+      const source = () =>
+        ++readings === 1 ? Promise.resolve({ authorization: "Bearer x" }) : new Promise<never>(() => {})
+      const { service } = yield* open(server, { endpoint: undefined, storage: storage("http://127.0.0.1:1", source) })
+      const keys = Array.from({ length: 30 }, (_, index) => `k${index}`)
+      yield* Effect.gen(function*() {
+        const taking = yield* Effect.forkChild(Effect.forEach(keys, (key) => withLock(key)), { startImmediately: true })
+        yield* pass("1 minute")
+        const leases = yield* Fiber.join(taking)
+        server.methods()
+        yield* pass("3 minutes")
+        assert.isAbove(server.methods().length, 8 * keys.length)
+        yield* Effect.forEach(leases, (lease) => lease.check)
+        // One reading is given up after half a minute.
+        assert.isAtMost(readings, 10)
+        const giving = yield* Effect.forkChild(Effect.forEach(leases, (lease) => lease.release), {
+          startImmediately: true
+        })
+        yield* pass("1 minute")
+        yield* Fiber.join(giving)
+      }).pipe(Effect.scoped, Effect.provideService(LockBackend, service))
+      assert.strictEqual(server.data.objects.size, 0)
+    }))
+})
+
+describe("a server that ignores conditions", () => {
+  it.effect("gives no lock to anybody, and keeps nothing", () =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      server.settings.ignoresConditions = true
+      const { tryAcquire } = yield* open(server, { expiry: undefined })
+      const error = yield* Effect.flip(tryAcquire("a"))
+      assert.strictEqual(told(error), "Misconfigured, none")
+      assert.match(error.message, /ignores ifGenerationMatch/)
+      assert.strictEqual(server.data.objects.size, 0)
+    }))
+
+  it.effect("is told from others by one request in all, and only where it is not known", () =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      const { release, tryAcquire } = verbs((yield* open(server, { expiry: undefined })).service)
+      for (const ownerId of ["a", "b", "c"]) {
+        const { handle } = grantOf(yield* tryAcquire(ownerId))
+        yield* release(ownerId, handle)
+      }
+      assert.lengthOf(server.methods().filter((method) => method === "insert"), 4)
+      const known = yield* open(server)
+      grantOf(yield* known.tryAcquire("d"))
+      assert.deepStrictEqual(server.methods(), ["insert"])
+      assert.isTrue(Option.isSome((yield* known.inspect())[0]!.remaining))
+    }))
+})

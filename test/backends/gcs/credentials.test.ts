@@ -1,0 +1,112 @@
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber } from "effect"
+import { TestClock } from "effect/testing"
+import * as Credentials from "../../../src/backends/gcs/credentials.ts"
+import { fromStorage } from "../../../src/backends/gcs/endpoint.ts"
+import { Unreachable } from "../../../src/LockError.ts"
+
+const bearer = (token: string) => ({ authorization: `Bearer ${token}` })
+
+/** Credentials from a source of which a test says what it does next. */
+const make = (source: Credentials.Credentials["source"], anew?: Credentials.Credentials["source"]) =>
+  Effect.map(Effect.scope, (scope) => Credentials.make(source, scope, anew))
+
+const now = { startImmediately: true } as const
+
+describe("credentials", () => {
+  it.effect("may be a record, and are lower case", () =>
+    Effect.gen(function*() {
+      const { credentials } = yield* fromStorage({
+        apiEndpoint: "https://storage.googleapis.com",
+        authClient: { getRequestHeaders: () => Promise.resolve({ Authorization: "Bearer x", "X-None": undefined }) }
+      })
+      assert.deepStrictEqual(yield* Credentials.current(credentials, 100), bearer("x"))
+    }))
+
+  it.effect("are read once for all who want them at once, and anew for who comes later", () =>
+    Effect.gen(function*() {
+      let readings = 0
+      const credentials = yield* make(Effect.suspend(() => {
+        readings++
+        return Effect.as(Effect.sleep(50), bearer(String(readings)))
+      }))
+      const all = yield* Effect.forkChild(
+        Effect.all(Array.from({ length: 100 }, () => Credentials.current(credentials, 1000)), {
+          concurrency: "unbounded"
+        }),
+        now
+      )
+      yield* TestClock.adjust(50)
+      assert.deepStrictEqual(new Set((yield* Fiber.join(all)).map(({ authorization }) => authorization)).size, 1)
+      assert.strictEqual(readings, 1)
+      const later = yield* Effect.forkChild(Credentials.current(credentials, 1000), now)
+      yield* TestClock.adjust(50)
+      assert.deepStrictEqual(yield* Fiber.join(later), bearer("2"))
+    }))
+
+  it.effect("are the last ones while the source hangs or fails, and the source is asked again", () =>
+    Effect.gen(function*() {
+      const answers: Array<Effect.Effect<Credentials.Authorization, Unreachable>> = [
+        Effect.succeed(bearer("1")),
+        Effect.never,
+        Effect.fail(new Unreachable({ detail: "no" })),
+        Effect.succeed(bearer("2"))
+      ]
+      const credentials = yield* make(Effect.suspend(() => answers.shift() ?? Effect.never))
+      const after = (millis: number) =>
+        Effect.gen(function*() {
+          const asking = yield* Effect.forkChild(Credentials.current(credentials, 100), now)
+          yield* TestClock.adjust(millis)
+          return yield* Fiber.join(asking)
+        })
+      assert.deepStrictEqual(yield* after(0), bearer("1"))
+      assert.deepStrictEqual(yield* after(100), bearer("1"))
+      // One reading hangs, not one for each request.
+      assert.deepStrictEqual(yield* after(100), bearer("1"))
+      assert.lengthOf(answers, 2)
+      yield* TestClock.adjust(Credentials.readTimeout)
+      assert.deepStrictEqual(yield* after(0), bearer("1"))
+      assert.deepStrictEqual(yield* after(0), bearer("2"))
+    }))
+
+  it.effect("that nobody has had yet are waited for; who gives up does not stop the reading", () =>
+    Effect.gen(function*() {
+      const credentials = yield* make(Effect.as(Effect.sleep(500), bearer("1")))
+      const first = yield* Effect.forkChild(Credentials.current(credentials, 1000), now)
+      const second = yield* Effect.forkChild(Effect.flip(Credentials.current(credentials, 300)), now)
+      const third = yield* Effect.forkChild(Credentials.current(credentials, 1000), now)
+      yield* TestClock.adjust(200)
+      yield* Fiber.interrupt(first)
+      yield* TestClock.adjust(100)
+      assert.deepInclude(yield* Fiber.join(second), { _tag: "TimedOut", outcome: "none" })
+      yield* TestClock.adjust(200)
+      assert.deepStrictEqual(yield* Fiber.join(third), bearer("1"))
+    }))
+
+  it.effect("that were refused are read anew: once for all, and not again at once", () =>
+    Effect.gen(function*() {
+      let issued = 1
+      const kept = Effect.sync(() => bearer(String(issued)))
+      const renewed = Effect.sync(() => bearer(String(++issued)))
+      const credentials = yield* make(kept, Effect.andThen(Effect.sleep(50), renewed))
+      const first = yield* Credentials.current(credentials, 100)
+      const all = yield* Effect.forkChild(
+        Effect.all(Array.from({ length: 9 }, () => Credentials.successorOf(credentials, first)), {
+          concurrency: "unbounded"
+        }),
+        now
+      )
+      yield* TestClock.adjust(50)
+      assert.deepStrictEqual(
+        [...new Set((yield* Fiber.join(all)).map(({ authorization }) => authorization))],
+        ["Bearer 2"]
+      )
+      // Who was refused late takes what is there, and what is new and refused too is not renewed for each request.
+      assert.deepStrictEqual(yield* Credentials.successorOf(credentials, first), bearer("2"))
+      assert.deepStrictEqual(yield* Credentials.successorOf(credentials, bearer("2")), bearer("2"))
+      yield* TestClock.adjust(Credentials.minRefreshInterval)
+      const later = yield* Effect.forkChild(Credentials.successorOf(credentials, bearer("2")), now)
+      yield* TestClock.adjust(50)
+      assert.deepStrictEqual(yield* Fiber.join(later), bearer("3"))
+    }))
+})

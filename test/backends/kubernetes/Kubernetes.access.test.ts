@@ -1,0 +1,107 @@
+/** The Role of the documentation, and what else decides who may lock where, on a real API server. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Stream } from "effect"
+import type { LockBackend } from "effect-lock"
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import * as https from "node:https"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { placeOf } from "../../../src/backends/kubernetes/leaseNames.ts"
+import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
+import { startKubeApiserver } from "../../support/servers/KubeApiserver.ts"
+import { lasting } from "../../support/servers/lasting.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { breakLock, grant, inspect, refused, release, renew } from "./kubernetesLocks.ts"
+
+const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/kubernetes.md"), "utf8")
+// The objects as they stand in the documentation.
+const [, role = "", binding = ""] = /^```yaml\n(.*?kind: Role\n.*?)---\n(.*?)^```$/ms.exec(page) ?? []
+
+const server = lasting(startKubeApiserver)
+
+/** As an administrator. */
+const send = (method: string, place: string, body = "") =>
+  Effect.flatMap(server, ({ ca, token, url }) =>
+    Effect.callback<string>((resume) => {
+      const headers = { authorization: `Bearer ${token}`, "content-type": "application/yaml" }
+      const request = https.request(`${url}${place}`, { method, ca, headers }, (response) => {
+        let said = ""
+        response.on("data", (chunk) => said += String(chunk))
+        response.on("end", () => resume(response.statusCode! < 300 ? Effect.succeed(said) : Effect.die(said)))
+      })
+      request.end(body)
+    }))
+
+/** A process in a pod of that namespace, whose service account has such a Role. */
+const pod = (namespace: string, role: string) =>
+  Effect.gen(function*() {
+    const { ca, url } = yield* server
+    const own = (text: string) => text.replaceAll("production", namespace)
+    yield* send("POST", "/api/v1/namespaces", `{metadata: {name: ${namespace}}}`)
+    const accounts = `/api/v1/namespaces/${namespace}/serviceaccounts`
+    yield* send("POST", accounts, "{metadata: {name: billing}}")
+    const rbac = `/apis/rbac.authorization.k8s.io/v1/namespaces/${namespace}`
+    yield* send("POST", `${rbac}/roles`, own(role))
+    yield* send("POST", `${rbac}/rolebindings`, own(binding))
+    const { status } = JSON.parse(yield* send("POST", `${accounts}/billing/token`, "{spec: {}}"))
+    const directory = yield* Effect.acquireRelease(
+      Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-pod-"))),
+      (directory) => Effect.sync(() => rmSync(directory, { recursive: true, force: true }))
+    )
+    for (const [name, text] of Object.entries({ "ca.crt": ca, token: status.token, namespace })) {
+      writeFileSync(path.join(directory, name), text)
+    }
+    return Effect.map(Kubernetes.makeInCluster({ directory, endpoint: url }), (backend) => ({ backend }))
+  })
+
+interface Process {
+  readonly backend: LockBackend["Service"]
+}
+
+const patience = { budget: Duration.seconds(20) }
+
+/** All but `list`, which can't be limited to names either. */
+const everything = ([one, two]: readonly [Process, Process]) =>
+  Effect.gen(function*() {
+    const { handle } = yield* grant(one, "a", patience)
+    assert.strictEqual(yield* renew(one, "a", handle), "Renewed")
+    yield* refused(two, "b", patience)
+    assert.deepStrictEqual((yield* inspect(two)).map(({ ownerId }) => ownerId), ["a"])
+    const turn = two.backend.awaitTurn!({ key: "k", ownerId: "b" })
+    yield* Effect.all([turn, release(one, "a", handle)], { concurrency: "unbounded" })
+    yield* grant(two, "b", patience)
+    assert.strictEqual(yield* breakLock(one, "b", true), "Broken")
+  })
+
+describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the documented Role", () => {
+  it.live("suffices for everything", () =>
+    Effect.gen(function*() {
+      const make = yield* pod("production", role)
+      const [one, two] = [yield* make, yield* make] as const
+      yield* everything([one, two])
+      yield* grant(one, "c", patience)
+      assert.lengthOf(yield* Stream.runCollect(two.backend.list!("")), 1)
+    }))
+
+  it.live("may name its locks, but not for create", () =>
+    Effect.gen(function*() {
+      assert.match(page, /`resourceNames`.*name each lock's `\.seen` too, and needs a rule without names for `create`/)
+      const { name } = yield* placeOf("", "k")
+      const named = role.replace(/^ +verbs:/m, `    resourceNames: [${name}, ${name}.seen]\n$&`)
+      const { reason } = yield* Effect.flip(grant(yield* yield* pod("named", named), "a", patience))
+      assert.strictEqual(reason._tag, "Unauthorized")
+      assert.match(reason.detail, /not allowed to create/)
+      const rule = role.slice(role.indexOf("  - apiGroups")).replace(/verbs: .*/, "verbs: [create]")
+      const make = yield* pod("created", `${named}${rule}`)
+      yield* everything([yield* make, yield* make])
+    }))
+
+  it.live("is not to blame where the namespace is being deleted", () =>
+    Effect.gen(function*() {
+      const one = yield* yield* pod("leaving", role)
+      yield* send("DELETE", "/api/v1/namespaces/leaving")
+      const { reason } = yield* Effect.flip(grant(one, "a", patience))
+      assert.strictEqual(reason._tag, "Misconfigured")
+      assert.match(reason.detail, /"leaving" is being deleted/)
+    }))
+})

@@ -1,0 +1,171 @@
+/** Credentials that something replaces while a program runs: what is sent after a refusal. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Redacted, Schedule } from "effect"
+import { createPrivateKey } from "node:crypto"
+import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
+import type { IncomingMessage, RequestListener } from "node:http"
+import { createServer } from "node:https"
+import type { AddressInfo } from "node:net"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import type { TLSSocket } from "node:tls"
+import * as Api from "../../../src/backends/kubernetes/api.ts"
+import * as Token from "../../../src/backends/kubernetes/bearerToken.ts"
+import { type Connection, inCluster, kubeconfig } from "../../../src/backends/kubernetes/connection.ts"
+import { type Certificate, certificate } from "../../support/servers/certificate.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+
+const second = Duration.seconds(1)
+
+/** A folder, and a function that writes a file in it and says where it is. */
+const folder = Effect.map(
+  Effect.acquireRelease(
+    Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-credentials-"))),
+    (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+  ),
+  (folder) => (name: string, text: string | Buffer) => {
+    const file = path.join(folder, name)
+    mkdirSync(path.dirname(file), { recursive: true })
+    writeFileSync(file, text)
+    return file
+  }
+)
+
+// JSON is YAML.
+const config = (user: object, server = "https://127.0.0.1:1", cluster: object = {}) =>
+  JSON.stringify({
+    "current-context": "c",
+    clusters: [{ name: "c", cluster: { server, ...cluster } }],
+    users: [{ name: "u", user }],
+    contexts: [{ name: "c", context: { cluster: "c", user: "u" } }]
+  })
+
+const credential = (token: string) =>
+  JSON.stringify({ apiVersion: "client.authentication.k8s.io/v1", kind: "ExecCredential", status: { token } })
+
+describe("after a token was refused", () => {
+  /** The first token, and what follows once it was refused. */
+  const successor = (path: string, replace: () => void) =>
+    Effect.gen(function*() {
+      const { token } = yield* kubeconfig({ path })
+      const first = yield* Token.current(token, second)
+      replace()
+      return [first, (yield* Token.successorOf(token, first, second))?.value]
+    })
+
+  it.live("a file with one is read again; it comes before one in the kubeconfig", () =>
+    Effect.gen(function*() {
+      const write = yield* folder
+      write("token", "first\n")
+      const file = write("config", config({ tokenFile: "token", token: "another" }))
+      assert.deepStrictEqual(yield* successor(file, () => write("token", "second\n")), ["first", "second"])
+    }))
+
+  it.live("a program that names no end is asked again", () =>
+    Effect.gen(function*() {
+      const write = yield* folder
+      const answer = write("answer", credential("first"))
+      const command = write("program", `#!/bin/sh\ncat '${answer}'\n`)
+      chmodSync(command, 0o755)
+      const file = write(
+        "config",
+        config({ exec: { apiVersion: "client.authentication.k8s.io/v1", command, interactiveMode: "Never" } })
+      )
+      const replace = () => write("answer", credential("second"))
+      assert.deepStrictEqual(yield* successor(file, replace), ["first", "second"])
+    }))
+
+  it.live("the kubeconfig is read again, unless it leads elsewhere now", () =>
+    Effect.gen(function*() {
+      const write = yield* folder
+      const file = write("config", config({ token: "first" }))
+      const becomes = (text: string) => successor(file, () => write("config", text))
+      assert.deepStrictEqual(yield* becomes(config({ token: "second" })), ["first", "second"])
+      for (const text of [config({ token: "third" }, "https://127.0.0.1:2"), config({ token: "third", as: "x" }), ""]) {
+        assert.deepStrictEqual(yield* becomes(text), ["second", "second"], text)
+        write("config", config({ token: "second" }))
+      }
+    }))
+})
+
+describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () => {
+  const serving = (own: Certificate, listener: RequestListener) =>
+    Effect.map(
+      Effect.acquireRelease(
+        Effect.callback<ReturnType<typeof createServer>>((resume) => {
+          const server = createServer({ ...own, requestCert: true, rejectUnauthorized: false }, listener)
+          server.listen(0, "127.0.0.1", () => resume(Effect.succeed(server)))
+        }),
+        (server) =>
+          Effect.sync(() => {
+            server.close()
+            server.closeAllConnections()
+          })
+      ),
+      (server) => `https://127.0.0.1:${(server.address() as AddressInfo).port}`
+    )
+
+  const missing = JSON.stringify({ kind: "Status", reason: "NotFound" })
+  const get = (connection: Connection) => Api.get(connection, "lease", second)
+
+  it.live("is shown after a refusal, over a new connection", () =>
+    Effect.gen(function*() {
+      const [own, first, next] = yield* Effect.all([certificate, certificate, certificate])
+      let accepted = first
+      const url = yield* serving(own, (request: IncomingMessage, response) => {
+        const shown = (request.socket as TLSSocket).getPeerX509Certificate()?.toString()
+        response.statusCode = shown === accepted.cert.toString() ? 404 : 401
+        response.end(missing)
+      })
+      const write = yield* folder
+      const put = ({ cert, key }: Certificate) => ({
+        "client-certificate": write("cert", cert),
+        "client-key": write("key", key)
+      })
+      const authority = { "certificate-authority": write("ca", own.cert) }
+      const connection = yield* kubeconfig({ path: write("config", config(put(first), url, authority)) })
+      yield* get(connection)
+      put(next)
+      accepted = next
+      yield* get(connection)
+      yield* get(connection)
+    }))
+
+  it.live("by one that can't be used is Misconfigured at the next start", () =>
+    Effect.gen(function*() {
+      const [{ cert, key }, other] = yield* Effect.all([certificate, certificate])
+      const write = yield* folder
+      const locked = createPrivateKey(key).export({
+        type: "pkcs8",
+        format: "pem",
+        cipher: "aes-256-cbc",
+        passphrase: "a"
+      })
+      for (const files of [[cert, locked], [key, cert], [cert, other.key]] as const) {
+        const user = { "client-certificate": write("cert", files[0]), "client-key": write("key", files[1]) }
+        const { _tag, detail } = yield* Effect.flip(kubeconfig({ path: write("config", config(user)) }))
+        assert.match(
+          `${_tag}: ${detail}`,
+          /^Misconfigured: the client-certificate or client-key of user "u" .*ERR_OSSL/
+        )
+      }
+    }))
+
+  it.live("of the cluster's authority is known in a pod after the first refusal", () =>
+    Effect.gen(function*() {
+      const [own, former] = yield* Effect.all([certificate, certificate])
+      const endpoint = yield* serving(own, (_, response) => void response.writeHead(404).end(missing))
+      const write = yield* folder
+      write("token", "t")
+      write("ca.crt", former.cert)
+      const directory = path.dirname(write("namespace", "n"))
+      const connection = yield* inCluster({ endpoint, directory })
+      assert.strictEqual((yield* Effect.flip(get(connection)))._tag, "Unreachable")
+      write("ca.crt", own.cert)
+      // Long before the minute is over after which it would be read in any case.
+      yield* Effect.retry(get(connection), { schedule: Schedule.spaced("10 millis") }).pipe(
+        Effect.timeout("20 seconds")
+      )
+      assert.strictEqual(Redacted.value((yield* connection.token.read)!), "t")
+    }))
+})

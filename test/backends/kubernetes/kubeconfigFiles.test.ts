@@ -1,0 +1,281 @@
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Redacted, type Scope } from "effect"
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { inCluster, kubeconfig } from "../../../src/backends/kubernetes/connection.ts"
+
+const folder = Effect.acquireRelease(
+  Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-kubeconfig-"))),
+  (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+)
+
+/** For as long as the test runs. */
+const environment = (name: string, value: string): Effect.Effect<void, never, Scope.Scope> =>
+  Effect.asVoid(Effect.acquireRelease(
+    Effect.sync(() => {
+      const before = process.env[name]
+      process.env[name] = value
+      return before
+    }),
+    (before) =>
+      Effect.sync(() => {
+        if (before === undefined) delete process.env[name]
+        else process.env[name] = before
+      })
+  ))
+
+interface Content {
+  readonly current?: string
+  readonly clusters?: Readonly<Record<string, string>>
+  readonly users?: Readonly<Record<string, string>>
+  readonly contexts?: Readonly<Record<string, readonly [cluster: string, user: string, namespace: string]>>
+}
+
+// JSON is YAML.
+const file = ({ clusters = {}, contexts = {}, current, users = {} }: Content) =>
+  JSON.stringify({
+    apiVersion: "v1",
+    kind: "Config",
+    "current-context": current,
+    clusters: Object.entries(clusters).map(([name, server]) => ({ name, cluster: { server } })),
+    users: Object.entries(users).map(([name, token]) => ({ name, user: { token } })),
+    contexts: Object.entries(contexts).map(([name, [cluster, user, namespace]]) => ({
+      name,
+      context: { cluster, user, namespace }
+    }))
+  })
+
+const seen = (options: Parameters<typeof kubeconfig>[0] = {}) =>
+  Effect.gen(function*() {
+    const { endpoint, kubernetesNamespace, token } = yield* kubeconfig(options)
+    const value = yield* token.read
+    return [endpoint, kubernetesNamespace, value === undefined ? undefined : Redacted.value(value)]
+  })
+
+/** Writes the files and names them in `KUBECONFIG`, in this order. */
+const named = (files: Readonly<Record<string, string | undefined>>) =>
+  Effect.gen(function*() {
+    const directory = yield* folder
+    const paths = Object.entries(files).map(([name, text]) => {
+      const place = path.join(directory, name)
+      if (text !== undefined) writeFileSync(place, text)
+      return place
+    })
+    yield* environment("KUBECONFIG", ["", ...paths].join(path.delimiter))
+    return paths
+  })
+
+const production = file({
+  current: "work",
+  clusters: { main: "https://production" },
+  users: { me: "production-token" },
+  contexts: { work: ["main", "me", "production"] }
+})
+
+describe("several files in KUBECONFIG", () => {
+  it.live("the first that sets a value counts, whatever a later one says by the same name", () =>
+    Effect.gen(function*() {
+      yield* named({
+        a: production,
+        b: file({
+          current: "other",
+          clusters: { main: "https://laptop", spare: "https://spare" },
+          users: { me: "laptop-token" },
+          contexts: {
+            work: ["spare", "me", "laptop"],
+            other: ["main", "me", "laptop"],
+            spare: ["spare", "me", "laptop"]
+          }
+        })
+      })
+      assert.deepStrictEqual(yield* seen(), ["https://production", "production", "production-token"])
+      assert.deepStrictEqual(yield* seen({ context: "other" }), ["https://production", "laptop", "production-token"])
+      assert.deepStrictEqual(yield* seen({ context: "spare" }), ["https://spare", "laptop", "production-token"])
+    }))
+
+  it.live("the context may be chosen in one and described in another; what is missing or empty is passed over", () =>
+    Effect.gen(function*() {
+      yield* named({
+        missing: undefined,
+        empty: "\n",
+        unset: file({ current: "" }),
+        chosen: file({ current: "work" }),
+        described: production,
+        last: file({ current: "none" })
+      })
+      assert.deepStrictEqual(yield* seen(), ["https://production", "production", "production-token"])
+    }))
+
+  it.live("one that can't be read is no missing one, and none at all is said", () =>
+    Effect.gen(function*() {
+      yield* named({ broken: "token: [canary", whole: production })
+      const { detail } = yield* Effect.flip(kubeconfig({}))
+      assert.match(detail, /broken can't be read/)
+      assert.notInclude(detail, "canary")
+      yield* named({ missing: undefined })
+      assert.match((yield* Effect.flip(kubeconfig({}))).detail, /KUBECONFIG is missing or empty.*missing/)
+    }))
+})
+
+describe("a file as tools and people leave it, and kubectl takes it", () => {
+  const yaml = (more: string) => `apiVersion: v1
+kind: Config
+current-context: none
+current-context: work
+clusters:
+- {name: unfinished, cluster: {}}
+- {name: main, cluster: {server: "https://production/"}}
+users:
+- {name: me, user: {token: production-token}}
+contexts:
+- {name: work, context: {cluster: main, user: me, namespace: production}}
+- {name: open, context: {cluster: main}}
+${more}`
+  const whole = yaml("")
+  const utf16 = Buffer.from(`\ufeff${whole}`, "utf16le")
+  const forms: ReadonlyArray<readonly [what: string, text: string | Buffer]> = [
+    ["a key that is there twice, and a cluster without a server that nothing leads to", whole],
+    ["a last ---", yaml("---\n")],
+    ["another document after it, and comments before it", `# by a tool\n---\n${yaml("---\nkind: [")}`],
+    ["Windows' ends of lines, and a byte order mark", `\ufeff${whole.replaceAll("\n", "\r\n")}`],
+    ["UTF-16, as PowerShell writes it", utf16],
+    ["UTF-16, the other way round", Buffer.from(utf16).swap16()]
+  ]
+  for (const [what, text] of forms) {
+    it.live(what, () =>
+      Effect.gen(function*() {
+        const file = path.join(yield* folder, "config")
+        writeFileSync(file, text)
+        assert.deepStrictEqual(yield* seen({ path: file }), ["https://production", "production", "production-token"])
+        assert.deepStrictEqual(yield* seen({ path: file, context: "open" }), [
+          "https://production",
+          "default",
+          undefined
+        ])
+      }))
+  }
+
+  it.live("a program beside the file makes the token, and is told what kubectl tells it", () =>
+    Effect.gen(function*() {
+      const directory = yield* folder
+      const write = (name: string, text: string, mode?: number) =>
+        writeFileSync(path.join(directory, name), text, { mode })
+      const apiVersion = "client.authentication.k8s.io/v1"
+      const info = path.join(directory, "info")
+      const answer = JSON.stringify({ apiVersion, kind: "ExecCredential", status: { token: "made" } })
+      write("program", `#!/bin/sh\nprintf %s "$KUBERNETES_EXEC_INFO$OWN" > '${info}'\necho '${answer}'\n`, 0o755)
+      write("ca", "authority")
+      const cluster = {
+        server: "https://production",
+        "certificate-authority": "ca",
+        extensions: [{ name: "client.authentication.k8s.io/exec", extension: { audience: "a" } }]
+      }
+      const exec = { apiVersion, command: "./program", provideClusterInfo: true, env: [{ name: "OWN", value: " " }] }
+      const content = {
+        clusters: [{ name: "c", cluster }],
+        users: [{ name: "u", user: { exec } }],
+        contexts: [{ name: "c", context: { cluster: "c", user: "u" } }]
+      }
+      write("config", JSON.stringify(content))
+      const options = { path: path.join(directory, "config"), context: "c" }
+      assert.deepStrictEqual(yield* seen(options), ["https://production", "default", "made"])
+      assert.deepStrictEqual(JSON.parse(readFileSync(info, "utf8")), {
+        kind: "ExecCredential",
+        apiVersion,
+        spec: {
+          cluster: {
+            server: cluster.server,
+            "certificate-authority-data": Buffer.from("authority").toString("base64"),
+            config: { audience: "a" }
+          },
+          interactive: false
+        }
+      })
+    }))
+})
+
+describe("what is in the way is named", () => {
+  const complaint = (text: string, options: Parameters<typeof kubeconfig>[0] = {}) =>
+    Effect.gen(function*() {
+      const file = path.join(yield* folder, "config")
+      writeFileSync(file, text)
+      const { detail } = yield* Effect.flip(kubeconfig({ path: file, ...options }))
+      assert.notInclude(detail, "canary")
+      return detail
+    })
+  const using = (user: object, context: object = { cluster: "c", user: "u" }) =>
+    JSON.stringify({
+      clusters: [{ name: "c", cluster: { server: "https://c" } }, { name: "lone", cluster: {} }],
+      users: [{ name: "u", user }],
+      contexts: [{ name: "x", context }]
+    })
+
+  it.live("the line that is no YAML, without what is in it", () =>
+    Effect.gen(function*() {
+      assert.match(yield* complaint("a: 1\nusers:\n\t- canary\n"), /line 3 is not YAML: tab characters must not/)
+      assert.match(yield* complaint("a: 1\ntoken: *canary\n"), /line 2 is not YAML$/)
+      assert.match(yield* complaint("canary"), /must be a YAML file of kind Config/)
+    }))
+
+  it.live("the part that is missing", () =>
+    Effect.gen(function*() {
+      const options = { context: "x" }
+      assert.match(yield* complaint(using({})), /no current-context: choose a context; its contexts are "x"/)
+      assert.match(yield* complaint(using({}), { context: "y" }), /no context "y": its contexts are "x"/)
+      assert.match(yield* complaint(using({}, { cluster: "d" }), options), /cluster "d", which is not defined/)
+      assert.match(yield* complaint(using({}, { cluster: "lone" }), options), /cluster "lone", which has no server/)
+      assert.match(yield* complaint(using({}, { cluster: "c", user: "v" }), options), /user "v", which is not defined/)
+      assert.match(
+        yield* complaint(using({ "client-key": "k", tokenFile: "t" }), options),
+        /\/k can't be read \(ENOENT\)/
+      )
+    }))
+
+  it.live("the program that makes credentials, and how to get it", () =>
+    Effect.gen(function*() {
+      const by = (exec: object) => complaint(using({ exec }), { context: "x" })
+      assert.match(
+        yield* by({ command: "no-such-program", args: ["canary"], installHint: "Install it\nfrom there" }),
+        /"no-such-program".*can't be started \(ENOENT\)\. Install it from there/
+      )
+      const args = ["-e", "console.error('canary'); process.exit(1)"]
+      assert.match(yield* by({ command: process.execPath, args }), /failed, or printed no ExecCredential/)
+    }))
+
+  it.live("that there is no kubeconfig at all", () =>
+    Effect.gen(function*() {
+      const home = yield* folder
+      yield* environment("HOME", home)
+      yield* environment("KUBECONFIG", "")
+      assert.include((yield* Effect.flip(kubeconfig({}))).detail, `there is no ${home}/.kube/config`)
+    }))
+})
+
+describe("what was named when the layer was built", () => {
+  it.live("stays, whatever the environment, the files and the working directory become", () =>
+    Effect.gen(function*() {
+      const [first = ""] = yield* named({ a: production })
+      const directory = yield* folder
+      for (const [place, token] of [["here", "mine"], ["there/here", "another"]] as const) {
+        mkdirSync(path.join(directory, place), { recursive: true })
+        writeFileSync(path.join(directory, place, "token"), token)
+      }
+      yield* Effect.acquireRelease(
+        Effect.sync(() => {
+          const before = process.cwd()
+          process.chdir(directory)
+          return before
+        }),
+        (before) => Effect.sync(() => process.chdir(before))
+      )
+      const byFile = yield* kubeconfig({})
+      const inPod = yield* inCluster({ endpoint: "http://pod", kubernetesNamespace: "n", directory: "here" })
+      process.chdir("there")
+      writeFileSync(first, file({ current: "none" }))
+      yield* environment("KUBECONFIG", "/nowhere")
+      assert.strictEqual(Redacted.value((yield* byFile.token.read)!), "production-token")
+      writeFileSync(path.join(directory, "here", "token"), "mine, renewed")
+      assert.strictEqual(Redacted.value((yield* inPod.token.read)!), "mine, renewed")
+    }))
+})

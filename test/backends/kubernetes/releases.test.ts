@@ -1,0 +1,211 @@
+/**
+ * Processes of this release beside those of earlier ones, on one lock: what each writes, and what the others make of it.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect } from "effect"
+import { TestClock } from "effect/testing"
+import { closedBy } from "../../../src/LockBackend.ts"
+import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
+import {
+  breakLock,
+  edit,
+  fakeApi,
+  grant,
+  observations,
+  only,
+  processOn,
+  refused,
+  release,
+  renew,
+  tryAcquire,
+  ttl
+} from "./kubernetesLocks.ts"
+
+type Notes = Record<string, string | undefined>
+const notesOf = (lease: ReturnType<typeof only>): Notes => lease.metadata.annotations
+
+/** As what an earlier release sees a lease: a holder is dead to it when this has not changed for the lease's duration. */
+const seenBy = {
+  "56c3c74": (lease: ReturnType<typeof only>): string => {
+    const { metadata: { annotations, resourceVersion, uid }, spec } = lease
+    return annotations["effect-lock/owner-id"] === spec.holderIdentity
+      ? `${uid} ${annotations["effect-lock/grant"]} ${annotations["effect-lock/renewals"]}`
+      : `${uid} ${resourceVersion}`
+  },
+  "6233748": ({ metadata: { annotations, uid } }: ReturnType<typeof only>): string =>
+    `${uid} ${annotations["effect-lock/grant"]} ${annotations["effect-lock/renewal"] ?? ""}`
+}
+
+/** A holder of the first release, which counts its renewals and leaves alone what it does not know. */
+const first = {
+  take: (api: FakeApi, ownerId: string) =>
+    edit(api, ({ metadata: { annotations }, spec }) => {
+      for (const name of ["fencing-token", "draining"]) delete annotations[`effect-lock/${name}`]
+      Object.assign(annotations, {
+        "effect-lock/owner-id": ownerId,
+        "effect-lock/grant": `grant-of-${ownerId}`,
+        "effect-lock/renewals": "0",
+        "effect-lock/metadata": "{}"
+      })
+      Object.assign(spec, { holderIdentity: ownerId, leaseDurationSeconds: Duration.toSeconds(ttl) })
+    }),
+  renew: (api: FakeApi) =>
+    edit(api, ({ metadata: { annotations } }) => {
+      annotations["effect-lock/renewals"] = String(Number(annotations["effect-lock/renewals"]) + 1)
+    })
+}
+
+/** What 6233748 keeps for the next process when it finds a renewal overdue. */
+const noteAs6233748 = (api: FakeApi, ago: Duration.Duration) =>
+  Effect.clockWith((clock) =>
+    Effect.sync(() => {
+      const { metadata } = only(api)
+      const annotations = {
+        "effect-lock/namespace": metadata.annotations["effect-lock/namespace"],
+        "effect-lock/key": metadata.annotations["effect-lock/key"],
+        "effect-lock/seen": seenBy["6233748"](only(api)),
+        "effect-lock/seen-at": new Date(clock.currentTimeMillisUnsafe() - Duration.toMillis(ago)).toISOString()
+      }
+      const reply = api.handle({
+        method: "POST",
+        path: "/apis/coordination.k8s.io/v1/namespaces/default/leases",
+        query: new URLSearchParams(),
+        headers: {},
+        body: JSON.stringify({ metadata: { name: `${metadata.name}.seen`, annotations }, spec: {} })
+      })
+      assert.strictEqual(reply.status, 201, reply.body)
+    })
+  )
+
+const begin = Effect.gen(function*() {
+  yield* TestClock.setTime(1_800_000_000_000)
+  return yield* fakeApi()
+})
+
+const long = Duration.seconds(60)
+
+describe("a holder of this release", () => {
+  it.effect("lives for each earlier one: whatever it writes is something new where that one looks", () =>
+    Effect.gen(function*() {
+      const api = yield* begin
+      const [one, two] = [yield* processOn(api), yield* processOn(api)]
+      const { handle } = yield* grant(one, "owner")
+      const seen = Object.entries(seenBy).map(([commit, versionOf]) => ({
+        commit,
+        versionOf,
+        versions: new Set([versionOf(only(api))])
+      }))
+      const isAlive = (what: string) => {
+        for (const { commit, versionOf, versions } of seen) {
+          const version = versionOf(only(api))
+          assert.isFalse(versions.has(version), `${commit} does not see ${what}, and takes a live holder's lock`)
+          versions.add(version)
+        }
+      }
+      const isNothing = (what: string) => {
+        for (const { commit, versionOf, versions } of seen) {
+          assert.isTrue(versions.has(versionOf(only(api))), `${commit} takes ${what} for a sign of life`)
+        }
+      }
+      for (const what of ["the first renewal", "the second renewal"]) {
+        assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
+        isAlive(what)
+      }
+      yield* grant(one, "owner")
+      isAlive("a replay of its attempt")
+      yield* release(two, "stranger")
+      isNothing("a note on a dead owner id")
+      assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
+      isAlive("a renewal on top of somebody's note")
+      assert.strictEqual(yield* release(one, "owner", handle, false, Duration.seconds(20)), "Released")
+      assert.strictEqual(only(api).spec.holderIdentity, closedBy("owner"))
+      isAlive("that it was given back to stay closed")
+      assert.strictEqual(yield* breakLock(two, closedBy("owner"), true), "Broken")
+      yield* grant(one, "next")
+      isAlive("the next grant")
+      assert.strictEqual(yield* breakLock(two, "next", false), "Draining")
+      isNothing("that it drains")
+    }))
+
+  it.effect("leaves nothing on a free lock that the next holder, of whichever release, would be known by", () =>
+    Effect.gen(function*() {
+      const api = yield* begin
+      const one = yield* processOn(api)
+      const { handle } = yield* grant(one, "owner")
+      yield* renew(one, "owner", handle)
+      yield* release(one, "owner", handle)
+      assert.deepStrictEqual(Object.keys(notesOf(only(api))).sort(), ["effect-lock/key", "effect-lock/namespace"])
+    }))
+})
+
+describe("a holder of the first release", () => {
+  // It leaves a mark of the one before it on the object, which is all that 6233748 looks at.
+  for (const before of ["a free lock", "a dead holder of a later release"]) {
+    it.effect(`that took ${before} is kept in by its renewals`, () =>
+      Effect.gen(function*() {
+        const api = yield* begin
+        const one = yield* processOn(api)
+        const { handle } = yield* grant(one, "before")
+        if (before === "a free lock") yield* release(one, "before", handle)
+        else yield* renew(one, "before", handle)
+        first.take(api, "old")
+        const watcher = yield* processOn(api)
+        for (let round = 0; round < 8; round++) {
+          yield* refused(watcher, "other")
+          yield* TestClock.adjust("6 seconds")
+          yield* refused(yield* processOn(api), `look-${round}`)
+          first.renew(api)
+        }
+        yield* refused(watcher, "other")
+        yield* TestClock.adjust(ttl)
+        yield* grant(watcher, "other")
+      }))
+  }
+
+  it.effect("is not dead because 6233748, which does not see its renewals, has noted so", () =>
+    Effect.gen(function*() {
+      for (const renewals of [0, 1, 7]) {
+        const api = yield* begin
+        const one = yield* processOn(api)
+        yield* release(one, "before", (yield* grant(one, "before")).handle)
+        first.take(api, "old")
+        for (let count = 0; count < renewals; count++) first.renew(api)
+        yield* noteAs6233748(api, long)
+        yield* refused(yield* processOn(api), "look")
+      }
+    }))
+})
+
+describe("what was seen of a dead holder", () => {
+  it.effect("by a process of 6233748 counts for this release, whichever of the two the holder was of", () =>
+    Effect.gen(function*() {
+      for (const left of [undefined, "a mark of the holder before, which 6233748 leaves there"]) {
+        const api = yield* begin
+        const one = yield* processOn(api)
+        const { handle } = yield* grant(one, "dead")
+        yield* renew(one, "dead", handle)
+        if (left !== undefined) {
+          edit(api, ({ metadata }) => {
+            metadata.annotations["effect-lock/renewals"] = "3f0c"
+          })
+        }
+        yield* TestClock.adjust("5 seconds")
+        yield* noteAs6233748(api, long)
+        yield* grant(yield* processOn(api), "next")
+      }
+    }))
+
+  it.effect("by this release is what 6233748 would have noted", () =>
+    Effect.gen(function*() {
+      const api = yield* begin
+      const one = yield* processOn(api)
+      const { handle } = yield* grant(one, "dead")
+      yield* renew(one, "dead", handle)
+      yield* TestClock.adjust("5 seconds")
+      assert.strictEqual((yield* tryAcquire(yield* processOn(api), "look"))._tag, "Held")
+      assert.deepStrictEqual(
+        observations(api).map((observation) => notesOf(observation)["effect-lock/seen"]),
+        [seenBy["6233748"](only(api))]
+      )
+    }))
+})

@@ -1,0 +1,276 @@
+/**
+ * What fresh processes that look once can expect after a crash: each look below is by a process of its own.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, Fiber } from "effect"
+import { TestClock } from "effect/testing"
+import * as Observations from "../../../src/backends/support/observations.ts"
+import type * as Kubernetes from "../../../src/layers/Kubernetes.ts"
+import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
+import type { FakeClient } from "../../support/servers/kubernetesClient.ts"
+import { sized } from "../../support/size.ts"
+import {
+  edit,
+  fakeApi,
+  grant,
+  observations,
+  processOn,
+  refused,
+  renew,
+  tokenOf,
+  tryAcquire,
+  ttl,
+  until
+} from "./kubernetesLocks.ts"
+
+interface Looking extends Partial<Kubernetes.Options> {
+  readonly ahead?: number
+  readonly fault?: FakeClient["fault"]
+}
+
+const fresh = (api: FakeApi, { ahead = 0, fault = () => undefined, ...options }: Looking = {}) =>
+  Effect.map(processOn(api, options), (process) => Object.assign(process, { ahead, fault }))
+
+let looks = 0
+
+/** Whether a fresh process gets the lock. */
+const look = (api: FakeApi, looking?: Looking) =>
+  Effect.gen(function*() {
+    const reply = yield* tryAcquire(yield* fresh(api, looking), `look-${looks++}`)
+    return reply._tag
+  })
+
+/** A holder that has died; its ttl is 10 s. */
+const crashed = Effect.gen(function*() {
+  yield* TestClock.setTime(1_800_000_000_000)
+  const api = yield* fakeApi()
+  const token = tokenOf(yield* grant(yield* processOn(api), "dead"))
+  yield* TestClock.adjust("5 seconds")
+  return { api, token }
+})
+
+const isSeen = ({ path }: { readonly path: string }) => path.endsWith(".seen")
+
+describe("after a crash, processes that look once", () => {
+  it.effect("get in within one ttl, the skew allowed, a second and a look", () =>
+    Effect.gen(function*() {
+      const { api, token } = yield* crashed
+      assert.strictEqual(yield* look(api), "Held")
+      assert.lengthOf(observations(api), 1)
+      for (let second = 1; second < 21; second++) {
+        yield* TestClock.adjust("1 second")
+        assert.strictEqual(yield* look(api), "Held", `${second} s after the first look`)
+      }
+      yield* TestClock.adjust("1 second")
+      const next = yield* grant(yield* processOn(api), "next")
+      assert.isTrue(tokenOf(next) > token)
+      yield* TestClock.adjust(0)
+      assert.lengthOf(observations(api), 0, "it is removed by whoever takes the lock")
+    }))
+
+  if (sized({ whole: true, sample: false })) {
+    it.effect("get in though they look at more locks that are held than they have room to remember", () =>
+      Effect.gen(function*() {
+        const { api } = yield* crashed
+        assert.strictEqual(yield* look(api), "Held")
+        yield* TestClock.adjust("21 seconds")
+        const holder = yield* processOn(api)
+        const one = yield* processOn(api)
+        for (let index = 0; index <= Observations.capacity; index++) {
+          const key = `held-${index}`
+          yield* grant(holder, key, { key })
+          yield* refused(one, `look-${key}`, { key })
+        }
+        yield* grant(one, "next")
+      }))
+  }
+
+  it.effect("may name the skew", () =>
+    Effect.gen(function*() {
+      const { api } = yield* crashed
+      yield* look(api)
+      yield* TestClock.adjust("12 seconds")
+      assert.strictEqual(yield* look(api, { maxSkew: "2 seconds" }), "Held")
+      assert.strictEqual(yield* look(api, { maxSkew: "1 second" }), "Acquired")
+    }))
+
+  it.effect("write once for each version, beside the lock", () =>
+    Effect.gen(function*() {
+      const { api } = yield* crashed
+      const version = api.leases[0].metadata.resourceVersion
+      for (let index = 0; index < 5; index++) yield* look(api)
+      const writes = api.log.filter((line) => !line.startsWith("get"))
+      assert.lengthOf(writes, 2)
+      assert.match(writes[1] ?? "", /^create/)
+      assert.strictEqual(
+        api.leases.find(({ spec }) => spec.holderIdentity === "dead").metadata.resourceVersion,
+        version
+      )
+    }))
+
+  it.effect("poll as ever without the rights to it, and however it fails", () =>
+    Effect.gen(function*() {
+      for (
+        const fault of [
+          { when: "before", status: 403 },
+          { when: "after", status: 500 },
+          { when: "before", drop: true },
+          { when: "before", delay: "1 hour" }
+        ] as const
+      ) {
+        const { api } = yield* crashed
+        const process = yield* fresh(api, {
+          fault: (request) => isSeen(request) || request.method === "POST" ? fault : undefined
+        })
+        const first = yield* Effect.forkChild(refused(process, "other"), { startImmediately: true })
+        yield* until(() => process.sent.some(isSeen), "a look for an observation")
+        // Of the 3 seconds that the call has.
+        yield* TestClock.adjust("1 second")
+        yield* until(() => first.pollUnsafe() !== undefined, "a refusal, whatever becomes of the observation")
+        yield* Fiber.join(first)
+        yield* TestClock.adjust("9 seconds")
+        yield* grant(process, "other")
+      }
+    }))
+
+  it.effect("leave alone what somebody else put there", () =>
+    Effect.gen(function*() {
+      const { api } = yield* crashed
+      const lock = api.leases[0].metadata.name
+      const foreign = { metadata: { name: `${lock}.seen` }, spec: { holderIdentity: "somebody" } }
+      api.handle({
+        method: "POST",
+        path: "/apis/coordination.k8s.io/v1/namespaces/default/leases",
+        query: new URLSearchParams(),
+        headers: {},
+        body: JSON.stringify(foreign)
+      })
+      const before = observations(api)
+      yield* look(api)
+      yield* TestClock.adjust("1 hour")
+      assert.strictEqual(yield* look(api), "Held")
+      assert.deepStrictEqual(observations(api), before)
+    }))
+})
+
+describe("a holder that is alive", () => {
+  it.effect("costs those who look nothing but that, and is never replaced", () =>
+    Effect.gen(function*() {
+      yield* TestClock.setTime(1_800_000_000_000)
+      const api = yield* fakeApi()
+      const holder = yield* processOn(api)
+      const { handle } = yield* grant(holder, "owner")
+      for (let round = 0; round < 12; round++) {
+        yield* TestClock.adjust("3 seconds")
+        const process = yield* processOn(api)
+        yield* refused(process, `other-${round}`)
+        assert.deepStrictEqual(process.methods(), ["GET"])
+        assert.strictEqual(yield* renew(holder, "owner", handle), "Renewed")
+      }
+    }))
+
+  it.effect("is never replaced by what was seen before a renewal, however late it renews", () =>
+    Effect.gen(function*() {
+      yield* TestClock.setTime(1_800_000_000_000)
+      const api = yield* fakeApi()
+      const holder = yield* processOn(api)
+      const { handle } = yield* grant(holder, "owner")
+      for (let round = 0; round < 8; round++) {
+        for (let second = 0; second < 9; second++) {
+          yield* TestClock.adjust("1 second")
+          assert.strictEqual(yield* look(api, { maxSkew: 0 }), "Held")
+        }
+        assert.strictEqual(yield* renew(holder, "owner", handle), "Renewed")
+        assert.lengthOf(observations(api), 1)
+      }
+    }))
+
+  it.effect("is not taken to be unchanged because others write what it wrote before", () =>
+    Effect.gen(function*() {
+      yield* TestClock.setTime(1_800_000_000_000)
+      const api = yield* fakeApi()
+      const holder = yield* processOn(api)
+      const { handle } = yield* grant(holder, "owner")
+      const watcher = yield* processOn(api)
+      for (let round = 0; round < 8; round++) {
+        edit(api, ({ metadata: { annotations } }) => {
+          for (const name of ["renewal", "renewals"]) {
+            annotations[`effect-lock/${name}`] = ["NaN", "1e999", "-1"][round % 3]
+          }
+        })
+        assert.strictEqual(yield* renew(holder, "owner", handle), "Renewed")
+        yield* refused(watcher, "other")
+        yield* TestClock.adjust("4 seconds")
+      }
+    }))
+
+  it.effect("of other software counts by any change", () =>
+    Effect.gen(function*() {
+      const { api } = yield* crashed
+      edit(api, (lease) => {
+        lease.spec = { holderIdentity: "pod-7", leaseDurationSeconds: 10 }
+      })
+      for (let round = 0; round < 5; round++) {
+        yield* TestClock.adjust("20 seconds")
+        assert.strictEqual(yield* look(api), "Held")
+        edit(api, (lease) => {
+          lease.metadata.annotations["example.com/round"] = String(round)
+        })
+      }
+      assert.strictEqual(yield* look(api), "Held")
+      yield* TestClock.adjust("21 seconds")
+      assert.strictEqual(yield* look(api), "Acquired")
+    }))
+})
+
+describe("API servers' clocks", () => {
+  it.effect("may be apart by the skew allowed, whichever tells the time of a look", () =>
+    Effect.gen(function*() {
+      for (const [first, second] of [[0, 5000], [5000, 0], [-5000, 5000], [5000, -5000]] as const) {
+        const { api } = yield* crashed
+        const seenAt = yield* Clock.currentTimeMillis
+        yield* look(api, { ahead: first })
+        while ((yield* look(api, { ahead: second })) === "Held") {
+          yield* TestClock.adjust("1 second")
+          if ((yield* Clock.currentTimeMillis) - seenAt > 32_000) assert.fail("nobody gets in")
+        }
+        const unchangedFor = (yield* Clock.currentTimeMillis) - seenAt
+        assert.isAtLeast(unchangedFor, Duration.toMillis(ttl), `servers ${first} and ${second} ms ahead`)
+      }
+    }))
+
+  const stepped = Effect.gen(function*() {
+    yield* TestClock.setTime(1_800_000_000_000)
+    const clock = yield* Clock.Clock
+    const step = { by: 0 }
+    const api = yield* fakeApi({ now: () => clock.currentTimeMillisUnsafe() + step.by })
+    const holder = yield* processOn(api)
+    const first = yield* grant(holder, "owner")
+    yield* TestClock.adjust("5 seconds")
+    yield* look(api)
+    return { api, holder, first, step }
+  })
+
+  it.effect("that are set back by an hour cost one ttl more", () =>
+    Effect.gen(function*() {
+      const { api, step } = yield* stepped
+      step.by = -3_600_000
+      yield* TestClock.adjust("21 seconds")
+      assert.strictEqual(yield* look(api), "Held")
+      yield* TestClock.adjust("20 seconds")
+      assert.strictEqual(yield* look(api), "Held")
+      yield* TestClock.adjust("1 second")
+      assert.strictEqual(yield* look(api), "Acquired")
+    }))
+
+  it.effect("that are set forward by the skew allowed do no harm; by an hour, the fence tells the two apart", () =>
+    Effect.gen(function*() {
+      const { api, first, holder, step } = yield* stepped
+      step.by = 10_000
+      assert.strictEqual(yield* look(api), "Held")
+      step.by = 3_600_000
+      const next = yield* grant(yield* processOn(api), "next")
+      assert.isTrue(tokenOf(next) > tokenOf(first))
+      assert.strictEqual(yield* renew(holder, "owner", first.handle), "Lost Taken")
+    }))
+})

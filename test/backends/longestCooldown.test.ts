@@ -1,0 +1,93 @@
+/** The longest cooldown to its end, which no law can wait for: on backends whose time a test can move. */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, FileSystem, Option, type Scope } from "effect"
+import * as File from "effect-lock/layers/File"
+import * as Gcs from "effect-lock/layers/Gcs"
+import * as Kubernetes from "effect-lock/layers/Kubernetes"
+import * as Memory from "effect-lock/layers/Memory"
+import * as Records from "effect-lock/layers/Records"
+import { HttpClient } from "effect/http"
+import { TestClock } from "effect/testing"
+import type { Service } from "../support/everyBackend.ts"
+import { GcsServer } from "../support/servers/GcsServer.ts"
+import { FakeApi } from "../support/servers/kubernetesApi.ts"
+import { makeClient } from "../support/servers/kubernetesClient.ts"
+import { MemoryRecords } from "./records/memoryRecords.ts"
+
+interface Server {
+  readonly open: Effect.Effect<Service, unknown, Scope.Scope>
+  readonly prune?: Effect.Effect<number, unknown>
+}
+
+const endpoint = "http://127.0.0.1:1"
+const expiry = "serverDate"
+const budget = Duration.seconds(5)
+const attempt = { key: "k", ttl: Duration.minutes(1), metadata: {}, willWait: false, budget }
+
+const staysClosed = Effect.fnUntraced(
+  function*({ open, prune }: Server, pass: (time: Duration.Duration) => Effect.Effect<void, unknown>) {
+    const staying = yield* open
+    const grant = yield* staying.tryAcquire({ ...attempt, ownerId: "a" })
+    assert(grant._tag === "Acquired")
+    const closing = { handle: Option.some(grant.handle), unanswered: false, closedFor: Duration.days(29) }
+    assert.strictEqual(yield* staying.release({ ...closing, key: "k", ownerId: "a", budget }), "Released")
+    for (const hours of [25, 25, 26 * 24, 21]) {
+      yield* pass(Duration.hours(hours))
+      assert.strictEqual(yield* prune ?? Effect.succeed(0), 0)
+      for (const service of [staying, yield* open]) {
+        const reply = yield* service.tryAcquire({ ...attempt, ownerId: "b" })
+        assert.strictEqual(reply._tag === "Held" && reply.holders[0]?.ownerId, "closed:a")
+      }
+    }
+    yield* pass(Duration.hours(2))
+    const next = yield* (yield* open).tryAcquire({ ...attempt, ownerId: "c" })
+    assert(next._tag === "Acquired")
+    assert.isTrue(Option.getOrThrow(next.fencingToken) > Option.getOrThrow(grant.fencingToken))
+  }
+)
+
+describe("a lock that is closed for 29 days opens then and not before, whoever asks or prunes", () => {
+  const servers: Record<string, (clock: Clock.Clock) => Server> = {
+    memory: () => {
+      const store = Memory.makeStoreUnsafe()
+      return { open: Memory.make({ store }) }
+    },
+    records: () => {
+      const store = new MemoryRecords().store()
+      return { open: Records.make(store), prune: Records.prune(store, { olderThan: "1 day" }) }
+    },
+    gcs: () => {
+      const { client } = new GcsServer()
+      return {
+        open: Effect.provideService(Gcs.make({ bucket: "locks", endpoint, expiry }), HttpClient.HttpClient, client)
+      }
+    },
+    kubernetes: (clock) => {
+      const { client } = makeClient(new FakeApi({ now: () => clock.currentTimeMillisUnsafe() }))
+      const made = Kubernetes.make({ endpoint, kubernetesNamespace: "default", expiry })
+      return { open: Effect.provideService(made, HttpClient.HttpClient, client) }
+    }
+  }
+  for (const [name, server] of Object.entries(servers)) {
+    it.effect(`on ${name}`, () => Clock.clockWith((clock) => staysClosed(server(clock), TestClock.adjust)))
+  }
+
+  it.live("on files", () =>
+    Effect.gen(function*() {
+      const fs = yield* FileSystem.FileSystem
+      const directory = yield* fs.makeTempDirectoryScoped()
+      const lock = `${directory}/n-/l-k`
+      // The lock's files get older instead. A released record has the time 0.
+      const pass = Effect.fnUntraced(function*(time: Duration.Duration) {
+        for (const name of ["", ...(yield* fs.readDirectory(lock))]) {
+          const found = Option.flatMap(yield* Effect.option(fs.stat(`${lock}/${name}`)), ({ mtime }) => mtime)
+          const then = new Date(Number(Option.getOrElse(found, () => 0)) - Duration.toMillis(time))
+          if (Number(then) > 0) yield* fs.utimes(`${lock}/${name}`, then, then)
+        }
+      })
+      const open = Effect.provide(File.make({ directory }), NodeServices.layer)
+      const prune = Effect.provide(File.prune({ directory, olderThan: "10 minutes" }), NodeServices.layer)
+      yield* staysClosed({ open, prune }, pass)
+    }).pipe(Effect.provide(NodeServices.layer)))
+})

@@ -1,0 +1,146 @@
+/**
+ * This version and the build of ec0fc1f on one store in memory. That release knows neither `stamped` nor the record `clock`.
+ * Each verb comes from a new backend, so only what is stored decides. Only a waiter of this version stays, and writes to
+ * the others' records.
+ */
+import { assert, it } from "@effect/vitest"
+import * as Effects from "effect"
+import * as Records from "effect-lock/layers/Records"
+import { createRequire } from "node:module"
+import { pathToFileURL } from "node:url"
+import { chance } from "../../../src/testing/simulation/World.ts"
+import { sized } from "../../support/size.ts"
+
+const found = createRequire(new URL("../../released/ec0fc1f/package.json", import.meta.url))
+const load = <Module>(name: string): Promise<Module> =>
+  import(/* @vite-ignore */ pathToFileURL(found.resolve(name)).href)
+
+const versions = [
+  { name: "this version", effect: Effects, records: Records },
+  {
+    name: "ec0fc1f",
+    effect: await load<typeof Effects>("effect"),
+    records: await load<typeof Records>("effect-lock/layers/Records")
+  }
+] as const
+
+// On the store's clock, which the test moves. The time that the test itself takes is nothing beside it.
+const ttl = 100_000_000
+
+const playOn =
+  (entries: Map<string, { text: string; version: string; at: number }>, now: () => number) =>
+  ({ effect: { Duration, Effect, Option, Stream }, records }: typeof versions[number]) => {
+    const get = (name: string) => {
+      const entry = entries.get(name)
+      return entry && { name, text: entry.text, version: entry.version, age: now() - entry.at, writtenAt: entry.at }
+    }
+    const store: Records.Store = {
+      ...{ tellsAge: true, clockResolution: 0, isConditional: true },
+      read: (name) => Effect.sync(() => get(name)),
+      write: (name, text, version) =>
+        Effect.sync(() =>
+          entries.get(name)?.version === version
+            ? entries.set(name, { text, version: crypto.randomUUID(), at: now() }).get(name)
+            : undefined
+        ),
+      list: (prefix) =>
+        Stream.fromIterable([...entries.keys()].flatMap((name) => name.startsWith(prefix) ? get(name)! : []))
+    }
+    const base = { key: "k", budget: Duration.minutes(1), ttl: Duration.millis(ttl) }
+    const run = <A, E>(
+      verb: (backend: Effects.Effect.Success<ReturnType<typeof Records.make>>) => Effects.Effect.Effect<A, E>
+    ) => Effect.runPromise(Effect.scoped(Effect.flatMap(records.make(store), verb)))
+    return {
+      store,
+      take: (who: Who) => run((it) => it.tryAcquire({ ...base, ...who, metadata: {}, willWait: false })),
+      renew: (who: Who, handle: string) => run((it) => it.renew({ ...base, ...who, handle })),
+      release: (who: Who, handle?: string) =>
+        run((it) => it.release({ ...base, ...who, handle: Option.fromUndefinedOr(handle), unanswered: !handle })),
+      listed: () => run((it) => Stream.runCollect(it.everywhere!()))
+    }
+  }
+
+/** A backend of this version that stays, on the store's clock. */
+const waiterOn = async (store: Records.Store, now: () => number) => {
+  const { Clock, Duration, Effect, Option, Scope } = Effects
+  const [millis, nanos] = [() => Date.now() + now(), () => BigInt(now()) * 1_000_000n]
+  const clock: Effects.Clock.Clock = {
+    ...{ currentTimeMillisUnsafe: millis, currentTimeMillis: Effect.sync(millis), sleep: () => Effect.never },
+    ...{ currentTimeNanosUnsafe: nanos, currentTimeNanos: Effect.sync(nanos) },
+    ...{ monotonicTimeNanosUnsafe: nanos, monotonicTimeNanos: Effect.sync(nanos) }
+  }
+  const run = Effect.runPromiseWith(Effects.Context.make(Clock.Clock, clock))
+  const backend = await run(Scope.provide(Records.make(store), Scope.makeUnsafe()))
+  const base = { key: "k", budget: Duration.minutes(1), ttl: Duration.millis(ttl) }
+  return {
+    ask: (who: Who) => run(backend.tryAcquire({ ...base, ...who, metadata: {}, willWait: true })),
+    giveUp: (who: Who) => run(backend.release({ ...base, ...who, handle: Option.none(), unanswered: false }))
+  }
+}
+
+interface Who {
+  readonly ownerId: string
+  readonly part: { readonly permits: number; readonly limit: number } | undefined
+}
+
+it("ec0fc1f and this version keep each other's leases for their ttl, and replace each other's dead holders", async () => {
+  let [stampsRenewedByOld, successorsOfOld, clocks] = [0, 0, 0]
+  for (let seed = 0; seed < sized({ whole: 250, sample: 8 }); seed++) {
+    const [next, entries] = [chance(seed, 0), new Map<string, { text: string; version: string; at: number }>()]
+    let now = 0
+    const both = versions.map(playOn(entries, () => now))
+    let holders: Array<{ who: Who; by: typeof both[number]; handle: string; until: number }> = []
+    const waiter = await waiterOn(both[0]!.store, () => now)
+    let waiting: Who | undefined
+    for (let step = 0; step < 60; step++) {
+      now += Math.floor(next() * 3) * 0.15 * ttl
+      holders = holders.filter(({ until }) => until > now)
+      const [by, kind, holder] = [both[Math.floor(next() * 2)]!, next(), holders[Math.floor(next() * holders.length)]]
+      const who: Who = {
+        ownerId: `o${step}`,
+        part: next() < (seed % 2 === 0 ? 0.7 : 0.2) ? { permits: 1, limit: 3 } : undefined
+      }
+      const where = `seed ${seed}, step ${step}`
+      const judge = (asker: Who, by: typeof both[number], reply: Awaited<ReturnType<typeof waiter.ask>>) => {
+        const fits = asker.part === undefined
+          ? holders.length === 0
+          : holders.length < 3 && holders.every((each) => each.who.part !== undefined)
+        if (reply._tag === "Acquired") holders.push({ who: asker, by, handle: reply.handle, until: now + ttl })
+        assert(fits || reply._tag === "Held", `${where}: let in early`)
+      }
+      if (holder !== undefined && kind < 0.3) {
+        if (holder.by === both[1] && entries.get("n-/l-k")!.text.includes("successor")) successorsOfOld++
+        if (holder.by === both[1] && entries.get("n-/l-k")!.text.includes("stamped")) stampsRenewedByOld++
+        const reply = await holder.by.renew(holder.who, holder.handle)
+        assert(reply._tag === "Renewed", where)
+        Object.assign(holder, { handle: reply.handle, until: now + ttl })
+      } else if (holder !== undefined && kind < 0.35) {
+        assert.strictEqual(await holder.by.release(holder.who, holder.handle), "Released", where)
+        holder.until = now
+      } else if (kind < 0.55) {
+        await by.release(who)
+      } else {
+        judge(who, by, await by.take(who))
+      }
+      holders = holders.filter(({ until }) => until > now)
+      // It asks only while the lock is held, as a poller beside a busy process does.
+      if (holders.length > 0 && next() < 0.8) {
+        waiting ??= { ...who, ownerId: `w${step}` }
+        const reply = await waiter.ask(waiting)
+        judge(waiting, both[0]!, reply)
+        if (reply._tag === "Held" && next() < 0.9) continue
+        if (reply._tag === "Held") await waiter.giveUp(waiting)
+        waiting = undefined
+      }
+    }
+    now += ttl
+    for (const { listed } of both) assert.isEmpty(await listed())
+    assert.strictEqual(
+      (await both[seed % 2]!.take({ ownerId: "last", part: undefined }))._tag,
+      "Acquired",
+      `seed ${seed}`
+    )
+    if (entries.has("n-/clock")) clocks++
+  }
+  assert.isAbove(Math.min(stampsRenewedByOld, successorsOfOld, clocks), 0)
+})

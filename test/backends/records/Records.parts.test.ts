@@ -1,0 +1,485 @@
+/**
+ * Parts on versioned records, where the laws can't look: an older release, a busy record, conflicts, and the bound.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Fiber, Option, Scheduler, Stream } from "effect"
+import { LockBackend, Permits } from "effect-lock"
+import * as Records from "effect-lock/layers/Records"
+import { TestClock } from "effect/testing"
+import * as Parts from "../../../src/backends/records/parts.ts"
+import * as State from "../../../src/backends/records/state.ts"
+import { recordsIn } from "../../../src/backends/records/textStore.ts"
+import { reservedFor } from "../../../src/backends/support/freePermits.ts"
+import { type Part, reader } from "../../../src/internal/contract/parts.ts"
+import { knowingNoParts, stranger } from "../../stress/simulation/recordsBefore.ts"
+import { sized } from "../../support/size.ts"
+import { MemoryRecords } from "./memoryRecords.ts"
+
+const ttl = Duration.seconds(10)
+const budget = Duration.seconds(3)
+const oneOfTwo = { permits: 1, limit: 2 }
+
+/** One process that asks for this part, or for all of the lock. A release without a handle gives up an unanswered attempt. */
+const open = (store: Records.Store, part?: Part, key = "k", namespace?: string) =>
+  Effect.map(Records.make(store, { namespace }), (service) => {
+    const base = { key, budget, ttl, part }
+    const ask = (ownerId: string, more?: Partial<Parameters<typeof service.tryAcquire>[0]>) =>
+      service.tryAcquire({ ...base, ownerId, metadata: {}, willWait: false, ...more })
+    return {
+      service,
+      ask,
+      try: (...args: Parameters<typeof ask>) => Effect.map(ask(...args), ({ _tag }) => _tag),
+      take: (...args: Parameters<typeof ask>) =>
+        Effect.map(ask(...args), (reply) => reply._tag === "Acquired" ? reply.handle : assert.fail("it is held")),
+      renew: (ownerId: string, handle: string) =>
+        Effect.map(service.renew({ ...base, ownerId, handle }), ({ _tag }) => _tag),
+      release: (ownerId: string, handle?: string, unanswered = handle === undefined) =>
+        service.release({ ...base, ownerId, handle: Option.fromUndefinedOr(handle), unanswered }),
+      break: (ownerId: string, now: boolean) => service.break!({ key, budget, ownerId, now }),
+      holders: Effect.map(service.inspect(base), (holders) => holders.map(({ ownerId }) => ownerId))
+    }
+  })
+
+/** The answer to a process that starts, tries once and ends. */
+const oneShot = (store: Records.Store, part?: Part) => Effect.flatMap(open(store, part), (it) => it.try("one-shot"))
+
+const name = "n-/l-k"
+const recordIn = (memory: MemoryRecords) => JSON.parse(memory.entries.get(name)?.text ?? "{}")
+const all = <A, E>(effects: ReadonlyArray<Effect.Effect<A, E>>) => Effect.all(effects, { concurrency: "unbounded" })
+const start = <A, E>(effect: Effect.Effect<A, E>) => Effect.forkChild(effect, { startImmediately: true })
+
+/** Lets started fibers send their requests, and then time pass. */
+const pass = (duration: Duration.Input) =>
+  Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 20), TestClock.adjust(duration))
+
+/** The store with ages that are off by so many milliseconds. */
+const offBy = (memory: MemoryRecords, millis: number): Records.Store =>
+  memory.store({
+    read: (...args) => Effect.map(memory.store().read(...args), (it) => it && { ...it, age: it.age! + millis })
+  })
+
+/** The store, in which another process is faster than each of the next writes. */
+const outrun = (memory: MemoryRecords, times: number, took = 0): Records.Store =>
+  memory.store({
+    write: (...args) =>
+      Effect.gen(function*() {
+        if (took > 0) yield* TestClock.adjust(took)
+        const { at, text } = memory.entries.get(name)!
+        if (times-- > 0) memory.set(name, text, at)
+        return yield* memory.store().write(...args)
+      })
+  })
+
+describe("requests for parts", () => {
+  it.effect("are one for each verb while no other process uses the lock, and two if one does", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const [a, b] = [yield* open(memory.store(), oneOfTwo), yield* open(memory.store(), oneOfTwo)]
+      const first = yield* a.take("a1")
+      yield* Effect.all([a.renew("a1", first), a.release("a1", first)])
+      const second = yield* a.take("a2")
+      assert.deepStrictEqual(memory.operations(), ["read", "write", "write", "write", "write"])
+      const third = yield* b.take("b1")
+      yield* a.renew("a2", second)
+      assert.deepStrictEqual(memory.operations(), ["read", "write", "write", "read", "write"])
+      yield* Effect.all([b.renew("b1", third), a.renew("a2", second), b.try("b2")])
+      assert.deepStrictEqual(memory.operations(), ["read", "write", "read", "write", "read"])
+    }))
+
+  it.effect("are shared by the callers of one process", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const a = yield* open(memory.store(), { permits: 1, limit: 20 })
+      const ids = Array.from({ length: 30 }, (_, index) => `a${index}`)
+      const replies = yield* all(ids.map((id) => a.ask(id)))
+      const handles = replies.flatMap((reply) => reply._tag === "Acquired" ? reply.handle : [])
+      assert.strictEqual(new Set(handles).size, 20)
+      const released = yield* all(handles.map((handle, index) => a.release(ids[index]!, handle)))
+      assert.deepStrictEqual([new Set(released), recordIn(memory).state], [new Set(["Released"]), "free"])
+      assert.isAtMost(memory.operations().length, 4)
+    }))
+
+  it.effect("give no part on a store that ignores conditions", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const write = (name: string, text: string) => Effect.sync(() => memory.set(name, text))
+      const a = yield* open(memory.store({ write, isConditional: undefined }), reader)
+      for (const { reason } of yield* all(["a1", "a2"].map((id) => Effect.flip(a.try(id))))) {
+        assert.strictEqual(reason._tag, "Misconfigured")
+      }
+    }))
+
+  it.effect("that arrive after their caller has given up are refused", () =>
+    Effect.gen(function*() {
+      for (const before of ["nothing", "shared", "whole and over"]) {
+        const memory = new MemoryRecords()
+        const a = yield* open(memory.store(), reader)
+        if (before !== "nothing") yield* oneShot(memory.store(), before === "shared" ? reader : undefined)
+        if (before === "whole and over") yield* TestClock.adjust(ttl)
+        memory.failNext("write", { _tag: "Late", by: 5000 })
+        const taking = yield* start(Effect.flip(a.try("a")))
+        yield* pass(budget)
+        assert.strictEqual((yield* Fiber.join(taking)).outcome, "unknown")
+        assert.strictEqual(yield* a.release("a"), "NotHeld")
+        yield* pass(5000)
+        assert.notInclude(yield* a.holders, "a", before)
+      }
+    }))
+})
+
+describe("verbs that share a write", () => {
+  it.effect("do not wait for a request that hangs for longer than their own may", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const a = yield* open(memory.store(), reader)
+      const handle = yield* a.take("a1")
+      memory.failNext("write", { _tag: "Late", by: 3_600_000 })
+      yield* start(a.try("a2", { budget: Duration.hours(1) }))
+      const renewing = yield* start(a.renew("a1", handle))
+      yield* pass(budget)
+      assert.strictEqual(yield* Fiber.join(renewing), "Renewed")
+    }))
+
+  it.effect("are not answered by a read that was sent before their call", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const slow = memory.store({
+        read: (...args) => Effect.tap(memory.store().read(...args), () => Effect.sleep(100))
+      })
+      const [a, b] = [yield* open(slow, reader), yield* open(memory.store())]
+      const handle = yield* b.take("b")
+      const early = yield* start(a.try("a1"))
+      yield* pass(50)
+      yield* b.release("b", handle)
+      const late = yield* start(a.try("a2"))
+      yield* Effect.andThen(pass(100), pass(100))
+      assert.deepStrictEqual([yield* Fiber.join(early), yield* Fiber.join(late)], ["Held", "Acquired"])
+    }))
+
+  it.effect("are not refused while an unanswered write may still give them a part", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const a = yield* open(memory.store(), oneOfTwo)
+      const handle = yield* (yield* open(memory.store(), oneOfTwo)).take("a1", { part: { permits: 2, limit: 2 } })
+      memory.failNext("write", { _tag: "Late", by: 5000 })
+      const [releasing, taking] = [yield* start(a.release("a1", handle)), yield* start(Effect.flip(a.try("a2")))]
+      yield* pass(100)
+      yield* Fiber.interrupt(releasing)
+      assert.strictEqual((yield* Fiber.join(taking)).outcome, "unknown")
+      yield* pass(5000)
+      assert.deepStrictEqual(yield* a.holders, ["a2"])
+    }))
+
+  it.effect("leave no part and nobody waiting, wherever one of them is interrupted", () =>
+    Effect.gen(function*() {
+      yield* TestClock.adjust(0)
+      let hadPart = false
+      for (const operations of sized({ whole: [3, 4, 5, 6, 8, 12], sample: [24] })) {
+        for (let yields = 0; yields < 720 / operations; yields++) {
+          const memory = new MemoryRecords()
+          const { service } = yield* open(memory.store())
+          const run = (body: Effect.Effect<void>) =>
+            Permits.make("k", 2).withPermitsIfAvailable(1)(body).pipe(
+              Effect.provideService(LockBackend, service),
+              Effect.provideService(Scheduler.MaxOpsBeforeYield, operations),
+              start
+            )
+          const [first, second] = [yield* run(Effect.never), yield* run(Effect.void)]
+          for (let step = 0; step < yields; step++) yield* Effect.yieldNow
+          hadPart ||= recordIn(memory).state === "held"
+          yield* Fiber.interrupt(first)
+          const left = [(yield* Fiber.join(second))._tag, recordIn(memory).state]
+          assert.deepStrictEqual(left, ["Some", "free"], `${operations} operations, ${yields} yields`)
+        }
+      }
+      assert.isTrue(hadPart)
+    }))
+})
+
+describe("where other processes write first,", () => {
+  const shared = Effect.gen(function*() {
+    const memory = new MemoryRecords()
+    return { memory, handle: yield* (yield* open(memory.store(), reader)).take("a") }
+  })
+
+  it.effect("a waiter that runs out of rounds or of time is refused, and tells of no outage", () =>
+    Effect.gen(function*() {
+      const { memory } = yield* shared
+      for (const took of [0, 700]) {
+        const b = yield* open(outrun(memory, Infinity, took), reader)
+        assert.strictEqual(yield* b.try("b", { willWait: true }), "Held")
+      }
+    }))
+
+  it.effect("so is a caller for a permit that tries once", () =>
+    Effect.gen(function*() {
+      const { memory } = yield* shared
+      assert.strictEqual(yield* oneShot(outrun(memory, Infinity), { permits: 1, limit: 5 }), "Held")
+    }))
+
+  it.effect("a reader that tries once goes on for longer, and is never refused because of readers", () =>
+    Effect.gen(function*() {
+      const { memory } = yield* shared
+      for (const took of [0, 700]) {
+        const { reason } = yield* Effect.flip(oneShot(outrun(memory, Infinity, took), reader))
+        assert.strictEqual(reason._tag, "Throttled")
+      }
+      assert.strictEqual(yield* oneShot(outrun(memory, 20), reader), "Acquired")
+    }))
+
+  it.effect("an attempt that may have taken a part is not refused", () =>
+    Effect.gen(function*() {
+      const { memory } = yield* shared
+      const again = yield* open(outrun(memory, Infinity), reader)
+      const { outcome, reason } = yield* Effect.flip(again.try("a"))
+      assert.deepStrictEqual([reason._tag, outcome], ["Throttled", "unknown"])
+    }))
+
+  it.effect("a renewal and a release go on for longer, and then fail instead of losing the part", () =>
+    Effect.gen(function*() {
+      const { handle, memory } = yield* shared
+      assert.strictEqual(yield* (yield* open(outrun(memory, 20), reader)).renew("a", handle), "Renewed")
+      const never = yield* open(outrun(memory, Infinity), reader)
+      assert.isTrue((yield* Effect.flip(never.renew("a", handle))).isRetryable)
+      assert.strictEqual(yield* (yield* open(outrun(memory, 20), reader)).release("a", handle), "Released")
+    }))
+
+  it.effect("a store that refuses every write is not taken for them", () =>
+    Effect.gen(function*() {
+      const { memory } = yield* shared
+      const { reason } = yield* Effect.flip(oneShot(memory.store({ write: () => Effect.undefined }), reader))
+      assert.strictEqual(reason._tag, "Throttled")
+    }))
+})
+
+describe("on a record that is written all the time,", () => {
+  const stores: Readonly<Record<string, (memory: MemoryRecords) => Records.Store>> = {
+    "exact ages": (memory) => memory.store(),
+    "ages that are two seconds too low": (memory) => offBy(memory, -2000),
+    "no ages": (memory) => memory.store({ tellsAge: false })
+  }
+  for (const [what, storeOf] of Object.entries(stores)) {
+    it.effect(`a dead part ends after its ttl, though no process lives that long (${what})`, () =>
+      Effect.gen(function*() {
+        const store = storeOf(new MemoryRecords())
+        yield* oneShot(store, oneOfTwo)
+        for (let second = 0; second < 10; second++) {
+          const short = yield* open(store, oneOfTwo)
+          const handle = yield* short.take(`b${second}`)
+          yield* TestClock.adjust(999)
+          assert.strictEqual(yield* short.try("third"), "Held")
+          yield* TestClock.adjust(1)
+          yield* short.release(`b${second}`, handle)
+        }
+        assert.strictEqual(yield* oneShot(store), "Acquired")
+      }))
+  }
+
+  it.effect("a part is known to be silent only from the answer to a read that was slow to arrive", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const [a, b] = [yield* open(memory.store(), reader), yield* open(memory.store())]
+      memory.failNext("read", { _tag: "Meanwhile", effect: Effect.all([pass(800), a.take("a"), pass(100)]) })
+      assert.strictEqual(yield* b.try("b"), "Held")
+      yield* TestClock.adjust(9899)
+      assert.strictEqual(yield* b.try("b"), "Held")
+    }))
+
+  it.effect("ages that are each a little too high do not add up", () =>
+    Effect.gen(function*() {
+      const store = offBy(new MemoryRecords(), 5)
+      yield* (yield* open(store, reader)).take("a", { ttl: Duration.millis(100) })
+      for (let write = 0; write < 25; write++) yield* (yield* open(store, reader)).release(`b${write}`)
+      assert.strictEqual(yield* oneShot(store), "Held")
+    }))
+})
+
+describe("the release before parts", () => {
+  const shared = Effect.gen(function*() {
+    const memory = new MemoryRecords()
+    const [a, old] = [yield* open(memory.store(), oneOfTwo), yield* open(knowingNoParts(memory.store()))]
+    return { memory, a, old, handle: yield* a.take("a") }
+  })
+
+  it.effect("finds the lock held until the longest part ends, and keeps parts out while it holds", () =>
+    Effect.gen(function*() {
+      const { a, old } = yield* shared
+      yield* TestClock.adjust(1000)
+      yield* a.take("short", { ttl: Duration.seconds(1) })
+      yield* TestClock.adjust(8999)
+      assert.strictEqual(yield* old.try("old"), "Held")
+      yield* TestClock.adjust(1)
+      yield* old.take("old")
+      assert.deepStrictEqual([yield* a.try("a2"), yield* a.holders], ["Held", ["old"]])
+    }))
+
+  it.effect("makes a part neither older nor younger when it notes dead owner ids", () =>
+    Effect.gen(function*() {
+      const { a, memory, old } = yield* shared
+      yield* a.take("long", { ttl: Duration.hours(1) })
+      for (const id of ["x", "y", "z"]) yield* Effect.andThen(TestClock.adjust(3000), old.release(id))
+      yield* TestClock.adjust(999)
+      assert.strictEqual(yield* oneShot(memory.store(), oneOfTwo), "Held")
+      yield* TestClock.adjust(1)
+      assert.strictEqual(yield* oneShot(memory.store(), oneOfTwo), "Acquired")
+    }))
+
+  it.effect("drains every part, and they stay so", () =>
+    Effect.gen(function*() {
+      const { a, handle, old } = yield* shared
+      assert.strictEqual(yield* old.break(stranger, false), "Draining")
+      yield* a.release("a2", yield* a.take("a2"))
+      assert.deepStrictEqual([yield* a.renew("a", handle), yield* old.try("old")], ["Lost", "Held"])
+    }))
+
+  for (const then of ["nothing", "takes the lock", "takes and releases the lock"]) {
+    it.effect(`leaves parts behind that never count again, when it breaks a sharing and then ${then}`, () =>
+      Effect.gen(function*() {
+        const { a, handle, memory, old } = yield* shared
+        assert.strictEqual(yield* old.break(stranger, true), "Broken")
+        const own = then === "nothing" ? undefined : yield* old.take("old")
+        if (then === "takes and releases the lock") yield* old.release("old", own)
+        assert.lengthOf(recordIn(memory).parts, 1)
+        assert.strictEqual(yield* a.renew("a", handle), "Lost")
+        assert.strictEqual(yield* a.release("a", handle), "NotHeld")
+        assert.deepStrictEqual(yield* a.holders, then === "takes the lock" ? ["old"] : [])
+        if (then === "takes the lock") yield* old.release("old", own)
+        yield* a.take("a2")
+        assert.deepStrictEqual([yield* a.renew("a", handle), yield* a.holders], ["Lost", ["a2"]])
+      }))
+  }
+})
+
+describe("room for a waiting writer", () => {
+  const waiting = (store: Records.Store) =>
+    Effect.gen(function*() {
+      const [a, writer] = [yield* open(store, reader), yield* open(store)]
+      const handle = yield* a.take("a", { ttl: Duration.hours(1) })
+      const wait = writer.try("writer", { willWait: true })
+      yield* wait
+      return { wait, leave: a.release("a", handle) }
+    })
+
+  it.effect("is kept without a gap while it tries every two seconds and a slow request, and after the last reader has left", () =>
+    Effect.gen(function*() {
+      const store = new MemoryRecords().store()
+      const { leave, wait } = yield* waiting(store)
+      for (const pause of [1999, 2999, 2001, 2999]) {
+        yield* TestClock.adjust(pause)
+        assert.strictEqual(yield* oneShot(store, reader), "Held")
+        yield* wait
+      }
+      yield* leave
+      assert.deepStrictEqual([yield* oneShot(store, reader), yield* wait], ["Held", "Acquired"])
+    }))
+
+  for (const [tellsAge, millis] of [[true, reservedFor], [false, 60_001]] as const) {
+    it.effect(`ends after it has died, also for readers that try once (tellsAge: ${tellsAge})`, () =>
+      Effect.gen(function*() {
+        const store = new MemoryRecords().store({ tellsAge })
+        yield* (yield* waiting(store)).leave
+        yield* TestClock.adjust(millis - 1)
+        assert.strictEqual(yield* oneShot(store, reader), "Held")
+        yield* TestClock.adjust(1)
+        assert.strictEqual(yield* oneShot(store, reader), "Acquired")
+      }))
+  }
+})
+
+describe("one record", () => {
+  it.effect("takes 100 holders and stays below 64,000 bytes, whatever their metadata", () =>
+    Effect.gen(function*() {
+      const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
+      yield* TestClock.adjust("20000 days")
+      const [key, id] = ["\"".repeat(512), (index: number) => String(index).padStart(32, "0")]
+      const a = yield* open(memory.store(), { permits: 1000, limit: 1_000_000 }, key, key)
+      yield* all(Array.from({ length: 32 }, (_, index) => a.release(id(1000 + index))))
+      const more = (index: number) => ({ metadata: { a: "€".repeat(index < 4 ? 1362 : 80) }, ttl: Duration.days(10) })
+      const part = (index: number) => ({ permits: 1000, limit: 999_999 - index })
+      const [first] = yield* all(
+        Array.from(
+          { length: Parts.maxHolders },
+          (_, index) => a.take(id(index), { ...more(index), part: part(index) })
+        )
+      )
+      yield* TestClock.adjust("9 days")
+      // Another's write adds a time to every part.
+      yield* (yield* open(memory.store(), reader, key, key)).release(id(2000))
+      const refusal = yield* a.ask(id(100), { willWait: true })
+      assert(refusal._tag === "Held")
+      assert.include(refusal.holders[0]!.metadata["full"], "at most 100 holders")
+      assert.isBelow(Buffer.byteLength([...memory.entries.values()][0]!.text), 64_000)
+      const holders = yield* a.service.inspect({ key, budget })
+      assert.deepStrictEqual(
+        [holders[0]!.metadata, Object.keys(holders[99]!.metadata)],
+        [more(0).metadata, ["omitted"]]
+      )
+      yield* a.release(id(0), first)
+      yield* a.take(id(100))
+    }))
+
+  it.effect("is listed with the sums of its living parts, and not at all if it only keeps room", () =>
+    Effect.gen(function*() {
+      const store = new MemoryRecords().store()
+      const [a, b] = [yield* open(store, { permits: 2, limit: 5 }), yield* open(store)]
+      const listed = Stream.runCollect(Stream.flatMap(b.service.list!(""), ({ holders }) => Stream.fromArray(holders)))
+      const handle = yield* a.take("long")
+      yield* a.take("short", { ttl: Duration.seconds(1) })
+      yield* TestClock.adjust(1000)
+      const told = (yield* listed).map(({ fencingToken, metadata, ownerId }) => [ownerId, metadata, fencingToken])
+      assert.deepStrictEqual(told, [["%shared", { permits: "2 of 5" }, Option.none()]])
+      yield* Effect.andThen(b.try("writer", { willWait: true }), a.release("long", handle))
+      assert.deepStrictEqual([yield* listed, yield* b.holders], [[], []])
+    }))
+
+  it.effect("keeps the fields of a later release, also those of a part", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const a = yield* open(memory.store(), reader)
+      const handle = yield* a.take("a")
+      const record = recordIn(memory)
+      memory.set(name, JSON.stringify({ ...record, later: 1, parts: [{ ...record.parts[0], later: 2 }] }))
+      yield* Effect.all([a.renew("a", handle), a.take("b"), a.break("a", false)])
+      assert.deepStrictEqual([recordIn(memory).later, recordIn(memory).parts.at(-1).later], [1, 2])
+    }))
+
+  it.effect("with damaged parts is a typed error for every verb, and stays as it is", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const [a, b] = [yield* open(memory.store(), reader), yield* open(memory.store())]
+      const handle = yield* a.take("a")
+      const { version } = memory.set(name, JSON.stringify({ ...recordIn(memory), parts: [{ ownerId: "a" }] }))
+      const verbs = [a.renew("a", handle), a.try("a2"), b.try("b"), a.release("a"), a.break("a", true), a.holders]
+      for (const verb of verbs) {
+        assert.strictEqual(
+          (yield* Effect.flip<unknown, Effect.Error<typeof verb>, never>(verb)).reason._tag,
+          "Protocol"
+        )
+      }
+      assert.strictEqual(memory.entries.get(name)!.version, version)
+    }))
+
+  it.effect("wakes no waiting caller when a holder renews", () =>
+    Effect.gen(function*() {
+      const store = new MemoryRecords().store()
+      const part = { permits: 2, limit: 2 }
+      const [a, b] = [yield* open(store, oneOfTwo), yield* open(store, part)]
+      const handle = yield* a.take("a")
+      yield* b.try("b", { willWait: true })
+      const turn = yield* start(b.service.awaitTurn!({ key: "k", ownerId: "b", part }))
+      yield* Effect.andThen(a.renew("a", handle), pass(1))
+      assert.isUndefined(turn.pollUnsafe())
+      yield* Effect.andThen(a.release("a", handle), Fiber.join(turn))
+    }))
+})
+
+it.effect("a backend remembers a bounded number of shared records, and only the marks that they list", () =>
+  Effect.gen(function*() {
+    const locks = yield* State.make(recordsIn(new MemoryRecords().store()), "")
+    const request = { key: "k", ownerId: "a", ttl, budget, metadata: {}, willWait: false }
+    for (let replay = 0; replay < 5; replay++) yield* Parts.tryAcquire(locks, request, reader)
+    const { observations, operations } = State.queueOf(locks, name)
+    assert.deepStrictEqual([observations.known.size, operations.size, locks.observations.known.size], [1, 0, 0])
+    for (let each = 0; each < State.maxRemembered; each++) State.queueOf(locks, `k${each}`)
+    assert.strictEqual(locks.queues.size, State.maxRemembered)
+  }))

@@ -1,0 +1,357 @@
+/**
+ * What the protocol over versioned records costs, and what it does where the laws can't look.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Fiber, Option, Scheduler, Stream } from "effect"
+import { Lock, LockBackend } from "effect-lock"
+import * as Records from "effect-lock/layers/Records"
+import { TestClock } from "effect/testing"
+import { tryAcquire } from "../../../src/backends/records/acquireAndRenew.ts"
+import { release } from "../../../src/backends/records/release.ts"
+import * as State from "../../../src/backends/records/state.ts"
+import { recordsIn } from "../../../src/backends/records/textStore.ts"
+import { sized } from "../../support/size.ts"
+import { type Fault, MemoryRecords } from "./memoryRecords.ts"
+
+const ttl = Duration.seconds(10)
+const budget = Duration.seconds(3)
+
+/** One process, and its verbs on one key. A release without a handle gives up an unanswered attempt. */
+const open = (memory: MemoryRecords, key = "k", changes?: Partial<Records.Store>, namespace?: string) =>
+  Effect.map(Records.make(memory.store(changes), { namespace }), (service) => ({
+    service,
+    take: (ownerId: string) => service.tryAcquire({ key, budget, ownerId, ttl, metadata: {}, willWait: true }),
+    renew: (ownerId: string, handle: string) => service.renew({ key, budget, ownerId, handle, ttl }),
+    release: (ownerId: string, given?: string, closedFor?: Duration.Duration) => {
+      const handle = Option.fromUndefinedOr(given)
+      return service.release({ key, budget, ownerId, handle, unanswered: given === undefined, closedFor })
+    },
+    break: (ownerId: string, now: boolean) => service.break!({ key, budget, ownerId, now })
+  }))
+
+/** The answer to a process that starts, tries once and ends. */
+const oneShot = (memory: MemoryRecords, changes?: Partial<Records.Store>) =>
+  Effect.map(Effect.flatMap(open(memory, "k", changes), ({ take }) => take("one-shot")), ({ _tag }) => _tag)
+
+const recordIn = (memory: MemoryRecords) => JSON.parse(memory.entries.get("n-/l-k")?.text ?? "{}")
+
+type Process = Effect.Success<ReturnType<typeof open>>
+
+const handleOf = (reply: Effect.Success<ReturnType<Process["take"]>>): string => {
+  assert(reply._tag === "Acquired")
+  return reply.handle
+}
+
+describe("requests", () => {
+  it.effect("are one to renew, to release, to be refused, and to take what this process released last", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const [a, b] = [yield* open(memory), yield* open(memory)]
+      const count: Record<string, ReadonlyArray<string>> = {}
+      const counted = <A, E>(what: string, effect: Effect.Effect<A, E>) =>
+        Effect.tap(effect, () => Effect.sync(() => count[what] = memory.operations()))
+      const first = handleOf(yield* counted("never used", a.take("a1")))
+      const renewed = yield* counted("renewed", a.renew("a1", first))
+      assert(renewed._tag === "Renewed")
+      yield* counted("held", b.take("b1"))
+      yield* counted("released", a.release("a1", renewed.handle))
+      const second = handleOf(yield* counted("released by this process", a.take("a2")))
+      yield* a.release("a2", second)
+      memory.operations()
+      const third = handleOf(yield* counted("polled and free", b.take("b1")))
+      yield* b.release("b1", third)
+      memory.operations()
+      // Believes that it is the only one that uses the lock, once.
+      const fourth = handleOf(yield* counted("released by another, the first time", a.take("a3")))
+      yield* a.release("a3", fourth)
+      yield* b.release("b2", handleOf(yield* b.take("b2")))
+      memory.operations()
+      handleOf(yield* counted("released by another", a.take("a4")))
+      yield* TestClock.adjust(ttl)
+      handleOf(yield* counted("its holder died", b.take("b3")))
+      assert.deepStrictEqual(count, {
+        "never used": ["read", "write"],
+        renewed: ["write"],
+        held: ["read"],
+        released: ["write"],
+        "released by this process": ["write"],
+        "polled and free": ["read", "write"],
+        "released by another, the first time": ["write", "read", "write"],
+        "released by another": ["read", "write"],
+        // The three in the middle check the age.
+        "its holder died": ["read", "read", "write", "read", "write"]
+      })
+    }))
+
+  it.effect("whose answers are lost are one more, and nobody notices", () =>
+    Effect.gen(function*() {
+      const lost: ReadonlyArray<Fault> = [{ _tag: "Reset", applied: true }, { _tag: "Twice" }]
+      for (const fault of lost) {
+        const memory = new MemoryRecords()
+        const a = yield* open(memory)
+        const failNext = Effect.sync(() => {
+          memory.operations()
+          memory.failNext("write", fault)
+        })
+        yield* failNext
+        const handle = handleOf(yield* a.take("a"))
+        assert.deepStrictEqual(memory.operations(), ["read", "write", "read"])
+        yield* failNext
+        const renewed = yield* a.renew("a", handle)
+        assert(renewed._tag === "Renewed")
+        assert.deepStrictEqual(memory.operations(), ["write", "read"])
+        yield* failNext
+        assert.strictEqual(yield* a.release("a", renewed.handle), "Released")
+        assert.deepStrictEqual(memory.operations(), ["write", "read"])
+      }
+    }))
+
+  it.effect("are two more in all where the store has to prove its conditions", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const a = yield* open(memory, "k", { isConditional: undefined })
+      for (const [ownerId, requests] of Object.entries({ a: 4, b: 3, c: 2, d: 2 })) {
+        yield* a.release(ownerId, handleOf(yield* a.take(ownerId)))
+        assert.lengthOf(memory.operations(), requests)
+      }
+    }))
+
+  it.effect("are three for a renewal after callers gave up, however many, and the record stays small", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const [a, b] = [yield* open(memory), yield* open(memory)]
+      const handle = handleOf(yield* a.take("a"))
+      for (let caller = 0; caller < 100; caller++) yield* b.release(`b${caller}`)
+      assert.lengthOf(recordIn(memory).dead, 32)
+      memory.operations()
+      assert.strictEqual((yield* a.renew("a", handle))._tag, "Renewed")
+      assert.deepStrictEqual(memory.operations(), ["write", "read", "write"])
+    }))
+
+  it.effect("are none with the handle of another lock", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const handle = handleOf(yield* (yield* open(memory)).take("a"))
+      memory.operations()
+      for (const other of [yield* open(memory, "other"), yield* open(memory, "k", {}, "other")]) {
+        assert.strictEqual((yield* other.renew("a", handle))._tag, "Lost")
+        assert.strictEqual(yield* other.release("a", handle), "NotHeld")
+      }
+      assert.deepStrictEqual(memory.operations(), [])
+    }))
+
+  it.effect("that were not carried out are not sent again within the verb", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const a = yield* open(memory)
+      memory.fault = (operation) => operation === "write" ? { _tag: "Reset", applied: false } : undefined
+      assert.strictEqual((yield* Effect.flip(a.take("a"))).outcome, "unknown")
+      assert.deepStrictEqual(memory.operations(), ["read", "write", "read"])
+    }))
+})
+
+describe("an attempt that arrives when its caller has given up", () => {
+  it.effect("is refused, whatever was there: nothing, a free lock, somebody's whose lease was over", () =>
+    Effect.gen(function*() {
+      for (const before of ["nothing", "free", "over"]) {
+        const memory = new MemoryRecords()
+        const [a, b] = [yield* open(memory), yield* open(memory)]
+        if (before !== "nothing") {
+          const handle = handleOf(yield* b.take("b"))
+          if (before === "free") yield* b.release("b", handle)
+          else yield* TestClock.adjust(ttl)
+        }
+        memory.failNext("write", { _tag: "Late", by: 5000 })
+        const taking = yield* Effect.forkChild(Effect.flip(a.take("a")), { startImmediately: true })
+        yield* Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 20), TestClock.adjust("3 seconds"))
+        assert.strictEqual((yield* Fiber.join(taking)).outcome, "unknown")
+        assert.strictEqual(yield* a.release("a"), "NotHeld")
+        yield* TestClock.adjust("5 seconds")
+        handleOf(yield* b.take("c"))
+      }
+    }))
+})
+
+describe("fields of a later release", () => {
+  it.effect("are kept by every kind of write", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const [a, b] = [yield* open(memory), yield* open(memory)]
+      const handle = handleOf(yield* a.take("a"))
+      const later = [{ ownerId: "x", permits: 2 }]
+      memory.set("n-/l-k", JSON.stringify({ ...recordIn(memory), later }))
+      const writes: Readonly<Record<string, Effect.Effect<unknown, Error>>> = {
+        renewal: a.renew("a", handle),
+        replay: a.take("a"),
+        "giving up": b.release("b1"),
+        restamp: Effect.andThen(Effect.sync(() => memory.ahead = -60_000), b.take("b2")),
+        drain: b.break("a", false),
+        close: a.release("a", handle, ttl),
+        takeover: Effect.andThen(TestClock.adjust(ttl), b.take("b2")),
+        break: a.break("b2", true),
+        grant: a.take("a2"),
+        release: a.release("a2"),
+        "giving up on a free lock": b.release("b3")
+      }
+      for (const [kind, write] of Object.entries(writes)) {
+        const before = recordIn(memory)
+        yield* write
+        assert.notDeepEqual(recordIn(memory), before, kind)
+        assert.deepStrictEqual(recordIn(memory).later, later, kind)
+      }
+    }))
+})
+
+describe("a dead holder, for callers that try once,", () => {
+  const crashed = Effect.gen(function*() {
+    const memory = new MemoryRecords()
+    yield* (yield* open(memory)).take("a")
+    return memory
+  })
+  const isFreeIn = Effect.fnUntraced(
+    function*(millis: number, memory: MemoryRecords, changes?: Partial<Records.Store>) {
+      assert.strictEqual(yield* oneShot(memory, changes), "Held")
+      yield* TestClock.adjust(millis - 1)
+      assert.strictEqual(yield* oneShot(memory, changes), "Held")
+      yield* TestClock.adjust(1)
+      assert.strictEqual(yield* oneShot(memory, changes), "Acquired")
+    }
+  )
+
+  it.effect("is replaced after its ttl, whatever others wrote meanwhile", () =>
+    Effect.gen(function*() {
+      const memory = yield* crashed
+      const b = yield* open(memory)
+      yield* Effect.andThen(TestClock.adjust(3000), b.release("b"))
+      yield* Effect.andThen(TestClock.adjust(3000), b.break("a", false))
+      yield* isFreeIn(4000, memory)
+    }))
+
+  it.effect("is replaced a ttl after the first attempt if the store's clock was set back", () =>
+    Effect.gen(function*() {
+      const memory = yield* crashed
+      memory.ahead = -3_600_000
+      yield* isFreeIn(10_000, memory)
+    }))
+
+  it.effect("is restamped only once if ages are always too low", () =>
+    Effect.gen(function*() {
+      const memory = yield* crashed
+      const read: Records.Store["read"] = (...args) =>
+        Effect.map(memory.store().read(...args), (found) => found && { ...found, age: found.age! - 60_000 })
+      yield* oneShot(memory, { read })
+      yield* TestClock.adjust(5000)
+      yield* isFreeIn(65_000, memory, { read })
+    }))
+
+  it.effect("is not replaced by an age that is unknown", () =>
+    Effect.gen(function*() {
+      const memory = yield* crashed
+      yield* TestClock.adjust("1 hour")
+      assert.strictEqual(yield* oneShot(memory, { tellsAge: false }), "Held")
+      for (const age of [undefined, NaN, Infinity]) {
+        const read = (name: string) => Effect.succeed({ ...memory.entries.get(name)!, age })
+        assert.strictEqual(yield* oneShot(memory, { read }), "Held")
+      }
+    }))
+})
+
+describe("prune", () => {
+  const prune = (memory: MemoryRecords, tellsAge = true) =>
+    Records.prune(memory.store({ tellsAge }), { olderThan: "1 day" })
+
+  for (const tellsAge of [true, false]) {
+    it.effect(`removes only what was unused for that long, and tokens still grow (tellsAge: ${tellsAge})`, () =>
+      Effect.gen(function*() {
+        const memory = new MemoryRecords()
+        yield* TestClock.adjust("30 days")
+        const hold = Effect.fnUntraced(function*(key: string, namespace?: string) {
+          const process = yield* open(memory, key, {}, namespace)
+          const handle = handleOf(yield* process.take("a"))
+          return { release: process.release("a", handle), renew: process.renew("a", handle) }
+        })
+        const [old, elsewhere] = [yield* hold("k"), yield* hold("k", "other")]
+        const [long, live] = [yield* hold("long"), yield* hold("live")]
+        yield* Effect.all([hold("crashed"), old.release, elsewhere.release])
+        const { number } = recordIn(memory)
+        memory.set("n-/l-data", "not a lock")
+        yield* TestClock.adjust("25 hours")
+        yield* Effect.all([long.release, live.renew, (yield* open(memory, "in-flight")).release("a")])
+        const before = [...memory.entries.keys()]
+        const removed = tellsAge ? ["n-/l-k", "n-/l-crashed"] : ["n-/l-k"]
+        assert.strictEqual(yield* prune(memory, tellsAge), removed.length)
+        assert.deepStrictEqual(before.filter((name) => !memory.entries.has(name)), removed)
+        yield* hold("k")
+        assert.isAbove(Number(recordIn(memory).number), Number(number))
+      }))
+  }
+
+  it.effect("leaves a record whose number is ahead of the clock, or that is taken meanwhile", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const a = yield* open(memory)
+      yield* a.release("a", handleOf(yield* a.take("a")))
+      memory.set("n-/l-ahead", JSON.stringify({ ...recordIn(memory), key: "ahead", number: String(1e15) }))
+      yield* TestClock.adjust("2 days")
+      memory.failNext("remove", { _tag: "Meanwhile", effect: a.take("b") })
+      assert.strictEqual(yield* prune(memory), 0)
+      assert.strictEqual(recordIn(memory).ownerId, "b")
+    }))
+})
+
+describe("a backend", () => {
+  it.effect("lists the held locks of all namespaces, also under hashed names", () =>
+    Effect.gen(function*() {
+      const memory = new MemoryRecords()
+      const names = [{ namespace: "a", key: "k" }, { namespace: "N".repeat(100), key: "K".repeat(100) }]
+      for (const { key, namespace } of names) yield* (yield* open(memory, key, {}, namespace)).take("a")
+      const here = yield* open(memory)
+      yield* here.release("a", handleOf(yield* here.take("a")))
+      assert.deepStrictEqual(yield* Stream.runCollect(here.service.everywhere!()), names)
+    }))
+
+  it.effect("remembers a bounded number of keys and waiting callers", () =>
+    Effect.gen(function*() {
+      const locks = yield* State.make(recordsIn(new MemoryRecords().store()), "")
+      for (let each = 0; each < State.maxRemembered + 10; each++) {
+        const request = { key: `k${each}`, ownerId: `a${each}`, ttl, budget, metadata: {}, willWait: true }
+        const handle = Option.some(handleOf(yield* tryAcquire(locks, request)))
+        yield* tryAcquire(locks, { ...request, ownerId: `b${each}` })
+        yield* release(locks, { ...request, handle, unanswered: false })
+      }
+      assert.deepStrictEqual([locks.lastUse.size, locks.refused.size], [State.maxRemembered, State.maxRemembered])
+    }))
+
+  for (const before of ["nothing", "released", "held"]) {
+    it.effect(`leaves no lock and no watch, wherever an acquisition is interrupted (before it: ${before})`, () =>
+      Effect.gen(function*() {
+        yield* TestClock.adjust(0)
+        let [hadLock, hadWatch] = [false, false]
+        for (const operations of sized({ whole: [3, 4, 5, 6, 8, 12], sample: [12] })) {
+          for (let yields = 0; yields < 720 / operations; yields++) {
+            const memory = new MemoryRecords()
+            const a = yield* open(memory, "k", { isConditional: undefined })
+            if (before === "released") yield* a.release("a", handleOf(yield* a.take("a")))
+            if (before === "held") yield* a.take("a")
+            const fiber = yield* Lock.guard(Effect.never, "k").pipe(
+              Effect.provideService(LockBackend, a.service),
+              Effect.provideService(Scheduler.MaxOpsBeforeYield, operations),
+              Effect.forkChild({ startImmediately: true })
+            )
+            for (let step = 0; step < yields; step++) yield* Effect.yieldNow
+            hadLock ||= recordIn(memory).state === "held"
+            hadWatch ||= memory.watchers.size > 0
+            yield* Fiber.interrupt(fiber)
+            for (let step = 0; step < 1000 && memory.watchers.size > 0; step++) yield* Effect.yieldNow
+            const left = [recordIn(memory).ownerId ?? "", memory.watchers.size]
+            assert.deepStrictEqual(
+              left,
+              [before === "held" ? "a" : "", 0],
+              `${operations} operations, ${yields} yields`
+            )
+          }
+        }
+        assert.deepStrictEqual([hadLock, hadWatch], [true, before === "held"])
+      }))
+  }
+})

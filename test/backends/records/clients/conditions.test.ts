@@ -1,0 +1,365 @@
+/** Servers whose conditions are weak: they check one and write later, or give a version to a second text. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Option, Schedule, type Scope, Stream } from "effect"
+import type { LockBackend } from "effect-lock"
+import * as Nats from "effect-lock/layers/Nats"
+import * as S3 from "effect-lock/layers/S3"
+import { BackendLaws } from "effect-lock/testing"
+import { execFileSync } from "node:child_process"
+import { cpSync, renameSync, rmSync } from "node:fs"
+import * as Replicas from "../../../../src/backends/nats/replicas.ts"
+import * as Requests from "../../../../src/backends/records/clients/requests.ts"
+import { run } from "../../../cli/commandLine.ts"
+import { pathOf, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
+import * as Stores from "../../../support/servers/stores.ts"
+import { sized } from "../../../support/size.ts"
+import {
+  answering,
+  backendAt,
+  type Made,
+  natsClient,
+  onNatsCluster,
+  reported,
+  rewriteStreamInfo,
+  tried
+} from "./locks.ts"
+
+const { minio, nats, presentStores, seaweedfs } = Stores
+const { promise } = Effect
+
+const isWhole = sized({ whole: true, sample: false })
+const budget = Duration.minutes(1)
+
+/** The ids of the laws about races that two such backends break, in as many races as `effect-lock verify` runs. */
+const brokenOn = Effect.fnUntraced(function*(made: Made) {
+  const environment = BackendLaws.LawEnvironment.make({ first: yield* made, second: yield* made, budget, races: 200 })
+  const laws = BackendLaws.all.filter(({ id }) => id.startsWith("concurrency/race-"))
+  const findings = yield* Stream.runCollect(BackendLaws.verify(laws)).pipe(
+    Effect.provideService(BackendLaws.LawEnvironment, environment)
+  )
+  return findings.flatMap((found) => found._tag === "Broken" ? `${found.law.id}: ${found.violation.found}` : []).join()
+})
+
+/** The answer once a server has started or a leader is elected. */
+const settled = (made: Made) =>
+  Effect.repeat(tried(made), {
+    schedule: Schedule.spaced(200),
+    while: (said) => /Unreachable|TimedOut|Throttled/.test(said)
+  })
+
+// -----------------------------------------------------------------------------
+// servers that check first and write later
+// -----------------------------------------------------------------------------
+
+describe("SeaweedFS", () => {
+  /** Keeps one object, ignores no condition, and calls itself `state.server`. */
+  const service = Effect.gen(function*() {
+    const state = { server: "", text: "", writes: 0 }
+    const port = yield* answering((response, { headers, method }, body) => {
+      response.setHeader("server", state.server)
+      const fail = (status: number, code: string) =>
+        response.writeHead(status, { "content-type": "application/xml" }).end(`<Error><Code>${code}</Code></Error>`)
+      if (method === "GET") {
+        return state.writes === 0 ? fail(404, "NoSuchKey") : response.setHeader("etag", state.writes).end(state.text)
+      }
+      if ((headers["if-match"] ?? "0") !== `${state.writes}`) return fail(412, "PreconditionFailed")
+      state.text = body
+      return response.setHeader("etag", ++state.writes).end()
+    })
+    return { state, made: backendAt(minio.url(port)) }
+  })
+  const refusal = /Misconfigured: SeaweedFS \d\.\d\d can grant a lock twice: use SeaweedFS 4\.18 or newer/
+
+  it.live("before 4.18 is refused before anything is written, and no other server is", () =>
+    Effect.gen(function*() {
+      const { made, state } = yield* service
+      // For a new key, then for a used one.
+      const pairs = [["30GB 3.97", "30GB 4.18"], ["30GB 4.09", "30GB 4.100"], ["8000GB 4.17", "S3"]]
+      for (const [old, good] of pairs) {
+        const { writes } = Object.assign(state, { server: `SeaweedFS ${old}` })
+        assert.match(yield* tried(made), refusal)
+        assert.strictEqual(state.writes, writes)
+        state.server = `SeaweedFS ${good}`
+        assert.strictEqual(yield* tried(made), "granted")
+      }
+    }))
+
+  it.live("before 4.18 is refused when a grant needs no read", () =>
+    Effect.gen(function*() {
+      const { made, state } = yield* service
+      const same = Effect.succeed(yield* made)
+      assert.strictEqual(yield* tried(same), "granted")
+      state.server = "SeaweedFS 30GB 4.09"
+      assert.match(yield* tried(same), refusal)
+    }))
+
+  // Name an old one: EFFECT_LOCK_WEED=/opt/seaweedfs-4.09/bin/weed
+  const isOld = () =>
+    Number(/ (\d+\.\d+)/.exec(String(execFileSync(pathOf("weed"), ["version"], { stdio: "pipe" })))?.[1]) < 4.18
+  if (isWhole && presentStores.includes(seaweedfs) && isOld()) {
+    it.live("of an old build is refused, and loses races where a proxy hides its name", () =>
+      Effect.gen(function*() {
+        const { port } = yield* seaweedfs.start
+        assert.match(yield* tried(backendAt(seaweedfs.url(port))), refusal)
+        const { S3Client } = yield* promise(() => import("@aws-sdk/client-s3"))
+        const client = new S3Client(Stores.awsOptions(port))
+        yield* Effect.addFinalizer(() => Effect.sync(() => client.destroy()))
+        client.middlewareStack.add((next) => async (args) => {
+          const answer = await next(args)
+          delete Object(answer.response).headers.server
+          return answer
+        }, { step: "deserialize", priority: "low" })
+        assert.match(yield* brokenOn(S3.make({ client, bucket: "my-locks" })), /new-key: \d of 4.*used-key: \d of 4/)
+      }), 900_000)
+  }
+})
+
+if (isWhole && presentStores.includes(minio)) {
+  it.live("effect-lock verify finds MinIO with two server pools", () =>
+    Effect.gen(function*() {
+      const { port } = yield* Stores.minioServer("a{1...4}", "b{1...4}")
+      const { code, said } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: minio.url(port) } })
+      assert.strictEqual(code, 1)
+      assert.match(said, /race-for-a-new-key is broken.*found \d of 4 Acquired/)
+    }), 900_000)
+}
+
+describe("the check of a NATS bucket's replicas", () => {
+  const bucket = (more: object = {}): Replicas.Bucket => ({
+    config: { num_replicas: 3 },
+    cluster: { name: "c", leader: "s0", replicas: [{ name: "s1" }, { name: "s2" }] },
+    ...more
+  })
+  const server = (server_name: string, version: string, cluster = "c") => ({ server_name, version, cluster })
+  const since210 = { ts: "2026-01-01T00:00:00Z" }
+
+  /** A check whose leader accepts so many writes in each round of a trial, and then one. */
+  const checkWith = (...accepted: Array<number | Error>) => {
+    const state = { rounds: 0, left: 0 }
+    const entries: Replicas.Entries = {
+      put: async () => {
+        const next = accepted[state.rounds++] ?? 1
+        if (next instanceof Error) throw next
+        return state.left = next
+      },
+      update: () => state.left-- > 0 ? Promise.resolve() : Promise.reject(new Error("wrong last sequence"))
+    }
+    const real = Replicas.check("locks", entries, Requests.sender(Requests.unreachable))
+    const check = (...args: Parameters<Replicas.Check>) =>
+      Effect.runPromise(Effect.match(real(...args), {
+        onSuccess: () => undefined,
+        onFailure: ({ _tag, detail }) => /, and (.*) can then/.exec(detail)?.[1] ?? _tag
+      }))
+    return { check, state }
+  }
+
+  it("judges a server that has a replica by its version, without a write", async () => {
+    const { check, state } = checkWith()
+    for (const version of ["2.8.4", "2.9.0", "2.9.3", "2.9.10", "2.9.20"]) {
+      assert.strictEqual(await check(server("s0", version), bucket()), `NATS ${version}`)
+      assert.strictEqual(await check(server("s2", version), bucket(since210)), `NATS ${version}`)
+      assert.isUndefined(await check(server("s0", version), bucket({ config: { num_replicas: 1 } })))
+      assert.isUndefined(await check(server("s9", version), bucket(since210)))
+      assert.isUndefined(await check(server("s0", version, "leaf"), bucket(since210)))
+    }
+    for (const version of ["2.9.21", "2.9.25", "2.10.0", "2.11.1-RC.1", "3.0.0", ""]) {
+      assert.isUndefined(await check(server("s0", version), bucket()))
+    }
+    assert.strictEqual(state.rounds, 0)
+  })
+
+  it("gives each other leader before 2.10 one trial", async () => {
+    const { check, state } = checkWith(1, 1, 1, 0, 0, 0, 1, 2)
+    const next = bucket({ cluster: { name: "c", leader: "s2" } })
+    const thrice = (bucket: Replicas.Bucket) => Promise.all([1, 2, 3].map(() => check(server("s1", "2.11.0"), bucket)))
+    assert.deepStrictEqual([await thrice(bucket()), state.rounds], [[undefined, undefined, undefined], 3])
+    assert.deepStrictEqual(await thrice(next), ["its leader", "its leader", "its leader"])
+    assert.deepStrictEqual([await check(undefined, next), state.rounds], ["its leader", 8])
+  })
+
+  it("repeats a trial that had no answer or no result", async () => {
+    const { check } = checkWith(new Error("timeout"), 1, 1, ...Array<number>(8).fill(0), 2)
+    assert.strictEqual(await check(undefined, bucket()), "Unreachable")
+    assert.strictEqual(await check(undefined, bucket()), "Throttled")
+    assert.strictEqual(await check(undefined, bucket()), "its leader")
+  })
+})
+
+describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
+  const refusal = /Misconfigured: the bucket "locks" has several replicas.*use NATS 2\.9\.21 or newer/
+
+  if (isWhole) {
+    it.live("before 2.9.21 is refused through each server and a leaf node, unless the bucket has one replica", () =>
+      Effect.gen(function*() {
+        const { leafPort, servers } = yield* Stores.natsCluster
+        for (const { port } of [...servers, yield* Stores.natsLeaf(leafPort)]) {
+          assert.match(yield* settled(backendAt(nats.url(port))), Stores.isOldNats() ? refusal : /^granted/)
+        }
+        const { port } = servers[0]!
+        yield* Effect.retry(Effect.tryPromise(() => Stores.natsBucket(port, "single")), Schedule.spaced(200))
+        assert.strictEqual(yield* settled(Nats.make({ client: yield* natsClient(port), bucket: "single" })), "granted")
+      }))
+
+    it.live("loses races if it is older than 2.9.21, and only then", () =>
+      Effect.gen(function*() {
+        const { servers } = yield* Stores.natsCluster
+        const made = onNatsCluster(servers)
+        assert.strictEqual(yield* settled(made), "granted")
+        assert.match(yield* brokenOn(made), Stores.isOldNats() ? /used-key: \d of 4 Acquired/ : /^$/)
+      }), 900_000)
+  }
+
+  it.live("is checked again after a reconnect, although the grant needs no read", () =>
+    Effect.gen(function*() {
+      const client = yield* natsClient((yield* nats.start).port)
+      const same = Effect.succeed(yield* Nats.make({ client, bucket: "locks" }))
+      assert.strictEqual(yield* tried(same), "granted")
+      Object.assign(client.info!, { server_id: "other", server_name: "s0", version: "2.9.10", cluster: "c" })
+      rewriteStreamInfo(client, (info) => {
+        info.config.num_replicas = 3
+        info.cluster = { name: "c", leader: "s0" }
+      })
+      assert.match(yield* tried(same), refusal)
+      assert.match(
+        yield* reported(Effect.as(Effect.flatMap(same, (it) => it.inspect({ key: "k", budget })), "")),
+        refusal
+      )
+    }))
+})
+
+// -----------------------------------------------------------------------------
+// revisions that are given out again
+// -----------------------------------------------------------------------------
+
+type Locks = LockBackend["Service"]
+
+const ttl = Duration.minutes(10)
+const part = { permits: 1, limit: 2 }
+const claim = (key: string, ownerId: string) => ({ key, ownerId, ttl, budget, metadata: {}, willWait: false })
+
+const take = (locks: Locks, request: Parameters<Locks["tryAcquire"]>[0]) =>
+  Effect.map(locks.tryAcquire(request), (reply) => {
+    assert(reply._tag === "Acquired")
+    const { handle } = reply
+    return {
+      renew: Effect.map(locks.renew({ ...request, handle }), ({ _tag }) => _tag),
+      release: (closedFor?: Duration.Duration) =>
+        locks.release({ ...request, handle: Option.some(handle), unanswered: false, closedFor })
+    }
+  })
+
+const ask = (locks: Locks, request: Parameters<Locks["tryAcquire"]>[0]) =>
+  Effect.map(Effect.suspend(() => locks.tryAcquire(request)), ({ _tag }) => _tag)
+
+/** What a process does before the loss. It returns what the process does afterwards. */
+type Story = (locks: Locks, key: string) => Effect.Effect<Effect.Effect<string, unknown>, unknown>
+
+const holding =
+  (
+    then: (grant: Effect.Success<ReturnType<typeof take>>, locks: Locks, key: string) => Effect.Effect<string, unknown>,
+    more: object = {}
+  ): Story =>
+  (locks, key) =>
+    Effect.gen(function*() {
+      return then(yield* take(locks, { ...claim(key, `old-${key}`), ...more }), locks, key)
+    })
+
+const stories: Readonly<Record<string, readonly [Story, answer: string]>> = {
+  renewal: [holding(({ renew }) => renew), "Lost"],
+  release: [holding(({ release }) => release()), "NotHeld"],
+  cooldown: [holding(({ release }) => release(ttl)), "NotHeld"],
+  "part-renewal": [holding(({ renew }) => renew, { part }), "Lost"],
+  "part-release": [holding(({ release }) => release(), { part }), "NotHeld"],
+  "part-guess": [holding((_, locks, key) => ask(locks, { ...claim(key, `next-${key}`), part }), { part }), "Held"],
+  guess: [(locks, key) =>
+    Effect.gen(function*() {
+      const first = yield* take(locks, claim(key, `old-${key}`))
+      yield* first.release()
+      return ask(locks, claim(key, `next-${key}`))
+    }), "Held"]
+}
+
+/** Each story's writes are lost, and a new holder's entry gets the same revision. That entry must stay. */
+const forgets = Effect.fnUntraced(function*(made: Made, port: number, lose: Effect.Effect<void, never, Scope.Scope>) {
+  const entries = Effect.gen(function*() {
+    const { Kvm } = yield* promise(() => import("@nats-io/kv"))
+    const client = yield* natsClient(port)
+    const kv = yield* promise(() => new Kvm(client as never).open("locks", { allow_direct: false }))
+    const found = yield* Effect.forEach(Object.keys(stories), (key) => Effect.tryPromise(() => kv.get(`n-/l-${key}`)))
+    return { kv, revisions: found.map((entry) => entry?.revision ?? 0) }
+  }).pipe(Effect.retry(Schedule.spaced(200)))
+  const [old, next] = [yield* made, yield* made]
+  const isUp = (locks: Locks) => Effect.retry(locks.inspect({ key: "up", budget }), Schedule.spaced(200))
+  // A gap before each story leaves room for the writes that a retry or the clock adds.
+  const advance = Effect.fnUntraced(function*(to: number) {
+    const { kv } = yield* entries
+    while ((yield* promise(() => kv.put("filler", ""))) < to) continue
+  })
+  const afterwards: Array<Effect.Effect<string, unknown>> = []
+  yield* isUp(old)
+  for (const [key, [story]] of Object.entries(stories)) {
+    yield* advance(40 + 10 * afterwards.length)
+    afterwards.push(yield* story(old, key))
+  }
+  const { revisions } = yield* entries
+  yield* lose
+  yield* Effect.all([isUp(old), isUp(next)])
+  for (const [index, key] of Object.keys(stories).entries()) {
+    const { renew } = yield* take(next, claim(key, `new-${key}`))
+    yield* advance(revisions[index]! - 1)
+    yield* renew
+  }
+  assert.deepStrictEqual((yield* entries).revisions, revisions, "the revisions are given out again")
+  assert.deepStrictEqual(yield* Effect.all(afterwards), Object.values(stories).map(([, answer]) => answer))
+  assert.deepStrictEqual((yield* entries).revisions, revisions, "nothing is written")
+})
+
+/** Copies the servers' data. The effect that it returns kills them, and starts them from the copies. */
+const copied = Effect.fnUntraced(function*(servers: ReadonlyArray<ServerProcess>) {
+  const whileDown = (end: "stop" | "kill", change: (data: string) => void) =>
+    Effect.gen(function*() {
+      yield* Effect.forEach(servers, (server) => server[end], { concurrency: "unbounded" })
+      for (const { directory } of servers) change(`${directory}/jetstream`)
+      yield* Effect.forEach(servers, ({ start }) => start, { concurrency: "unbounded" })
+    })
+  yield* whileDown("stop", (data) => cpSync(data, `${data}-copy`, { recursive: true }))
+  return whileDown("kill", (data) => {
+    rmSync(data, { recursive: true })
+    renameSync(`${data}-copy`, data)
+  })
+})
+
+describe.skipIf(!presentStores.includes(nats))("a process that NATS has forgotten leaves the new holder alone", () => {
+  it.live("after a start from an older copy", () =>
+    Effect.gen(function*() {
+      const server = yield* nats.start
+      yield* forgets(backendAt(nats.url(server.port)), server.port, yield* copied([server]))
+    }))
+
+  it.live("in a bucket that was created again, on the same connection", () =>
+    Effect.gen(function*() {
+      const { port } = yield* nats.start
+      const client = yield* natsClient(port)
+      const createAgain = promise(async () => {
+        await client.request("$JS.API.STREAM.DELETE.KV_locks", "", { timeout: 60_000 })
+        await Stores.natsBucket(port, "locks")
+      })
+      yield* forgets(backendAt(nats.url(port)), port, createAgain)
+    }))
+
+  if (isWhole) {
+    it.live("in a cluster that starts from older copies, and then loses its leader", () =>
+      Effect.gen(function*() {
+        const { servers } = yield* Stores.natsCluster
+        const restore = yield* copied(servers)
+        // The test's own client needs the first server.
+        const failOver = Effect.gen(function*() {
+          const leader = yield* Stores.natsLeader(servers)
+          yield* leader.kill
+          yield* Effect.repeat(Stores.natsLeader(servers), { while: (next) => next === leader })
+          if (leader === servers[0]) yield* leader.start
+        })
+        yield* forgets(onNatsCluster(servers), servers[0]!.port, Effect.andThen(restore, failOver))
+      }), 900_000)
+  }
+})

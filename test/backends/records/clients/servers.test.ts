@@ -1,0 +1,148 @@
+/**
+ * Each store on its server, one server at a time. `npm run test:servers` installs them all and runs this whole; `npm test` runs
+ * a sample on those that the machine has.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Logger, Scope, Stream } from "effect"
+import { Lock, LockBackend, withLock } from "effect-lock"
+import { BackendLaws } from "effect-lock/testing"
+import * as path from "node:path"
+import { effectLock, run, start, until } from "../../../cli/commandLine.ts"
+import { blocksOf } from "../../../repo/documentation/CodeBlock.ts"
+import { needsStore } from "../../../repo/documentation/pages.ts"
+import { groundOf } from "../../../stress/torture/arenas.ts"
+import { showReplay, showReport } from "../../../stress/torture/report.ts"
+import { shortRun } from "../../../stress/torture/shortRun.ts"
+import { torture } from "../../../stress/torture/torture.ts"
+import { faultProxy } from "../../../support/servers/FaultProxy.ts"
+import { lasting } from "../../../support/servers/lasting.ts"
+import { dynalite, pageOf, presentStores, seaweedfs, secret } from "../../../support/servers/stores.ts"
+import { sized } from "../../../support/size.ts"
+import { backendAt, patient, tried } from "./locks.ts"
+import { particulars } from "./perServer.ts"
+
+const isWhole = sized({ whole: true, sample: false })
+const sample = /^(exclusion|inspect|namespace)\/|renewal\/replay|list-prefix|break\/now|release-wakes/
+const laws = BackendLaws.all.filter(({ id }) => isWhole || sample.test(id))
+
+// SeaweedFS takes long to start, and MinIO tries the same layer.
+for (const store of presentStores.filter((store) => isWhole || store !== seaweedfs)) {
+  describe(`${store.backend} on ${store.name}`, () => {
+    const port = Effect.map(lasting(store.start), ({ port }) => port)
+    const url = Effect.map(port, (port) => store.url(port))
+    const backend = (namespace?: string) => Effect.flatMap(url, (url) => backendAt(url, namespace))
+
+    it.live("keeps the laws", () =>
+      Effect.gen(function*() {
+        const environment = BackendLaws.LawEnvironment.make({
+          ...{ first: yield* backend("laws"), second: yield* backend("laws"), withNamespace: backend },
+          ...{ ttl: Duration.seconds(3), expirySlack: Duration.millis(store.lateBy + 1000) },
+          ...{ budget: Duration.minutes(1), contenders: 12, acquisitions: 60, positions: 40 }
+        })
+        const findings = yield* Stream.runCollect(BackendLaws.verify(laws, { concurrency: 8 })).pipe(
+          Effect.provideService(BackendLaws.LawEnvironment, environment)
+        )
+        const kept = findings.filter(({ _tag }) => _tag === "Kept").length
+        process.stdout.write(`${store.name} keeps ${kept} of ${laws.length} laws\n`)
+        assert.deepStrictEqual(findings.flatMap((found) => found._tag === "Broken" ? found.violation.message : []), [])
+        assert.isAbove(kept, 0.8 * laws.length)
+      }), 900_000)
+
+    // dynalite checks no signature.
+    if (store !== dynalite) {
+      it.live("reports a wrong password without showing it", () =>
+        Effect.gen(function*() {
+          const said = yield* tried(backendAt(store.url(yield* port, `${secret}!`)))
+          assert.match(said, /Unauthorized: .*the credentials are wrong, or lack a right; locks need/)
+        }))
+    }
+
+    it.live("releases on a new connection when its layer closes", () =>
+      Effect.gen(function*() {
+        const [proxy, layer, held] = [yield* faultProxy(yield* port), yield* Scope.make(), yield* Scope.make()]
+        const locks = yield* Scope.provide(backendAt(store.url(proxy.port)), layer)
+        yield* withLock("closing", patient).pipe(Effect.provideService(LockBackend, locks), Scope.provide(held))
+        yield* proxy.reset
+        yield* Scope.close(layer, Exit.void)
+        assert.strictEqual(yield* tried(backend(), "closing"), "granted")
+      }).pipe(Effect.provide(Logger.layer([]))))
+
+    particulars[store.name]?.(port)
+
+    if (isWhole || store === dynalite) {
+      it.live("runs the first program of its page", () =>
+        Effect.gen(function*() {
+          const programs = blocksOf(store.backend, pageOf(store.backend)).filter(needsStore)
+          assert.lengthOf(programs, 1)
+          const { complained, ended, said } = yield* start(
+            [process.execPath, "--conditions=effect-lock-source", "--input-type=module-typescript"],
+            {
+              stdin: programs[0]!.code,
+              env: store.env(yield* port),
+              cwd: path.join(import.meta.dirname, "../../../..")
+            }
+          )
+          assert.strictEqual(yield* ended, 0, said() + complained())
+          assert.include(said(), "closing the books")
+        }))
+    }
+    if (!isWhole) return
+
+    it.live("starts while its server is unreachable, and leaves no connection to one that is silent", () =>
+      Effect.gen(function*() {
+        const proxy = yield* faultProxy(yield* port)
+        yield* proxy.refuse
+        yield* Effect.scoped(Effect.gen(function*() {
+          const locks = Effect.succeed(yield* backendAt(store.url(proxy.port)))
+          assert.match(yield* tried(locks, "outage", 6000), /Unreachable: ECONNREFUSED/)
+          yield* proxy.listen
+          yield* Effect.provideServiceEffect(Lock.guard(Effect.void, "outage", patient), LockBackend, locks)
+          assert.isAbove(proxy.connections(), 0)
+          yield* proxy.blackHole
+        }))
+        yield* until("all connections are closed", () => proxy.connections() === 0)
+      }))
+
+    it.live("lists more locks than fit on a page", () =>
+      Effect.gen(function*() {
+        // Over 1,000 objects of S3, 100 documents, or a megabyte of items.
+        const keys = Array.from({ length: 1010 }, (_, index) => `${index}`)
+        const options = { ttl: "1 hour", operationTimeout: "1 minute", metadata: { a: "a".repeat(900) } } as const
+        yield* Effect.forEach(keys, (key) => withLock(key, options), { concurrency: 8 })
+        const listed = yield* Stream.runCollect((yield* LockBackend).list!(""))
+        assert.sameMembers(listed.map(({ key }) => key), keys)
+      }).pipe(Effect.scoped, Effect.provideServiceEffect(LockBackend, backend("many"))))
+
+    it.live("after a crash, lets in the first command that tries once after the ttl", () =>
+      Effect.gen(function*() {
+        const env = { EFFECT_LOCK_URL: yield* url }
+        const holder = yield* effectLock(["run", "--ttl", "15s", "a", "--", "sh", "-c", "echo here; read line"], {
+          env
+        })
+        yield* until("it runs", () => holder.said() !== "" || holder.complained() !== "")
+        const refused = yield* run(["run", "--try", "a", "--", "true"], { env })
+        assert.strictEqual(refused.code, 75, holder.complained() + refused.complained)
+        assert.include((yield* run(["list"], { env })).said, String(holder.pid))
+        holder.signal("SIGKILL")
+        yield* holder.ended
+        yield* Effect.sleep(15_000 + store.lateBy)
+        const next = yield* run(["run", "--try", "a", "--", "true"], { env })
+        assert.strictEqual(next.code, 0, next.complained)
+      }))
+
+    it.live("passes effect-lock verify", () =>
+      Effect.gen(function*() {
+        const { code, complained, said } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: yield* url } })
+        assert.strictEqual(code, 0, said + complained)
+        assert.notMatch(said, /s3cr3t|sig%3D/)
+      }), 900_000)
+
+    it.live("keeps five processes apart under kills, stops and cut connections", () =>
+      Effect.gen(function*() {
+        const seed = process.env["EFFECT_LOCK_TORTURE_SEED"] ?? new Date().toISOString().slice(0, 10)
+        const report = yield* torture({ ...shortRun, ground: groundOf(store), seed, workers: 5, millis: 60_000 })
+        process.stdout.write(`${showReport(report)}\n`)
+        assert.isTrue(report.violations.length === 0 && report.counts.writes > 0, showReplay(report, 60))
+      }), 900_000)
+  })
+}

@@ -1,0 +1,166 @@
+/** Locks over the `Redis` service of a program, on real servers: what the service does not promise, they do without. */
+import { NodeRedis } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
+import { Lock, LockBackend } from "effect-lock"
+import * as EffectRedis from "effect-lock/layers/EffectRedis"
+import { Redis } from "effect/persistence"
+import { faultProxy } from "../../support/servers/FaultProxy.ts"
+import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
+import { redisPair } from "../../support/servers/RedisPair.ts"
+import { failureOf, inTime, isInstalled, start, until, verbs } from "./redisLocks.ts"
+
+const now = { startImmediately: true } as const
+const some = Option.some
+const short = { budget: Duration.millis(500) }
+
+type ServiceOptions = NonNullable<Parameters<typeof NodeRedis.layer>[0]> & { readonly url: string }
+
+const service = (options: ServiceOptions) => Effect.orDie(Layer.build(NodeRedis.layer(options)))
+
+const open = (options: ServiceOptions) =>
+  Effect.gen(function*() {
+    const context = yield* service(options)
+    return verbs(yield* Effect.orDie(Effect.provideContext(EffectRedis.make(), context)))
+  })
+
+describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () => {
+  it.live("and those of layers/Redis exclude each other, and take turns", () =>
+    Effect.gen(function*() {
+      const { open: direct, server, visitor } = yield* start()
+      const [one, two] = [yield* direct(), yield* open({ url: server.url })]
+      for (const [holder, waiter] of [[one, two], [two, one]] as const) {
+        const { handle } = yield* holder.acquire("a")
+        yield* waiter.queue("b")
+        assert.strictEqual(yield* waiter.holder, "a")
+        yield* holder.release("a", { handle: some(handle) })
+        yield* inTime("the waiter is called", waiter.awaitTurn("b"))
+        yield* waiter.release("b", { handle: some((yield* waiter.acquire("b")).handle) })
+        yield* visitor.call("FLUSHALL")
+      }
+      let counter = 0
+      const increment = Effect.suspend(() => {
+        const read = counter
+        return Effect.delay(Effect.sync(() => void (counter = read + 1)), "1 millis")
+      }).pipe(Lock.guard("counter", { wait: "20 seconds" }), Effect.repeat({ times: 29 }))
+      yield* Effect.forEach(
+        [one, two, one, two],
+        ({ backend }) => Effect.provideService(increment, LockBackend, backend),
+        { concurrency: "unbounded" }
+      )
+      assert.strictEqual(counter, 120)
+    }))
+
+  it.live("are not taken by an attempt that arrives when its connection is long dead", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const balancer = yield* redisBalancer(() => server.port)
+      const locks = yield* open({ url: balancer.url })
+      yield* locks.release("warm", { handle: some((yield* locks.acquire("warm")).handle) })
+      yield* balancer.holdUpOne
+      // Asked once more, over another connection.
+      const { handle } = yield* locks.acquire("a")
+      assert.strictEqual(balancer.heldUp(), 1)
+      yield* locks.release("a", { handle: some(handle) })
+      const before = yield* visitor.scripts
+      yield* balancer.arrive
+      yield* until("it arrives", Effect.map(visitor.scripts, (count) => count > before))
+      assert.isUndefined(yield* locks.holder)
+    }))
+
+  it.live("fail in time while nothing gets through, and nothing that was given up is sent later", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const proxy = yield* faultProxy(server.port)
+      const locks = yield* open({ url: `redis://127.0.0.1:${proxy.port}` })
+      yield* locks.release("warm", { handle: some((yield* locks.acquire("warm")).handle) })
+      yield* proxy.blackHole
+      const lost = yield* inTime("it fails", failureOf(locks.tryAcquire("a", { budget: Duration.millis(1200) })))
+      assert.deepStrictEqual([lost.reason._tag, lost.outcome], ["TimedOut", "unknown"])
+      yield* proxy.refuse
+      const unsent = yield* inTime("it fails", failureOf(locks.tryAcquire("b", short)))
+      assert.deepStrictEqual([unsent.reason._tag, unsent.outcome], ["Unreachable", "none"])
+      yield* proxy.heal
+      yield* proxy.listen
+      yield* until("it answers again", Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false }))
+      yield* locks.acquire("c", { key: "other" })
+      assert.notInclude(yield* visitor.keys, "lock::{k}")
+    }))
+
+  it.live("outlive a connection that was closed", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const locks = yield* open({ url: server.url })
+      const { handle } = yield* locks.acquire("a")
+      yield* visitor.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
+      const { message, outcome } = yield* failureOf(locks.renew("a", handle))
+      assert.match(message, /the connection to Redis was closed/)
+      assert.strictEqual(outcome, "unknown")
+      assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
+    }))
+
+  it.live("leave a master that was demoted for the one that its address leads to", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const [master, replica] = [pair.master(), pair.replica()]
+      const balancer = yield* redisBalancer(() => master.port)
+      const locks = yield* open({ url: balancer.url })
+      yield* locks.acquire("a")
+      // Connections that are open stay with the old master.
+      yield* balancer.route(() => replica.port)
+      yield* pair.switchOver
+      const taken = Effect.match(locks.acquire("b", { key: "b" }), { onSuccess: () => true, onFailure: () => false })
+      yield* until("it asks the new one", taken)
+      assert.strictEqual(yield* locks.holder, "a")
+    }))
+
+  it.live("listen anew where the service has given a subscription up", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const locks = yield* open({ url: server.url, socket: { reconnectStrategy: false } })
+      yield* locks.acquire("a")
+      yield* locks.queue("b")
+      const called = yield* Effect.forkChild(locks.awaitTurn("b"), now)
+      yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
+      yield* inTime("it is called when it is back", Fiber.join(called))
+    }))
+
+  it.live("need one connection of Redis.reserve, and give it back", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const context = yield* service({ url: server.url, maxConnections: 1 })
+      const others = yield* Scope.make()
+      yield* Effect.provideContext(
+        Effect.flatMap(Redis.Redis, ({ reserve }) => Scope.provide(reserve, others)),
+        context
+      )
+      yield* Effect.scoped(Effect.gen(function*() {
+        const locks = verbs(yield* Effect.provideContext(EffectRedis.make(), context))
+        const { outcome, reason } = yield* failureOf(locks.tryAcquire("a", short))
+        assert.deepStrictEqual([reason._tag, outcome], ["Unreachable", "none"])
+        yield* Scope.close(others, Exit.void)
+        yield* locks.acquire("a")
+      }))
+      const reserved = Effect.scoped(Effect.flatMap(Redis.Redis, ({ reserve }) => reserve))
+      yield* inTime("it can be reserved again", Effect.provideContext(reserved, context))
+    }))
+
+  const changes: ReadonlyArray<readonly [what: string, before: ReadonlyArray<string>, said: RegExp]> = [
+    ["is another one by now", ["--requirepass", "one"], /WRONGPASS/],
+    ["is asked for by now", [], /NOAUTH/]
+  ]
+  for (const [what, args, said] of changes) {
+    it.live(`are Unauthorized where the password ${what}`, () =>
+      Effect.gen(function*() {
+        const { server } = yield* start(...args)
+        const password = args[1]
+        const context = yield* service({ url: server.url, ...(password === undefined ? {} : { password }) })
+        const locks = verbs(yield* Effect.provideContext(EffectRedis.make(), context))
+        const change = Effect.flatMap(Redis.Redis, ({ send }) => send("CONFIG", "SET", "requirepass", "two"))
+        yield* Effect.provideContext(change, context)
+        const { message, reason } = yield* failureOf(locks.tryAcquire("a"))
+        assert.strictEqual(reason._tag, "Unauthorized", message)
+        assert.match(message, said)
+      }))
+  }
+})

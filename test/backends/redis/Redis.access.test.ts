@@ -1,0 +1,269 @@
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Option, Stream } from "effect"
+import { readFileSync } from "node:fs"
+import * as path from "node:path"
+import type { Acquired } from "../../../src/LockBackend.ts"
+import { failureOf, inTime, isInstalled, start, until, type Verbs, visitor as visitorOf } from "./redisLocks.ts"
+
+const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/redis.md"), "utf8")
+// The rule as it stands in the documentation.
+const documented = /^ACL SETUSER locks (.*)$/m.exec(page)?.[1] ?? ""
+const rule = documented.split(" ").filter((word) => !word.startsWith(">"))
+
+const ofQueues = ["+zcard", "+zrange", "+pubsub|numsub"]
+
+const prepare = (words: ReadonlyArray<string>) =>
+  Effect.gen(function*() {
+    const { open, server, visitor } = yield* start()
+    yield* visitor.call("ACL", "SETUSER", "locks", "reset", ">secret", ...words)
+    const user = yield* visitorOf(server.port, { username: "locks", password: "secret" })
+    return {
+      visitor,
+      user,
+      open: (namespace = "app", username = "locks") =>
+        open({ url: `redis://${username}:secret@127.0.0.1:${server.port}`, namespace })
+    }
+  })
+
+/** Everything that the backend does. */
+const everything = (one: Verbs, two: Verbs) =>
+  Effect.gen(function*() {
+    const { handle } = yield* one.acquire("a", { willWait: true })
+    yield* one.renew("a", handle)
+    yield* two.queue("b")
+    yield* one.queue("c")
+    assert.strictEqual(yield* one.release("c"), "NotHeld")
+    yield* one.holder
+    assert(one.backend.list !== undefined)
+    assert.lengthOf(yield* Stream.runCollect(one.backend.list("")), 1)
+    yield* one.release("a", { handle: Option.some(handle) })
+    yield* inTime("the waiter is called", two.awaitTurn("b"))
+    const next = yield* two.acquire("b", { willWait: true })
+    assert.strictEqual(yield* one.break("b", false), "Draining")
+    assert.strictEqual(yield* two.release("b", { handle: Option.some(next.handle), unanswered: true }), "Released")
+  })
+
+/** Everything that it does with parts. */
+const allOfParts = (one: Verbs, two: Verbs) =>
+  Effect.gen(function*() {
+    const part = { permits: 1, limit: 2 }
+    const { handle } = yield* one.acquire("p", { part })
+    yield* one.acquire("q", { part })
+    assert.strictEqual((yield* one.renew("p", handle, { part }))._tag, "Renewed")
+    yield* two.queue("r", { part })
+    assert.oneOf(yield* one.holder, ["p", "q"])
+    assert.strictEqual(yield* one.release("p", { part, unanswered: true }), "Released")
+    yield* inTime("the waiter is called", two.awaitTurn("r"))
+    yield* two.acquire("r", { part, willWait: true })
+    assert.strictEqual(yield* one.break("q", false), "Draining")
+    assert.strictEqual(yield* one.break("r", true), "Broken")
+  })
+
+describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () => {
+  it.live("suffices for everything", () =>
+    Effect.gen(function*() {
+      assert.isAbove(rule.length, 10)
+      const { open } = yield* prepare(rule)
+      yield* everything(yield* open(), yield* open())
+      yield* allOfParts(yield* open(), yield* open())
+    }))
+
+  it.live("of an earlier version gives no part, leaves nothing of one, and still breaks locks", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* prepare(rule.filter((word) => !ofQueues.includes(word)))
+      const locks = yield* open()
+      const error = yield* failureOf(locks.tryAcquire("a", { part: { permits: 1, limit: 2 } }))
+      assert.strictEqual(error.reason._tag, "Unauthorized", error.message)
+      assert.deepStrictEqual(yield* visitor.keys, [])
+      yield* locks.acquire("a")
+      assert.strictEqual(yield* locks.break("b", true), "NotHeld")
+    }))
+
+  it.live("without +pubsub|numsub counts every part that it gives, although a script is refused half way", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* prepare(rule.filter((word) => word !== "+pubsub|numsub"))
+      yield* visitor.call("ACL", "SETUSER", "whole", "reset", ">secret", ...rule)
+      const [locks, whole] = [yield* open(), yield* open("app", "whole")]
+      const part = { permits: 1, limit: 2 }
+      yield* whole.acquire("a", { part })
+      yield* whole.acquire("b", { part })
+      yield* whole.queue("c", { part })
+      // It frees the part, and then may not ask who listens.
+      yield* locks.release("a", { part })
+      assert.include(String(yield* visitor.call("GET", "lock:app:{k}")), `"1 of 2"`)
+      yield* whole.acquire("c", { part, willWait: true })
+      yield* locks.queue("d", { part })
+    }))
+
+  // From 6.2 on servers check channels, unless they are told that everybody may use all.
+  it.live("suffices without what the page leaves out for Redis 6.0, where channels are not checked", () =>
+    Effect.gen(function*() {
+      const [, left = ""] = /Redis 6\.0 takes the rule without `(.*?)`/.exec(page) ?? []
+      assert.include(documented, ` ${left} `)
+      const rest = documented.replace(` ${left} `, " ")
+      assert.notMatch(rest, /channels|&/)
+      const { open, server, visitor } = yield* start("--acl-pubsub-default", "allchannels")
+      yield* visitor.call("ACL", "SETUSER", "locks", ...rest.split(" "))
+      const options = { url: `redis://locks:secret@127.0.0.1:${server.port}`, namespace: "app" }
+      yield* everything(yield* open(options), yield* open(options))
+    }))
+
+  it.live("keeps the user to its namespace and to locks", () =>
+    Effect.gen(function*() {
+      const { open, user, visitor } = yield* prepare(rule)
+      const other = yield* open("other")
+      const error = yield* failureOf(other.tryAcquire("a"))
+      assert.strictEqual(error.reason._tag, "Unauthorized", error.message)
+      assert.match(error.reason.detail, /permission.*documentation/)
+      assert.deepStrictEqual(yield* visitor.keys, [])
+      const told = (name: string, ...args: ReadonlyArray<string>) =>
+        Effect.promise(() => user.driver.call(name, ...args).then(String, (error: Error) => error.message))
+      for (
+        const [name, ...args] of [
+          ["GET", "invoices"],
+          ["SET", "lock:other:{k}", "x"],
+          ["SUBSCRIBE", "lock:other:i:x"],
+          ["PUBLISH", "orders", "x"],
+          ["KEYS", "*"],
+          ["FLUSHALL"],
+          ["CONFIG", "GET", "*"],
+          ["SCRIPT", "FLUSH"],
+          ["ACL", "LIST"]
+        ] as const
+      ) assert.match(yield* told(name, ...args), /^NOPERM/, name)
+    }))
+
+  // What only tidies up, or names a connection, is not missed by anybody.
+  const courtesies = ["+unsubscribe", "+client|setname"]
+  const spared = [...courtesies, "+subscribe", "+pubsub|numsub"]
+  const needed = rule.filter((word) => word.startsWith("+") && !spared.includes(word))
+  for (const permission of needed) {
+    it.live(`needs ${permission}: without it, what fails is Unauthorized`, () =>
+      Effect.gen(function*() {
+        const { open } = yield* prepare(rule.filter((word) => word !== permission))
+        const error = yield* failureOf(everything(yield* open(), yield* open()))
+        assert.strictEqual(error.reason._tag, "Unauthorized", error.message)
+      }))
+  }
+
+  // What only queues need; a rule that has the others may lack the last.
+  for (const lacking of [ofQueues, ofQueues.slice(-1)]) {
+    it.live(`without ${lacking.join(" ")} everything works beside users who have it, but by polls, and the grant says why`, () =>
+      Effect.gen(function*() {
+        const { open, visitor } = yield* prepare(rule.filter((word) => !lacking.includes(word)))
+        yield* visitor.call("ACL", "SETUSER", "whole", "reset", ">secret", ...rule)
+        const record = "lock:app:{k}"
+        const [whole, next] = [yield* open("app", "whole"), yield* open("app", "whole")]
+        const isToldIn = ({ degraded = "" }: Acquired) =>
+          assert.match(degraded, /fall back to polling.*Add \+zcard \+zrange \+pubsub\|numsub/)
+
+        const waiter = yield* open()
+        const { handle } = yield* whole.acquire("a")
+        yield* waiter.queue("b")
+        yield* waiter.queue("b")
+        yield* whole.release("a", { handle: Option.some(handle) })
+        const second = yield* waiter.acquire("b", { willWait: true })
+        isToldIn(second)
+        assert.strictEqual((yield* waiter.renew("b", second.handle))._tag, "Renewed")
+        assert.strictEqual(yield* waiter.holder, "b")
+        assert.lengthOf(yield* Stream.runCollect(waiter.backend.list!("")), 1)
+
+        const free: Readonly<Record<string, (one: Verbs, handle: string) => Effect.Effect<string, unknown>>> = {
+          "a release": (one, handle) => one.release("c", { handle: Option.some(handle) }),
+          "a release of whatever it has": (one) => one.release("c", { unanswered: true }),
+          "a break": (one) => one.break("c", true)
+        }
+        yield* waiter.release("b", { handle: Option.some(second.handle) })
+        for (const [name, by] of Object.entries(free)) {
+          const one = yield* open()
+          for (const time of ["the first time", "again"]) {
+            const { handle } = yield* one.acquire("c")
+            yield* next.queue("d")
+            assert.include(["Released", "Broken"], yield* by(one, handle), `${name}, ${time}`)
+            const { handle: last } = yield* next.acquire("d", { willWait: true })
+            assert.strictEqual(yield* next.release("d", { handle: Option.some(last) }), "Released", `${name}, ${time}`)
+            yield* visitor.call("DEL", `${record}:d:c`)
+          }
+        }
+
+        // Whom nobody listens for is not given the lock by guess; and who knows that it can't ask leaves the queue as it is.
+        const passerBy = yield* open()
+        const queueGone = visitor.call("ZADD", `${record}:q`, 1, "gone|20000|dead|{}")
+        const takeAndFree = Effect.gen(function*() {
+          const { handle } = yield* passerBy.acquire("e")
+          assert.strictEqual(yield* passerBy.release("e", { handle: Option.some(handle) }), "Released")
+          assert.isNull(yield* visitor.call("GET", record))
+        })
+        yield* queueGone
+        yield* takeAndFree
+        yield* queueGone
+        yield* takeAndFree
+        assert.strictEqual(yield* visitor.call("ZCARD", `${record}:q`), 1)
+      }))
+  }
+
+  it.live("without them a process asks once for each poll, and learns of them over its next connection", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* prepare(rule.filter((word) => !ofQueues.includes(word)))
+      const [one, two] = [yield* open(), yield* open()]
+      const { handle } = yield* one.acquire("a")
+      yield* two.queue("b")
+      const before = yield* visitor.scripts
+      for (let poll = 0; poll < 5; poll++) yield* two.queue("b")
+      assert.strictEqual((yield* visitor.scripts) - before, 5)
+      assert.strictEqual(yield* visitor.call("EXISTS", "lock:app:{k}:q"), 0)
+      yield* visitor.call("ACL", "SETUSER", "locks", ...ofQueues)
+      yield* visitor.call("CLIENT", "KILL", "USER", "locks")
+      yield* until(
+        "the waiter is queued",
+        Effect.map(
+          Effect.andThen(Effect.ignore(two.queue("b")), visitor.call("EXISTS", "lock:app:{k}:q")),
+          (count) => count === 1
+        )
+      )
+      yield* one.release("a", { handle: Option.some(handle) })
+      yield* inTime("the waiter is called", two.awaitTurn("b"))
+      assert.isUndefined((yield* two.acquire("b", { willWait: true })).degraded)
+    }))
+
+  // Else what is missing would be found out by the first contention, long after the program was tried.
+  it.live("without +subscribe waiters poll, and the grant says why", () =>
+    Effect.gen(function*() {
+      const { open } = yield* prepare(rule.filter((word) => word !== "+subscribe"))
+      const [one, two] = [yield* open(), yield* open()]
+      const { handle } = yield* one.acquire("a")
+      yield* two.queue("b")
+      yield* one.release("a", { handle: Option.some(handle) })
+      assert.match(
+        (yield* two.acquire("b", { willWait: true })).degraded ?? "",
+        /fall back to polling.*may not run SUBSCRIBE/
+      )
+    }))
+})
+
+// Hosted ones have some renamed.
+describe.skipIf(!isInstalled("redis-server"))("a server that lacks a command", () => {
+  const without = (...names: ReadonlyArray<string>) => start(...names.flatMap((name) => ["--rename-command", name, ""]))
+
+  it.live("serves without INFO if it may evict locks for all that one knows, and is Misconfigured else", () =>
+    Effect.gen(function*() {
+      const { open } = yield* without("INFO")
+      const asking = yield* open()
+      const { reason } = yield* failureOf(asking.tryAcquire("a"))
+      assert.strictEqual(reason._tag, "Misconfigured")
+      assert.match(reason.detail, /no INFO.*acceptEviction: true/)
+      const accepting = yield* open({ acceptEviction: true })
+      const { handle } = yield* accepting.acquire("a")
+      assert.strictEqual(yield* accepting.release("a", { handle: Option.some(handle) }), "Released")
+    }))
+
+  it.live("serves without SUBSCRIBE: waiters poll", () =>
+    Effect.gen(function*() {
+      const { open } = yield* without("SUBSCRIBE")
+      const [one, two] = [yield* open(), yield* open()]
+      const { handle } = yield* one.acquire("a")
+      yield* two.queue("b")
+      yield* one.release("a", { handle: Option.some(handle) })
+      assert.match((yield* two.acquire("b", { willWait: true })).degraded ?? "", /fall back to polling.*SUBSCRIBE/)
+    }))
+})

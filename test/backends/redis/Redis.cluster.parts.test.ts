@@ -1,0 +1,286 @@
+/** Parts on a real Cluster of three masters with replicas: reservations, slots that move, and masters that are killed. */
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Deferred, Duration, Effect, Fiber, Layer, Logger, Option, Redacted } from "effect"
+import { Lock, LockBackend, Permits } from "effect-lock"
+import * as FromUrl from "effect-lock/fromUrl"
+import { readFileSync } from "node:fs"
+import * as path from "node:path"
+import { reservedFor } from "../../../src/backends/support/freePermits.ts"
+import { type Part, reader } from "../../../src/internal/contract/parts.ts"
+import { program } from "../../cli/commandLine.ts"
+import { run } from "../../support/command.ts"
+import { lasting } from "../../support/servers/lasting.ts"
+import { redisCluster } from "../../support/servers/RedisCluster.ts"
+import { sized } from "../../support/size.ts"
+import { failureOf, granted, isInstalled, refused, tokenOf, verbsWithin } from "./redisLocks.ts"
+
+const root = path.join(import.meta.dirname, "../../..")
+const cluster = lasting(redisCluster)
+
+const [short, long] = [Duration.minutes(10), Duration.hours(2)]
+const options = { ttl: short, operationTimeout: "1 minute" } as const
+const of = (permits: number, limit: number): Part => ({ permits, limit })
+
+const backendAt = (url: string) =>
+  Effect.map(Layer.build(FromUrl.layer(Redacted.make(url))), (context) => Context.get(context, LockBackend))
+
+/** One process, and its verbs on one key. No part is the whole lock. */
+const processOn = Effect.fnUntraced(function*(key: string, url?: string) {
+  const backend = yield* backendAt(url ?? (yield* cluster).url)
+  const locks = verbsWithin(Duration.minutes(1), backend)
+  // ioredis gives a node one second to name the slots.
+  yield* Effect.eventually(Effect.delay(backend.inspect({ key, budget: short }), 1))
+  const ask = (ownerId: string, part?: Part, willWait = false) =>
+    locks.tryAcquire(ownerId, { key, part, willWait, ttl: short })
+  return {
+    backend,
+    ask,
+    take: (ownerId: string, part?: Part) =>
+      Effect.map(Effect.map(ask(ownerId, part), granted), (grant) => ({
+        token: tokenOf(grant),
+        renew: (ttl = short) => Effect.map(locks.renew(ownerId, grant.handle, { key, part, ttl }), ({ _tag }) => _tag),
+        release: locks.release(ownerId, { key, part, handle: Option.some(grant.handle) })
+      })),
+    leave: (ownerId: string, part?: Part, unanswered = false) => locks.release(ownerId, { key, part, unanswered }),
+    break: (ownerId: string, now: boolean) => backend.break!({ key, ownerId, now, budget: short }),
+    status: Effect.provideService(Lock.status(key), LockBackend, backend),
+    holders: Effect.map(backend.inspect({ key, budget: short }), (all) => all.map(({ ownerId }) => ownerId).sort())
+  }
+})
+
+/** A command about one key of a lock. */
+const on = (key: string, suffix: string) => (name: string, ...args: ReadonlyArray<string | number>) =>
+  Effect.flatMap(
+    Effect.flatMap(cluster, ({ masterOf }) => masterOf(key)),
+    ({ call }) => call(name, `lock::{${key}}${suffix}`, ...args)
+  )
+
+/** Asks until `ownerId` has the reservation, and makes that last, so that no step depends on the machine's speed. */
+const reserve = <E>(key: string, ownerId: string, attempt: Effect.Effect<unknown, E>) => {
+  const reservation = on(key, ":r")
+  const isKept = Effect.gen(function*() {
+    yield* attempt
+    const [value, left] = [yield* reservation("GET"), Number(yield* reservation("PTTL"))]
+    if (!String(value).startsWith(`${ownerId}|`)) return yield* Effect.as(Effect.sleep("50 millis"), false)
+    assert.isTrue(left !== -1 && left <= reservedFor, `it lasts ${left} ms`)
+    return (yield* reservation("PEXPIRE", 600_000)) === 1
+  })
+  return Effect.repeat(isKept, { until: (isKept) => isKept })
+}
+
+describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000 }, () => {
+  describe("a reservation", () => {
+    it.live("keeps later readers behind a writer, and ends with the writer's grant", () =>
+      Effect.gen(function*() {
+        const [one, other] = [yield* processOn("writer"), yield* processOn("writer")]
+        const reading = yield* one.take("reader", reader)
+        yield* reserve("writer", "writer", other.ask("writer", undefined, true))
+        refused(yield* one.ask("later", reader))
+        yield* reading.release
+        refused(yield* one.ask("later", reader))
+        refused(yield* one.ask("later writer", undefined, true))
+        granted(yield* other.ask("writer", undefined, true))
+        assert.isNull(yield* on("writer", ":r")("GET"))
+      }))
+
+    it.live("keeps only what its waiter needs, and ends when that gives up", () =>
+      Effect.gen(function*() {
+        const [one, other] = [yield* processOn("large"), yield* processOn("large")]
+        const two = yield* one.take("two", of(2, 4))
+        yield* reserve("large", "large", other.ask("large", of(3, 4), true))
+        yield* two.release
+        yield* one.take("first", of(1, 4))
+        const { limit, permits, reservation, waiters, waiting } = yield* Effect.eventually(one.status)
+        assert.deepStrictEqual(
+          [permits, limit, Option.map(reservation, ({ ownerId }) => ownerId), waiting, waiters].map(
+            Option.getOrNull<unknown>
+          ),
+          [1, 4, "large", null, null]
+        )
+        refused(yield* one.ask("second", of(1, 4)))
+        yield* other.leave("large", of(3, 4))
+        yield* one.take("third", of(1, 4))
+      }))
+
+    it.live("goes to the waiter that came first, when that was passed", () =>
+      Effect.gen(function*() {
+        const [busy, early, late] = [yield* processOn("first"), yield* processOn("first"), yield* processOn("first")]
+        const before = yield* busy.take("before", of(2, 2))
+        refused(yield* early.ask("early", of(1, 2), true))
+        yield* before.release
+        const again = yield* busy.take("again", of(2, 2))
+        yield* reserve("first", "late", late.ask("late", of(2, 2), true))
+        yield* reserve("first", "early", early.ask("early", of(1, 2), true))
+        yield* again.release
+        refused(yield* late.ask("late", of(2, 2), true))
+        granted(yield* early.ask("early", of(1, 2), true))
+      }))
+
+    it.live("does not refuse a free lock to a caller that tries once", () =>
+      Effect.gen(function*() {
+        const one = yield* processOn("once")
+        const reading = yield* one.take("reader", reader)
+        yield* reserve("once", "writer", one.ask("writer", undefined, true))
+        yield* reading.release
+        yield* one.take("once")
+      }))
+
+    it.live("is not made for an owner id that was given up", () =>
+      Effect.gen(function*() {
+        const one = yield* processOn("dead")
+        yield* one.take("reader", reader)
+        yield* one.leave("writer", undefined, true)
+        refused(yield* one.ask("writer", undefined, true))
+        assert.isNull(yield* on("dead", ":r")("GET"))
+      }))
+  })
+
+  describe("while a slot moves", () => {
+    // The record, the counter, the set and the two parts.
+    const orders = sized({
+      whole: [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [2, 0, 4, 1, 3], [3, 1, 0, 4, 2], [1, 4, 0, 2, 3]],
+      sample: [[3, 1, 0, 4, 2]]
+    })
+    for (const order of orders) {
+      it.live(`holders of parts renew after each key, in the order ${order}, and a waiter is served afterwards`, () =>
+        Effect.gen(function*() {
+          const key = `moving ${order.join("")}`
+          const [one, other] = [yield* processOn(key), yield* processOn(key)]
+          const parts = [yield* one.take("a", of(1, 3)), yield* one.take("b", of(2, 3))]
+          const served = yield* Deferred.make<void>()
+          const waiting = yield* Deferred.succeed(served, undefined).pipe(
+            Permits.make(key, 3, options).withPermit,
+            Effect.provideService(LockBackend, other.backend),
+            Effect.provide(Logger.layer([])),
+            Effect.forkScoped({ startImmediately: true })
+          )
+          const move = yield* (yield* cluster).move(key)
+          const names = (yield* move.left).toSorted()
+          assert.lengthOf(names, 5, names.join(" "))
+          for (const [step, nth] of [undefined, ...order].entries()) {
+            if (nth !== undefined) yield* move.carry(names[nth]!)
+            const ttl = Duration.times(long, step + 1)
+            for (const part of parts) assert.strictEqual(yield* part.renew(ttl), "Renewed")
+            const left = yield* move.left
+            for (const name of names.filter((name) => !name.endsWith(":f"))) {
+              const { call } = left.includes(name) ? move.from : move.to
+              const [, millis] = yield* Effect.all([call("ASKING"), call("PTTL", name)])
+              assert.isAbove(Number(millis), Duration.toMillis(ttl) - 600_000, name)
+            }
+            if (step !== 3) continue
+            // Nobody acts on half a lock, and one holder stands for all parts.
+            const [refusals, holders, status] = yield* Effect.all([
+              Effect.forEach([other.ask("c", of(3, 3)), other.ask("d")], failureOf, { concurrency: "unbounded" }),
+              Effect.eventually(other.holders),
+              Effect.eventually(other.status)
+            ], { concurrency: "unbounded" })
+            for (const { message } of refusals) assert.match(message, /slot is moving|TimedOut/)
+            assert.deepStrictEqual([holders, status.holders.length], [["%shared"], 1])
+          }
+          yield* move.finish
+          const each = Effect.filterOrFail(other.holders, ([first]) => first !== "%shared")
+          assert.deepStrictEqual(yield* Effect.eventually(each), ["a", "b"])
+          const [, , , since] = String(yield* on(key, "")("GET")).split("|")
+          const [, end] = (yield* on(key, `:s:${since}`)("ZRANGE", 0, 0, "WITHSCORES")) as Array<unknown>
+          assert.isAbove(Number([end].flat().at(-1)), Date.now() + 5 * Duration.toMillis(long))
+          assert.isFalse(yield* Deferred.isDone(served))
+          assert.strictEqual(yield* parts[0]!.release, "Released")
+          yield* Fiber.join(waiting)
+        }))
+    }
+
+    it.live("the holder of a whole lock renews without its counter, and the next token is larger", () =>
+      Effect.gen(function*() {
+        const one = yield* processOn("whole")
+        // Only the counter knows of such a token.
+        yield* on("whole", ":f")("SET", String((Date.now() + 86_400_000) * 1000))
+        const held = yield* one.take("a")
+        const move = yield* (yield* cluster).move("whole")
+        for (const name of ["lock::{whole}", "lock::{whole}:f"]) {
+          yield* move.carry(name)
+          assert.strictEqual(yield* held.renew(long), "Renewed")
+        }
+        yield* move.finish
+        yield* on("whole", ":f")("PEXPIRE", 600_000)
+        yield* held.renew()
+        assert.isAbove(Number(yield* on("whole", ":f")("PTTL")), 600_000)
+        yield* held.release
+        assert.isTrue((yield* one.take("b")).token > held.token)
+      }))
+
+    it.live("a part that was broken or drains is not renewed", () =>
+      Effect.gen(function*() {
+        const one = yield* processOn("broken")
+        const [broken, drains, kept] = yield* Effect.forEach(["a", "b", "c"], (name) => one.take(name, reader))
+        assert.deepStrictEqual([yield* one.break("a", true), yield* one.break("b", false)], ["Broken", "Draining"])
+        const move = yield* (yield* cluster).move("broken")
+        yield* move.carry("lock::{broken}")
+        const renewals = yield* Effect.forEach([broken!, drains!, kept!], ({ renew }) => renew())
+        yield* move.finish
+        assert.deepStrictEqual(renewals, ["Lost", "Lost", "Renewed"])
+      }))
+  })
+
+  it.live("a killed master's replica keeps the parts that it has heard of, and the others are lost", () =>
+    Effect.gen(function*() {
+      const [one, other] = [yield* processOn("killed"), yield* processOn("killed")]
+      const kept = yield* one.take("kept", of(1, 2))
+      let forgotten = kept
+      const comeBack = yield* (yield* cluster).failOver(
+        "killed",
+        Effect.map(one.take("forgotten", of(1, 2)), (part) => forgotten = part)
+      )
+      // The replica has never run a script.
+      assert.strictEqual(yield* Effect.eventually(kept.renew()), "Renewed")
+      const next = yield* Effect.eventually(other.take("next", of(1, 2)))
+      assert.isTrue(next.token > forgotten.token)
+      assert.strictEqual(yield* forgotten.renew(), "Lost")
+      refused(yield* other.ask("too many", of(1, 2)))
+      yield* comeBack
+    }))
+
+  it.live("the documented access rule suffices, also while a slot moves", () =>
+    Effect.gen(function*() {
+      const { move, nodes, url } = yield* cluster
+      const page = readFileSync(path.join(root, "docs/backends/redis.md"), "utf8")
+      const rule = [/^ACL SETUSER locks (.*)$/m, /A Cluster also needs `(.*?)`/].map((text) => text.exec(page)![1])
+      for (const { call } of nodes) yield* call("ACL", "SETUSER", "locks", ...rule.join(" ").split(" "))
+      const one = yield* processOn("rights", `${url.replace("//", "//locks:secret@")}?namespace=app`)
+      const reading = yield* one.take("reader", reader)
+      refused(yield* one.ask("writer", undefined, true))
+      yield* one.leave("writer")
+      const moving = yield* move("rights")
+      yield* moving.carry("lock:app:{rights}")
+      const renewal = yield* Effect.ensuring(reading.renew(), moving.finish)
+      assert.deepStrictEqual([renewal, yield* reading.release], ["Renewed", "Released"])
+      // The failure of some scripts is ignored.
+      for (const { call } of nodes) assert.notInclude(JSON.stringify(yield* call("ACL", "LOG")), `"lua"`)
+    }))
+
+  it.live("a failed ASKING of the client that a URL makes fails the call, and is no unhandled rejection", () =>
+    Effect.gen(function*() {
+      const { move, nodes, url } = yield* cluster
+      for (const { call } of nodes) yield* call("ACL", "SETUSER", "shy", "on", ">secret", "~*", "+@all", "-asking")
+      const one = yield* processOn("asking", url.replace("//", "//shy:secret@"))
+      const held = yield* one.take("a")
+      const moving = yield* move("asking")
+      yield* moving.carry("lock::{asking}")
+      const { message } = yield* Effect.ensuring(failureOf(held.renew()), moving.finish)
+      assert.match(message, /slot is moving/)
+      assert.strictEqual(yield* held.renew(), "Renewed")
+    }))
+
+  it.live("the command line takes a permit beside a program", () =>
+    Effect.gen(function*() {
+      const { url } = yield* cluster
+      const { backend } = yield* processOn("shell")
+      const [node, ...bin] = program
+      const args = [...bin, "run", "--url", url, "--ttl", "5m", "--permits", "2", "shell", "--", "echo", "inside"]
+      const { code, stderr, stdout } = yield* Effect.promise(() => run(node, args, { cwd: root, timeout: 500_000 }))
+        .pipe(
+          Lock.guardRead("shell", options),
+          Effect.provideService(LockBackend, backend)
+        )
+      assert.deepStrictEqual([code, stdout], [0, "inside\n"], stderr)
+    }))
+})

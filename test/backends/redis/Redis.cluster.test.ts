@@ -1,0 +1,122 @@
+import { afterAll, assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Option, Scope } from "effect"
+import * as Redis from "effect-lock/layers/Redis"
+import { BackendLaws } from "effect-lock/testing"
+import { testLaws } from "effect-lock/testing/vitest"
+import { Cluster } from "ioredis"
+import { reader } from "../../../src/internal/contract/parts.ts"
+import { redisCluster } from "../../support/servers/RedisCluster.ts"
+import { slots } from "../../support/servers/RedisServer.ts"
+import { sized } from "../../support/size.ts"
+import { failureOf, isInstalled, start, until, verbs, verbsWithin } from "./redisLocks.ts"
+
+const installed = isInstalled("redis-server")
+
+const clientOf = (nodes: ReadonlyArray<{ readonly port: number }>, keyPrefix = "") =>
+  Effect.acquireRelease(
+    Effect.sync(() =>
+      new Cluster(nodes.map(({ port }) => ({ port, host: "127.0.0.1" })), { keyPrefix, slotsRefreshTimeout: 60_000 })
+        .on("error", () => {})
+    ),
+    (client) => Effect.sync(() => client.disconnect())
+  )
+
+/** One node that serves these slots. */
+const startNode = (from: number, to: number) =>
+  Effect.gen(function*() {
+    const started = yield* start(
+      ...["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no"],
+      ...["--cluster-announce-ip", "127.0.0.1"]
+    )
+    yield* started.visitor.call("CLUSTER", "ADDSLOTS", ...slots(from, to))
+    const state = Effect.map(started.visitor.call("CLUSTER", "INFO"), (info) => /cluster_state:ok/.test(String(info)))
+    yield* until("the cluster is up", state)
+    const cluster = (keyPrefix = "") => clientOf([started.server], keyPrefix)
+    return { ...started, cluster }
+  })
+
+describe.skipIf(!installed)("a cluster", () => {
+  it.live("keeps all that belongs to a lock in one slot, however the key is spelled", () =>
+    Effect.gen(function*() {
+      const { cluster, visitor } = yield* startNode(0, 16_383)
+      const spaces = [["", "{n}"], ["", "{}"], ["", ""], ["{app}:", "}"], ["a{", "n"], ["}", "{"]] as const
+      for (const [keyPrefix, namespace] of spaces) {
+        const backend = yield* Redis.make({ client: yield* cluster(keyPrefix), namespace })
+        const locks = verbsWithin(Duration.minutes(1), backend)
+        for (const key of ["k", "{a}b", "a}{b", "{}", "}{", "ключ"]) {
+          const reading = { key, part: reader, ttl: Duration.minutes(5) }
+          const { handle } = yield* locks.acquire("{}a", reading)
+          assert.strictEqual((yield* locks.renew("{}a", handle, reading))._tag, "Renewed")
+          yield* locks.release("b", { key, unanswered: true })
+          const keys = yield* Effect.repeat(Effect.andThen(locks.queue("c", { key }), visitor.keys), {
+            until: (keys) => keys.some((name) => name.endsWith(":r"))
+          })
+          const slots = yield* Effect.forEach(keys, (key) => visitor.call("CLUSTER", "KEYSLOT", key))
+          assert.lengthOf(keys, 6, keys.join(" "))
+          assert.strictEqual(new Set(slots).size, 1, keys.join(" "))
+          yield* visitor.call("FLUSHALL")
+        }
+      }
+    }))
+
+  it.live("refuses a keyPrefix whose empty braces would spread a lock over several slots", () =>
+    Effect.gen(function*() {
+      const error = yield* failureOf(Redis.make({ client: new Cluster([], { lazyConnect: true, keyPrefix: "a{}:" }) }))
+      assert.match(error.message, /Misconfigured: .* keyPrefix with empty braces/)
+    }))
+
+  it.live("a slot that nobody serves is an outage, not contention", () =>
+    Effect.gen(function*() {
+      const { cluster, visitor } = yield* startNode(0, 16_000)
+      const client = yield* cluster()
+      const locks = verbs(yield* Redis.make({ client }))
+      const served: Array<string> = []
+      const unserved: Array<string> = []
+      for (let index = 0; unserved.length === 0 || served.length === 0; index++) {
+        const slot = Number(yield* visitor.call("CLUSTER", "KEYSLOT", `key-${index}`))
+        ;(slot <= 16_000 ? served : unserved).push(`key-${index}`)
+      }
+      yield* locks.acquire("a", { key: served[0] ?? "" })
+      const error = yield* failureOf(locks.tryAcquire("a", { key: unserved[0] ?? "" }))
+      assert.isTrue(error.isRetryable, error.message)
+    }))
+
+  it.live("a node of one is not a server of its own: a plain client is told so, or finds its slots", () =>
+    Effect.gen(function*() {
+      const { open } = yield* startNode(0, 16_383)
+      const locks = yield* open()
+      const { handle } = yield* locks.acquire("a")
+      assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+    }))
+})
+
+if (installed) {
+  const scope = Scope.makeUnsafe()
+  afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
+  const started = sized<Effect.Effect<ReadonlyArray<{ readonly port: number }>, never, Scope.Scope>>({
+    whole: Effect.map(redisCluster, ({ nodes }) => nodes),
+    sample: Effect.map(startNode(0, 16_383), ({ server }) => [server])
+  })
+  const nodes = await Effect.runPromise(Scope.provide(started, scope))
+  // Some laws give a request less time than a busy machine needs to connect.
+  const connected = Effect.tap(
+    clientOf(nodes),
+    (client) =>
+      Effect.promise(() => client.ping().then(() => Promise.all(client.nodes("master").map((node) => node.ping()))))
+  )
+  const make = (namespace: string) => Effect.flatMap(connected, (client) => Redis.make({ client, namespace }))
+  await testLaws(
+    "Redis on a cluster keeps the laws",
+    Effect.gen(function*() {
+      return BackendLaws.LawEnvironment.make({
+        first: yield* make("laws"),
+        second: yield* make("laws"),
+        withNamespace: make,
+        contenders: 8,
+        acquisitions: 60,
+        positions: 20
+      })
+    }),
+    { concurrent: true }
+  )
+}

@@ -1,0 +1,462 @@
+/** Messages that come late, twice, from a replica or not at all, on real servers: they only make their hearer ask. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Fiber, Logger, Option } from "effect"
+import { Lock, LockBackend, withLock } from "effect-lock"
+import * as RedisLock from "effect-lock/layers/Redis"
+import { Redis as Driver } from "ioredis"
+import { execFileSync } from "node:child_process"
+import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
+import { redisPair } from "../../support/servers/RedisPair.ts"
+import { inTime, isInstalled, start, until, verbs, visitor as visit } from "./redisLocks.ts"
+
+const now = { startImmediately: true } as const
+const some = Option.some
+
+const open = (url: string, acceptEviction = true) =>
+  Effect.map(Effect.orDie(RedisLock.make({ url, acceptEviction })), verbs)
+
+/** Programs that increment a counter which nothing but the lock protects. */
+const contest = (backends: ReadonlyArray<LockBackend["Service"]>, key: string, rounds: number, hold: Duration.Input) =>
+  Effect.gen(function*() {
+    const seen = { counter: 0, acknowledged: 0, overlaps: 0 }
+    let inside = 0
+    const increment = Effect.acquireUseRelease(
+      Effect.sync(() => {
+        if (++inside > 1) seen.overlaps++
+        return seen.counter
+      }),
+      (read) =>
+        Effect.andThen(
+          Effect.sleep(hold),
+          Effect.sync(() => {
+            seen.counter = read + 1
+          })
+        ),
+      () => Effect.sync(() => inside--)
+    ).pipe(Lock.guard(key, { wait: "20 seconds" }))
+    yield* Effect.forEach(backends, (backend) =>
+      Effect.repeat(
+        Effect.matchEffect(Effect.provideService(increment, LockBackend, backend), {
+          onSuccess: () => Effect.sync(() => void seen.acknowledged++),
+          onFailure: () => Effect.void
+        }),
+        { times: rounds - 1 }
+      ), { concurrency: "unbounded", discard: true })
+    return seen
+  })
+
+/** Six programs behind one address, with the connections that `isAstray` names on the replica. */
+const astray = (master: number, replica: number, key: string, isAstray: (connection: number) => boolean) =>
+  Effect.scoped(Effect.gen(function*() {
+    const balancer = yield* redisBalancer((connection) => isAstray(connection) ? replica : master)
+    const programs = yield* Effect.forEach(
+      Array.from({ length: 6 }),
+      () => Effect.orDie(RedisLock.make({ url: balancer.url }))
+    )
+    return yield* contest(programs, key, 6, "15 millis")
+  }))
+
+const connectionsAstray = [6, 7, 8, 9, 10, 11]
+
+describe.skipIf(!isInstalled("redis-server"))("a subscription that stands on a replica", () => {
+  it.live("makes nobody work beside the holder, whichever connection went astray", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const [master, replica] = [pair.master(), pair.replica()]
+      const ways = [
+        ...connectionsAstray.map((k) => [`connection ${k}`, (connection: number) => connection === k] as const),
+        ["every third", (connection: number) => connection % 3 === 2] as const
+      ]
+      yield* Effect.forEach(ways, ([name, isAstray]) =>
+        Effect.gen(function*() {
+          const seen = yield* inTime(name, astray(master.port, replica.port, name, isAstray))
+          assert.deepStrictEqual(seen, { counter: 36, acknowledged: 36, overlaps: 0 }, name)
+        }), { concurrency: 3, discard: true })
+    }))
+
+  it.live("is made anew until it stands where the commands go, and is called there then", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const [master, replica] = [pair.master(), pair.replica()]
+      const visitor = yield* visit(master.port)
+      // The connection for messages is the second of a program.
+      const balancer = yield* redisBalancer((connection) =>
+        connection < 1 || connection > 3 ? master.port : replica.port
+      )
+      const [one, two] = [yield* open(master.url), yield* open(balancer.url)]
+      const { handle } = yield* one.acquire("a")
+      yield* two.queue("b")
+      const inLine = Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1)
+      const asked = Effect.andThen(Effect.andThen(two.awaitTurn("b"), two.queue("b")), inLine)
+      yield* inTime("it is in line", Effect.repeat(asked, { until: (is) => is }))
+      assert.isAbove(balancer.connections(), 4)
+      yield* one.release("a", { handle: some(handle) })
+      yield* inTime("it is called", two.awaitTurn("b"))
+      yield* two.acquire("b")
+    }))
+
+  it.live(
+    "for good leaves a waiter to its polls, which is said once, and does not connect again and again",
+    () =>
+      Effect.gen(function*() {
+        const pair = yield* redisPair()
+        const [master, replica] = [pair.master(), pair.replica()]
+        const balancer = yield* redisBalancer((connection) => connection === 0 ? master.port : replica.port)
+        const logged: Array<string> = []
+        const logger = Logger.make(({ message }) => void logged.push(String(message)))
+        const [one, two] = [yield* open(master.url), yield* open(balancer.url)]
+        const round = Effect.gen(function*() {
+          const { handle } = yield* one.acquire("a")
+          const waiting = yield* Lock.guard(Effect.void, "k", { wait: "20 seconds" }).pipe(
+            Effect.provideService(LockBackend, two.backend),
+            Effect.provide(Logger.layer([logger])),
+            Effect.forkChild(now)
+          )
+          yield* Effect.sleep("7 seconds")
+          yield* one.release("a", { handle: some(handle) })
+          yield* inTime("it is served", Fiber.join(waiting))
+        })
+        yield* round
+        assert.isBelow(balancer.connections(), 20)
+        yield* round
+        const said = logged.filter((line) => line.includes("fall back to polling"))
+        assert.lengthOf(said, 1, logged.join("\n"))
+        assert.match(said[0]!, /to another server/)
+      })
+  )
+})
+
+describe.skipIf(!isInstalled("redis-server"))("after a failover behind one address", () => {
+  it.live("nobody works beside the holder, nothing is lost, and turns are pushed again", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const [master, replica] = [pair.master(), pair.replica()]
+      const balancer = yield* redisBalancer(() => master.port)
+      const programs = yield* Effect.forEach(
+        Array.from({ length: 4 }),
+        () => Effect.orDie(RedisLock.make({ url: balancer.url }))
+      )
+      const running = yield* Effect.forkChild(contest(programs, "k", 60, "15 millis"), now)
+      yield* until("they work", Effect.sync(() => balancer.messages() > 30))
+      // Connections that are open stay with the old master, which follows the new one.
+      yield* balancer.route(() => replica.port)
+      yield* pair.switchOver
+      const before = balancer.messages()
+      const seen = yield* Effect.timeoutOrElse(Fiber.join(running), {
+        duration: "60 seconds",
+        orElse: () => Effect.die(new Error("they do not end"))
+      })
+      assert.strictEqual(seen.overlaps, 0)
+      assert.isAtLeast(seen.counter, seen.acknowledged)
+      assert.isAbove(seen.acknowledged, 200)
+      assert.isAbove(balancer.messages() - before, 60)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("a connection for messages", () => {
+  it.live("that is dead and does not say so costs one hand-over a poll, and is made anew then", () =>
+    Effect.gen(function*() {
+      const { open: direct, server, visitor } = yield* start()
+      const balancer = yield* redisBalancer(() => server.port)
+      const [one, two] = [yield* direct(), yield* open(balancer.url)]
+      const inLine = Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1)
+      const round = Effect.gen(function*() {
+        const { handle } = yield* one.acquire("a")
+        const waiting = yield* Lock.guard(Effect.void, "k", { wait: "20 seconds" }).pipe(
+          Effect.provideService(LockBackend, two.backend),
+          Effect.forkChild(now)
+        )
+        yield* until("it is in line", inLine)
+        const before = balancer.messages()
+        yield* one.release("a", { handle: some(handle) })
+        yield* inTime("it is served", Fiber.join(waiting))
+        return balancer.messages() - before
+      })
+      yield* round
+      yield* balancer.freeze
+      const connections = balancer.connections()
+      yield* round
+      yield* until("it is made anew", Effect.sync(() => balancer.connections() > connections))
+      const listening = Effect.map(
+        visitor.call("PUBSUB", "CHANNELS", "*"),
+        (channels) => (channels as ReadonlyArray<string>).length
+      )
+      yield* until("it listens", Effect.map(listening, (count) => count > 0))
+      assert.strictEqual(yield* round, 1)
+    }))
+
+  it.live("that brings a message after what it tells of has ended only makes its hearer look", () =>
+    Effect.gen(function*() {
+      const { open: direct, server } = yield* start()
+      const balancer = yield* redisBalancer(() => server.port)
+      const [one, two] = [yield* direct(), yield* open(balancer.url)]
+      const first = yield* one.acquire("a")
+      yield* two.queue("b", { ttl: Duration.millis(300) })
+      yield* balancer.hold
+      yield* one.release("a", { handle: some(first.handle) })
+      yield* until("what was given has ended", Effect.map(one.holder, (holder) => holder === undefined))
+      const second = yield* one.acquire("c")
+      yield* two.queue("b", { ttl: Duration.millis(300) })
+      const called = yield* Effect.forkChild(two.awaitTurn("b"), now)
+      yield* balancer.letGo
+      yield* inTime("the message comes", Fiber.join(called))
+      const reply = yield* two.tryAcquire("b", { willWait: true })
+      assert.strictEqual(reply._tag, "Held")
+      yield* one.release("c", { handle: some(second.handle) })
+      yield* inTime("it is called", two.awaitTurn("b"))
+      yield* two.acquire("b")
+    }))
+
+  it.live("that was made anew between a refusal and a message makes its hearer look", () =>
+    Effect.gen(function*() {
+      const { open: direct, server, visitor } = yield* start()
+      const balancer = yield* redisBalancer(() => server.port)
+      const [one, two] = [yield* direct(), yield* open(balancer.url)]
+      const { handle } = yield* one.acquire("a")
+      yield* two.queue("b")
+      const called = yield* Effect.forkChild(two.awaitTurn("b"), now)
+      yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
+      yield* inTime("it is called when it is back", Fiber.join(called))
+      yield* one.release("a", { handle: some(handle) })
+      yield* until("the message came", Effect.sync(() => balancer.messages() > 0))
+      yield* two.acquire("b", { willWait: true })
+    }))
+
+  it.live("is made with the password that the user's client has by then", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      yield* visitor.call("ACL", "SETUSER", "app", "on", ">one", "~*", "&*", "+@all")
+      const client = yield* Effect.acquireRelease(
+        Effect.sync(() => {
+          const client = new Driver({ port: server.port, host: "127.0.0.1", username: "app", password: "one" })
+          client.on("error", () => {})
+          return client
+        }),
+        (client) => Effect.sync(() => client.disconnect())
+      )
+      const locks = verbs(yield* RedisLock.make({ client }))
+      yield* locks.acquire("a")
+      yield* locks.queue("b")
+      const listening = Effect.map(visitor.call("CLIENT", "LIST", "TYPE", "pubsub"), (list) => String(list).length > 0)
+      yield* until("it listens", listening)
+      yield* visitor.call("ACL", "SETUSER", "app", "resetpass", ">two")
+      client.options.password = "two"
+      yield* visitor.call("CLIENT", "KILL", "USER", "app")
+      yield* until("it listens again", listening)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("waiters that died", () => {
+  it.live("are passed over at once although somebody listens to all channels", () =>
+    Effect.gen(function*() {
+      const { open: direct, visitor } = yield* start()
+      const one = yield* direct()
+      yield* Effect.acquireRelease(
+        Effect.promise(async () => {
+          const spy = visitor.driver.duplicate()
+          await spy.psubscribe("*")
+          return spy
+        }),
+        (spy) => Effect.sync(() => spy.disconnect())
+      )
+      const { handle } = yield* one.acquire("a")
+      yield* Effect.scoped(Effect.gen(function*() {
+        for (let index = 0; index < 5; index++) yield* (yield* direct()).queue(`gone-${index}`)
+      }))
+      const channels = Effect.map(visitor.call("PUBSUB", "CHANNELS", "*"), (list) => (list as Array<string>).length)
+      yield* until("they are gone", Effect.map(channels, (count) => count === 0))
+      const two = yield* direct()
+      yield* two.queue("b")
+      yield* one.release("a", { handle: some(handle) })
+      assert.strictEqual(yield* one.holder, "b")
+    }))
+
+  it.live("in thousands keep nobody waiting: who frees the lock goes on until a living one is called", () =>
+    Effect.gen(function*() {
+      const { open: direct, visitor } = yield* start()
+      const [one, two] = [yield* direct(), yield* direct()]
+      for (const free of ["release", "break"] as const) {
+        const { handle } = yield* one.acquire(`a-${free}`)
+        const dead = Array.from({ length: 3000 }, (_, index) => [index, `gone|20000|dead-${index}|{}`]).flat()
+        yield* visitor.call("ZADD", "lock::{k}:q", ...dead)
+        yield* two.queue(`b-${free}`)
+        if (free === "release") yield* one.release(`a-${free}`, { handle: some(handle) })
+        else yield* one.break(`a-${free}`, true)
+        yield* inTime("it is called", two.awaitTurn(`b-${free}`))
+        yield* two.release(`b-${free}`)
+        assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
+      }
+    }))
+
+  it.live("in thousands are looked at by whoever asks when the holder is gone", () =>
+    Effect.gen(function*() {
+      const { open: direct, visitor } = yield* start()
+      const one = yield* direct()
+      const dead = Array.from({ length: 3000 }, (_, index) => [index, `gone|20000|dead-${index}|{}`]).flat()
+      yield* visitor.call("ZADD", "lock::{k}:q", ...dead)
+      // One attempt spends only a small part of its budget on them.
+      yield* one.acquire("a", { budget: Duration.minutes(10) })
+      assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("what was handed over between processes", () => {
+  it.live("is whole on the server although its holder keeps its thread from the first moment", () =>
+    Effect.gen(function*() {
+      const { open: direct, server, visitor } = yield* start()
+      const [one, two] = [yield* direct(), yield* direct()]
+      const { handle } = yield* one.acquire("a")
+      // No timer and no socket of this process is served meanwhile.
+      const look = `
+        const socket = require("node:net").connect(${server.port}, "127.0.0.1")
+        const end = Date.now() + 1500
+        let left = 0
+        socket.on("data", (data) => { left = Number(/:(-?\\d+)/.exec(data)[1]) })
+        setInterval(() => {
+          if (left > 2000 || Date.now() > end) { console.log(left); process.exit() }
+          socket.write("PTTL lock::{k}\\r\\n")
+        }, 20)`
+      const waiting = yield* Lock.guard(
+        Effect.sync(() => Number(execFileSync(process.execPath, ["-e", look], { encoding: "utf8" }))),
+        "k",
+        { ttl: "30 seconds" }
+      ).pipe(Effect.provideService(LockBackend, two.backend), Effect.forkChild(now))
+      yield* until("it is in line", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
+      yield* one.release("a", { handle: some(handle) })
+      const exit = yield* inTime("it ends", Fiber.await(waiting))
+      if (Exit.isSuccess(exit)) assert.isAbove(exit.value, 20_000)
+      else yield* until("it is released", Effect.map(one.holder, (holder) => holder === undefined))
+      assert.isTrue(Exit.isSuccess(exit), "the look took longer than the trust there was")
+    }))
+
+  it.live("comes by a message nearly always, and costs three requests", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const balancer = yield* redisBalancer(() => server.port)
+      const programs = [yield* open(balancer.url), yield* open(balancer.url)]
+      const inLine = Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1)
+      const rounds = 150
+      const play = (program: (typeof programs)[number], left: number) =>
+        Effect.repeat(
+          Lock.guard(
+            // The other one is in line before this one ends, so each hold begins with a hand-over.
+            Effect.suspend(() => --remaining > 0 ? until("the other one is in line", inLine) : Effect.void),
+            "k",
+            { ttl: "20 seconds" }
+          ).pipe(Effect.provideService(LockBackend, program.backend)),
+          { times: left - 1 }
+        )
+      let remaining = Infinity
+      // The subscriptions are made, and the scripts known.
+      yield* Effect.forEach(programs, (program) =>
+        Effect.repeat(
+          Lock.guard(Effect.sleep("20 millis"), "k").pipe(Effect.provideService(LockBackend, program.backend)),
+          {
+            times: 3
+          }
+        ), { concurrency: 2, discard: true })
+      const before = { scripts: balancer.scripts(), messages: balancer.messages() }
+      remaining = 2 * rounds
+      yield* inTime(
+        "all have had it",
+        Effect.forEach(programs, (program) => play(program, rounds), { concurrency: 2, discard: true })
+      )
+      const handOvers = 2 * rounds - 1
+      assert.isAtLeast(balancer.messages() - before.messages, handOvers * 0.99)
+      // The first acquisition, and the last release, are no hand-over's.
+      assert.isAtMost((balancer.scripts() - before.scripts - 2) / handOvers, 3.1)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client sent twice", () => {
+  const usersClient = (port: number) =>
+    Effect.acquireRelease(
+      Effect.sync(() => {
+        const client = new Driver({ port, host: "127.0.0.1" })
+        client.on("error", () => {})
+        return client
+      }),
+      (client) => Effect.sync(() => client.disconnect())
+    )
+  const resent = Effect.gen(function*() {
+    const { open: direct, server, visitor } = yield* start()
+    const balancer = yield* redisBalancer(() => server.port)
+    const client = yield* usersClient(balancer.port)
+    // Nothing is asked before an attempt, also not after a reconnect.
+    const locks = verbs(yield* RedisLock.make({ client, acceptEviction: true }))
+    const warm = yield* locks.acquire("warm", { key: "warm" })
+    yield* locks.release("warm", { key: "warm", handle: some(warm.handle) })
+    return { balancer, locks, visitor, other: yield* direct() }
+  })
+
+  it.live("does not take the lock when its first copy comes after the release", () =>
+    Effect.gen(function*() {
+      const { balancer, locks, other, visitor } = yield* resent
+      yield* balancer.holdUpOne
+      const grant = yield* locks.acquire("a")
+      assert.strictEqual(balancer.heldUp(), 1)
+      yield* locks.release("a", { handle: some(grant.handle) })
+      assert.isAtLeast(Number(yield* visitor.call("PTTL", "lock::{k}:d:a")), 60_000)
+      const before = yield* visitor.scripts
+      yield* balancer.arrive
+      yield* until("it arrives", Effect.map(visitor.scripts, (count) => count > before))
+      assert.isUndefined(yield* other.holder)
+    }))
+
+  it.live("nor one that was refused and gave up, waiting or not", () =>
+    Effect.gen(function*() {
+      const { balancer, locks, other, visitor } = yield* resent
+      const holder = yield* other.acquire("holder")
+      yield* locks.queue("waiter")
+      for (const ownerId of ["looks", "waiter"]) {
+        yield* balancer.holdUpOne
+        const willWait = ownerId === "waiter"
+        assert.strictEqual((yield* locks.tryAcquire(ownerId, { willWait }))._tag, "Held")
+        if (willWait) yield* locks.release(ownerId)
+        assert.isAtLeast(Number(yield* visitor.call("PTTL", `lock::{k}:d:${ownerId}`)), 60_000, ownerId)
+      }
+      yield* other.release("holder", { handle: some(holder.handle) })
+      const before = yield* visitor.scripts
+      yield* balancer.arrive
+      yield* until("they arrive", Effect.map(visitor.scripts, (count) => count >= before + 2))
+      assert.isUndefined(yield* other.holder)
+      assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
+    }))
+
+  it.live("leaves no trace where nothing was sent twice", () =>
+    Effect.gen(function*() {
+      const { locks, visitor } = yield* resent
+      const { handle } = yield* locks.acquire("a")
+      yield* locks.release("a", { handle: some(handle) })
+      assert.deepStrictEqual((yield* visitor.keys).filter((key) => key.includes(":d:")), [])
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("layers on one client", () => {
+  it.live("listen to it once, and not at all when they are closed", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const client = yield* Effect.acquireRelease(
+        Effect.sync(() => new Driver({ port: server.port, host: "127.0.0.1" })),
+        (client) => Effect.sync(() => client.disconnect())
+      )
+      const events = ["ready", "close", "end", "-node", "error"]
+      const listeners = () => events.map((event) => client.listenerCount(event))
+      yield* Effect.promise(() => client.ping())
+      const before = listeners()
+      yield* Effect.scoped(Effect.gen(function*() {
+        const tenants = Array.from({ length: 12 }, (_, index) => `tenant-${index}`)
+        const backends = yield* Effect.forEach(tenants, (namespace) => RedisLock.make({ client, namespace }))
+        for (const backend of backends) {
+          yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, backend))
+        }
+        assert.isTrue(listeners().every((count, index) => count <= before[index]! + 1), String(listeners()))
+        // Each is told all the same.
+        yield* Effect.promise(() => client.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "no").catch(() => {}))
+        for (const backend of backends) {
+          yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, backend))
+        }
+      }))
+      assert.deepStrictEqual(listeners(), before)
+    }))
+})

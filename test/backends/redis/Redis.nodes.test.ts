@@ -1,0 +1,178 @@
+/** One of three servers of a Cluster, or one of three Sentinels, stops under a holder and a waiter that came by URL. */
+import { assert, describe, it } from "@effect/vitest"
+import { Deferred, Duration, Effect, Fiber, Layer, Option, Redacted } from "effect"
+import { Lock, LockBackend } from "effect-lock"
+import * as FromUrl from "effect-lock/fromUrl"
+import { deafPort } from "../../support/servers/deafPort.ts"
+import { redisServer, slots } from "../../support/servers/RedisServer.ts"
+import { sentinel } from "../../support/servers/Sentinel.ts"
+import type { ServerProcess } from "../../support/servers/ServerProcess.ts"
+import { failureOf, isInstalled, until, verbs, verbsWithin, visitor } from "./redisLocks.ts"
+
+const host = "127.0.0.1"
+
+const processAt = (scheme: string, servers: ReadonlyArray<{ readonly port: number }>, path = "") =>
+  Effect.flatMap(
+    Layer.build(FromUrl.layer(Redacted.make(`${scheme}://${servers.map(({ port }) => `${host}:${port}`)}${path}`))),
+    (context) => Effect.provideContext(LockBackend, context)
+  )
+
+/** A holder and a waiter of the key `k`. Once `event` is over, the holder renews and releases, and the waiter is served. */
+const survives = <E, R>(
+  [holder, waiter]: ReadonlyArray<LockBackend["Service"]>,
+  event: Effect.Effect<unknown, E, R>
+) =>
+  Effect.gen(function*() {
+    const options = { ttl: "5 minutes", operationTimeout: "2 seconds", outageBudget: "5 minutes" } as const
+    const locks = verbsWithin(Duration.seconds(2), holder!)
+    const ttl = Duration.minutes(5)
+    const { handle } = yield* Effect.eventually(locks.acquire("holder", { ttl }))
+    yield* Effect.eventually(verbs(waiter!).holder)
+    const served = yield* Deferred.make<void>()
+    const waiting = yield* Deferred.succeed(served, undefined).pipe(
+      Lock.guard("k", options),
+      Effect.provideService(LockBackend, waiter!),
+      Effect.forkChild({ startImmediately: true })
+    )
+    yield* event
+    assert.strictEqual(
+      (yield* Effect.eventually(Effect.delay(locks.renew("holder", handle, { ttl }), 10)))._tag,
+      "Renewed"
+    )
+    assert.isFalse(yield* Deferred.isDone(served))
+    yield* Effect.eventually(locks.release("holder", { handle: Option.some(handle) }))
+    yield* Fiber.join(waiting)
+  })
+
+const node = (...args: ReadonlyArray<string>) =>
+  Effect.gen(function*() {
+    const server = yield* redisServer(
+      ...["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no", "--repl-diskless-sync-delay", "0"],
+      ...["--cluster-announce-ip", host, ...args]
+    )
+    const { call } = yield* visitor(server.port)
+    const says = (text: string, name: string, ...args: ReadonlyArray<string>) =>
+      until(text, Effect.map(call(name, ...args), (said) => JSON.stringify(said).includes(text)))
+    return { ...server, call, says }
+  })
+
+/** Three masters. The first has the key `k`, and a replica. */
+const cluster = Effect.gen(function*() {
+  const all = yield* Effect.all([node(), node(), node(), node()], { concurrency: "unbounded" })
+  const [first, second, third, replica] = all
+  for (const [nth, { call }] of all.entries()) yield* call("CLUSTER", "SET-CONFIG-EPOCH", nth + 1)
+  yield* first.call("CLUSTER", "ADDSLOTS", ...slots(0, 9999))
+  yield* second.call("CLUSTER", "ADDSLOTS", ...slots(10_000, 12_999))
+  yield* third.call("CLUSTER", "ADDSLOTS", ...slots(13_000, 16_383))
+  assert.isBelow(Number(yield* first.call("CLUSTER", "KEYSLOT", "k")), 10_000)
+  for (const one of all) for (const { port } of all) if (port > one.port) yield* one.call("CLUSTER", "MEET", host, port)
+  for (const { says } of all) yield* says("cluster_slots_ok:16384", "CLUSTER", "INFO")
+  yield* replica.call("CLUSTER", "REPLICATE", String(yield* first.call("CLUSTER", "MYID")))
+  for (const { says } of all) yield* says("cluster_state:ok", "CLUSTER", "INFO")
+  yield* replica.says("master_link_status:up", "INFO", "replication")
+  return { first, second, third, replica }
+})
+
+const stops: Readonly<Record<string, (server: ServerProcess) => Effect.Effect<void>>> = {
+  "is killed": (server) => server.kill,
+  freezes: (server) => server.signal("SIGSTOP")
+}
+
+describe.skipIf(!isInstalled("redis-server")).concurrent("a lock survives if", () => {
+  for (const [how, stop] of Object.entries(stops)) {
+    it.live(`the node of a Cluster that the URL names ${how}, and has other keys; a new process gets locks too`, () =>
+      Effect.gen(function*() {
+        const { first, second, third } = yield* cluster
+        const open = processAt("redis+cluster", [second])
+        const late = verbs(yield* processAt("redis+cluster", [second, first, third]))
+        yield* Effect.eventually(late.holder)
+        yield* survives(yield* Effect.all([open, open]), stop(second))
+        // Its check for eviction comes now, and asks every master.
+        yield* late.acquire("late", { budget: Duration.seconds(9) })
+      }))
+
+    it.live(`the node of a Cluster that the URL names and that has the lock ${how}, and its replica takes over`, () =>
+      Effect.gen(function*() {
+        const { first, replica } = yield* cluster
+        const open = processAt("redis+cluster", [first])
+        yield* survives(
+          yield* Effect.all([open, open]),
+          Effect.all([
+            replica.says("lock::{k}", "KEYS", "*"),
+            stop(first),
+            replica.call("CLUSTER", "FAILOVER", "TAKEOVER")
+          ])
+        )
+      }))
+
+    it.live(`the Sentinel that the URL names first ${how}, and the connections to the master end; a new process gets locks too`, () =>
+      Effect.gen(function*() {
+        const master = yield* redisServer()
+        const { call } = yield* visitor(master.port)
+        const one = sentinel(master.port)
+        const sentinels = yield* Effect.all([one, one, one], { concurrency: "unbounded" })
+        const open = processAt("redis+sentinel", sentinels, "/main?connectTimeout=1000")
+        yield* survives(
+          yield* Effect.all([open, open]),
+          Effect.all([
+            stop(sentinels[0]),
+            call("CLIENT", "KILL", "TYPE", "normal"),
+            call("CLIENT", "KILL", "TYPE", "pubsub")
+          ])
+        )
+        yield* Effect.eventually(verbs(yield* open).acquire("late"))
+      }))
+  }
+
+  it.live("the only Sentinel that the URL names is killed, after it has named the others", () =>
+    Effect.gen(function*() {
+      const master = yield* redisServer()
+      const { call } = yield* visitor(master.port)
+      const one = sentinel(master.port)
+      const [named] = yield* Effect.all([one, one, one], { concurrency: "unbounded" })
+      const others = (yield* visitor(named.port)).call("SENTINEL", "SENTINELS", "main")
+      yield* until("it knows the others", Effect.map(others, (known) => (known as Array<unknown>).length === 2))
+      const open = processAt("redis+sentinel", [named], "/main")
+      yield* survives(
+        yield* Effect.all([open, open]),
+        Effect.all([named.kill, call("CLIENT", "KILL", "TYPE", "normal"), call("CLIENT", "KILL", "TYPE", "pubsub")])
+      )
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster", () => {
+  it.live("names the node that has the key and is down, and refuses it if it comes back and evicts", () =>
+    Effect.gen(function*() {
+      const { first, second } = yield* cluster
+      const locks = verbsWithin(Duration.seconds(30), yield* processAt("redis+cluster", [first]))
+      assert.closeTo(Number(yield* first.call("CLUSTER", "KEYSLOT", "d")), 11_500, 1400)
+      yield* locks.holder
+      yield* second.kill
+      yield* locks.acquire("a")
+      const { reason } = yield* failureOf(locks.tryAcquire("b", { key: "d" }))
+      assert.match(
+        `${reason._tag}: ${reason.detail}`,
+        new RegExp(`^Unreachable: .*${host}:${second.port}.*ECONNREFUSED`)
+      )
+      yield* second.start
+      yield* second.call("CONFIG", "SET", "maxmemory", "100mb")
+      yield* second.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+      const isRefused = Effect.match(locks.tryAcquire("b", { key: "d" }), {
+        onSuccess: () => false,
+        onFailure: ({ reason }) => reason.detail.includes("allkeys-lru")
+      })
+      yield* until("it is refused", isRefused)
+    }))
+
+  it.live("names the address that its node announces, where nobody listens", () =>
+    Effect.gen(function*() {
+      const announced = yield* deafPort
+      const { call, port, says } = yield* node("--cluster-announce-port", String(announced))
+      yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
+      yield* says("cluster_state:ok", "CLUSTER", "INFO")
+      const locks = verbsWithin(Duration.seconds(30), yield* processAt("redis+cluster", [{ port }]))
+      const { outcome, reason } = yield* failureOf(locks.tryAcquire("a"))
+      assert.strictEqual(outcome, "none")
+      assert.match(`${reason._tag}: ${reason.detail}`, new RegExp(`^Unreachable: .*${host}:${announced}.*ECONNREFUSED`))
+    }))
+})

@@ -1,0 +1,738 @@
+import { assert, describe, it } from "@effect/vitest"
+import {
+  Config,
+  ConfigProvider,
+  Duration,
+  Effect,
+  Fiber,
+  Layer,
+  Logger,
+  Option,
+  Redacted,
+  Schedule,
+  Stream,
+  Tracer
+} from "effect"
+import { Lock, LockBackend, withLock } from "effect-lock"
+import * as Redis from "effect-lock/layers/Redis"
+import { Cluster, Redis as Driver, type RedisOptions } from "ioredis"
+import { inspect, isDeepStrictEqual } from "node:util"
+import type { LockBackendError } from "../../../src/LockError.ts"
+import { isBlind } from "../../../src/LockOptions.ts"
+import { redisServer } from "../../support/servers/RedisServer.ts"
+import {
+  budget,
+  failureOf,
+  isInstalled,
+  refused,
+  start,
+  tokenOf,
+  ttl,
+  until,
+  verbs,
+  visitor as visitorOf
+} from "./redisLocks.ts"
+
+const reasonOf = (error: LockBackendError) => `${error.reason._tag}: ${error.reason.detail}`
+const misconfigured = (error: LockBackendError, about: RegExp) => {
+  assert.strictEqual(error.reason._tag, "Misconfigured", error.message)
+  assert.match(error.reason.detail, about)
+}
+
+describe.skipIf(!isInstalled("redis-server"))("one round trip", () => {
+  it.live("each verb is one request", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start()
+      const locks = yield* open()
+      yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
+      const requests = <E>(self: Effect.Effect<unknown, E>) =>
+        Effect.gen(function*() {
+          const before = yield* visitor.scripts
+          yield* self
+          return (yield* visitor.scripts) - before
+        })
+      const counts: Array<number> = []
+      counts.push(yield* requests(locks.acquire("a")))
+      const { handle } = yield* locks.acquire("a")
+      counts.push(yield* requests(locks.tryAcquire("b")))
+      // A script that the server does not know yet is sent twice: by its hash, and in full.
+      yield* locks.renew("a", handle)
+      counts.push(yield* requests(locks.renew("a", handle)))
+      yield* locks.holder
+      counts.push(yield* requests(locks.holder))
+      yield* locks.break("b", true)
+      counts.push(yield* requests(locks.break("a", true)))
+      counts.push(yield* requests(locks.release("a", { handle: Option.some(handle) })))
+      assert.deepStrictEqual(counts, [1, 1, 1, 1, 1, 1])
+    }))
+
+  it.live("what is left of a lock that was released is its token's counter, and that expires", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start()
+      const locks = yield* open()
+      const { handle } = yield* locks.acquire("a")
+      assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+      assert.deepStrictEqual(yield* visitor.keys, ["lock::{k}:f"])
+      const left = Number(yield* visitor.call("PTTL", "lock::{k}:f"))
+      assert.isAbove(left, 24 * 3_600_000)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("fencing tokens", () => {
+  it.live("grow over the loss of all data", () =>
+    Effect.gen(function*() {
+      const { open, server } = yield* start()
+      const locks = yield* open()
+      const first = tokenOf(yield* locks.acquire("a"))
+      yield* server.kill
+      yield* server.start
+      const second = tokenOf(yield* locks.acquire("b"))
+      assert.isTrue(second > first, `${second} after ${first}`)
+    }))
+
+  it.live("grow by a grant's tokens where the server's clock is behind the counter, digit by digit", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start()
+      const locks = yield* open()
+      // Sixteen digits: a number printed as Lua does would lose the last two.
+      const ahead = 8_999_999_999_999_990n
+      yield* visitor.call("SET", "lock::{k}:f", String(ahead))
+      for (let round = 0n; round < 3n; round++) {
+        const grant = yield* locks.acquire(`owner-${round}`)
+        assert.strictEqual(tokenOf(grant), ahead + 1n + 64n * round)
+        yield* locks.release(`owner-${round}`, { handle: Option.some(grant.handle) })
+      }
+    }))
+
+  it.live("are the same for a replay", () =>
+    Effect.gen(function*() {
+      const locks = yield* (yield* start()).open()
+      const first = yield* locks.acquire("a")
+      assert.strictEqual(tokenOf(yield* locks.acquire("a")), tokenOf(first))
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("a draining lock", () => {
+  it.live("is not kept longer by its own holder's replay, nor by its waiting", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start()
+      const locks = yield* open()
+      yield* locks.acquire("a", { ttl: Duration.seconds(5) })
+      assert.strictEqual(yield* locks.break("a", false), "Draining")
+      assert.strictEqual((yield* locks.tryAcquire("a", { willWait: true }))._tag, "Held")
+      assert.isAtMost(Number(yield* visitor.call("PTTL", "lock::{k}")), 5000)
+      yield* locks.release("a")
+      assert.deepStrictEqual(yield* visitor.keys, ["lock::{k}:f"])
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("what else is in the database", () => {
+  it.live("other data at a lock's key is reported, and kept", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start()
+      const locks = yield* open()
+      yield* visitor.call("LPUSH", "lock::{k}", "x")
+      misconfigured(yield* failureOf(locks.tryAcquire("a")), /other data.*namespace/)
+      misconfigured(yield* failureOf(locks.release("a")), /other data.*namespace/)
+      yield* visitor.call("DEL", "lock::{k}")
+      for (const text of ["some text", "2|a|1|1|h|{}", "1|a|b|c|h|{}"]) {
+        yield* visitor.call("SET", "lock::{k}", text)
+        const calls: ReadonlyArray<Effect.Effect<unknown, LockBackendError>> = [
+          locks.tryAcquire("a"),
+          locks.renew("a", "1"),
+          locks.release("a"),
+          locks.break("a", true),
+          locks.holder
+        ]
+        for (const call of calls) misconfigured(yield* failureOf(call), /other data/)
+        assert.strictEqual(yield* visitor.call("GET", "lock::{k}"), text)
+      }
+    }))
+
+  it.live("keys that are not locks are not listed, and the wildcards of a prefix stand for themselves", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start()
+      const locks = yield* open({ namespace: "n*" })
+      const others = yield* open({ namespace: "nx" })
+      yield* visitor.call("SET", "lock:n*:x", "1")
+      yield* visitor.call("SET", "lock:n*:{y}", "1")
+      for (const key of ["a*b", "a*c", "axb", "a?b", "[a]b", "{a}*"]) yield* locks.acquire("o", { key })
+      yield* others.acquire("o", { key: "a*d" })
+      const list = (prefix: string) => {
+        assert(locks.backend.list !== undefined)
+        return Effect.map(Stream.runCollect(locks.backend.list(prefix)), (held) => held.map(({ key }) => key).sort())
+      }
+      assert.deepStrictEqual(yield* list("a*"), ["a*b", "a*c"])
+      assert.deepStrictEqual(yield* list("[a]"), ["[a]b"])
+      assert.deepStrictEqual(yield* list("{a}"), ["{a}*"])
+      assert.lengthOf(yield* list(""), 6)
+    }))
+
+  it.live("more locks than a page are listed, each once", () =>
+    Effect.gen(function*() {
+      const locks = yield* (yield* start()).open()
+      const keys = Array.from({ length: 1300 }, (_, index) => `key-${index}`).sort()
+      yield* Effect.forEach(keys, (key) => locks.acquire("o", { key }), { concurrency: 100, discard: true })
+      assert(locks.backend.list !== undefined)
+      const held = yield* Stream.runCollect(locks.backend.list("key-"))
+      assert.deepStrictEqual(held.map(({ key }) => key).sort(), keys)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("a server that evicts keys", () => {
+  const evicting = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]
+
+  it.live("is refused, with the way to mend it", () =>
+    Effect.gen(function*() {
+      const locks = yield* (yield* start(...evicting)).open()
+      const error = yield* failureOf(locks.tryAcquire("a"))
+      misconfigured(error, /allkeys-lru.*noeviction.*acceptEviction/)
+      assert.isFalse(error.isRetryable)
+    }))
+
+  it.live("is accepted with acceptEviction", () =>
+    Effect.gen(function*() {
+      const locks = yield* (yield* start(...evicting)).open({ acceptEviction: true })
+      yield* locks.acquire("a")
+    }))
+
+  it.live("is found when it comes to stand behind a new connection", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start()
+      const locks = yield* open()
+      const { handle } = yield* locks.acquire("a")
+      yield* locks.release("a", { handle: Option.some(handle) })
+      yield* visitor.call("CONFIG", "SET", "maxmemory", "100mb")
+      yield* visitor.call("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
+      yield* locks.acquire("b")
+      yield* visitor.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
+      const refused = Effect.matchEffect(locks.tryAcquire("b"), {
+        onSuccess: () => Effect.succeed(false),
+        onFailure: (error) => Effect.succeed(error.reason.detail.includes("volatile-ttl"))
+      })
+      yield* until("the new connection is checked", refused)
+    }))
+
+  it.live("without a limit of memory evicts nothing, whatever its policy", () =>
+    Effect.gen(function*() {
+      const locks = yield* (yield* start("--maxmemory-policy", "allkeys-lru")).open()
+      yield* locks.acquire("a")
+    }))
+
+  it.live("a server whose memory is full does for locks all that it does otherwise", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* start("--maxmemory-policy", "noeviction")
+      const locks = yield* open()
+      const waits = { willWait: true }
+      const { handle } = yield* locks.acquire("a")
+      // Whom it calls, nobody hears of it before.
+      yield* locks.queue("b")
+      yield* locks.release("b")
+      yield* visitor.call("CONFIG", "SET", "maxmemory", "1")
+      assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
+      yield* locks.acquire("a")
+      // A place in the queue, and a hand-over.
+      yield* locks.queue("b", waits)
+      assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+      yield* locks.awaitTurn("b")
+      const given = yield* locks.acquire("b", waits)
+      assert.strictEqual((yield* locks.renew("b", given.handle))._tag, "Renewed")
+      assert.isAbove(Number(yield* visitor.call("PTTL", "lock::{k}")), 15_000)
+      // What may still arrive is dead, and a lock stays closed.
+      assert.strictEqual(yield* locks.release("b", { unanswered: true }), "Released")
+      refused(yield* locks.tryAcquire("b"))
+      const last = yield* locks.acquire("c")
+      const closing = { handle: Option.some(last.handle), closedFor: ttl }
+      assert.strictEqual(yield* locks.release("c", closing), "Released")
+      refused(yield* locks.tryAcquire("d"))
+      yield* locks.acquire("a", { key: "drained" })
+      const { backend } = locks
+      assert.strictEqual(yield* backend.break!({ key: "drained", ownerId: "a", now: false, budget }), "Draining")
+    }))
+
+  it.live("also for a user who may not use queues", () =>
+    Effect.gen(function*() {
+      const { open, server, visitor } = yield* start("--maxmemory-policy", "noeviction")
+      yield* visitor.call("ACL", "SETUSER", "old", "on", ">secret", "~*", "&*", "+@all", "-pubsub")
+      const locks = yield* open({ url: `redis://old:secret@127.0.0.1:${server.port}` })
+      yield* locks.acquire("a")
+      // That it may not is learnt here.
+      yield* locks.queue("b")
+      yield* visitor.call("CONFIG", "SET", "maxmemory", "1")
+      yield* locks.acquire("a", { key: "other" })
+    }))
+})
+
+describe("options", () => {
+  it.effect("the default schedule looks at no refusal", () =>
+    Effect.gen(function*() {
+      const { defaults } = yield* Redis.make({ url: "redis://127.0.0.1:1" })
+      assert(defaults?.schedule !== undefined)
+      assert.isTrue(isBlind(defaults.schedule))
+      const step = yield* Schedule.toStep(defaults.schedule)
+      for (const least of [800, 1280, 1280]) {
+        const [, delay] = yield* Effect.orDie(step(0, undefined as never))
+        assert.isAtLeast(Duration.toMillis(delay), least)
+        assert.isBelow(Duration.toMillis(delay), 2000)
+      }
+    }))
+
+  const build = (options: unknown) => failureOf(Effect.scoped(Redis.make(options as Redis.Options)))
+
+  const refused: ReadonlyArray<readonly [what: string, options: unknown, about: RegExp]> = [
+    ["no server", {}, /one of url, options or client: each of them is undefined/],
+    ["a variable that is not set", { url: undefined }, /one of url, options or client: url is undefined/],
+    ["two servers", { url: "redis://localhost", options: {} }, /got url and options/],
+    ["a port that is none", { options: { port: 70_000 } }, /options\.port must be a whole number up to 65535/],
+    [
+      "Sentinels without a name",
+      { options: { sentinels: [{ host: "h" }] } },
+      /options\.name must be the master's name/
+    ],
+    ["a url that is none", { url: "localhost" }, /url must be redis:/],
+    ["a url of something else", { url: "http://localhost" }, /url must be redis:/],
+    ["a url of several servers", { url: "redis+sentinel://a,b/main" }, /url must be redis:.*fromUrl/],
+    ["a database that is no number", { url: "redis://localhost/x" }, /url must be redis:/],
+    ["options in a url", { url: "redis://localhost?enableOfflineQueue=true" }, /query/],
+    ["a password that is not encoded", { url: "redis://:100%@localhost" }, /percent-encode the user/],
+    ["a client that is none", { client: {} }, /Redis or Cluster of ioredis/],
+    ["a bad namespace", { url: "redis://localhost", namespace: "\n" }, /namespace/],
+    ["bad defaults", { url: "redis://localhost", defaults: { ttl: 0 } }, /the layer's defaults: ttl/]
+  ]
+  // What a program without types may pass. A url may carry a password, so none is shown.
+  const wrong: ReadonlyArray<unknown> = [null, 5, "wat", true, [], {}, () => {}, Symbol("wat"), 5n, Number.NaN]
+  for (const option of ["url", "options", "client", "namespace", "acceptEviction", "defaults"]) {
+    it.live(`${option} of the wrong kind: Misconfigured, which names it`, () =>
+      Effect.gen(function*() {
+        const isRight = { options: [{}], namespace: ["wat"], acceptEviction: [true], defaults: [{}] }[option] ?? []
+        const server = ["url", "options", "client"].includes(option) ? {} : { url: "redis://localhost" }
+        for (const value of wrong) {
+          if (isRight.some((right) => isDeepStrictEqual(right, value))) continue
+          misconfigured(yield* build({ ...server, [option]: value }), new RegExp(`^(the layer's )?${option}\\b`))
+        }
+      }))
+  }
+
+  it.live("options that are none are Misconfigured", () =>
+    Effect.gen(function*() {
+      for (const options of [undefined, ...wrong]) misconfigured(yield* build(options), /options|url/)
+    }))
+
+  for (const [what, options, about] of refused) {
+    it.live(`${what}: Misconfigured before anything is sent`, () =>
+      Effect.map(build(options), (error) => {
+        assert.strictEqual(error.operation, "build")
+        misconfigured(error, about)
+      }))
+  }
+
+  it.live("a url is read as it should be", () =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer("--requirepass", "p@ss/word")
+      const visitor = yield* visitorOf(port, { password: "p@ss/word" })
+      const place = `:p%40ss%2Fword@127.0.0.1:${port}`
+      // The last as a file or a secret of the environment may have it.
+      const urls = [`redis://${place}/3?family=4`, `valkey://${place}/4`, ` "REDIS://${place}/5/"\n`]
+      for (const [index, url] of urls.entries()) {
+        const backend = yield* Redis.make({ url: Redacted.make(url) })
+        yield* backend.tryAcquire({ key: "k", ownerId: "a", ttl, metadata: {}, willWait: false, budget })
+        yield* visitor.call("SELECT", 3 + index)
+        assert.include(yield* visitor.keys, "lock::{k}", url)
+      }
+    }))
+
+  it.live("layerConfig reads its options from configuration", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const locks = Redis.layerConfig({
+        url: Config.Redacted("REDIS_URL"),
+        namespace: Config.String("LOCK_NAMESPACE"),
+        defaults: { ttl: Config.Duration("LOCK_TTL") }
+      })
+      const provider = ConfigProvider.fromUnknown({
+        REDIS_URL: server.url,
+        LOCK_NAMESPACE: "app",
+        LOCK_TTL: "5 seconds"
+      })
+      yield* Effect.scoped(Effect.gen(function*() {
+        yield* withLock("k")
+        const left = Number(yield* visitor.call("PTTL", "lock:app:{k}"))
+        assert.isAtMost(left, 5000)
+        assert.isAbove(left, 0)
+      })).pipe(Effect.provide(locks), Effect.provideService(ConfigProvider.ConfigProvider, provider))
+    }))
+
+  it.live("a layer is built although its server is down", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      yield* server.kill
+      const backend = yield* Redis.make({ url: server.url })
+      const ask = backend.tryAcquire({ key: "k", ownerId: "a", ttl, metadata: {}, willWait: false, budget })
+      const error = yield* failureOf(ask)
+      assert.match(reasonOf(error), /^Unreachable: no answer from 127\.0\.0\.1:\d+: ECONNREFUSED/)
+      yield* server.start
+      yield* ask
+    }))
+})
+
+const withClient = (options: RedisOptions) =>
+  Effect.gen(function*() {
+    const { server, visitor } = yield* start()
+    const client = yield* Effect.acquireRelease(
+      Effect.sync((): Driver =>
+        new Driver({
+          port: server.port,
+          host: "127.0.0.1",
+          ...(options as RedisOptions & { replyMapping: "legacy" })
+        })
+      ),
+      (client) => Effect.sync(() => client.disconnect())
+    )
+    client.on("error", () => {})
+    return { client, visitor, server }
+  })
+
+describe.skipIf(!isInstalled("redis-server"))("a client of the user's", () => {
+  const hostile: ReadonlyArray<readonly [what: string, options: RedisOptions]> = [
+    ["with ioredis' own defaults", {}],
+    ["that speaks RESP2", { protocol: 2 }],
+    ["that waits for ever for a server", { maxRetriesPerRequest: null }],
+    ["that sends nothing again", { autoResendUnfulfilledCommands: false, enableOfflineQueue: false }],
+    ["that connects late", { lazyConnect: true }],
+    ["that pipelines by itself", { enableAutoPipelining: true }],
+    ["with a key prefix", { keyPrefix: "pre*{x}:" }],
+    ["with numbers as strings", { stringNumbers: true }],
+    ["with the shapes of RESP3", { replyMapping: "resp3" } as RedisOptions],
+    ["of another database", { db: 5 }],
+    ["with a timeout of its own", { commandTimeout: 2000 }]
+  ]
+  for (const [what, options] of hostile) {
+    it.live(`${what}: grants, refuses, queues, renews, lists, releases`, () =>
+      Effect.gen(function*() {
+        const { client } = yield* withClient(options)
+        const backend = yield* Redis.make({ client })
+        yield* Effect.gen(function*() {
+          yield* Lock.guard(
+            Effect.gen(function*() {
+              assert.strictEqual((yield* Lock.inspect("k")).length, 1)
+              assert.deepStrictEqual((yield* Stream.runCollect(Lock.list(""))).map((key) => String(key)).length, 1)
+              assert.isTrue(Option.isNone(yield* Lock.detached(Effect.scoped(Lock.withLockIfAvailable("k")))))
+            }),
+            "k"
+          )
+        }).pipe(Effect.provideService(LockBackend, backend))
+        const other = yield* Redis.make({ client })
+        const ask = { key: "k", ttl, metadata: {}, willWait: true, budget }
+        const first = yield* backend.tryAcquire({ ...ask, ownerId: "a" })
+        assert(first._tag === "Acquired")
+        assert.strictEqual((yield* backend.renew({ ...ask, ownerId: "a", handle: first.handle }))._tag, "Renewed")
+        assert.strictEqual((yield* other.tryAcquire({ ...ask, ownerId: "b" }))._tag, "Held")
+        const handle = Option.some(first.handle)
+        yield* backend.release({ key: "k", ownerId: "a", handle, unanswered: false, budget })
+        assert(other.awaitTurn !== undefined)
+        yield* Effect.timeout(other.awaitTurn({ key: "k", ownerId: "b" }), "10 seconds")
+        assert.strictEqual((yield* other.tryAcquire({ ...ask, ownerId: "b" }))._tag, "Acquired")
+      }))
+  }
+
+  it.live("is neither closed nor changed, and its subscription connection is", () =>
+    Effect.gen(function*() {
+      const { client, visitor } = yield* withClient({})
+      yield* Effect.promise(() => client.ping())
+      const listeners = () => ["ready", "close", "end"].map((event) => client.listenerCount(event))
+      const before = listeners()
+      const options = { ...client.options }
+      const commands = Object.keys(client)
+      yield* Effect.scoped(Effect.gen(function*() {
+        const backend = yield* Redis.make({ client })
+        const ask = { key: "k", ttl, metadata: {}, willWait: true, budget }
+        yield* backend.tryAcquire({ ...ask, ownerId: "a" })
+        yield* backend.tryAcquire({ ...ask, ownerId: "b" })
+        assert.match(String(yield* visitor.call("CLIENT", "LIST", "TYPE", "pubsub")), /sub=1/)
+      }))
+      assert.strictEqual(client.status, "ready")
+      assert.deepStrictEqual({ ...client.options }, options)
+      assert.deepStrictEqual(Object.keys(client), commands)
+      assert.deepStrictEqual(listeners(), before)
+      yield* Effect.eventually(
+        Effect.flatMap(
+          visitor.call("CLIENT", "LIST", "TYPE", "pubsub"),
+          (list) => list === "" ? Effect.void : Effect.fail(0)
+        )
+      ).pipe(Effect.timeout("10 seconds"))
+    }))
+
+  const refused: ReadonlyArray<readonly [what: string, options: RedisOptions, about: RegExp]> = [
+    [
+      "sends again what was given up, with no way to take it back",
+      { enableOfflineQueue: false },
+      /autoResendUnfulfilledCommands.*maxRetriesPerRequest: 0/
+    ],
+    ["is for replicas", { role: "slave" }, /replicas.*role: "master"/],
+    ["monitors", { monitor: true }, /monitor mode.*monitor: false/],
+    ["does not reconnect", { retryStrategy: null }, /does not reconnect.*retryStrategy/]
+  ]
+  for (const [what, options, about] of refused) {
+    it.live(`that ${what} is refused, with the option to change`, () =>
+      Effect.gen(function*() {
+        const client = new Driver({ ...options, lazyConnect: true, replyMapping: "legacy" })
+        misconfigured(yield* failureOf(Redis.make({ client })), about)
+      }))
+  }
+
+  it.live("that is subscribed, and that was closed, fail as such", () =>
+    Effect.gen(function*() {
+      const { client } = yield* withClient({ protocol: 2 })
+      yield* Effect.promise(() => client.subscribe("x"))
+      const backend = yield* Redis.make({ client })
+      const ask = backend.tryAcquire({ key: "k", ownerId: "a", ttl, metadata: {}, willWait: false, budget })
+      misconfigured(yield* failureOf(ask), /subscriber or monitor mode/)
+      client.disconnect()
+      yield* Effect.promise(() => new Promise((resolve) => client.once("end", resolve)))
+      assert.match(reasonOf(yield* failureOf(ask)), /^Unreachable: .*closed/)
+    }))
+
+  it.live("that is a Cluster has no fair queue", () =>
+    Effect.gen(function*() {
+      const client = new Cluster([{ port: 1, host: "127.0.0.1" }], { lazyConnect: true })
+      const backend = yield* Redis.make({ client })
+      assert.isFalse(backend.capabilities.fair)
+      assert.isUndefined(backend.awaitTurn)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too", () => {
+  const shared = (options: RedisOptions = {}) =>
+    Effect.gen(function*() {
+      const { client, ...rest } = yield* withClient(options)
+      yield* Effect.promise(() => client.ping())
+      return { client, locks: verbs(yield* Redis.make({ client })), ...rest }
+    })
+  const ofClient = (what: () => Promise<unknown>) => Effect.promise(what)
+  /** Where the lock is. */
+  const databases = (visitor: Effect.Success<ReturnType<typeof visitorOf>>) =>
+    Effect.filter(Array.from({ length: 16 }, (_, index) => index), (index) =>
+      Effect.map(
+        Effect.andThen(visitor.call("SELECT", index), visitor.call("EXISTS", "lock::{k}")),
+        (count) => count === 1
+      ))
+
+  for (const home of [0, 3]) {
+    it.live(`and that was made for database ${home} has its locks there, and says so elsewhere`, () =>
+      Effect.gen(function*() {
+        const { client, locks, visitor } = yield* shared({ db: home })
+        const about = new RegExp(`made for database ${home}.* has selected database 8.*client\\.duplicate\\(\\)`)
+        const { handle } = yield* locks.acquire("a")
+        // Written, and not answered.
+        const chosen = client.select(8)
+        misconfigured(yield* failureOf(locks.tryAcquire("b")), about)
+        yield* ofClient(() => chosen)
+        misconfigured(yield* failureOf(locks.renew("a", handle)), about)
+        misconfigured(yield* failureOf(locks.holder), about)
+        assert.deepStrictEqual(yield* databases(visitor), [home])
+        yield* ofClient(() => client.select(home))
+        assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
+        yield* ofClient(() => client.pipeline().select(8).set("x", 1).select(home).exec())
+        assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+        assert.deepStrictEqual(yield* databases(visitor), [])
+      }))
+
+    it.live(`is refused where it had left database ${home} before the layer was built, until it is back`, () =>
+      Effect.gen(function*() {
+        const { client, visitor } = yield* withClient({ db: home })
+        yield* ofClient(() => client.select(8))
+        const locks = verbs(yield* Redis.make({ client }))
+        for (let index = 0; index < 2; index++) {
+          misconfigured(yield* failureOf(locks.tryAcquire("a")), /has selected database 8\./)
+          // It goes back to where it was.
+          yield* visitor.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
+          yield* ofClient(() => client.ping())
+        }
+        yield* ofClient(() => client.select(home))
+        yield* locks.acquire("a")
+        assert.deepStrictEqual(yield* databases(visitor), [home])
+      }))
+  }
+
+  it.live("and that pipelines by itself sends a lock's commands before a SELECT that comes later", () =>
+    Effect.gen(function*() {
+      const { client, locks, visitor } = yield* shared({ enableAutoPipelining: true })
+      yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
+      const asked = yield* Effect.forkChild(locks.acquire("a"), { startImmediately: true })
+      yield* ofClient(() => client.select(8))
+      yield* Fiber.join(asked)
+      assert.deepStrictEqual(yield* databases(visitor), [0])
+    }))
+
+  it.live("whose SELECT was refused takes no lock, until the server accepts it on the same connection", () =>
+    Effect.gen(function*() {
+      const { client } = yield* withClient({ db: 3 })
+      yield* ofClient(() => client.acl("SETUSER", "default", "-select"))
+      const lock = Effect.provideService(Lock.guard(Effect.void, "k"), LockBackend, yield* Redis.make({ client }))
+      assert.match((yield* failureOf(lock)).message, /Unauthorized/)
+      yield* ofClient(() => client.acl("SETUSER", "default", "+select"))
+      yield* lock
+    }))
+
+  it.live("whose keyPrefix is changed says so", () =>
+    Effect.gen(function*() {
+      const { client, locks } = yield* shared({ keyPrefix: "one:" })
+      yield* locks.acquire("a")
+      client.options.keyPrefix = "two:"
+      misconfigured(yield* failureOf(locks.tryAcquire("b")), /keyPrefix .* has changed.*client\.duplicate\(\)/)
+    }))
+
+  it.live("in a transaction of that code says so, and nothing is left of what took effect with it", () =>
+    Effect.gen(function*() {
+      const { client, locks, visitor } = yield* shared()
+      yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
+      yield* ofClient(() => client.multi({ pipeline: false }))
+      const lock = Effect.provideService(Lock.guard(Effect.void, "k"), LockBackend, locks.backend)
+      const error = yield* failureOf(lock)
+      assert(error._tag === "LockBackendError")
+      misconfigured(error, /MULTI.*client\.duplicate\(\)/)
+      yield* ofClient(() => client.exec())
+      yield* until("it is free", Effect.map(databases(visitor), (found) => found.length === 0))
+      yield* lock
+    }))
+
+  it.live("and that waits for an answer to BLPOP says what a lock stands behind", () =>
+    Effect.gen(function*() {
+      const { client, locks, visitor } = yield* shared()
+      yield* locks.acquire("a")
+      const popped = client.blpop("list", 0)
+      const error = yield* failureOf(locks.tryAcquire("b", { budget: Duration.millis(300) }))
+      assert.match(reasonOf(error), /^TimedOut: .*BLPOP of other code.*client\.duplicate\(\)/)
+      yield* visitor.call("RPUSH", "list", "x")
+      yield* ofClient(() => popped)
+      assert.strictEqual((yield* locks.tryAcquire("c"))._tag, "Held")
+    }))
+
+  it.live("and that follows its server to another one, without a word, is asked anew what it is", () =>
+    Effect.gen(function*() {
+      const { client, locks } = yield* shared()
+      yield* locks.acquire("a")
+      const { port } = yield* redisServer("--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
+      const { driver } = yield* visitorOf(port)
+      yield* ofClient(() => driver.ping())
+      // As ioredis 6.2 does it when a server says MOVING.
+      const { commandQueue, condition, stream } = driver
+      const before = client.stream
+      Object.assign(client, { commandQueue, condition, stream })
+      misconfigured(yield* failureOf(locks.tryAcquire("b")), /maxmemory-policy allkeys-lru/)
+      before.destroy()
+    }))
+
+  it.live("and that has just subscribed is told as such, though it does not know yet", () =>
+    Effect.gen(function*() {
+      const { client, locks } = yield* shared({ protocol: 2 })
+      yield* locks.acquire("a")
+      const subscribed = client.subscribe("x")
+      misconfigured(yield* failureOf(locks.tryAcquire("b")), /subscriber or monitor mode/)
+      yield* ofClient(() => subscribed)
+      misconfigured(yield* failureOf(locks.tryAcquire("b")), /subscriber or monitor mode/)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("secrets", () => {
+  const canary = "canary-5f1c"
+
+  it.live("a password reaches no error, in no state of the server", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start("--requirepass", "right")
+      const tell = (url: string) =>
+        Effect.gen(function*() {
+          const backend = yield* Redis.make({ url })
+          const ask = backend.tryAcquire({
+            key: "k",
+            ownerId: `${canary}-owner`,
+            ttl,
+            metadata: { job: canary },
+            willWait: true,
+            budget: Duration.seconds(1)
+          })
+          return yield* failureOf(ask)
+        }).pipe(Effect.scoped)
+      const wrong = `redis://user-${canary}:pass-${canary}@127.0.0.1:${server.port}`
+      const errors = [
+        yield* tell(wrong),
+        yield* tell(`redis://127.0.0.1:${server.port}`),
+        yield* failureOf(Effect.scoped(Redis.make({ url: `redis://:${canary}%@x` }))),
+        yield* failureOf(Effect.scoped(Redis.make({ url: `${canary}://${canary}@x` })))
+      ]
+      yield* server.kill
+      errors.push(yield* tell(wrong))
+      assert.deepStrictEqual(errors.map(({ reason }) => reason._tag), [
+        "Unauthorized",
+        "Unauthorized",
+        "Misconfigured",
+        "Misconfigured",
+        "Unreachable"
+      ])
+      for (const error of errors) {
+        const told = [
+          String(error),
+          JSON.stringify(error),
+          error.stack,
+          Redacted.isRedacted(error.cause) ? "" : error.cause
+        ]
+        assert.notInclude(told.join("\n"), canary)
+      }
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("what is logged and traced", () => {
+  it.live("of a lease that is lost with its server carries no password", () =>
+    Effect.gen(function*() {
+      const canary = "canary-93bd"
+      const server = yield* redisServer("--requirepass", canary)
+      const told: Array<string> = []
+      const logger = Logger.make<unknown, void>((entry) => {
+        told.push(inspect({ message: entry.message, cause: entry.cause }, { depth: 20, showHidden: true }))
+      })
+      const tracer = Tracer.make({
+        span: (options) => {
+          const span = new Tracer.NativeSpan(options)
+          spans.push(span)
+          return span
+        }
+      })
+      const spans: Array<Tracer.NativeSpan> = []
+      const backend = yield* Redis.make({ url: `redis://:${canary}@127.0.0.1:${server.port}` })
+      yield* Effect.scoped(Effect.gen(function*() {
+        const lease = yield* withLock("k", { ttl: "1 second" })
+        yield* server.kill
+        yield* Effect.timeout(Effect.flip(lease.lost), "20 seconds")
+      })).pipe(
+        Effect.provideService(LockBackend, backend),
+        Effect.provideService(Tracer.Tracer, tracer),
+        Effect.provide(Logger.layer([logger]))
+      )
+      assert.isNotEmpty(told)
+      assert.isNotEmpty(spans)
+      assert.match(told.join("\n"), /of lock "k" was lost/)
+      for (const span of spans) {
+        told.push(inspect([span.name, span.attributes, span.events, span.status], { depth: 20 }))
+      }
+      assert.notInclude(told.join("\n"), canary)
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("the layer", () => {
+  it.live("closes its connections", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const program = Effect.scoped(Effect.andThen(withLock("k"), Effect.void))
+      yield* Effect.provide(program, Redis.layer({ url: server.url }))
+      yield* Effect.eventually(
+        Effect.flatMap(
+          visitor.call("CLIENT", "LIST"),
+          (list) => /name=effect-lock/.test(String(list)) ? Effect.fail(0) : Effect.void
+        )
+      ).pipe(Effect.timeout("10 seconds"))
+      assert.notInclude(yield* visitor.keys, "lock::{k}")
+    }))
+
+  it.live("is a layer", () =>
+    Effect.sync(() => assert.isTrue(Layer.isLayer(Redis.layer({ url: "redis://localhost" })))))
+})

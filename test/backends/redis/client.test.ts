@@ -1,0 +1,172 @@
+import { assert, describe, it, vi } from "@effect/vitest"
+import { Duration, Effect, Exit, Fiber, Scope } from "effect"
+import { Redis as Driver } from "ioredis"
+import { Socket } from "node:net"
+import { script } from "../../../src/backends/redis/client.ts"
+import { connect } from "../../../src/backends/redis/ioredis.ts"
+import { faultProxy } from "../../support/servers/FaultProxy.ts"
+import { failureOf, inTime, isInstalled, start, until } from "./redisLocks.ts"
+
+const now = { startImmediately: true } as const
+const timeout = Duration.seconds(5)
+const echo = script("return {KEYS[1], ARGV[1]}")
+
+/** How often sockets of this process wrote to `port` since the last look. */
+const writesTo = (port: number) =>
+  Effect.map(
+    Effect.acquireRelease(
+      Effect.sync(() => {
+        let count = 0
+        const spies = (["_write", "_writev"] as const).map((name) => {
+          const write = Socket.prototype[name] as (...args: ReadonlyArray<unknown>) => void
+          return vi.spyOn(Socket.prototype, name).mockImplementation(
+            function(this: Socket, ...args: Array<unknown>) {
+              if (this.remotePort === port) count++
+              write.apply(this, args)
+            }
+          )
+        })
+        const look = () => {
+          const found = count
+          count = 0
+          return found
+        }
+        return { look, spies }
+      }),
+      ({ spies }) => Effect.sync(() => spies.forEach((spy) => spy.mockRestore()))
+    ),
+    ({ look }) => look
+  )
+
+describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
+  it.live("connects at the first command, and counts its connections", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const client = yield* connect({ url: server.url }, "port-test")
+      assert.strictEqual(client.endpoint, `127.0.0.1:${server.port}`)
+      assert.strictEqual(client.connections(), 0)
+      assert.isFalse(client.isReady())
+      assert.deepStrictEqual(yield* client.run(echo, ["k"], ["a"], timeout), ["k", "a"])
+      assert.strictEqual(client.connections(), 1)
+      assert.isTrue(client.isReady())
+      assert.match(String(yield* visitor.call("CLIENT", "LIST")), /name=port-test/)
+      yield* server.kill
+      yield* server.start
+      yield* until(
+        "it answers again",
+        Effect.match(client.command("PING", [], timeout), { onSuccess: () => true, onFailure: () => false })
+      )
+      assert.strictEqual(client.connections(), 2)
+    }))
+
+  it.live("many commands at once, before there is a connection, are all answered", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const client = yield* connect({ url: server.url }, "port-test")
+      const answers = yield* Effect.forEach(
+        Array.from({ length: 200 }, (_, index) => String(index)),
+        (index) => client.run(echo, ["k"], [index], timeout),
+        { concurrency: "unbounded" }
+      )
+      assert.deepStrictEqual(answers, answers.map((_, index) => ["k", String(index)]))
+    }))
+
+  it.live("of the commands of one turn, the first is written at once and the others in batches of 32", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const client = yield* connect({ url: server.url }, "port-test")
+      const run = (index: number) => client.run(echo, ["k"], [String(index)], timeout)
+      yield* run(0)
+      const writes = yield* writesTo(server.port)
+      for (const [commands, expected] of [[1, 1], [2, 2], [33, 2], [34, 3], [100, 5], [1, 1]] as const) {
+        const answers = yield* Effect.all(Array.from({ length: commands }, (_, index) => run(index)), {
+          concurrency: "unbounded"
+        })
+        assert.deepStrictEqual([answers.length, writes()], [commands, expected])
+      }
+    }))
+
+  it.live("a subscription is told when the connection for commands was made anew", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const client = yield* connect({ url: server.url }, "port-test")
+      yield* client.command("PING", [], timeout)
+      let told = 0
+      yield* client.subscribe("c", () => {}, () => told++)
+      yield* visitor.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
+      yield* until("it is told", Effect.sync(() => told === 1))
+      assert.strictEqual(client.connections(), 2)
+    }))
+
+  it.live("a subscription is made anew where it is told to be, once however often, and later each time", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const client = yield* connect({ url: server.url }, "port-test")
+      const heard: Array<string> = []
+      let reconnects = 0
+      yield* client.subscribe("c", (message) => heard.push(message), () => reconnects++)
+      const pauses: Array<number> = []
+      for (let time = 0; time < 5; time++) {
+        const from = performance.now()
+        for (let often = 0; often < 3; often++) client.resubscribe(time > 0)
+        yield* until("it is back", Effect.sync(() => reconnects === time + 1))
+        pauses.push(performance.now() - from)
+      }
+      assert.isAbove(pauses[4]!, 50 * 2 ** 4 - 20)
+      yield* visitor.call("PUBLISH", "c", "one")
+      yield* until("it is heard", Effect.sync(() => heard.length === 1))
+      assert.strictEqual(reconnects, 5)
+    }))
+
+  it.live("a subscription hears messages, says when it may have missed some, and ends with its scope", () =>
+    Effect.gen(function*() {
+      const { server, visitor } = yield* start()
+      const client = yield* connect({ url: server.url }, "port-test")
+      const heard: Array<string> = []
+      let reconnects = 0
+      const listening = Effect.map(visitor.call("PUBSUB", "NUMSUB", "c"), (answer) => (answer as Array<unknown>)[1])
+      const scope = yield* Scope.make()
+      yield* Scope.provide(client.subscribe("c", (message) => heard.push(message), () => reconnects++), scope)
+      assert.strictEqual(yield* listening, 1)
+      yield* visitor.call("PUBLISH", "c", "one")
+      yield* until("it is heard", Effect.sync(() => heard.length === 1))
+      yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
+      yield* until("it is back", Effect.sync(() => reconnects === 1))
+      yield* visitor.call("PUBLISH", "c", "two")
+      yield* until("it is heard", Effect.sync(() => heard.length === 2))
+      yield* Scope.close(scope, Exit.void)
+      yield* until("nobody listens", Effect.map(listening, (count) => count === 0))
+      assert.deepStrictEqual([heard, reconnects], [["one", "two"], 1])
+    }))
+
+  it.live("a subscription that hangs in its handshake is made over another connection", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const proxy = yield* faultProxy(server.port)
+      const client = yield* connect({ url: `redis://127.0.0.1:${proxy.port}` }, "port-test")
+      yield* proxy.blackHole
+      const subscribing = yield* Effect.forkChild(Effect.eventually(client.subscribe("c", () => {}, () => {})), now)
+      yield* until("it has said hello", Effect.sync(() => proxy.sent() > 0))
+      yield* proxy.heal
+      yield* inTime("it is confirmed", Fiber.join(subscribing))
+    }))
+
+  it.live("what a client of the user's has in flight fails when the layer ends", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const proxy = yield* faultProxy(server.port)
+      const driver = yield* Effect.acquireRelease(
+        Effect.sync(() => new Driver({ port: proxy.port, host: "127.0.0.1" })),
+        (driver) => Effect.sync(() => driver.disconnect())
+      )
+      const scope = yield* Scope.make()
+      const client = yield* Scope.provide(connect({ client: driver }, "port-test"), scope)
+      yield* client.command("PING", [], timeout)
+      yield* proxy.blackHole
+      const asking = yield* Effect.forkChild(failureOf(client.command("PING", [], Duration.hours(1))), now)
+      yield* Scope.close(scope, Exit.void)
+      assert.strictEqual((yield* inTime("it fails", Fiber.join(asking)))._tag, "Unreachable")
+      assert.strictEqual((yield* failureOf(client.command("PING", [], timeout)))._tag, "Unreachable")
+      assert.strictEqual(driver.status, "ready")
+    }))
+})

@@ -1,0 +1,123 @@
+/** What the verbs make of a client that is made of functions. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Option, type Scope } from "effect"
+import type { RedisClient, RedisScript } from "../../../src/backends/redis/client.ts"
+import * as Keys from "../../../src/backends/redis/keys.ts"
+import * as Operations from "../../../src/backends/redis/operations.ts"
+import * as Scripts from "../../../src/backends/redis/scripts.ts"
+import { ServerCheck } from "../../../src/backends/redis/serverCheck.ts"
+import { Unreachable } from "../../../src/LockError.ts"
+
+const budget = Duration.seconds(1)
+const ttl = Duration.seconds(20)
+
+type Answer = (script: RedisScript, args: ReadonlyArray<string>) => unknown
+
+const start = (answer: Answer) =>
+  Effect.gen(function*() {
+    const server = {
+      resends: 0,
+      asked: [] as Array<readonly [RedisScript, ReadonlyArray<string>]>,
+      send: (_message: string) => {}
+    }
+    const client: RedisClient = {
+      endpoint: "127.0.0.1:1",
+      kind: "standalone",
+      keyPrefix: "",
+      isReady: () => true,
+      connections: () => 1,
+      resends: () => server.resends,
+      run: (script, _keys, args) =>
+        Effect.suspend(() => {
+          server.asked.push([script, args])
+          const said = answer(script, args)
+          return said instanceof Unreachable ? Effect.fail(said) : Effect.succeed(said)
+        }),
+      command: () => Effect.succeed(""),
+      subscribe: (_channel, onMessage) =>
+        Effect.sync(() => {
+          server.send = onMessage
+        }),
+      resubscribe: () => {},
+      subscriptionError: undefined,
+      masters: () => [client]
+    }
+    const names = Keys.make("", "")
+    return {
+      server,
+      locks: Operations.make(client, names, new ServerCheck(client, true), yield* Effect.context<Scope.Scope>())
+    }
+  })
+
+const request = { key: "k", ownerId: "o", ttl, metadata: {}, budget }
+const release = { key: "k", ownerId: "o", handle: Option.none(), unanswered: false, budget }
+const held = [0, 1000, "1|other|7|1|h|{}", 0]
+
+describe("the verbs of redis", () => {
+  it.effect("end, however long a server says that there are more to look at", () =>
+    Effect.gen(function*() {
+      const { locks } = yield* start((script) => script === Scripts.acquire ? [2] : script === Scripts.callNext ? 1 : 3)
+      const reply = yield* Operations.tryAcquire(locks, { ...request, willWait: false })
+      assert.deepStrictEqual(reply, { _tag: "Held", holders: [], retryAfter: Option.none() })
+      assert.strictEqual(yield* Operations.release(locks, release), "Released")
+      assert.strictEqual(yield* Operations.breakLock(locks, { ...request, now: true }), "Broken")
+    }))
+
+  it.effect("keep nothing of a waiter whose release failed", () =>
+    Effect.gen(function*() {
+      const { locks } = yield* start((script) =>
+        script === Scripts.acquire ? held : new Unreachable({ detail: "down" })
+      )
+      yield* Operations.tryAcquire(locks, { ...request, willWait: true })
+      assert.strictEqual(locks.inbox?.size, 1)
+      yield* Effect.flip(Operations.release(locks, release))
+      assert.strictEqual(locks.inbox?.size, 0)
+    }))
+
+  it.effect("keep nothing of callers that are refused and do not wait, and send nothing more for them", () =>
+    Effect.gen(function*() {
+      const { locks, server } = yield* start(() => held)
+      const asked = { ...request, part: { permits: 1, limit: 2 } }
+      yield* Operations.tryAcquire(locks, { ...asked, willWait: true })
+      server.asked.length = 0
+      for (let index = 0; index < 128; index++) {
+        yield* Operations.tryAcquire(locks, { ...asked, ownerId: `alongside ${index}`, willWait: false })
+      }
+      assert.deepStrictEqual([server.asked.length, locks.inbox?.size, locks.duplicated.size], [128, 1, 0])
+    }))
+
+  const tombOf = ([script, args]: readonly [RedisScript, ReadonlyArray<string>]) => {
+    assert.strictEqual(script, Scripts.release)
+    return args[3]
+  }
+
+  it.effect("mark an owner id as dead whose attempt was sent twice, until a release of it is answered", () =>
+    Effect.gen(function*() {
+      let down = false
+      const { locks, server } = yield* start((script) => {
+        if (script === Scripts.release) return down ? new Unreachable({ detail: "down" }) : 1
+        server.resends++
+        return [1, "7", 0]
+      })
+      yield* Operations.tryAcquire(locks, { ...request, willWait: false })
+      down = true
+      yield* Effect.flip(Operations.release(locks, release))
+      down = false
+      yield* Operations.release(locks, release)
+      yield* Operations.release(locks, release)
+      const life = String(Scripts.tombstoneLife)
+      assert.deepStrictEqual(server.asked.slice(1).map(tombOf), [life, life, ""])
+      assert.strictEqual(locks.duplicated.size, 0)
+    }))
+
+  it.effect("mark who only looked as dead at once, because nobody will release it", () =>
+    Effect.gen(function*() {
+      const { locks, server } = yield* start((script) => {
+        if (script === Scripts.release) return 0
+        server.resends++
+        return held
+      })
+      assert.strictEqual((yield* Operations.tryAcquire(locks, { ...request, willWait: false }))._tag, "Held")
+      assert.deepStrictEqual(server.asked.slice(1).map(tombOf), [String(Scripts.tombstoneLife)])
+    }))
+})

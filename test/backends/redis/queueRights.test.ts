@@ -1,0 +1,65 @@
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, Fiber } from "effect"
+import { TestClock } from "effect/testing"
+import { QueueRights } from "../../../src/backends/redis/queueRights.ts"
+import { type BackendReason, Unauthorized, Unreachable } from "../../../src/LockError.ts"
+
+const refused = new Unauthorized({ detail: "the user lacks a permission" })
+
+/** A connection that answers `PUBSUB NUMSUB` so, after a while. */
+const start = (answer: Effect.Effect<unknown, BackendReason>, clock: Clock.Clock) => {
+  const connection = { made: 1 }
+  const asked: Array<readonly [channels: string, timeout: number]> = []
+  const queues = new QueueRights(
+    {
+      connections: () => connection.made,
+      command: (name, args, timeout) => {
+        assert.deepStrictEqual([name, ...args], ["PUBSUB", "NUMSUB"])
+        asked.push(["?", Duration.toMillis(timeout)])
+        return Effect.delay(answer, "200 millis")
+      }
+    },
+    "channels:",
+    clock
+  )
+  /** A script that is refused where it uses the queue. */
+  const run = () => queues.use(Duration.seconds(1), (channels, timeout) => {
+    asked.push([channels, Duration.toMillis(timeout)])
+    return Effect.delay(channels === "" ? Effect.succeed("done") : Effect.fail(refused), "300 millis")
+  })
+  const exit = Effect.gen(function*() {
+    const fiber = yield* Effect.forkChild(Effect.result(run()), { startImmediately: true })
+    yield* TestClock.adjust("1 second")
+    return yield* Fiber.join(fiber)
+  })
+  return { asked, connection, exit, queues }
+}
+
+describe("the queues of a user who may not ask who listens", () => {
+  it.effect("are left alone: that is learned once for a connection, within the time of one call", () =>
+    Effect.gen(function*() {
+      const { asked, connection, exit, queues } = start(Effect.fail(refused), yield* Clock.Clock)
+      assert.isUndefined(queues.problem)
+      assert.strictEqual((yield* exit)._tag, "Success")
+      assert.match(queues.problem ?? "", /Add \+zcard \+zrange \+pubsub\|numsub/)
+      yield* exit
+      const learning: typeof asked = [["channels:", 1000], ["?", 700], ["", 500]]
+      assert.deepStrictEqual(asked, [...learning, ["", 1000]])
+      connection.made++
+      assert.isUndefined(queues.problem)
+      yield* exit
+      assert.deepStrictEqual(asked.slice(4), learning)
+    }))
+
+  it.effect("are not what is amiss where the user may ask, or where that can't be found out", () =>
+    Effect.gen(function*() {
+      for (const [answer, reason] of [[Effect.succeed([]), "Unauthorized"], [down, "Unreachable"]] as const) {
+        const { exit, queues } = start(answer, yield* Clock.Clock)
+        const result = yield* exit
+        assert.strictEqual(result._tag === "Failure" ? result.failure._tag : "", reason)
+        assert.isUndefined(queues.problem)
+      }
+    }))
+})
+
+const down = Effect.fail(new Unreachable({ detail: "down" }))

@@ -1,0 +1,388 @@
+/**
+ * What the scripts must do, asked of a real server by the scripts' own texts: nothing of ours is in between, so a text
+ * that is wrong on purpose is noticed here or nowhere.
+ */
+import { assert } from "@effect/vitest"
+import { Effect, type Scope } from "effect"
+import type { Redis as Driver } from "ioredis"
+import * as Scripts from "../../../src/backends/redis/scripts.ts"
+import { until } from "./redisLocks.ts"
+
+/** The texts, by name. */
+export type Texts = Readonly<Record<"acquire" | "renew" | "release" | "close" | "callNext" | "breakLock", string>>
+
+export const texts: Texts = {
+  acquire: Scripts.acquire.source,
+  renew: Scripts.renew.source,
+  release: Scripts.release.source,
+  close: Scripts.close.source,
+  callNext: Scripts.callNext.source,
+  breakLock: Scripts.breakLock.source
+}
+
+/** A master, and what follows it. */
+export interface Ground {
+  readonly master: Driver
+  readonly replica: Driver
+}
+
+const channels = "lock::i:"
+/** Far beyond the microseconds of any server's clock. */
+const ahead = 4_000_000_000_000_000n
+
+/** A member of a queue. */
+const memberOf = (owner: string, inbox: string, ttl = 20_000) => `${inbox}|${ttl}|${owner}|{}`
+
+// Redis 6 has no PEXPIRETIME: there, the time before and after PTTL has to be the same millisecond.
+const expiry = `
+local known = redis.pcall("PEXPIRETIME", KEYS[1])
+if type(known) == "number" then return known end
+local function now()
+  local time = redis.call("TIME")
+  return time[1] * 1000 + math.floor(time[2] / 1000)
+end
+while true do
+  local before, left = now(), redis.call("PTTL", KEYS[1])
+  if now() == before then return before + left end
+end`
+
+/** One lock on the master, under a name of its own. */
+const lockOn = ({ master }: Ground, { acquire, breakLock, callNext, close, release, renew }: Texts, name: string) => {
+  const record = `lock::{${name}}`
+  const [fence, queue] = [`${record}:f`, `${record}:q`]
+  const call = (command: string, ...args: ReadonlyArray<string | number>) =>
+    Effect.promise(() => master.call(command, ...args) as Promise<unknown>)
+  const run = (text: string, keys: ReadonlyArray<string>, ...args: ReadonlyArray<string | number>) =>
+    Effect.promise(() => master.eval(text, keys.length, ...keys, ...args) as Promise<unknown>)
+  const keysFor = (owner: string) => [record, fence, queue, `${record}:d:${owner}`]
+  return {
+    name,
+    call,
+    record,
+    fence,
+    /** Waits in the inbox that is named, if one is. */
+    acquire: (owner: string, inbox = "", ttl = 20_000) => {
+      const member = inbox === "" ? "" : memberOf(owner, inbox, ttl)
+      return Effect.map(
+        run(acquire, keysFor(owner), owner, ttl, "{}", member, channels),
+        (answer) => answer as ReadonlyArray<unknown>
+      )
+    },
+    renew: (owner: string, token: string) => run(renew, [record, fence], owner, token, 20_000),
+    release: (owner: string, which = "", tombstone = "") =>
+      run(release, keysFor(owner), owner, which, "", tombstone, channels),
+    close: (owner: string, token: string, millis: number) => run(close, keysFor(owner), owner, token, millis, ""),
+    break: (owner: string) => run(breakLock, [record, fence, queue], owner, "now", channels),
+    callNext: run(callNext, [record, fence, queue], channels),
+    look: Effect.gen(function*() {
+      const [, owner = "", token = "", since, state] = String((yield* call("GET", record)) ?? "").split("|")
+      const end = Number(yield* call("EVAL", expiry, 1, record))
+      return { owner, token, state, lasts: end - Math.floor(Number(since) / 1000) }
+    }),
+    counter: Effect.map(call("GET", fence), String),
+    waiting: Effect.map(call("ZRANGE", queue, 0, -1), (members) => members as ReadonlyArray<string>),
+    /** Waiters whose processes ended without a word. */
+    queueDead: (count: number) =>
+      call("ZADD", queue, ...Array.from({ length: count }, (_, i) => [i, memberOf(`dead-${i}`, `gone-${i}`)]).flat())
+  }
+}
+
+type TestLock = ReturnType<typeof lockOn>
+
+/** What a connection of its own hears. */
+const listen = (driver: Driver, how: "subscribe" | "psubscribe", channel: string) =>
+  Effect.map(
+    Effect.acquireRelease(
+      Effect.promise(async () => {
+        const heard: Array<string> = []
+        const connection = driver.duplicate()
+        connection.on("message", (_channel, message) => heard.push(message))
+        connection.on("pmessage", (_pattern, _channel, message) => heard.push(message))
+        await connection[how](channel)
+        return { connection, heard }
+      }),
+      ({ connection }) => Effect.sync(() => connection.disconnect())
+    ),
+    ({ heard }) => heard
+  )
+
+/** Waits until whoever hears `heard` has heard all that was said so far. */
+const hearsAll = ({ call }: TestLock, heard: Array<string>, channel: string) =>
+  Effect.gen(function*() {
+    yield* call("PUBLISH", channel, "the end")
+    yield* until("it has heard all", Effect.sync(() => heard.includes("the end")))
+    heard.splice(heard.indexOf("the end"), 1)
+  })
+
+type Free = (lock: TestLock, token: string) => Effect.Effect<unknown>
+
+/** All ways in which what `a` held comes to the first in line. */
+const handOvers: Readonly<Record<string, Free>> = {
+  "a release": (lock, token) => lock.release("a", token),
+  "a release of any grant": (lock) => lock.release("a"),
+  "a break": (lock) => lock.break("a"),
+  "an attempt after the holder died": (lock) =>
+    Effect.andThen(lock.call("DEL", lock.record), lock.acquire("passer-by")),
+  "a look for the next one": (lock) => Effect.andThen(lock.call("DEL", lock.record), lock.callNext)
+}
+
+const byEach = (
+  on: On,
+  check: (lock: TestLock, free: (token: string) => Effect.Effect<unknown>, name: string) => Effect.Effect<
+    void,
+    never,
+    Scope.Scope
+  >
+) =>
+  Effect.forEach(
+    Object.entries(handOvers),
+    ([name, free]) => {
+      const lock = on.lock(name)
+      return Effect.scoped(check(lock, (token) => free(lock, token), name))
+    },
+    { discard: true }
+  )
+
+/** What a check stands on: somebody listens to the inbox `here` on the master, and to `there` on the replica only. */
+export interface On {
+  readonly ground: Ground
+  readonly lock: (name: string) => TestLock
+}
+
+let runs = 0
+
+/** Checks of these texts: each lock has a name that no other check has had. */
+export const on = (ground: Ground, changed: Texts): On => {
+  const run = ++runs
+  return { ground, lock: (name) => lockOn(ground, changed, `${run} ${name}`) }
+}
+
+const hold = (lock: TestLock) =>
+  Effect.map(lock.acquire("a"), ([verdict, token]) => {
+    assert.strictEqual(verdict, 1)
+    return String(token)
+  })
+
+/** What must be so. */
+export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, never, Scope.Scope>>> = {
+  "what is given lasts as long as clients trust it": (on) =>
+    byEach(on, (lock, free, name) =>
+      Effect.gen(function*() {
+        for (const ttl of [20_000, 700]) {
+          const token = yield* hold(lock)
+          yield* lock.acquire("b", "here", ttl)
+          yield* free(token)
+          const { lasts, owner, state } = yield* lock.look
+          assert.deepStrictEqual([owner, state], ["b", "w"], name)
+          assert.isAtLeast(lasts, Math.min(ttl, Scripts.reservedFor), name)
+          assert.isAtMost(lasts, Math.min(ttl, Scripts.reservedFor) + 5, name)
+          yield* lock.release("b")
+        }
+      })),
+
+  "every grant's tokens are larger than the last one's, whatever the clock says, and the counter keeps them": (on) =>
+    byEach(on, (lock, free, name) =>
+      Effect.gen(function*() {
+        yield* lock.call("SET", lock.fence, String(ahead))
+        const token = yield* hold(lock)
+        assert.strictEqual(token, String(ahead + 1n), name)
+        assert.strictEqual(yield* lock.counter, String(ahead + 64n), name)
+        yield* lock.acquire("b", "here")
+        yield* free(token)
+        assert.strictEqual((yield* lock.look).token, String(ahead + 65n), name)
+        assert.strictEqual(yield* lock.counter, String(ahead + 128n), name)
+        yield* lock.release("b")
+        // Who takes a lock that only the dead wait for.
+        yield* lock.queueDead(1)
+        assert.deepStrictEqual((yield* lock.acquire("c")).slice(0, 2), [1, String(ahead + 129n)], name)
+        assert.strictEqual(yield* lock.counter, String(ahead + 192n), name)
+      })),
+
+  "the first renewal makes what was given a lease like any other": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("renewed")
+      const token = yield* hold(lock)
+      yield* lock.acquire("b", "here")
+      yield* lock.release("a", token)
+      const given = (yield* lock.look).token
+      assert.strictEqual(yield* lock.renew("b", given), 1)
+      const { lasts, state } = yield* lock.look
+      assert.strictEqual(state, "h")
+      assert.isAtLeast(lasts, 20_000)
+      // Who declines what was not claimed does not end it.
+      assert.strictEqual(yield* lock.release("b", `${given}w`), 0)
+      assert.strictEqual((yield* lock.look).owner, "b")
+    }),
+
+  "a renewal keeps the counter alive": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("counter")
+      const token = yield* hold(lock)
+      yield* lock.call("PEXPIRE", lock.fence, 60_000)
+      yield* lock.renew("a", token)
+      assert.isAbove(Number(yield* lock.call("PTTL", lock.fence)), 24 * 60 * 60 * 1000)
+    }),
+
+  "what is declined is this very grant": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("declined")
+      const token = yield* hold(lock)
+      yield* lock.acquire("b", "here")
+      yield* lock.release("a", token)
+      const given = (yield* lock.look).token
+      assert.strictEqual(yield* lock.release("b", `${token}w`), 0)
+      assert.strictEqual(yield* lock.release("b", `${BigInt(given) + 1n}w`), 0)
+      assert.strictEqual((yield* lock.look).owner, "b")
+      assert.strictEqual(yield* lock.release("b", `${given}w`), 1)
+      assert.strictEqual((yield* lock.look).owner, "")
+    }),
+
+  "what its last holder sends late leaves a closed lock closed": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("closed")
+      const token = yield* hold(lock)
+      assert.strictEqual(yield* lock.close("a", token, 20_000), 1)
+      assert.strictEqual(yield* lock.release("a", `${token}h`), 0)
+      assert.strictEqual(yield* lock.release("a"), 0)
+      assert.strictEqual((yield* lock.acquire("b"))[0], 0)
+    }),
+
+  "what is closed is nobody's for as long as was asked": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("closed")
+      const token = yield* hold(lock)
+      // The answer may get lost, and it is asked again.
+      for (let asked = 0; asked < 2; asked++) assert.strictEqual(yield* lock.close("a", token, 50_000), 1)
+      assert.strictEqual(yield* lock.renew("a", token), -1)
+      assert.strictEqual(yield* lock.release("a", token), 0)
+      for (const owner of ["a", "b"]) {
+        const [verdict, left] = yield* lock.acquire(owner, "here")
+        assert.strictEqual(verdict, 0)
+        assert.isAbove(Number(left), 20_000)
+      }
+    }),
+
+  "who asks for what it was given is told that it had been": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("claimed")
+      const token = yield* hold(lock)
+      assert.deepStrictEqual(yield* lock.acquire("a"), [1, token, 0])
+      yield* lock.acquire("b", "here")
+      yield* lock.release("a", token)
+      const given = (yield* lock.look).token
+      assert.deepStrictEqual(yield* lock.acquire("b", "here"), [1, given, 1])
+      assert.deepStrictEqual(yield* lock.acquire("b", "here"), [1, given, 0])
+    }),
+
+  "a dead owner id takes nothing and waits for nothing": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("dead")
+      yield* lock.release("dead", "", "60000")
+      assert.strictEqual((yield* lock.acquire("dead", "here"))[0], 0)
+      yield* hold(lock)
+      yield* lock.acquire("dead", "here")
+      assert.deepStrictEqual(yield* lock.waiting, [])
+      yield* lock.queueDead(1)
+      yield* lock.call("DEL", lock.record)
+      assert.strictEqual((yield* lock.acquire("dead", "here"))[0], 0)
+      assert.strictEqual((yield* lock.look).owner, "")
+      assert.lengthOf(yield* lock.waiting, 1)
+    }),
+
+  "who listens on a replica, or is heard of by a pattern only, is given nothing, and nobody hears that it was": (on) =>
+    byEach(on, (lock, free, name) =>
+      Effect.gen(function*() {
+        const nosy = yield* listen(on.ground.master, "psubscribe", "*")
+        const elsewhere = yield* listen(on.ground.replica, "subscribe", `${channels}there`)
+        const token = yield* hold(lock)
+        // Its subscription was here when it queued, and has moved since.
+        yield* lock.call("ZADD", `${lock.record}:q`, 0, memberOf("b", "there"))
+        yield* lock.acquire("c", "here")
+        yield* free(token)
+        const { owner, token: given } = yield* lock.look
+        assert.strictEqual(owner, "c", name)
+        yield* hearsAll(lock, elsewhere, `${channels}there`)
+        yield* hearsAll(lock, nosy, "somewhere")
+        assert.deepStrictEqual(elsewhere, [], name)
+        assert.deepStrictEqual(
+          nosy.filter((message) => message.endsWith(lock.record)),
+          [`c|${given}|${lock.record}`],
+          name
+        )
+      })),
+
+  "who is not heard of here takes no place, and is told so": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("deaf")
+      yield* listen(on.ground.master, "psubscribe", "*")
+      yield* hold(lock)
+      const refused = yield* lock.acquire("b", "there")
+      assert.deepStrictEqual([refused[0], refused[3]], [0, 1])
+      const queued = yield* lock.acquire("c", "here")
+      assert.deepStrictEqual([queued[0], queued[3]], [0, 0])
+      assert.deepStrictEqual(yield* lock.waiting, [memberOf("c", "here")])
+      // The same behind others, when the lock is free.
+      yield* lock.call("DEL", lock.record)
+      assert.deepStrictEqual((yield* lock.acquire("d", "there")).filter((_, index) => index % 3 === 0), [0, 1])
+      assert.deepStrictEqual(yield* lock.waiting, [])
+      assert.strictEqual((yield* lock.look).owner, "c")
+    }),
+
+  "one script passes over so many of the dead and no more; asked again, it goes on": (on) =>
+    byEach(on, (lock, free, name) =>
+      Effect.gen(function*() {
+        const token = yield* hold(lock)
+        yield* lock.acquire("b", "here")
+        const dead = 2 * Scripts.maxSkipped + 10
+        yield* lock.queueDead(dead)
+        yield* free(token)
+        assert.strictEqual((yield* lock.look).owner, "", name)
+        assert.lengthOf(yield* lock.waiting, dead + 1 - Scripts.maxSkipped, name)
+        assert.deepStrictEqual(yield* lock.acquire("c"), [2], name)
+        assert.strictEqual(yield* lock.callNext, 0, name)
+        assert.strictEqual((yield* lock.look).owner, "b", name)
+        assert.deepStrictEqual(yield* lock.waiting, [], name)
+      })),
+
+  "who frees a lock is told that there are more to look at": (on) =>
+    Effect.gen(function*() {
+      for (const [name, more, free] of [["a release", 3, "release"], ["a break", 3, "break"]] as const) {
+        const lock = on.lock(`more ${name}`)
+        yield* hold(lock)
+        yield* lock.queueDead(2 * Scripts.maxSkipped + 1)
+        assert.strictEqual(yield* lock[free]("a"), more, name)
+        assert.strictEqual(yield* lock.release("z"), 2)
+        assert.strictEqual(yield* lock.callNext, 0)
+      }
+      const lock = on.lock("no more")
+      yield* hold(lock)
+      yield* lock.queueDead(Scripts.maxSkipped)
+      assert.strictEqual(yield* lock.release("a"), 1)
+      assert.deepStrictEqual(yield* lock.waiting, [])
+    }),
+
+  "the dead do not outnumber the living for long": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("trimmed")
+      yield* hold(lock)
+      yield* lock.queueDead(60)
+      for (let index = 0; index < 120; index++) yield* lock.acquire(`alive-${index}`, "here")
+      const waiting = yield* lock.waiting
+      assert.lengthOf(waiting.filter((member) => member.startsWith("here|")), 120)
+      assert.isBelow(waiting.filter((member) => member.startsWith("gone-")).length, 30)
+    }),
+
+  "asking again keeps one's place": (on) =>
+    Effect.gen(function*() {
+      const lock = on.lock("place")
+      yield* hold(lock)
+      for (const owner of ["b", "c", "b"]) yield* lock.acquire(owner, "here")
+      assert.deepStrictEqual(yield* lock.waiting, [memberOf("b", "here"), memberOf("c", "here")])
+    })
+}
+
+/** Those who listen while checks run. */
+export const listeners = ({ master, replica }: Ground) =>
+  Effect.all([listen(master, "subscribe", `${channels}here`), listen(replica, "subscribe", `${channels}there`)], {
+    discard: true
+  })

@@ -1,0 +1,188 @@
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Exit, Fiber, Scope } from "effect"
+import { TestClock } from "effect/testing"
+import type { RedisClient } from "../../../src/backends/redis/client.ts"
+import { Inbox } from "../../../src/backends/redis/wakeUps.ts"
+import { Unreachable } from "../../../src/LockError.ts"
+
+const now = { startImmediately: true } as const
+
+/** An inbox on a server that is made of functions. */
+const start = (subscribe?: Effect.Effect<void, Unreachable>) =>
+  Effect.gen(function*() {
+    const server = {
+      subscriptions: [] as Array<string>,
+      send: (_message: string) => {},
+      reconnect: () => {},
+      declined: [] as Array<string>,
+      resubscribed: [] as Array<boolean>
+    }
+    const client = {
+      subscribe: (channel: string, onMessage: (message: string) => void, onReconnect: () => void) =>
+        Effect.andThen(
+          subscribe ?? Effect.void,
+          Effect.sync(() => {
+            server.subscriptions.push(channel)
+            server.send = onMessage
+            server.reconnect = onReconnect
+          })
+        ),
+      resubscribe: (again: boolean) => void server.resubscribed.push(again),
+      subscriptionError: "no password"
+    } as unknown as RedisClient
+    const inbox = new Inbox(
+      client,
+      "lock:n:i:",
+      yield* Effect.context<Scope.Scope>(),
+      (owner, fence, record) => Effect.sync(() => void server.declined.push(`${owner} ${fence} ${record}`))
+    )
+    return { server, inbox }
+  })
+
+const isOver = (fiber: Fiber.Fiber<unknown, unknown>) =>
+  Effect.map(Effect.yieldNow, () => fiber.pollUnsafe() !== undefined)
+
+describe("an inbox", () => {
+  it.effect("subscribes once, however many ask for it at once", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start(Effect.yieldNow)
+      yield* Effect.all([inbox.open, inbox.open, inbox.open], { concurrency: "unbounded", discard: true })
+      yield* inbox.open
+      assert.deepStrictEqual(server.subscriptions, [`lock:n:i:${inbox.id}`])
+      assert.isTrue(inbox.isOpen)
+    }))
+
+  it.effect("who is interrupted while it subscribes does not take the subscription away from the others", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start(Effect.sleep(0).pipe(Effect.andThen(Effect.yieldNow)))
+      const one = yield* Effect.forkChild(inbox.open, now)
+      const two = yield* Effect.forkChild(inbox.open, now)
+      yield* Fiber.interrupt(one)
+      yield* Fiber.join(two)
+      assert.lengthOf(server.subscriptions, 1)
+    }))
+
+  it.effect("a subscription that failed is tried anew", () =>
+    Effect.gen(function*() {
+      let failing = true
+      const { inbox } = yield* start(
+        Effect.suspend(() => failing ? Effect.fail(new Unreachable({ detail: "down" })) : Effect.void)
+      )
+      assert.isTrue(Exit.isFailure(yield* Effect.exit(inbox.open)))
+      assert.isFalse(inbox.isOpen)
+      failing = false
+      yield* inbox.open
+      assert.isTrue(inbox.isOpen)
+    }))
+
+  it.effect("a call that comes before anybody listens to it is not missed", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start()
+      yield* inbox.open
+      inbox.enter("a", "1000", "{}")
+      server.send("a|7|lock:n:{k}")
+      yield* inbox.awaitWakeUp("a")
+      // Another try asks for another call.
+      inbox.enter("a", "1000", "{}")
+      const turn = yield* Effect.forkChild(inbox.awaitWakeUp("a"), now)
+      assert.isFalse(yield* isOver(turn))
+      server.send("a|7|lock:n:{k}")
+      yield* Fiber.join(turn)
+    }))
+
+  it.effect("who listens before it was queued is called all the same", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start()
+      const turn = yield* Effect.forkChild(inbox.awaitWakeUp("a"), now)
+      yield* inbox.open
+      assert.strictEqual(inbox.enter("a", "1000", "{}"), `${inbox.id}|1000|a|{}`)
+      server.send("a|7|lock:n:{k}")
+      yield* Fiber.join(turn)
+    }))
+
+  it.effect("a call for nobody is declined, and for one that gave up", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start()
+      yield* inbox.open
+      server.send("nobody|7|lock:n:{k}")
+      inbox.enter("quitter", "1000", "{}")
+      assert.strictEqual(inbox.leave("quitter"), `${inbox.id}|1000|quitter|{}`)
+      server.send("quitter|7|lock:n:{k}")
+      for (const not of ["no message of ours", "nobody|lock:n:{k}", "nobody||lock:n:{k}", "7|lock"]) server.send(not)
+      yield* Effect.yieldNow
+      assert.deepStrictEqual(server.declined, ["nobody 7 lock:n:{k}", "quitter 7 lock:n:{k}"])
+    }))
+
+  it.effect("a refusal by a server that does not count the inbox makes the inbox anew", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start()
+      yield* inbox.open
+      for (let time = 0; time < 3; time++) {
+        assert.isUndefined(inbox.problem)
+        inbox.enter("a", "1000", "{}")
+        inbox.deaf("a")
+      }
+      assert.match(inbox.problem ?? "", /fall back to polling.*no password/)
+      inbox.enter("a", "1000", "{}")
+      inbox.refused("a")
+      assert.isUndefined(inbox.problem)
+      inbox.enter("a", "1000", "{}")
+      inbox.deaf("a")
+      assert.deepStrictEqual(server.resubscribed, [false, true, true, false])
+    }))
+
+  it.effect("what is claimed and was never told of makes the inbox anew; a message that is a little late does not", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start()
+      yield* inbox.open
+      const claim = (owner: string, fence: string) => {
+        inbox.claimed(owner, fence)
+        inbox.delete(owner)
+      }
+      const later = TestClock.adjust("150 millis")
+      // Told before it asked.
+      inbox.enter("a", "1000", "{}")
+      server.send("a|7|lock:n:{k}")
+      inbox.enter("a", "1000", "{}")
+      claim("a", "7")
+      yield* later
+      // Told a little later.
+      inbox.enter("c", "1000", "{}")
+      claim("c", "9")
+      server.send("c|9|lock:n:{k}")
+      yield* later
+      assert.deepStrictEqual(server.resubscribed, [])
+      assert.deepStrictEqual(server.declined, [])
+      // Never told.
+      inbox.enter("d", "1000", "{}")
+      server.send("d|9|lock:n:{k}")
+      inbox.enter("d", "1000", "{}")
+      claim("d", "10")
+      yield* later
+      assert.deepStrictEqual(server.resubscribed, [false])
+    }))
+
+  it.effect("after a reconnect everybody asks again, and those that gave up are forgotten", () =>
+    Effect.gen(function*() {
+      const { inbox, server } = yield* start()
+      yield* inbox.open
+      for (const owner of ["a", "b", "quitter"]) inbox.enter(owner, "1000", "{}")
+      inbox.leave("quitter")
+      server.reconnect()
+      yield* inbox.awaitWakeUp("a")
+      yield* inbox.awaitWakeUp("b")
+      assert.strictEqual(inbox.size, 2)
+      inbox.delete("a")
+      inbox.delete("b")
+      assert.strictEqual(inbox.size, 0)
+    }))
+
+  it.effect("its end interrupts whoever subscribes", () =>
+    Effect.gen(function*() {
+      const scope = yield* Scope.make()
+      const { inbox } = yield* Scope.provide(start(Effect.never), scope)
+      const opening = yield* Effect.forkChild(Effect.exit(inbox.open), now)
+      yield* Scope.close(scope, Exit.void)
+      assert.isTrue(Exit.isFailure(yield* Fiber.join(opening)))
+    }))
+})

@@ -1,0 +1,273 @@
+/**
+ * Two spellings of one place, on every layer. An odd spelling gets a warning and keeps the place that released versions
+ * give it. A variable behind a mark is refused.
+ */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Config, ConfigProvider, Effect, Layer, Redacted, Result, type Scope } from "effect"
+import { Lock, type LockBackend } from "effect-lock"
+import * as FromUrl from "effect-lock/fromUrl"
+import * as File from "effect-lock/layers/File"
+import * as Gcs from "effect-lock/layers/Gcs"
+import * as Memory from "effect-lock/layers/Memory"
+import * as Redis from "effect-lock/layers/Redis"
+import * as Redlock from "effect-lock/layers/Redlock"
+import * as Sql from "effect-lock/layers/Sql"
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { logged } from "../repo/messages/Said.ts"
+import { deafPort } from "../support/servers/deafPort.ts"
+import { GcsServer } from "../support/servers/GcsServer.ts"
+import { kubeconfigFor } from "../support/servers/KubernetesServer.ts"
+import { ask, redisServer } from "../support/servers/RedisServer.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { azureAdmin, dynalite, minio } from "../support/servers/stores.ts"
+import { answering, patient } from "./records/clients/locks.ts"
+import { on, sqliteClient } from "./sql/clients.ts"
+
+type Locks = Layer.Layer<LockBackend, { readonly message: string }>
+
+const folder = Effect.acquireRelease(
+  Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-spellings-"))),
+  (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+)
+
+const at = (url: string, options?: FromUrl.Options): Locks => FromUrl.layer(Redacted.make(url), options)
+
+/** The first sentence of each warning of a layer that is built twice, and then its error. */
+const saidBy = (layer: Locks): Effect.Effect<ReadonlyArray<string>> =>
+  Effect.map(
+    logged(Effect.repeat(Effect.scoped(Layer.build(layer)), { times: 1 })),
+    ({ lines, result }) => [
+      ...lines.map((line) => line.split(". ")[0] ?? ""),
+      ...Result.isFailure(result) ? [result.failure.message] : []
+    ]
+  )
+
+/** What `look` sees while the lock `k` is held. */
+const whileHeld = <A>(layer: Locks, look: Effect.Effect<A>): Effect.Effect<A> =>
+  Effect.map(logged(Effect.provide(Lock.guard(look, "k", patient), layer)), ({ result }) => Result.getOrThrow(result))
+
+/** A URL for each backend. Nothing is sent to them. */
+const everyUrl: Effect.Effect<ReadonlyArray<string>, never, Scope.Scope> = Effect.gen(function*() {
+  const [port, home] = [yield* deafPort, yield* folder]
+  const server = `127.0.0.1:${port}`
+  writeFileSync(path.join(home, "config"), kubeconfigFor(`https://${server}`))
+  return [
+    ...["memory:", `file://${home}/locks`, `sqlite://${home}/locks.db`, `k8s://default?kubeconfig=${home}/config`],
+    ...[`redis://${server}`, `redlock://${server},127.0.0.1:${yield* deafPort},127.0.0.1:${yield* deafPort}`],
+    ...[`etcd://${server}`, `memcached://${server}`, `gs://locks/app/?endpoint=http://${server}`],
+    ...[minio.url(port), dynalite.url(port), `mongodb://${server}/app`, `nats://${server}/locks`],
+    `azblob://locks/app/?connectionString=${encodeURIComponent(azureAdmin(port))}`
+  ]
+})
+
+describe("an odd spelling gets one warning", () => {
+  it.live("in the namespace of every backend", () =>
+    Effect.gen(function*() {
+      for (const url of yield* everyUrl) {
+        assert.deepStrictEqual(yield* saidBy(at(url, { namespace: "app" })), [], url)
+        const quoted = at(`${url}${url.includes("?") ? "&" : "?"}namespace='app'`)
+        assert.deepStrictEqual(yield* saidBy(quoted), ["namespace \"'app'\" has quotes"], url)
+      }
+    }))
+
+  it.live("in the other options that name a place", () =>
+    Effect.gen(function*() {
+      const [port, home] = [yield* deafPort, yield* folder]
+      const endpoint = `http://127.0.0.1:${port}`
+      const options = (port: number) => ({ options: { host: "127.0.0.1", port, keyPrefix: "app: " } })
+      const nodes = [port, yield* deafPort, yield* deafPort].map(options)
+      const noSlash = "objectPrefix \"app\" has no slash at its end"
+      const odd: ReadonlyArray<readonly [Locks, string]> = [
+        [at(`gs://locks/app?endpoint=${endpoint}`), noSlash],
+        [Gcs.layerNode({ bucket: "gs://locks/app", endpoint }), noSlash],
+        [at(minio.url(port).replace("/locks/?", "/app?")), noSlash],
+        [at(`azblob://locks/app?connectionString=${encodeURIComponent(azureAdmin(port))}`), noSlash],
+        [Redis.layer(options(port)), "keyPrefix \"app: \" has a space at its start or end"],
+        [Redlock.layer({ nodes }), "keyPrefix \"app: \" has a space at its start or end"],
+        [at(`mongodb://127.0.0.1:${port}/'app'`), "database \"'app'\" has quotes"],
+        [at(`sqlite://${home}/locks.db?table='locks'`), "table \"'locks'\" has quotes"],
+        [at(`file://${home}/\${APP}`), `directory "${home}/\${APP}" has a variable that was not expanded`],
+        [
+          Memory.layerConfig({ namespace: Config.succeed("app/") }),
+          "namespace \"app/\" has a slash at its start or end"
+        ]
+      ]
+      for (const [layer, line] of odd) assert.deepStrictEqual(yield* saidBy(layer), [line])
+    }))
+})
+
+// These names are those of the released versions. They never change.
+describe("an odd spelling keeps its place", () => {
+  it.live("in files", () =>
+    Effect.gen(function*() {
+      const places = [
+        ["locks", "\"app\"", "locks/n-%22app%22"],
+        ["locks", "app ", "locks/n-app%20"],
+        ["locks", "\ufeffapp", "locks/n-%EF%BB%BFapp"],
+        ["locks", "app # ours", "locks/n-app%20%23%20ours"],
+        ["locks", "/app//", "locks/n-%2Fapp%2F%2F"],
+        ["locks", "e\u0301%20", "locks/n-e%CC%81%2520"],
+        ["locks\r", "", "locks\r/n-"],
+        ["~/${APP}'", "", "~/${APP}'/n-"]
+      ] as const
+      for (const [directory, namespace, place] of places) {
+        const home = yield* folder
+        const layer = Layer.provide(File.layer({ directory: `${home}/${directory}`, namespace }), NodeServices.layer)
+        assert.include(
+          yield* whileHeld(layer, Effect.sync(() => readdirSync(home, { recursive: true, encoding: "utf8" }))),
+          `${place}/l-k`
+        )
+      }
+    }))
+
+  it.live.skipIf(!isInstalled("redis-server"))("on Redis", () =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer()
+      const layer = Redis.layer({ options: { host: "127.0.0.1", port, keyPrefix: "'a:' " }, namespace: "'app' " })
+      assert.include(yield* whileHeld(layer, ask(port, "KEYS *}")), "\r\n'a:' lock:'app' :{k}\r\n")
+    }))
+
+  it.live("in SQL", () =>
+    Effect.gen(function*() {
+      const file = path.join(yield* folder, "locks.db")
+      const sql = yield* sqliteClient(file)
+      yield* on(sql)(Sql.migrate({ table: "'locks'" }))
+      const rows = Effect.orDie(sql`SELECT count(*) AS held FROM "'locks'"`)
+      assert.deepEqual(yield* whileHeld(at(`sqlite://${file}?table='locks'`), rows), [{ held: 1 }])
+    }))
+
+  it.live("on Cloud Storage", () =>
+    Effect.gen(function*() {
+      for (const prefix of ["app", "app//", "./app/", "\"app/\"", "my%20app/"]) {
+        const server = new GcsServer()
+        const layer = Gcs.layerNode({ bucket: `gs://locks/${prefix}`, endpoint: yield* server.listen })
+        assert.include(
+          yield* whileHeld(layer, Effect.sync(() => [...server.data.objects.keys()])),
+          `locks/${prefix}n-/l-k`
+        )
+      }
+    }))
+
+  it.live("on S3 and Azure Blob Storage", () =>
+    Effect.gen(function*() {
+      const asked = new Set<string | undefined>()
+      const port = yield* answering((response, { url }) => {
+        asked.add(url?.split("?")[0])
+        response.writeHead(403).end()
+      })
+      const azure = `azblob://locks/app?connectionString=${encodeURIComponent(azureAdmin(port))}`
+      for (const url of [minio.url(port).replace("/locks/?", "/app?"), azure]) {
+        yield* logged(Effect.provide(Lock.inspect("k"), at(url, { defaults: patient })))
+      }
+      assert.includeMembers([...asked], ["/my-locks/appn-/l-k", "/tester/locks/appn-/l-k"])
+    }))
+})
+
+/** What a layer says in a process with these variables. `undefined` unsets one. */
+const saidWith = (
+  variables: Readonly<Record<string, string | undefined>>,
+  layer: Locks,
+  provider = ConfigProvider.fromEnv()
+): Effect.Effect<string> => {
+  const set = (values: typeof variables) =>
+    Effect.sync(() => {
+      const before = Object.fromEntries(Object.keys(values).map((name) => [name, process.env[name]]))
+      for (const [name, value] of Object.entries(values)) {
+        if (value === undefined) delete process.env[name]
+        else process.env[name] = value
+      }
+      return before
+    })
+  const said = Effect.provideService(saidBy(layer), ConfigProvider.ConfigProvider, provider)
+  return Effect.acquireUseRelease(set(variables), () => Effect.map(said, (lines) => lines.join("\n")), set)
+}
+
+describe("a variable behind a mark", () => {
+  const configured = Memory.layerConfig({
+    namespace: Config.withDefault(Config.String("APP_SPACE"), "app"),
+    defaults: { ttl: Config.withDefault(Config.Duration("APP_TTL"), undefined) }
+  })
+
+  it.live("is refused by layerConfig, which names the mark and not the value", () =>
+    Effect.gen(function*() {
+      const marks = [
+        ...["\ufeff", "\ufeff\ufeff", "\ufeffexport ", "ï»¿"].map((mark) => [mark, "a byte order mark"]),
+        ...["export\t", "set ", "$env:", "- ", " "].map((mark) => [mark, JSON.stringify(mark)]),
+        ["\u200b", "\"\\u200b\""]
+      ]
+      for (const [mark, name] of marks) {
+        const said = yield* saidWith({ [`${mark}APP_SPACE`]: "s3cr3t" }, configured)
+        assert.include(said, `the variable APP_SPACE has ${name} before its name`)
+        assert.notInclude(said, "s3cr3t")
+      }
+      assert.include(yield* saidWith({ "\ufffd\ufffdA": "" }, configured), "the byte order mark of UTF-16")
+    }))
+
+  it.live("is found under a nested name, and in constant case", () =>
+    Effect.gen(function*() {
+      const nested = Memory.layerConfig({ namespace: Config.String("space").pipe(Config.nested("app")) })
+      const provider = ConfigProvider.constantCase(ConfigProvider.fromEnv())
+      assert.include(yield* saidWith({ "\ufeffAPP_SPACE": "a" }, nested, provider), "APP_SPACE has a byte order mark")
+    }))
+
+  it.live("is ignored where it makes no difference", () =>
+    Effect.gen(function*() {
+      const harmless = [
+        { "\ufeffAPP_SPACE": "other", APP_SPACE: "billing" },
+        { "\ufeffAPP_SPACE": "app" },
+        { "\ufeffAPP_SPACE": "" },
+        { "\ufeffAPP_TTL": "1 minute" },
+        { "\ufeffAPP_COLOUR": "red" }
+      ]
+      for (const variables of harmless) assert.strictEqual(yield* saidWith(variables, configured), "")
+      const elsewhere = ConfigProvider.fromUnknown({ APP_SPACE: "billing" })
+      assert.strictEqual(yield* saidWith({ "\ufeffAPP_SPACE": "other" }, configured, elsewhere), "")
+    }))
+
+  it.live("is refused by each layer whose client reads it, unless an option takes its place", () =>
+    Effect.gen(function*() {
+      const [port, home] = [yield* deafPort, yield* folder]
+      const endpoint = `http://127.0.0.1:${port}`
+      writeFileSync(path.join(home, "config"), kubeconfigFor(endpoint))
+      const azure = `azblob://locks?connectionString=${encodeURIComponent(azureAdmin(port))}`
+      const read: ReadonlyArray<readonly [name: string, reads: Locks, doesNot: Locks]> = [
+        ["EFFECT_LOCK_URL", FromUrl.layerConfig(), at("memory:")],
+        ["KUBECONFIG", at("k8s://default"), at(`k8s://default?kubeconfig=${home}/config`)],
+        ["STORAGE_EMULATOR_HOST", at("gs://locks"), at(`gs://locks?endpoint=${endpoint}`)],
+        ["AZURE_STORAGE_CONNECTION_STRING", at("azblob://locks"), at(azure)],
+        ["AWS_REGION", at(`dynamodb://locks?endpoint=${endpoint}`), at(dynalite.url(port))],
+        ["AWS_PROFILE", at(`dynamodb://locks?endpoint=${endpoint}`), at(dynalite.url(port))],
+        ["AWS_ENDPOINT_URL_DYNAMODB", at("dynamodb://locks"), at(dynalite.url(port))],
+        ["AWS_ENDPOINT_URL_S3", at("s3://locks"), at(minio.url(port))],
+        ["AWS_ENDPOINT_URL", at("s3://locks"), at(minio.url(port))]
+      ]
+      for (const [name, reads, doesNot] of read) {
+        const variables = { [`\ufeff${name}`]: endpoint, [name]: undefined, HOME: home }
+        assert.include(yield* saidWith(variables, reads), `the variable ${name} has a byte order mark`)
+        assert.strictEqual(yield* saidWith(variables, doesNot), "", name)
+      }
+    }))
+})
+
+describe("a namespace", () => {
+  it.live("that only the command line reads gets a warning from FromUrl.layerConfig", () =>
+    Effect.gen(function*() {
+      const said = (url: string, options?: FromUrl.ConfigOptions) =>
+        saidWith({ EFFECT_LOCK_URL: url, OTHER: url, EFFECT_LOCK_NAMESPACE: "app" }, FromUrl.layerConfig(options))
+      assert.match(yield* said("memory:"), /^only the command line reads EFFECT_LOCK_NAMESPACE: .* no namespace.*$/)
+      assert.include(yield* said("memory:?namespace=other"), "uses the URL's namespace")
+      assert.strictEqual(yield* said("memory:?namespace=app"), "")
+      assert.strictEqual(yield* said("memory:", { namespace: "" }), "")
+      assert.strictEqual(yield* said("memory:", { variable: "OTHER" }), "")
+    }))
+
+  it.live("that has taken in the next line of its env file is refused without showing it", () =>
+    Effect.gen(function*() {
+      const [said = ""] = yield* saidBy(at(`file://${yield* folder}/locks`, { namespace: "app\rPASSWORD=s3cr3t" }))
+      assert.include(said, "control character")
+      assert.notInclude(said, "s3cr3t")
+    }))
+})

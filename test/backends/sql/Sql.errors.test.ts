@@ -1,0 +1,465 @@
+/**
+ * What a database says is wrong, and what the lock makes of it: each on a real server.
+ */
+import type { PgClient } from "@effect/sql-pg"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Exit, Fiber, Option, Predicate, Redacted, Scope, Stream } from "effect"
+import { LockBackend, type LockBackendError, withLock } from "effect-lock"
+import * as FromUrl from "effect-lock/fromUrl"
+import * as Sql from "effect-lock/layers/Sql"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { SqlError, UnknownError } from "effect/sql/SqlError"
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { reasonOf } from "../../../src/backends/sql/errors.ts"
+import { deafPort } from "../../support/servers/deafPort.ts"
+import { lasting } from "../../support/servers/lasting.ts"
+import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
+import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { failureOf, until, verbs } from "../redis/redisLocks.ts"
+import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "./clients.ts"
+import { mysqls, postgresDatabase } from "./databases.ts"
+
+/** What is done to the server first, by its superuser, and how a client comes then. */
+interface Case {
+  readonly reason: string
+  readonly detail: RegExp
+  readonly before?: ReadonlyArray<string>
+  readonly client: (port: number) => Open
+  /** Nothing can have been taken. */
+  readonly outcome?: "none"
+}
+
+const complaint = (client: Effect.Effect<SqlClient, SqlError, Scope.Scope>) =>
+  Effect.gen(function*() {
+    const locks = verbs(yield* locksOn(yield* client))
+    const { message, outcome, reason } = yield* failureOf(locks.tryAcquire("a"))
+    assert.notMatch(message, /SELECT .* FROM|INSERT INTO|secret/)
+    return { reason: reason._tag, message, outcome }
+  })
+
+const postgres = lasting(postgresServer())
+
+const check = (cases: Readonly<Record<string, Case>>) => {
+  for (const [name, { before = [], client, detail, outcome, reason }] of Object.entries(cases)) {
+    it.live(`${name}: ${reason}`, () =>
+      Effect.gen(function*() {
+        const { port } = yield* postgres
+        const visitor = yield* postgresClient(port)
+        yield* on(visitor)(Sql.migrate())
+        for (const statement of before) yield* visitor.unsafe(statement).unprepared
+        const said = yield* complaint(client(port))
+        assert.strictEqual(said.reason, reason, said.message)
+        assert.match(said.message, detail)
+        if (outcome !== undefined) assert.strictEqual(said.outcome, outcome)
+      }))
+  }
+}
+
+/** The locks outlive their client. */
+const assertClosed = (open: Open, detail = /^the SqlClient was closed/) =>
+  Effect.gen(function*() {
+    const scope = yield* Scope.fork(yield* Effect.scope)
+    const client = yield* Scope.provide(open, scope)
+    yield* on(client)(Sql.migrate())
+    const lock = Effect.provideService(
+      Effect.scoped(withLock("outlives", { wait: 0 })),
+      LockBackend,
+      yield* locksOn(client)
+    )
+    yield* lock
+    yield* Scope.close(scope, Exit.void)
+    const { reason } = (yield* failureOf(lock)) as LockBackendError
+    assert.strictEqual(reason._tag, "Unreachable", reason.detail)
+    assert.match(reason.detail, detail)
+  })
+
+it("mysql2's other ways to lose a connection are Unreachable", () => {
+  const causes = [
+    ...["EADDRNOTAVAIL", "EHOSTDOWN", "ENETDOWN", "EMFILE"].map((code) => ({ code, errno: -1 })),
+    ...[1152, 1158, 1159, 1160, 1161, 1184].map((errno) => ({ errno })),
+    { code: "PROTOCOL_SEQUENCE_TIMEOUT" },
+    { code: "PROTOCOL_UNEXPECTED_PACKET", fatal: true },
+    { code: "ERR_STREAM_DESTROYED", fatal: true }
+  ]
+  const reasonFor = (cause: object) => reasonOf(new SqlError({ reason: new UnknownError({ cause }) }), "effect_lock")
+  for (const cause of causes) {
+    const { _tag, outcome = "unknown" } = reasonFor(cause)
+    assert.deepStrictEqual([_tag, outcome], ["Unreachable", "unknown"], JSON.stringify(cause))
+  }
+  // The server has said why, and a retry would not change that.
+  assert.strictEqual(reasonFor({ errno: 1115, fatal: true })._tag, "Protocol")
+})
+
+const none = { outcome: "none" } as const
+
+describe.skipIf(!hasPostgres)("what PostgreSQL says", () => {
+  it.live("a client that is closed: Unreachable", () =>
+    Effect.flatMap(postgres, ({ port }) => assertClosed(postgresClient(port), /interrupted its own call/)))
+
+  const as = (username: string) => (port: number) => postgresClient(port, { username })
+  check(
+    {
+      "nobody listens (ECONNREFUSED)": {
+        reason: "Unreachable",
+        detail: /no connection to the database/,
+        client: () => Effect.flatMap(deafPort, (port) => postgresClient(port)),
+        ...none
+      },
+      "no TLS, for a client that wants it": {
+        reason: "Misconfigured",
+        detail: /does not offer TLS \(HANDSHAKE_NO_SSL_SUPPORT\).*ssl-mode=PREFERRED.*sslmode=prefer/,
+        client: (port) => postgresClient(port, { ssl: true }),
+        ...none
+      },
+      "no such user (28000)": {
+        reason: "Unauthorized",
+        detail: /refused the login \(28000\): .*does it require TLS\?/,
+        client: as("nobody"),
+        ...none
+      },
+      "no such database (3D000)": {
+        reason: "Misconfigured",
+        detail: /no such database \(3D000\)/,
+        client: (port) => postgresClient(port, { database: "nowhere" }),
+        ...none
+      },
+      "no rights (42501)": {
+        reason: "Unauthorized",
+        detail: /lacks a right on effect_lock \(42501\): SELECT, INSERT and UPDATE suffice/,
+        before: ["CREATE ROLE reader LOGIN", "GRANT SELECT ON effect_lock TO reader"],
+        client: as("reader"),
+        ...none
+      },
+      "too many connections (53300)": {
+        reason: "Throttled",
+        detail: /short of connections, memory or disk \(53300\)/,
+        before: ["CREATE ROLE crowd LOGIN CONNECTION LIMIT 0"],
+        client: as("crowd"),
+        ...none
+      },
+      "read-only (25006)": {
+        reason: "Unreachable",
+        detail: /read-only server \(.*25006\)/,
+        before: ["CREATE ROLE late LOGIN SUPERUSER", "ALTER ROLE late SET default_transaction_read_only = on"],
+        client: as("late"),
+        ...none
+      },
+      "a statement that takes too long (57014)": {
+        reason: "TimedOut",
+        detail: /the database cancelled the statement \(57014\)/,
+        before: [
+          "CREATE ROLE hasty LOGIN SUPERUSER",
+          "ALTER ROLE hasty SET statement_timeout = '1s'",
+          "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(20); RETURN NEW; END'",
+          "CREATE TRIGGER slow BEFORE INSERT ON effect_lock FOR EACH ROW WHEN (current_user = 'hasty') EXECUTE FUNCTION slow()"
+        ],
+        client: as("hasty")
+      },
+      "another table of that name (42703)": {
+        reason: "Misconfigured",
+        detail: /effect_lock is missing, .* not a lock table \(42703\): run migrate/,
+        before: [
+          "CREATE ROLE other LOGIN SUPERUSER",
+          "CREATE SCHEMA other",
+          "CREATE TABLE other.effect_lock (name text)"
+        ],
+        client: as("other"),
+        ...none
+      }
+    }
+  )
+})
+
+describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("what PgBouncer says, always by 08P01:", () => {
+  const told = (options: PgClient.PgPoolConfig, ...settings: ReadonlyArray<string>) =>
+    Effect.flatMap(
+      postgres,
+      ({ port }) =>
+        Effect.flatMap(pgbouncerServer(port, ...settings), (pooler) => complaint(postgresClient(pooler.port, options)))
+    )
+
+  it.live("a login is refused", () =>
+    Effect.gen(function*() {
+      const { message, outcome, reason } = yield* told({ password: Redacted.make("wrong") }, "auth_type = md5")
+      assert.deepStrictEqual([reason, outcome], ["Unauthorized", "none"])
+      assert.match(message, /refused the login \(08P01\)/)
+    }))
+
+  it.live("a parameter of the connection is refused", () =>
+    Effect.gen(function*() {
+      const { message, reason } = yield* told({ startupParameters: { search_path: "locks" } })
+      assert.strictEqual(reason, "Misconfigured")
+      assert.match(message, /refuses a connection parameter \(08P01\)/)
+    }))
+})
+
+it("what else PgBouncer says by 08P01 is understood by its words, of each of its versions", () => {
+  const told = (message: string, routine?: string) => {
+    const cause = Object.assign(new Error(message), { code: "08P01", routine })
+    const { _tag, outcome = "unknown" } = reasonOf(new SqlError({ reason: new UnknownError({ cause }) }), "effect_lock")
+    return `${_tag}, ${outcome}`
+  }
+  const said = {
+    "Unreachable, unknown": [
+      "server login has been failing, try again later (server_login_retry)",
+      "server login has been failing, cached error: password authentication failed (server_login_retry)",
+      ...["pgbouncer cannot connect to server", "server conn crashed?", "query_wait_timeout", "server shutting down"],
+      "database \"no such database\" is disabled"
+    ],
+    "Unauthorized, none": [
+      ...["Auth failed", "SASL authentication failed", "\"trust\" authentication failed", "No such user: a"],
+      ...["unix socket login rejected", "empty password returned by client"]
+    ],
+    "Throttled, none": [
+      "no more connections allowed (max_client_conn)",
+      "client connections exceeded (max_db_client_connections)"
+    ],
+    "Misconfigured, none": [
+      ...["no such database: a", "TLS connection required", "Unsupported startup parameter: a"],
+      ...["prepared statement did not exist", "prepared statement name is already in use"],
+      "bind message supplies 2 parameters, but prepared statement \"a\" requires 1"
+    ]
+  }
+  for (const [reason, messages] of Object.entries(said)) {
+    for (const message of messages) assert.strictEqual(told(message), reason, message)
+  }
+  assert.strictEqual(told("Bind-Nachricht …", "exec_bind_message"), "Misconfigured, none")
+})
+
+describe.skipIf(!hasPostgres)("a user with the rights that suffice, and a client that renames columns,", () => {
+  const database = postgresDatabase()
+
+  it.live("does all there is to do", () =>
+    Effect.gen(function*() {
+      const open = yield* database
+      const root = yield* open
+      yield* on(root)(Sql.migrate())
+      yield* root`CREATE ROLE locker LOGIN`
+      yield* root`GRANT SELECT, INSERT, UPDATE ON effect_lock TO locker`
+      const [{ port = 0, name = "" } = {}] = yield* root<{ port: number; name: string }>`
+        SELECT inet_server_port() AS port, current_database() AS name`
+      const client = yield* postgresClient(port, {
+        username: "locker",
+        database: name,
+        transformResultNames: (name) => name.toUpperCase(),
+        transformQueryNames: (name) => name.toLowerCase()
+      })
+      const locks = verbs(yield* locksOn(client, { wakeUp: "listen" }))
+      const { fencingToken, handle } = yield* locks.acquire("a")
+      yield* locks.queue("b")
+      assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
+      yield* on(client)(Sql.fenced({ key: "k", ownerId: "a", fencingToken })(Effect.void))
+      assert.strictEqual(yield* locks.holder, "a")
+      assert.strictEqual(yield* locks.break("a", false), "Draining")
+      assert.strictEqual(yield* locks.release("a", { unanswered: true }), "Released")
+      yield* locks.awaitTurn("b")
+      yield* locks.acquire("b", { willWait: true })
+      assert.deepStrictEqual(
+        (yield* Stream.runCollect(locks.backend.list!(""))).map(({ key }) => key),
+        ["k"]
+      )
+      assert.strictEqual(yield* locks.break("b", true), "Broken")
+    }))
+})
+
+// Its client connects when it is made, so what a connection is refused for is the client's to say.
+for (const one of mysqls) {
+  describe.skipIf(!one.isThere)(`what ${one.name} says`, () => {
+    const server = lasting(one.server)
+
+    it.live("no rights (1142): Unauthorized", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const root = yield* mysqlClient(port)
+        yield* on(root)(Sql.migrate())
+        yield* root`CREATE USER reader`
+        yield* root`GRANT SELECT ON mysql.effect_lock TO reader`
+        const { message, outcome, reason } = yield* complaint(mysqlClient(port, { username: "reader" }))
+        assert.deepStrictEqual([reason, outcome], ["Unauthorized", "none"])
+        assert.match(message, /lacks a right on effect_lock \(1142\)/)
+      }))
+
+    it.live("a statement for a connection that is closed, which has no code: Unreachable", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const connection = yield* (yield* mysqlClient(port)).reserve
+        const fail = (text: string) => Effect.flip(connection.executeUnprepared(text, [], undefined))
+        yield* Effect.ignore(connection.executeUnprepared("KILL CONNECTION_ID()", [], undefined))
+        // Until the driver has seen the end, the error is the socket's.
+        const failure = yield* Effect.repeat(Effect.delay(fail("SELECT 1"), 1), {
+          while: ({ reason }) => Predicate.hasProperty(reason.cause, "code")
+        })
+        const { _tag, outcome = "unknown" } = reasonOf(failure, "effect_lock")
+        assert.deepStrictEqual([_tag, outcome], ["Unreachable", "unknown"])
+      }))
+
+    it.live("a client that is closed: Unreachable", () =>
+      Effect.flatMap(server, ({ port }) => assertClosed(mysqlClient(port))))
+
+    for (const poolConfig of [{ waitForConnections: false }, { queueLimit: 1 }]) {
+      it.live(`a pool that is full, with ${Object.keys(poolConfig)}: Throttled`, () =>
+        Effect.gen(function*() {
+          const client = yield* mysqlClient((yield* server).port, { maxConnections: 1, poolConfig })
+          yield* client.reserve
+          const failure = yield* Effect.raceFirst(Effect.flip(client`SELECT 1`), Effect.flip(client`SELECT 2`))
+          const { _tag, outcome } = reasonOf(failure, "effect_lock")
+          assert.deepStrictEqual([_tag, outcome], ["Throttled", "none"])
+        }))
+    }
+
+    it.live("an account that is locked: Unauthorized", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        yield* (yield* mysqlClient(port))`CREATE USER barred ACCOUNT LOCK`
+        const failure = yield* Effect.flip(mysqlClient(port, { username: "barred" }))
+        assert.match(reasonOf(failure, "effect_lock").detail, /^the database refused the login \((3118|4151)\)/)
+      }))
+
+    it.live("no table (1146): Misconfigured", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const root = yield* mysqlClient(port)
+        yield* root`CREATE DATABASE bare`
+        const { message, reason } = yield* complaint(mysqlClient(port, { database: "bare" }))
+        assert.strictEqual(reason, "Misconfigured")
+        assert.match(message, /effect_lock is missing, .* \(1146\): run migrate/)
+      }))
+
+    it.live("no database (1049): Misconfigured, also by URL, where the client can't be made", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const { message, reason } = yield* failureOf(
+          Effect.provide(LockBackend, FromUrl.layer(`mysql://root@127.0.0.1:${port}/nowhere`))
+        ) as Effect.Effect<LockBackendError>
+        assert.strictEqual(reason._tag, "Misconfigured")
+        assert.match(message, /no such database \(1049\)/)
+      }))
+
+    it.live("killed (ECONNREFUSED): Unreachable", () =>
+      Effect.gen(function*() {
+        const running = yield* server
+        const client = yield* mysqlClient(running.port)
+        yield* on(client)(Sql.migrate())
+        const locks = verbs(yield* locksOn(client))
+        yield* locks.acquire("a")
+        yield* running.kill
+        yield* until(
+          "the pool has noticed",
+          Effect.map(failureOf(locks.tryAcquire("b")), ({ message, reason }) => {
+            assert.strictEqual(reason._tag, "Unreachable", message)
+            return message.includes("no connection to the database: ECONNREFUSED")
+          })
+        )
+        yield* running.start
+        yield* until("it is back", Effect.map(Effect.option(locks.holder), (holder) => Option.contains(holder, "a")))
+      }))
+
+    it.live("read-only: Unreachable, with what to do", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const root = yield* mysqlClient(port)
+        yield* on(root)(Sql.migrate())
+        const { message, reason } = yield* Effect.acquireUseRelease(
+          root`SET GLOBAL read_only = 1`,
+          () => complaint(mysqlClient(port)),
+          () => Effect.orDie(root`SET GLOBAL read_only = 0`)
+        )
+        assert.strictEqual(reason, "Unreachable")
+        assert.match(message, /read-only server.*the client's pool must follow the primary/)
+      }))
+
+    it.live("connections without TLS that it does not take", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const root = yield* mysqlClient(port)
+        yield* on(root)(Sql.migrate())
+        const client = yield* mysqlClient(port)
+        const { message, outcome, reason } = yield* Effect.acquireUseRelease(
+          root`SET GLOBAL require_secure_transport = 1`,
+          // The connection that is open stays so: another one is needed.
+          () => Effect.scoped(Effect.andThen(client.reserve, complaint(Effect.succeed(client)))),
+          () => Effect.orDie(root`SET GLOBAL require_secure_transport = 0`)
+        )
+        assert.strictEqual(outcome, "none")
+        // MariaDB has no words of its own for it.
+        assert.match(
+          `${reason}: ${message}`,
+          one.name === "MySQL"
+            ? /^Misconfigured: .* requires TLS \(3159\)/
+            : /^Unauthorized: .*\(1045\): .*does it require TLS\?/
+        )
+      }))
+
+    it.live("sessions that never commit: Misconfigured", () =>
+      Effect.gen(function*() {
+        const { port } = yield* server
+        const root = yield* mysqlClient(port)
+        yield* on(root)(Sql.migrate())
+        const { message, reason } = yield* Effect.acquireUseRelease(
+          root`SET GLOBAL autocommit = 0`,
+          () => complaint(mysqlClient(port)),
+          () => Effect.orDie(root`SET GLOBAL autocommit = 1`)
+        )
+        assert.strictEqual(reason, "Misconfigured")
+        assert.match(message, /autocommit off/)
+      }))
+  })
+}
+
+describe("what SQLite says", () => {
+  const file = Effect.map(
+    Effect.acquireRelease(
+      Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-sqlite-"))),
+      (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+    ),
+    (folder) => path.join(folder, "locks.db")
+  )
+
+  it.live("a client that is closed: Unreachable", () => assertClosed(sqliteClient(":memory:")))
+
+  it.live("another writer (5): Throttled", () =>
+    Effect.gen(function*() {
+      const filename = yield* file
+      const writer = yield* sqliteClient(filename)
+      yield* on(writer)(Sql.migrate())
+      const said = yield* writer.withTransaction(
+        Effect.andThen(writer`DELETE FROM effect_lock`, complaint(sqliteClient(filename)))
+      )
+      assert.strictEqual(said.reason, "Throttled")
+      assert.match(said.message, /another writer has locked the row or the database \(SQLITE_5\)/)
+    }))
+
+  it.live("is waited for by who asks, and not by the whole process, whatever the client is set to", () =>
+    Effect.gen(function*() {
+      const filename = yield* file
+      const writer = yield* sqliteClient(filename)
+      yield* on(writer)(Sql.migrate())
+      const client = yield* sqliteClient(filename, { busyTimeout: "5 seconds" })
+      const locks = verbs(yield* locksOn(client))
+      yield* locks.acquire("dead")
+      const waiting = yield* writer.withTransaction(Effect.gen(function*() {
+        yield* writer`CREATE TABLE other (n INTEGER)`
+        const asking = yield* Effect.forEach([
+          Effect.provideService(Effect.scoped(withLock("other")), LockBackend, locks.backend),
+          locks.break("dead", true)
+        ], (ask) => Effect.forkDetach(ask, { startImmediately: true }))
+        // Else they have stood still until they gave up, and this transaction with them.
+        for (const fiber of asking) assert.isUndefined(fiber.pollUnsafe())
+        return asking
+      }))
+      yield* Effect.forEach(waiting, Fiber.join)
+      assert.deepStrictEqual(yield* client.unsafe("PRAGMA busy_timeout").unprepared, [{ timeout: 5000 }])
+    }))
+
+  it.live("a file that can't be written (8): Misconfigured", () =>
+    Effect.gen(function*() {
+      const filename = yield* file
+      yield* on(yield* sqliteClient(filename))(Sql.migrate())
+      const { message, reason } = yield* complaint(sqliteClient(filename, { readonly: true }))
+      assert.strictEqual(reason, "Misconfigured")
+      assert.match(message, /can't be written \(SQLITE_8\)/)
+    }))
+})

@@ -1,0 +1,144 @@
+/**
+ * What MySQL and MariaDB alone can do to a lock.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Logger, Option } from "effect"
+import { LockBackend, withLock } from "effect-lock"
+import * as Sql from "effect-lock/layers/Sql"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { failureOf, refused, tokenOf, until, verbs } from "../redis/redisLocks.ts"
+import { astray, locksOn, on, rewriting } from "./clients.ts"
+import { mysqlDatabase, mysqls } from "./databases.ts"
+
+const brief = Duration.seconds(1)
+
+/** A client whose every SELECT that locks nothing is answered by a replica that has stood still: another table. */
+const readingFrom = (replica: string, client: SqlClient): SqlClient =>
+  rewriting(client, (text) => {
+    const isRead = text.startsWith("SELECT") && !/FOR UPDATE|IN SHARE MODE/.test(text)
+    return isRead ? text.replaceAll("`effect_lock`", `\`${replica}\``) : text
+  })
+
+for (const server of mysqls) {
+  describe.skipIf(!server.isThere)(`locks in ${server.name}`, () => {
+    // A client that counts the rows that were changed, and not those that were found.
+    const database = mysqlDatabase(server, { poolConfig: { flags: ["-FOUND_ROWS"] } })
+
+    it.live("are never believed in because of a SELECT, which a replica may have answered", () =>
+      Effect.gen(function*() {
+        const open = yield* database
+        const root = yield* open
+        yield* on(root)(Sql.migrate())
+        const others = verbs(yield* locksOn(yield* open))
+        const locks = verbs(yield* locksOn(readingFrom("stale", yield* open)))
+        yield* others.acquire("warm")
+        yield* others.release("warm")
+        // Free in the replica, and later its own there.
+        yield* root`CREATE TABLE stale AS SELECT * FROM effect_lock`
+        yield* others.acquire("a")
+        for (let round = 0; round < 50; round++) refused(yield* locks.tryAcquire(`b${round}`))
+        yield* others.release("a")
+        yield* root`DROP TABLE stale`
+        yield* root`CREATE TABLE stale AS SELECT * FROM effect_lock`
+        const mine = yield* locks.acquire("mine", { ttl: brief })
+        yield* root`DROP TABLE stale`
+        yield* root`CREATE TABLE stale AS SELECT * FROM effect_lock`
+        yield* root`UPDATE stale SET expires_at = expires_at + INTERVAL 1 HOUR`
+        yield* until("the lease is over", Effect.map(others.holder, (holder) => holder === undefined))
+        assert.isTrue(tokenOf(yield* others.acquire("next")) > tokenOf(mine))
+        assert.strictEqual((yield* locks.renew("mine", mine.handle))._tag, "Lost")
+        refused(yield* locks.tryAcquire("mine"))
+      }))
+
+    it.live("are granted by a server that says in words whether it takes writes, as MariaDB 12 does", () =>
+      Effect.gen(function*() {
+        const client = yield* yield* database
+        yield* on(client)(Sql.migrate())
+        const saying = (word: string) => locksOn(rewriting(client, (text) => text.replace("@@read_only", `'${word}'`)))
+        yield* verbs(yield* saying("OFF")).acquire("a", { key: "OFF" })
+        for (const word of ["ON", "NO_LOCK", "NO_LOCK_NO_ADMIN"]) {
+          const { message, reason } = yield* failureOf(verbs(yield* saying(word)).tryAcquire("a", { key: word }))
+          assert.strictEqual(reason._tag, "Unreachable")
+          assert.match(message, /read-only server/)
+        }
+      }))
+
+    it.live("are waited for while a proxy or the cluster has no server for them", () =>
+      Effect.gen(function*() {
+        const client = yield* yield* database
+        yield* on(client)(Sql.migrate())
+        // As Galera, MySQL Router and ProxySQL say it.
+        for (const code of [1047, 2003, 9001, 9002, 9004]) {
+          yield* client.unsafe(`CREATE PROCEDURE away() SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = ${code}`).unprepared
+          let refusals = 0
+          const locks = yield* locksOn(rewriting(client, (text) => ++refusals <= 3 ? "CALL away()" : text))
+          yield* withLock(`${code}`).pipe(
+            Effect.scoped,
+            Effect.provideService(LockBackend, locks),
+            Effect.provide(Logger.layer([]))
+          )
+          assert.isAbove(refusals, 3)
+          yield* client.unsafe("DROP PROCEDURE away").unprepared
+        }
+      }))
+
+    it.live("are renewed also with a ttl that changes nothing", () =>
+      Effect.gen(function*() {
+        const client = yield* yield* database
+        yield* on(client)(Sql.migrate())
+        const locks = verbs(yield* locksOn(client))
+        const { handle } = yield* locks.acquire("a", { ttl: Duration.minutes(10) })
+        for (let round = 0; round < 3; round++) {
+          assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
+          assert.strictEqual((yield* locks.acquire("a", { ttl: brief })).handle, handle)
+        }
+      }))
+
+    it.live("are the same ones after a connection was sent to another database", () =>
+      Effect.gen(function*() {
+        const open = yield* database
+        const client = yield* open
+        yield* on(client)(Sql.migrate())
+        yield* client`CREATE DATABASE IF NOT EXISTS other`
+        yield* on(client)(Sql.migrate({ table: "other.effect_lock" }))
+        const locks = verbs(yield* locksOn(client))
+        yield* locks.acquire("first")
+        yield* astray(client, "USE other")
+        const tries = yield* Effect.all(
+          Array.from({ length: 8 }, (_, index) => locks.tryAcquire(`late ${index}`)),
+          { concurrency: "unbounded" }
+        )
+        tries.forEach(refused)
+        assert.lengthOf(yield* client`SELECT 1 FROM other.effect_lock`, 0)
+      }))
+
+    it.live("are all given back, though a deadlock undoes some of the releases", () =>
+      Effect.gen(function*() {
+        const open = yield* database
+        const root = yield* open
+        yield* on(root)(Sql.migrate())
+        // Each release locks the rows of a table in an order of its own.
+        yield* root`CREATE TABLE noise (id INT PRIMARY KEY, n INT)`
+        yield* root`INSERT INTO noise VALUES (1, 0), (2, 0)`
+        yield* root.unsafe(`CREATE TRIGGER crossed AFTER UPDATE ON effect_lock FOR EACH ROW BEGIN
+        IF NEW.owner_id IS NULL THEN
+          UPDATE noise SET n = n + 1 WHERE id = 1 + CRC32(NEW.name) % 2;
+          DO SLEEP(0.02);
+          UPDATE noise SET n = n + 1 WHERE id = 2 - CRC32(NEW.name) % 2;
+        END IF; END`).unprepared
+        const locks = verbs(yield* locksOn(yield* open))
+        const keys = Array.from({ length: 20 }, (_, index) => `k${index}`)
+        const grants = yield* Effect.forEach(
+          keys,
+          (key) => Effect.map(locks.acquire("a", { key }), ({ handle }) => ({ key, handle }))
+        )
+        const release = ({ handle, key }: { key: string; handle: string }) =>
+          // The core asks again what a backend calls Throttled.
+          Effect.retry(locks.release("a", { key, handle: Option.some(handle) }), { times: 20 })
+        assert.deepStrictEqual(
+          yield* Effect.forEach(grants, release, { concurrency: "unbounded" }),
+          keys.map(() => "Released" as const)
+        )
+      }))
+  })
+}

@@ -1,0 +1,175 @@
+/**
+ * Processes that share a lock in a database: one holder at a time and tokens in order, also while some of them are killed.
+ */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, type Scope } from "effect"
+import { Lock, LockBackend, withLock } from "effect-lock"
+import * as Sql from "effect-lock/layers/Sql"
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { kill, start } from "../../stress/process/children.ts"
+import { audit } from "../../support/audit.ts"
+import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
+import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { sized } from "../../support/size.ts"
+import { until } from "../redis/redisLocks.ts"
+import { clientOf, locksOn, on } from "./clients.ts"
+import { mysqls } from "./databases.ts"
+
+const rounds = sized({ whole: 30, sample: 5 })
+
+interface Ground {
+  readonly kind: string
+  readonly isThere: boolean
+  readonly place: Effect.Effect<string, never, Scope.Scope>
+}
+
+const postgres = Effect.map(postgresServer(), ({ port }) => port)
+
+const grounds: Readonly<Record<string, Ground>> = {
+  "PostgreSQL": { kind: "postgres", isThere: hasPostgres, place: Effect.map(postgres, (port) => `${port}/postgres`) },
+  "PostgreSQL behind pgbouncer": {
+    kind: "pgbouncer",
+    isThere: hasPostgres && isInstalled("pgbouncer"),
+    place: Effect.map(Effect.flatMap(postgres, pgbouncerServer), ({ port }) => `${port}/postgres`)
+  },
+  ...Object.fromEntries(mysqls.map(({ isThere, name, server }) => [
+    name,
+    { kind: "mysql", isThere, place: Effect.map(server, ({ port }) => `${port}/mysql`) }
+  ])),
+  "SQLite": {
+    kind: "sqlite",
+    isThere: true,
+    place: Effect.map(
+      Effect.acquireRelease(
+        Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-sqlite-"))),
+        (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+      ),
+      (folder) => path.join(folder, "locks.db")
+    )
+  }
+}
+
+const serial: Readonly<Record<string, string>> = {
+  sqlite: "INTEGER PRIMARY KEY AUTOINCREMENT",
+  mysql: "BIGINT AUTO_INCREMENT PRIMARY KEY"
+}
+
+const chosen = sized({ whole: Object.keys(grounds), sample: ["PostgreSQL", "SQLite"] })
+
+for (const [name, { isThere, kind, place }] of Object.entries(grounds).filter(([name]) => chosen.includes(name))) {
+  describe.skipIf(!isThere)(`processes on ${name}`, () => {
+    it.live("have the lock one at a time, and go on when others are killed", () =>
+      Effect.gen(function*() {
+        const at = yield* place
+        const root = yield* clientOf(kind, at, 10_000)
+        yield* on(root)(Sql.migrate())
+        yield* root.unsafe(
+          `CREATE TABLE journal (id ${serial[kind] ?? "BIGSERIAL PRIMARY KEY"}, what VARCHAR(60) NOT NULL)`
+        )
+          .unprepared
+        const worker = (callers: number, rounds: number) =>
+          start("./Sql.worker.ts", [kind, at, ...[callers, rounds, 1500].map(String)])
+        const survivors = yield* Effect.all(Array.from({ length: 3 }, () => worker(2, rounds)), {
+          concurrency: "unbounded"
+        })
+        const victims = yield* Effect.all(Array.from({ length: 3 }, () => worker(2, 100_000)), {
+          concurrency: "unbounded"
+        })
+        for (const child of [...survivors, ...victims]) yield* child.expect("ready")
+        const journal = Effect.map(
+          root<{ what: string }>`SELECT what FROM journal ORDER BY id`,
+          (rows) => rows.map(({ what }) => what)
+        )
+        for (const victim of victims) yield* victim.say("go")
+        for (const victim of victims) {
+          const before = (yield* journal).length
+          yield* until("they work", Effect.map(journal, ({ length }) => length > before + 5))
+          yield* kill([victim])
+          if (victim === victims[0]) { for (const child of survivors) yield* child.say("go") }
+        }
+        for (const child of survivors) yield* child.expect("done")
+        const { entered, left } = audit(yield* journal)
+        assert.isAtLeast(left, 3 * 2 * rounds)
+        assert.isAtMost(entered - left, victims.length)
+      }).pipe(Effect.provide(NodeServices.layer)))
+  })
+}
+
+describe.skipIf(!hasPostgres)("a holder that is killed in the middle of a statement", () => {
+  // The database learns of a dead client when the statement ends.
+  const seconds = 8
+  const history = (kind: "fenced" | "bare") =>
+    Effect.gen(function*() {
+      const place = yield* grounds["PostgreSQL"]!.place
+      const root = yield* clientOf("postgres", place, 10_000)
+      yield* on(root)(Sql.migrate())
+      const isRunning = Effect.map(
+        root`SELECT 1 FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%the long one%' AND pid <> pg_backend_pid()`,
+        (rows) => rows.length > 0
+      )
+      const worker = yield* start("./SqlStatement.worker.ts", [place, kind, String(seconds)])
+      yield* worker.expect("held")
+      yield* until("it is at its statement", isRunning)
+      yield* kill([worker])
+      const backend = yield* locksOn(yield* clientOf("postgres", place, 0))
+      return yield* Effect.provideService(Lock.guard(isRunning, "k", { ttl: "1500 millis" }), LockBackend, backend)
+    }).pipe(Effect.provide(NodeServices.layer))
+
+  it.live("is followed when that has ended, if it was fenced", () =>
+    Effect.map(history("fenced"), (isRunning) => assert.isFalse(isRunning)))
+
+  it.live("is followed by somebody beside it, if it was not", () =>
+    Effect.map(history("bare"), (isRunning) => assert.isTrue(isRunning)))
+})
+
+describe.skipIf(!hasPostgres)("a holder whose process is stopped for longer than its lease lasts", () => {
+  /** What becomes of its transaction once it goes on, while the next holder has the lock, and what was written. */
+  const history = (kind: "bare" | "fenced" | "inside") =>
+    Effect.gen(function*() {
+      const place = yield* grounds["PostgreSQL"]!.place
+      const root = yield* clientOf("postgres", place, 10_000)
+      yield* on(root)(Sql.migrate())
+      yield* root`CREATE TABLE notes (note text NOT NULL)`
+      const worker = yield* start("./SqlPause.worker.ts", [place, kind])
+      yield* worker.expect("stands")
+      yield* worker.signal("SIGSTOP")
+      const backend = yield* locksOn(yield* clientOf("postgres", place, 0))
+      const became = yield* Effect.provideService(
+        Effect.scoped(Effect.gen(function*() {
+          const lease = yield* withLock("k", { ttl: "1 minute" })
+          yield* on(root)(Sql.fenced(lease)(root`INSERT INTO notes (note) VALUES ('next')`))
+          yield* worker.signal("SIGCONT")
+          yield* worker.say("go")
+          const became = yield* worker.hear
+          yield* lease.check
+          return became.join(" ")
+        })),
+        LockBackend,
+        backend
+      )
+      const notes = yield* root<{ note: string }>`SELECT note FROM notes`
+      return { became, notes: notes.map(({ note }) => note) }
+    }).pipe(Effect.provide(NodeServices.layer))
+
+  it.live("is refused by the guard, and nothing of it is written", () =>
+    Effect.map(
+      history("fenced"),
+      (seen) => assert.deepStrictEqual(seen, { became: "LockLost Taken", notes: ["next"] })
+    ))
+
+  it.live("in the middle of its guarded transaction keeps the lock no longer than that may stand idle, and loses it", () =>
+    Effect.map(history("inside"), ({ became, notes }) => {
+      assert.notStrictEqual(became, "committed")
+      assert.deepStrictEqual(notes, ["next"])
+    }))
+
+  it.live("without the guard writes beside the next one", () =>
+    Effect.map(
+      history("bare"),
+      (seen) => assert.deepStrictEqual(seen, { became: "committed", notes: ["next", "late"] })
+    ))
+})

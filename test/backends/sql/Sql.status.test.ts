@@ -1,0 +1,122 @@
+/** The status on SQL, with a database's clock that the test moves. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Option } from "effect"
+import { Lock, LockBackend, Status } from "effect-lock"
+import { aliveFor, ownerIn, placesOf } from "../../../src/backends/sql/places.ts"
+import { isPart } from "../../../src/internal/contract/parts.ts"
+import { around, budget, databases, ground, hours, of, type partsOf, partsOn, stopped } from "./parts.ts"
+
+const [sqlite, postgres] = databases()
+const defaults = { ttl: hours(1), operationTimeout: budget }
+
+const statusOn = ({ backend }: { readonly backend: LockBackend["Service"] }) =>
+  Effect.provideService(Lock.status("k"), LockBackend, backend)
+
+const listens = Effect.fnUntraced(function*({ backend, queue, release, tryAcquire }: ReturnType<typeof partsOf>) {
+  const at = { key: "other", budget }
+  yield* Effect.andThen(tryAcquire("holder", at), queue("waiter", at))
+  const { waiting } = yield* backend.status!(at)
+  yield* Effect.andThen(release("waiter", at), release("holder", at))
+  return waiting === 1
+})
+
+const scene = Effect.fnUntraced(function*(database: NonNullable<typeof postgres>, wakeUp: "listen" | "poll") {
+  const { open, root } = yield* ground(database)
+  const clock = { now: 1_800_000_000_000 }
+  const sent: Array<string> = []
+  const client = around(stopped(yield* open, clock), (text, send) => {
+    if (!text.startsWith("SELECT pg_notify")) sent.push(text)
+    return send
+  })
+  // A layer whose LISTEN began too slowly polls for a minute.
+  const locks = yield* Effect.repeat(partsOn(client, { wakeUp, defaults }), {
+    until: (locks) => wakeUp === "poll" ? Effect.succeed(true) : listens(locks)
+  })
+  return { client, clock, line: Effect.map(statusOn(locks), Status.format), locks, root, sent }
+})
+
+for (const database of [sqlite!, postgres!]) {
+  it.live.skipIf(!database.isThere)(
+    `on ${database.name}, a waiter that polls shows as a reservation until that lapses, never as a queue`,
+    () =>
+      Effect.gen(function*() {
+        const { clock, line, locks } = yield* scene(database, "poll")
+        yield* locks.take("holder", of(2, 3))
+        for (let n = 0; n < 4; n++) {
+          yield* locks.waits("waiter", of(2, 3))
+          clock.now += 2000
+        }
+        assert.strictEqual(yield* line, "2 of 3 permits held; 2 of 3 permits reserved for a waiter that has waited 8s")
+        assert.isTrue(Option.isNone((yield* statusOn(locks)).waiters))
+        clock.now += 3000
+        assert.strictEqual(yield* line, "2 of 3 permits held")
+        clock.now += 3_600_000
+        assert.strictEqual(yield* line, "free")
+      })
+  )
+}
+
+describe.skipIf(!postgres!.isThere)("PostgreSQL's queue", () => {
+  for (const [name, part] of [["a lock", undefined], ["permits", of(2, 2)]] as const) {
+    it.live(`shows the waiters for ${name} that keep asking, which costs them no statement`, () =>
+      Effect.gen(function*() {
+        const { client, clock, line, locks, root, sent } = yield* scene(postgres!, "listen")
+        const held = part === undefined ? "held" : "2 of 2 permits held"
+        yield* locks.take("holder", part)
+        for (const ownerId of ["dies", "lives"]) {
+          yield* locks.waits(ownerId, part)
+          clock.now += 1000
+        }
+        assert.strictEqual(yield* line, `${held}; 2 waiting, the longest for 2s`)
+        const version = Effect.map(
+          root<{ xmin: string }>`SELECT xmin::text FROM effect_lock WHERE name = 'k'`,
+          ([row]) => row!.xmin
+        )
+        const versions = new Set([yield* version])
+        sent.length = 0
+        for (let second = 0; second < 2 * aliveFor; second++) {
+          yield* locks.waits("lives", part)
+          versions.add(yield* version)
+          clock.now += 1000
+        }
+        assert.lengthOf(sent, 2 * aliveFor)
+        assert.strictEqual(versions.size - 1, 6, "one write in five seconds")
+        const before = yield* version
+        assert.strictEqual(yield* line, `${held}; 1 waiting for 31s`)
+        assert.strictEqual(yield* version, before)
+        // An operator's layer need not listen.
+        const [waiter] = Option.getOrThrow((yield* statusOn(yield* partsOn(client, { defaults }))).waiters)
+        assert.deepStrictEqual([waiter!.ownerId, waiter!.part], ["lives", Option.some(part ?? of(1, 1))])
+        yield* locks.waits("dies", part)
+        assert.strictEqual(yield* line, `${held}; 2 waiting, the longest for 32s`)
+      }))
+  }
+
+  it.live("has an earlier version's waiters until they leave a free lock untaken, and is read only so far", () =>
+    Effect.gen(function*() {
+      const { clock, line, locks, root } = yield* scene(postgres!, "listen")
+      const holder = yield* locks.take("holder")
+      yield* root`UPDATE effect_lock SET queue = repeat('|0123456789abcdef0123456789abcdef|', 40000)`
+      assert.strictEqual(yield* line, "held; at least 100 waiting")
+      yield* root`UPDATE effect_lock SET queue = '|a||b|'`
+      yield* locks.gives(holder)
+      assert.strictEqual(yield* line, "free; 2 waiting")
+      clock.now += 2000
+      assert.strictEqual(yield* line, "free")
+    }))
+})
+
+it("a damaged queue has places with an owner, and with a possible part or none", () => {
+  const queue = "|old||new%-01800000015-1800000000000-2-3|"
+  assert.deepStrictEqual(placesOf(queue), [
+    { owner: "old" },
+    { owner: "new", until: 1_800_000_015_000, since: 1_800_000_000_000, part: of(2, 3) }
+  ])
+  for (let at = 0; at < queue.length; at++) {
+    for (const put of ["", "|", "-", "%-", "0", "9".repeat(20), "\n"]) {
+      for (const { owner, part } of placesOf(queue.slice(0, at) + put + queue.slice(at + 1))) {
+        assert.isTrue(ownerIn(owner) === owner && (part === undefined || isPart(part)), `${put} at ${at}`)
+      }
+    }
+  }
+})

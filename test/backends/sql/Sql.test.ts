@@ -1,0 +1,121 @@
+/**
+ * What a layer in SQL says of its options, its table and transactions; on SQLite where any database will do.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Option, Result, Stream } from "effect"
+import { Lock, LockBackend, withLock } from "effect-lock"
+import * as Sql from "effect-lock/layers/Sql"
+import { readFileSync } from "node:fs"
+import * as path from "node:path"
+import { logged } from "../../repo/messages/Said.ts"
+import { locksOn, on } from "./clients.ts"
+import { sqliteDatabase } from "./databases.ts"
+
+const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/sql.md"), "utf8")
+
+/** A client of an empty database, and one more. */
+const two = Effect.flatMap(sqliteDatabase, (open) => Effect.all([open, open]))
+
+describe("the options of locks in SQL", () => {
+  const refused: ReadonlyArray<readonly [options: object, message: RegExp]> = [
+    [{ table: "" }, /table .*"table" or "schema.table"/],
+    [{ table: "a.b.c" }, /table .*"table" or "schema.table"/],
+    [{ table: 7 }, /table .*"table" or "schema.table"/],
+    [{ table: "x".repeat(64) }, /1 to 63 bytes/],
+    [{ namespace: "a\nb" }, /namespace/],
+    [{ wakeUp: "push" }, /wakeUp is "push"; allowed: "poll" or "listen"/],
+    [{ wakeUp: "listen" }, /PostgreSQL client that can listen/],
+    [{ connections: 0 }, /connections is 0; allowed: a whole number of 1 or more/],
+    [{ connections: 1.5 }, /connections is 1.5; allowed/],
+    [{ connections: "2" }, /connections is "2"; allowed/],
+    [{ defaults: { ttl: -1 } }, /the layer's defaults: ttl/]
+  ]
+  it.live("that there are not are told, and have no effect, of a layer and of a guard; prune refuses them", () =>
+    Effect.gen(function*() {
+      const [client] = yield* two
+      const misspelt = { namespace: "app", tabel: "locks" }
+      const { lines, result } = yield* logged(Effect.gen(function*() {
+        yield* locksOn(client, misspelt)
+        yield* on(client)(Sql.migrate())
+        const careful = yield* Effect.flip(on(client)(Sql.prune({ olderThan: "1 day", ...misspelt })))
+        assert.match(
+          careful._tag === "Misconfigured" ? careful.detail : careful._tag,
+          /"tabel" is an unknown option; allowed: olderThan, table, namespace/
+        )
+        const lease = { key: "k", ownerId: "nobody", fencingToken: Option.some(1n) }
+        assert.deepInclude(yield* Effect.flip(on(client)(Sql.fenced(lease, misspelt)(Effect.void))), {
+          _tag: "LockLost"
+        })
+      }))
+      assert.isTrue(Result.isSuccess(result), String(result))
+      assert.deepStrictEqual(
+        lines,
+        ["the sqlite layer", "a SQL guard"].map((place) =>
+          `"tabel" is an unknown option of ${place} and has no effect; did you mean "table"?`
+        )
+      )
+    }))
+
+  for (const [options, message] of refused) {
+    it.live(`${JSON.stringify(options).slice(0, 60)} is Misconfigured when the layer is built`, () =>
+      Effect.gen(function*() {
+        const [client] = yield* two
+        const { operation, reason } = yield* Effect.flip(locksOn(client, options))
+        assert.strictEqual(operation, "build")
+        assert.strictEqual(reason._tag, "Misconfigured")
+        assert.match(reason.detail, message)
+      }))
+  }
+})
+
+describe("the lock table", () => {
+  it("is on the page as it is made", () => {
+    for (const dialect of ["pg", "mysql", "sqlite"] as const) {
+      for (const statement of Sql.ddl(dialect)) assert.include(page, `${statement};\n`)
+    }
+  })
+
+  it.live("is never made unasked: without it a lock is Misconfigured, which says how to make it", () =>
+    Effect.gen(function*() {
+      const [client] = yield* two
+      const locks = yield* locksOn(client)
+      const failure = yield* Effect.flip(Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, locks)))
+      assert.strictEqual(failure._tag, "LockBackendError")
+      assert.match(failure.message, /effect_lock is missing, .*: run migrate/)
+    }))
+
+  it.live("has any name, and what is in it stays a name", () =>
+    Effect.gen(function*() {
+      const [client, other] = yield* two
+      const table = "a \"quoted\"; DROP TABLE x; --"
+      yield* on(client)(Sql.migrate({ table }))
+      yield* on(client)(Sql.migrate({ table }))
+      const [locks, others] = [yield* locksOn(client, { table }), yield* locksOn(other, { table })]
+      const held = yield* Effect.scoped(Effect.andThen(
+        withLock("k").pipe(Effect.provideService(LockBackend, locks)),
+        Stream.runCollect(Lock.list()).pipe(Effect.provideService(LockBackend, others))
+      ))
+      assert.deepStrictEqual(held.map(({ key }) => key), ["k"])
+    }))
+})
+
+describe("a transaction of the same client, of one connection,", () => {
+  it.live("is no place to take a lock, or to give it back: it would wait for itself", () =>
+    Effect.gen(function*() {
+      const [client] = yield* two
+      yield* on(client)(Sql.migrate())
+      const locks = yield* locksOn(client)
+      const budget = Duration.seconds(5)
+      const request = { key: "k", ownerId: "a", budget }
+      const taking = locks.tryAcquire({ ...request, ttl: budget, metadata: {}, willWait: false })
+      const releasing = locks.release({ ...request, handle: Option.none(), unanswered: false })
+      for (const verb of [Effect.asVoid(taking), Effect.asVoid(releasing)]) {
+        const { message } = yield* Effect.flip(client.withTransaction(verb))
+        assert.match(
+          message,
+          /Misconfigured: .*has one connection.*Take it outside, or give the locks a client of their own/
+        )
+        assert.isTrue(Exit.isSuccess(yield* Effect.exit(verb)))
+      }
+    }))
+})

@@ -1,0 +1,27 @@
+/**
+ * A process with some callers of one lock: `worker.ts DATABASE PLACE CALLERS ROUNDS TTL`, where the place is a port and a
+ * database's name, or a file, and times are in milliseconds.
+ *
+ * Its journal is a table of the same database, written in transactions of their own.
+ */
+import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
+import * as NodeServices from "@effect/platform-node/NodeServices"
+import { Effect, Stdio } from "effect"
+import { LockBackend } from "effect-lock"
+import { obey } from "../../stress/process/children.ts"
+import { journalRounds } from "../../support/journalRounds.ts"
+import { clientOf, locksOn } from "./clients.ts"
+
+const worker = Effect.fn(function*(next: Effect.Effect<string>) {
+  const stdio = yield* Stdio.Stdio
+  const [kind = "", place = "", callers = "", rounds = "", ttl = ""] = yield* stdio.args
+  const journal = yield* clientOf(kind, place, 10_000)
+  const backend = yield* locksOn(yield* clientOf(kind, place, 0), { wakeUp: kind === "postgres" ? "listen" : "poll" })
+  const write = (what: string) => journal`INSERT INTO journal (what) VALUES (${what})`
+  const options = { ttl: Number(ttl), outageBudget: "1 minute" } as const
+  yield* journalRounds(next, { callers: Number(callers), rounds: Number(rounds), options }, write).pipe(
+    Effect.provideService(LockBackend, backend)
+  )
+})
+
+obey(worker).pipe(Effect.scoped, Effect.provide(NodeServices.layer), NodeRuntime.runMain)

@@ -1,0 +1,35 @@
+/**
+ * A holder that stands still until it is told to go on, and then writes to PostgreSQL: `worker.ts PLACE bare|fenced|inside`,
+ * the last of them in the middle of its guarded transaction. It says what became of that.
+ */
+import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
+import * as NodeServices from "@effect/platform-node/NodeServices"
+import { Console, Effect, Layer, Logger, Stdio } from "effect"
+import { LockBackend, withLock } from "effect-lock"
+import * as Sql from "effect-lock/layers/Sql"
+import { obey } from "../../stress/process/children.ts"
+import { clientOf, locksOn, on } from "./clients.ts"
+
+const worker = Effect.fn(function*(next: Effect.Effect<string>) {
+  const stdio = yield* Stdio.Stdio
+  const [place = "", kind = ""] = yield* stdio.args
+  const client = yield* clientOf("postgres", place, 10_000)
+  const backend = yield* locksOn(yield* clientOf("postgres", place, 0))
+  const lease = yield* Effect.provideService(withLock("k", { ttl: "1500 millis" }), LockBackend, backend)
+  const fenced = Sql.fenced(lease, { idleLimit: "1500 millis" })
+  const stands = Effect.andThen(Console.log("stands"), next)
+  const write = client`INSERT INTO notes (note) VALUES ('late')`
+  const transaction = kind === "inside"
+    ? fenced(Effect.andThen(stands, write))
+    : Effect.andThen(stands, kind === "fenced" ? fenced(write) : client.withTransaction(write))
+  yield* on(client)(transaction).pipe(
+    Effect.as("committed"),
+    Effect.catch((error) => Effect.succeed(error._tag === "LockLost" ? `LockLost ${error.reason}` : error._tag)),
+    Effect.flatMap(Console.log)
+  )
+})
+
+// What is logged would stand between its answers.
+const services = Layer.merge(NodeServices.layer, Logger.layer([]))
+
+obey(worker).pipe(Effect.scoped, Effect.provide(services), NodeRuntime.runMain)

@@ -1,0 +1,23 @@
+/**
+ * A process that is in the middle of a long statement of PostgreSQL when it is killed: `worker.ts PLACE fenced|bare SECONDS`.
+ */
+import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
+import * as NodeServices from "@effect/platform-node/NodeServices"
+import { Console, Effect, Stdio } from "effect"
+import { LockBackend, withLock } from "effect-lock"
+import * as Sql from "effect-lock/layers/Sql"
+import { obey } from "../../stress/process/children.ts"
+import { clientOf, locksOn, on } from "./clients.ts"
+
+const worker = Effect.fn(function*() {
+  const stdio = yield* Stdio.Stdio
+  const [place = "", kind = "", seconds = ""] = yield* stdio.args
+  const client = yield* clientOf("postgres", place, 10_000)
+  const backend = yield* locksOn(yield* clientOf("postgres", place, 0))
+  const lease = yield* Effect.provideService(withLock("k", { ttl: "1500 millis" }), LockBackend, backend)
+  yield* Console.log("held")
+  const statement = client`SELECT pg_sleep(${Number(seconds)}), 'the long one'`
+  yield* kind === "fenced" ? on(client)(Sql.fenced(lease)(statement)) : statement
+})
+
+obey(worker).pipe(Effect.scoped, Effect.provide(NodeServices.layer), NodeRuntime.runMain)

@@ -1,0 +1,146 @@
+/**
+ * Requests that share rounds: who is in which round, and what becomes of the others when one of them leaves.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Deferred, Duration, Effect, Exit, Fiber } from "effect"
+import { TestClock } from "effect/testing"
+import { Batches, type Member, replies } from "../../../src/backends/sql/batches.ts"
+import type { Failure } from "../../../src/backends/sql/errors.ts"
+import { notUnderstood } from "../../../src/backends/sql/record.ts"
+
+interface Round {
+  readonly members: string
+  /** Completed with the owner ids that get a reply. */
+  readonly answered: Deferred.Deferred<string, Failure>
+  isInterrupted: boolean
+}
+
+const settle = Effect.repeat(Effect.yieldNow, { times: 10 })
+
+/** Each owner id is one letter. A reply is the number of its round. */
+const ground = (most = 10) => {
+  const rounds: Array<Round> = []
+  const batches = new Batches<Member, number>(most, (members) => {
+    const names = members.map(({ ownerId }) => ownerId).join("")
+    const round: Round = { members: names, answered: Deferred.makeUnsafe(), isInterrupted: false }
+    const number = rounds.push(round) - 1
+    return Deferred.await(round.answered).pipe(
+      Effect.map((answered) => replies(members.filter(({ ownerId }) => answered.includes(ownerId)), () => number)),
+      Effect.onInterrupt(() => Effect.sync(() => void (round.isInterrupted = true)))
+    )
+  })
+  const join = (ownerId: string, key: string, budget: Duration.Duration) =>
+    Effect.forkChild(batches.join({ key, ownerId, budget }), { startImmediately: true })
+  return {
+    rounds,
+    members: () => rounds.map(({ members }) => members),
+    /** How many keys it remembers. */
+    keys: () => batches["lines"].size,
+    join: (ownerIds: string, key = "k", budget = Duration.hours(1)) =>
+      Effect.tap(Effect.forEach([...ownerIds], (ownerId) => join(ownerId, key, budget)), settle),
+    answer: (round: number, ownerIds = rounds[round]!.members) =>
+      Effect.andThen(Deferred.succeed(rounds[round]!.answered, ownerIds), settle)
+  }
+}
+
+describe("a round", () => {
+  it.effect("answers only those of its key that waited when it began", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, members } = ground()
+      const fibers = [...yield* join("ab"), ...yield* join("cd"), ...yield* join("e", "other")]
+      assert.deepStrictEqual(members(), ["ab", "e"])
+      for (const round of [0, 1, 2]) yield* answer(round)
+      assert.deepStrictEqual(yield* Fiber.joinAll(fibers), [0, 0, 2, 2, 1])
+      assert.strictEqual(keys(), 0)
+    }))
+
+  it.effect("has a limit, has no owner id twice, and leaves those without a reply first in line", () =>
+    Effect.gen(function*() {
+      const { answer, join, members } = ground(3)
+      yield* join("aabcde")
+      yield* answer(0, "ab")
+      assert.deepStrictEqual(members(), ["abc", "acd"])
+    }))
+
+  it.effect("that fails fails all its members, and nobody behind them", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, rounds } = ground()
+      const [members, behind] = [yield* join("ab"), yield* join("c")]
+      yield* Deferred.fail(rounds[0]!.answered, notUnderstood)
+      assert.deepStrictEqual((yield* Fiber.awaitAll(members)).map(Exit.isFailure), [true, true])
+      yield* settle
+      yield* answer(1)
+      assert.deepStrictEqual([yield* Fiber.joinAll(behind), keys()], [[1], 0])
+    }))
+
+  it.effect("goes on without its first member, and is interrupted with its last", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, members, rounds } = ground()
+      const [[a, b], [c, d, e]] = [yield* join("ab"), yield* join("cde")]
+      yield* Fiber.interruptAll([a!, c!])
+      yield* answer(0)
+      assert.strictEqual(yield* Fiber.join(b!), 0)
+      const last = yield* join("f")
+      yield* Fiber.interruptAll([d!, e!])
+      assert.deepStrictEqual(rounds.slice(0, 2).map(({ isInterrupted }) => isInterrupted), [false, true])
+      yield* settle
+      yield* Fiber.interruptAll(last)
+      assert.deepStrictEqual([members(), keys()], [["ab", "de", "f"], 0])
+    }))
+
+  it.effect("that hangs keeps those behind it for a third of their budget, and still answers its own", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, members } = ground()
+      const fibers = [...yield* join("a"), ...yield* join("bc", "k", Duration.seconds(3))]
+      yield* TestClock.adjust(999)
+      assert.deepStrictEqual(members(), ["a"])
+      yield* Effect.andThen(TestClock.adjust(1), settle)
+      yield* answer(1)
+      yield* answer(0, "")
+      yield* answer(2)
+      assert.deepStrictEqual([members(), yield* Fiber.joinAll(fibers), keys()], [["a", "bc", "a"], [2, 1, 1], 0])
+    }))
+})
+
+describe("after many lone requests", () => {
+  const afterLone = Effect.gen(function*() {
+    const all = ground()
+    for (let round = 0; round < 20; round++) yield* Effect.andThen(all.join("z"), () => all.answer(round))
+    return all
+  })
+
+  it.effect("the first of a crowd goes at once, and from then on requests share again", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, members } = yield* afterLone
+      const fibers = yield* join("abc")
+      for (const round of [20, 21]) yield* answer(round)
+      assert.deepStrictEqual([yield* Fiber.joinAll(fibers), keys()], [[20, 21, 21], 0])
+      yield* join("de")
+      assert.deepStrictEqual(members().slice(20), ["a", "bc", "de"])
+    }))
+
+  it.effect("a round that began at once is interrupted with its member", () =>
+    Effect.gen(function*() {
+      const { answer, join, keys, rounds } = yield* afterLone
+      const [a, b] = yield* join("ab")
+      yield* Effect.andThen(Fiber.interrupt(a!), settle)
+      yield* answer(21)
+      assert.deepStrictEqual([rounds[20]!.isInterrupted, yield* Fiber.join(b!), keys()], [true, 21, 0])
+    }))
+
+  it.effect("a crowd is noticed even if the database answers at once", () =>
+    Effect.gen(function*() {
+      const sizes: Array<number> = []
+      const batches = new Batches<Member, string>(100, (members) =>
+        Effect.sync(() => {
+          sizes.push(members.length)
+          return replies(members, ({ ownerId }) => ownerId)
+        }))
+      const join = (ownerId: string) => batches.join({ key: "k", ownerId, budget: Duration.hours(1) })
+      const owners = Array.from({ length: 50 }, (_, index) => String(index))
+      assert.deepStrictEqual(yield* Effect.forEach(owners, join), owners)
+      assert.deepStrictEqual(yield* Effect.forEach(owners, join, { concurrency: "unbounded" }), owners)
+      assert.deepStrictEqual(sizes.slice(50), [...Array<number>(13).fill(1), 37])
+      assert.strictEqual(batches["lines"].size, 0)
+    }))
+})

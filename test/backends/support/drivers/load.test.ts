@@ -1,0 +1,66 @@
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { load, ofThisEffect } from "../../../../src/backends/support/drivers/load.ts"
+
+const Redis = class {}
+const loaded = (module: object) => load<{ Redis?: unknown }>("ioredis", ["Redis"], () => Promise.resolve(module))
+const refused = (error: unknown) => Effect.flip(load("ioredis", [], () => Promise.reject(error)))
+const absent = "the package ioredis is not installed: npm install ioredis@6"
+
+describe("loading a driver", () => {
+  it.effect("finds its exports by name, or under default", () =>
+    Effect.gen(function*() {
+      const onClass = Object.assign(() => {}, { Redis })
+      for (const module of [{ Redis }, { Redis, default: {} }, { default: { Redis } }, { default: onClass }]) {
+        assert.strictEqual((yield* loaded(module)).Redis, Redis)
+      }
+    }))
+
+  it.effect("says that it is not installed, in the words of each runtime and bundler", () =>
+    Effect.gen(function*() {
+      for (
+        const message of [
+          "Cannot find package 'ioredis' imported from /app/main.mjs",
+          "Cannot find module 'ioredis'\nRequire stack:\n- /app/main.cjs",
+          "Cannot find module 'ioredis/built'",
+          "Could not resolve \"ioredis\" imported by \"effect-lock\". Is it installed?",
+          "effect-lock tried to access ioredis (a peer dependency) but it isn't provided by your application"
+        ]
+      ) {
+        const error = new Error(message)
+        const { cause, detail } = yield* refused(error)
+        assert.deepStrictEqual([detail, cause], [absent, error], message)
+      }
+      for (const empty of [{}, { default: {} }]) assert.strictEqual((yield* Effect.flip(loaded(empty))).detail, absent)
+    }))
+
+  it.effect("keeps what it throws, also if that is about another package", () =>
+    Effect.gen(function*() {
+      for (
+        const error of [
+          new Error("Cannot find module 'denque'\nRequire stack:\n- /app/node_modules/ioredis/built/index.js"),
+          new Error("Cannot find package 'ioredis-extra' imported from /app/node_modules/ioredis/index.js"),
+          new SyntaxError("Unexpected token"),
+          "a text",
+          null
+        ]
+      ) {
+        const { cause, detail } = yield* refused(error)
+        assert.strictEqual(cause, error)
+        assert.match(detail, /^the package ioredis failed to load: [^\n]+\. Supported: ioredis 5\.\S+ to 6\.x$/)
+      }
+    }))
+
+  it.effect("refuses a package for Effect 3, whose layers are marked with a symbol", () =>
+    Effect.gen(function*() {
+      const checked = ofThisEffect<{ layer: unknown }>("@effect/platform-node", ({ layer }) => layer)
+      assert.strictEqual((yield* checked(Effect.succeed({ layer: Layer.empty }))).layer, Layer.empty)
+      const { detail } = yield* Effect.flip(checked(Effect.succeed({ layer: { [Symbol.for("effect/Layer")]: {} } })))
+      assert.match(detail, /is made for another major version of Effect; .* npm install @effect\/platform-node@4/)
+    }))
+
+  it.effect("names the export that a version lacks, and the versions that have it", () =>
+    Effect.map(Effect.flip(loaded({ default: class {} })), ({ detail }) => {
+      assert.match(detail, /^this version of ioredis does not export Redis; supported: ioredis 5\.\S+ to 6\.x\. Run/)
+    }))
+})

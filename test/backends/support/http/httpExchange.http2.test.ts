@@ -1,0 +1,84 @@
+/** A server that offers HTTP/2, as Google's do: one connection for each request all the same. */
+import { NodeHttpClient } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Layer, Logger } from "effect"
+import { HttpClient, HttpClientRequest } from "effect/http"
+import { createSecureServer } from "node:http2"
+import type { Socket } from "node:net"
+import { exchange } from "../../../../src/backends/support/http/httpExchange.ts"
+import { Warned } from "../../../../src/internal/contract/optionWarnings.ts"
+import { certificate } from "../../../support/servers/certificate.ts"
+import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+
+/** A server whose connections can fall silent: whatever is asked over one while `dying`, it answers nothing any more. */
+const fragile = Effect.gen(function*() {
+  const { cert, key } = yield* certificate
+  const state = { dying: false }
+  const open = new Set<Socket>()
+  const dead = new Set<number | undefined>()
+  const server = createSecureServer({ key, cert, allowHTTP1: true }, (request, response) => {
+    const { remotePort } = request.socket
+    if (state.dying) dead.add(remotePort)
+    if (!dead.has(remotePort)) response.end("alive")
+  })
+  server.on("secureConnection", (socket) => {
+    open.add(socket)
+    socket.on("close", () => open.delete(socket))
+  })
+  yield* Effect.addFinalizer(() =>
+    Effect.sync(() => {
+      for (const socket of open) socket.destroy()
+      server.close()
+    })
+  )
+  const url = yield* Effect.callback<string>((resume) => {
+    server.listen(0, "127.0.0.1", () => {
+      const address = server.address()
+      const port = typeof address === "object" && address !== null ? address.port : 0
+      resume(Effect.succeed(`https://127.0.0.1:${port}`))
+    })
+  })
+  return { cert, state, url }
+})
+
+const ask = (url: string, timeout: Duration.Input) =>
+  Effect.flatMap(
+    HttpClient.HttpClient,
+    (client) => exchange(client, HttpClientRequest.get(url), Duration.fromInputUnsafe(timeout))
+  )
+
+describe.skipIf(!isInstalled("openssl"))("a connection that dies without saying so", () => {
+  it.live("costs the request that was sent over it, and no other", () =>
+    Effect.gen(function*() {
+      const { cert, state, url } = yield* fragile
+      yield* Effect.gen(function*() {
+        assert.strictEqual((yield* ask(url, "30 seconds")).body, "alive")
+        state.dying = true
+        assert.strictEqual((yield* Effect.flip(ask(url, "200 millis")))._tag, "TimedOut")
+        state.dying = false
+        assert.strictEqual((yield* ask(url, "30 seconds")).body, "alive")
+      }).pipe(Effect.provide(NodeHttpClient.layerUndiciOptions({ connect: { ca: cert } })))
+    }))
+
+  it.live("may cost more where the client insists on HTTP/2, which is said once", () =>
+    Effect.gen(function*() {
+      const { cert, url } = yield* fragile
+      const said = (options: object) =>
+        Effect.gen(function*() {
+          const lines: Array<unknown> = []
+          yield* Effect.andThen(ask(url, "30 seconds"), ask(url, "30 seconds")).pipe(
+            Effect.provide([
+              Layer.fresh(NodeHttpClient.layerUndiciOptions({ connect: { ca: cert } })),
+              Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
+            ]),
+            Effect.provideService(NodeHttpClient.UndiciOptions, options),
+            Effect.provideService(Warned, new Set())
+          )
+          return lines
+        })
+      assert.deepStrictEqual(yield* said({}), [])
+      const lines = yield* said({ allowH2: true })
+      assert.lengthOf(lines, 1)
+      assert.match(String(lines[0]), /uses HTTP\/2.*layerUndici/)
+    }))
+})

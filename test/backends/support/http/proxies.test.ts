@@ -1,0 +1,159 @@
+/** Which way requests take: the rules of the environment, and what goes through a proxy. */
+import { NodeHttpClient } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Logger, type Scope } from "effect"
+import { HttpClient, HttpClientRequest } from "effect/http"
+import { createServer, type RequestListener, type Server } from "node:http"
+import { createServer as createSecureServer } from "node:https"
+import { type AddressInfo, connect } from "node:net"
+import type { TLSSocket } from "node:tls"
+import { exchange } from "../../../../src/backends/support/http/httpExchange.ts"
+import * as NodeClient from "../../../../src/backends/support/http/nodeClient.ts"
+import * as Proxies from "../../../../src/backends/support/http/proxies.ts"
+import { certificate } from "../../../support/servers/certificate.ts"
+import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+
+const names = ["HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "NODE_USE_ENV_PROXY"]
+
+/** The environment for as long as the test runs, with nothing else in it about proxies. */
+const environment = (values: Readonly<Record<string, string>>): Effect.Effect<void, never, Scope.Scope> =>
+  Effect.asVoid(Effect.acquireRelease(
+    Effect.sync(() => {
+      const all = names.flatMap((name) => [name, name.toLowerCase()])
+      const before = all.map((name) => [name, process.env[name]] as const)
+      for (const name of all) delete process.env[name]
+      Object.assign(process.env, values)
+      return before
+    }),
+    (before) =>
+      Effect.sync(() => {
+        for (const [name, value] of before) {
+          if (value === undefined) delete process.env[name]
+          else process.env[name] = value
+        }
+      })
+  ))
+
+const ways = (proxies: Proxies.Proxies, origins: ReadonlyArray<string>) =>
+  origins.map((origin) => proxies(new URL(origin)))
+
+describe("the proxy that the environment names", () => {
+  const secure = "http://secure:3128"
+  const open = "http://open:3128"
+
+  it.live("counts for fetch if its owner has said so, and for kubectl always", () =>
+    Effect.gen(function*() {
+      const origins = ["https://a", "http://a", "http://127.0.0.1:8001", "https://localhost"]
+      yield* environment({ https_proxy: secure, HTTP_PROXY: "open:3128" })
+      assert.deepStrictEqual(ways(yield* Proxies.asFetch, origins), [undefined, undefined, undefined, undefined])
+      assert.deepStrictEqual(ways(yield* Proxies.asKubectl, origins), [secure, open, undefined, undefined])
+      yield* environment({ HTTPS_PROXY: secure, HTTP_PROXY: open, NODE_USE_ENV_PROXY: "1" })
+      assert.deepStrictEqual(ways(yield* Proxies.asFetch, origins), [secure, open, open, secure])
+    }))
+
+  it.live("does not count for what NO_PROXY names: names, ports, addresses, networks", () =>
+    Effect.gen(function*() {
+      yield* environment({
+        HTTPS_PROXY: secure,
+        NO_PROXY: "Intern, .svc,*.sub.org other:8443 10.0.0.0/8,192.168.1.1,fd00::/8"
+      })
+      const proxies = yield* Proxies.asKubectl
+      const past = ["intern", "a.intern", "api.svc", "a.sub.org", "other:8443", "10.96.0.1", "192.168.1.1", "[fd00::1]"]
+      const through = ["notintern", "other", "11.0.0.1", "192.168.1.2", "[fe00::1]"]
+      for (const host of past) assert.isUndefined(proxies(new URL(`https://${host}`)), host)
+      for (const host of through) assert.strictEqual(proxies(new URL(`https://${host}`)), secure, host)
+      yield* environment({ HTTPS_PROXY: secure, NO_PROXY: "*" })
+      assert.deepStrictEqual(ways(yield* Proxies.asKubectl, ["https://a"]), [undefined])
+    }))
+
+  it.live("is refused if it is none, without showing it", () =>
+    Effect.gen(function*() {
+      yield* environment({ HTTPS_PROXY: "ftp://user:canary@x" })
+      const { detail } = yield* Effect.flip(Proxies.asKubectl)
+      assert.match(detail, /^HTTPS_PROXY must be a URL with http/)
+    }))
+})
+
+const listening = (server: Server): Effect.Effect<number, never, Scope.Scope> =>
+  Effect.map(
+    Effect.acquireRelease(
+      Effect.callback<Server>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.succeed(server)))),
+      () =>
+        Effect.sync(() => {
+          server.close()
+          server.closeAllConnections()
+        })
+    ),
+    () => (server.address() as AddressInfo).port
+  )
+
+/** A proxy for both kinds of requests that wants a password, and what it was asked for. */
+const proxy = (asked: Array<string>) => {
+  const isKnown = (authorization: string | undefined) =>
+    authorization === `Basic ${Buffer.from("user:canary").toString("base64")}`
+  const server = createServer(({ headers, url = "" }, response) => {
+    asked.push(`plain ${new URL(url).pathname}`)
+    response.writeHead(isKnown(headers["proxy-authorization"]) ? 200 : 407).end("by the proxy")
+  })
+  server.on("connect", ({ headers, url = "" }, socket) => {
+    asked.push("tunnel")
+    socket.on("error", () => socket.destroy())
+    if (!isKnown(headers["proxy-authorization"])) return void socket.end("HTTP/1.1 407 No\r\n\r\n")
+    const onward = connect(Number(url.split(":")[1]), "127.0.0.1", () => {
+      socket.write("HTTP/1.1 200 OK\r\n\r\n")
+      onward.pipe(socket).pipe(onward)
+    })
+    onward.on("error", () => socket.destroy())
+    socket.on("close", () => onward.destroy())
+  })
+  return Effect.map(listening(server), (port) => `127.0.0.1:${port}`)
+}
+
+const ask = ({ client }: NodeClient.NodeClient, url: string) =>
+  exchange(client, HttpClientRequest.get(url), Duration.seconds(10))
+
+it.live("who gives a client that goes past it is warned", () =>
+  Effect.gen(function*() {
+    yield* environment({ HTTP_PROXY: "http://127.0.0.1:1", NODE_USE_ENV_PROXY: "1" })
+    const lines: Array<string> = []
+    const logger = Logger.make(({ message }) => void lines.push(String(message)))
+    const asking = (client: HttpClient.HttpClient) =>
+      Effect.ignore(exchange(client, HttpClientRequest.get("http://127.0.0.1:1"), Duration.seconds(10))).pipe(
+        Effect.provide(Logger.layer([logger]))
+      )
+    yield* asking((yield* NodeClient.make(() => ({}))).client)
+    assert.deepStrictEqual(lines, [])
+    yield* asking(yield* HttpClient.HttpClient)
+    assert.match(lines.join(), /^the locks' HttpClient has had no answer .* NodeHttpClient\.layerUndici does not/)
+  }).pipe(Effect.provide(NodeHttpClient.layerUndici)))
+
+describe.skipIf(!isInstalled("openssl"))("a client behind a proxy", () => {
+  it.live("goes through it, with certificates as they are then, and says what the proxy refuses", () =>
+    Effect.gen(function*() {
+      const [own, first, next] = yield* Effect.all([certificate, certificate, certificate])
+      const shown: RequestListener = ({ socket }, response) =>
+        void response.end((socket as TLSSocket).getPeerX509Certificate()?.toString())
+      const server = createSecureServer({ ...own, requestCert: true, rejectUnauthorized: false }, shown)
+      const url = `https://127.0.0.1:${yield* listening(server)}`
+      const asked: Array<string> = []
+      const address = yield* proxy(asked)
+      let tls: NodeClient.TlsOptions = { ca: own.cert, ...first }
+      const through = (proxy: string) => NodeClient.make(() => tls, undefined, () => proxy)
+      const client = yield* through(`http://user:canary@${address}`)
+      assert.strictEqual((yield* ask(client, url)).body, first.cert.toString())
+      tls = { ca: own.cert, ...next }
+      assert.strictEqual((yield* ask(client, url)).body, next.cert.toString())
+      // What is just being replaced is passed over.
+      tls = { ca: "", ...next }
+      assert.strictEqual((yield* ask(client, url)).body, next.cert.toString())
+      assert.strictEqual((yield* ask(client, "http://nowhere.invalid/x")).body, "by the proxy")
+      assert.deepStrictEqual([...new Set(asked)], ["tunnel", "plain /x"])
+
+      const refused = yield* Effect.flip(ask(yield* through(`http://user:wrong-canary@${address}`), url))
+      assert.match(refused.detail, /the proxy refused the connection \(407\)/)
+      assert.strictEqual(refused.outcome, "none")
+      const missing = yield* Effect.flip(ask(yield* through("http://user:canary@127.0.0.1:1"), url))
+      assert.match(missing.detail, /through the proxy 127\.0\.0\.1:1: ECONNREFUSED/)
+      assert.notInclude(refused.detail + missing.detail, "canary")
+    }))
+})

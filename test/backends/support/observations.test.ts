@@ -1,0 +1,169 @@
+import { assert, describe, it } from "@effect/vitest"
+import * as Observations from "../../../src/backends/support/observations.ts"
+
+const at = (monotonic: number, wall = monotonic) => ({ monotonic, wall })
+
+describe("observations", () => {
+  it("counts from the receipt of the first observation to the sending of the last", () => {
+    const observations = Observations.make()
+    const look = (before: number, after: number, version = "1") =>
+      Observations.timeLeft(observations, "lock", { version, before: at(before), after: at(after) }, 100)
+    assert.strictEqual(look(0, 10), 100)
+    assert.strictEqual(look(50, 60), 60)
+    assert.strictEqual(look(109, 500), 1)
+    assert.strictEqual(look(110, 500), 0)
+  })
+
+  it("counts what others know, if that is more", () => {
+    const observations = Observations.make()
+    const look = (moment: number) =>
+      Observations.timeLeft(observations, "lock", { version: "1", before: at(moment), after: at(moment) }, 100)
+    assert.strictEqual(look(0), 100)
+    Observations.backdate(observations, "lock", "1", 30, at(10))
+    assert.strictEqual(look(10), 70)
+    Observations.backdate(observations, "lock", "1", 30, at(20))
+    assert.strictEqual(look(20), 60)
+    assert.strictEqual(look(80), 0)
+    Observations.backdate(observations, "lock", "2", 300, at(85))
+    assert.strictEqual(look(90), -10)
+  })
+
+  it("notes nothing for who only wants to know", () => {
+    const observations = Observations.make()
+    const peek = (moment: number) =>
+      Observations.peek(observations, "lock", { version: "1", before: at(moment), after: at(moment) }, 100)
+    assert.strictEqual(peek(0), 100)
+    assert.strictEqual(peek(50), 100)
+    Observations.timeLeft(observations, "lock", { version: "1", before: at(50), after: at(50) }, 100)
+    assert.strictEqual(peek(80), 70)
+  })
+
+  it("starts anew when what is seen has changed", () => {
+    const observations = Observations.make()
+    const look = (moment: number, version: string) =>
+      Observations.timeLeft(observations, "lock", { version, before: at(moment), after: at(moment) }, 100)
+    assert.strictEqual(look(0, "1"), 100)
+    assert.strictEqual(look(90, "2"), 100)
+    assert.strictEqual(look(150, "2"), 40)
+    assert.strictEqual(look(160, "1"), 100)
+  })
+
+  it("trusts the clock that moved less", () => {
+    const observations = Observations.make()
+    const look = (monotonic: number, wall: number) =>
+      Observations.timeLeft(
+        observations,
+        "lock",
+        { version: "1", before: at(monotonic, wall), after: at(monotonic, wall) },
+        100
+      )
+    assert.strictEqual(look(0, 0), 100)
+    assert.strictEqual(look(20, 5000), 80)
+    assert.strictEqual(look(5000, -5000), 100)
+  })
+
+  it("starts anew when the wall clock is before the first observation: it would count nothing until it is there again", () => {
+    const observations = Observations.make()
+    const look = (monotonic: number, wall: number) =>
+      Observations.timeLeft(
+        observations,
+        "lock",
+        { version: "1", before: at(monotonic, wall), after: at(monotonic, wall) },
+        100
+      )
+    assert.strictEqual(look(0, 0), 100)
+    assert.strictEqual(look(20, -60_000), 100)
+    assert.strictEqual(look(80, -59_940), 40)
+    assert.strictEqual(look(120, -59_900), 0)
+  })
+})
+
+describe("more things than there is room for", () => {
+  const needed = 5000
+  const look = (observations: Observations.Observations, thing: string, moment: number, version = "1") =>
+    Observations.timeLeft(observations, thing, { version, before: at(moment), after: at(moment) }, needed)
+
+  /** Looks at each dead holder's lock once a round, and takes those that are over. */
+  const roundsUntilAll = (
+    observations: Observations.Observations,
+    dead: Set<string>,
+    pause: number,
+    others = () => {}
+  ) => {
+    let rounds = 0
+    for (let moment = 0; dead.size > 0; rounds++, moment += pause) {
+      assert.isBelow(rounds, 100, `${dead.size} are left`)
+      others()
+      for (const thing of dead) if (look(observations, thing, moment) <= 0) dead.delete(thing)
+      assert.isAtMost(observations.known.size, Observations.capacity)
+    }
+    return rounds
+  }
+  const things = (from: number, to: number) => new Set(Array.from({ length: to - from }, (_, at) => `${from + at}`))
+
+  it("all are over in the end, whether looked at seldom or often", () => {
+    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, Observations.capacity), 7500), 2)
+    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, Observations.capacity + 1), 7500), 3)
+    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, 10_000), 7500), 4)
+    assert.isBelow(roundsUntilAll(Observations.make(), things(0, 10_000), 500), 36)
+    // Much longer than anybody is waited for.
+    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, 10_000), 3_600_000), 4)
+  })
+
+  it("looked at one by one, at long intervals: some are over in each round", () => {
+    const observations = Observations.make()
+    const dead = things(0, 6000)
+    let moment = 0
+    for (let round = 0; dead.size > 0; round++) {
+      assert.isBelow(round, 10, `${dead.size} are left`)
+      for (const thing of dead) if (look(observations, thing, moment += 1000) <= 0) dead.delete(thing)
+    }
+  })
+
+  it("those that change give way to those that don't", () => {
+    const observations = Observations.make()
+    const live = things(0, Observations.capacity)
+    let version = 0
+    const renewed = () => {
+      version++
+      for (const thing of live) look(observations, thing, version * 1000, `${version}`)
+    }
+    renewed()
+    assert.isBelow(roundsUntilAll(observations, things(10_000, 10_010), 1000, renewed), 30)
+  })
+
+  it("those that nobody looks at any more give way", () => {
+    const observations = Observations.make()
+    for (const thing of things(0, Observations.capacity)) look(observations, thing, 0)
+    assert.isBelow(roundsUntilAll(observations, things(10_000, 10_010), 5000), 20)
+  })
+
+  it("what others have known for longer has a place at once, before whatever was seen last", () => {
+    const observations = Observations.make()
+    for (const thing of things(0, Observations.capacity)) look(observations, thing, Number(thing))
+    const now = Observations.capacity
+    for (const dead of ["dead", "dead too"]) {
+      assert.strictEqual(look(observations, dead, now), needed)
+      Observations.backdate(observations, dead, "1", needed, at(now))
+      assert.strictEqual(look(observations, dead, now), 0)
+    }
+    assert.strictEqual(look(observations, "young", now), needed)
+    Observations.backdate(observations, "young", "1", 0, at(now))
+    assert.isTrue(observations.known.has("0"))
+    assert.isFalse(observations.known.has(`${Observations.capacity - 1}`))
+    assert.strictEqual(observations.known.size, Observations.capacity)
+  })
+
+  it("what else a process remembers is bounded in the same way, a set or a map", () => {
+    const names = new Set(["a", "b", "c"])
+    Observations.forgetOldest(names, 3)
+    assert.deepStrictEqual([...names], ["a", "b", "c"])
+    names.delete("a")
+    names.add("a").add("d")
+    Observations.forgetOldest(names, 3)
+    assert.deepStrictEqual([...names], ["c", "a", "d"])
+    const values = new Map([["a", 1], ["b", 2]])
+    Observations.forgetOldest(values, 1)
+    assert.deepStrictEqual([...values], [["b", 2]])
+  })
+})

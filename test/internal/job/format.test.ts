@@ -1,0 +1,82 @@
+/** What jobs store. Other versions read it, so the forms here must never change. */
+import { assert, describe, it } from "@effect/vitest"
+import { Option } from "effect"
+import { createHash } from "node:crypto"
+import type { Holder } from "../../../src/Holder.ts"
+import * as Format from "../../../src/internal/job/format.ts"
+import { sha256 } from "../../../src/internal/lock/sha256.ts"
+import { longestOwnerId } from "../../../src/testing/laws/limits.ts"
+import { chance } from "../../../src/testing/simulation/World.ts"
+
+const holder = (ownerId: string): Holder => ({
+  ...{ ownerId, metadata: {} },
+  ...{ since: Option.none(), remaining: Option.none(), fencingToken: Option.none() }
+})
+const id = "7d4a07c83d06db87f4c026c991468866"
+const tick = Date.parse("2026-11-21T02:00:00Z")
+const states = ["since", "open", "again", "once", "done", "failed", "gaveup", "over"] as const
+
+describe("the stored forms of a job", () => {
+  it("are these", () => {
+    assert.strictEqual(Format.recordKeyOf("nightly-report"), "effect-lock/tick/6743ba10a2b2c4879cf6af5c75140be7")
+    assert.deepStrictEqual(
+      [Format.runPrefix(tick, undefined), Format.runPrefix(tick, "soft"), Format.runPrefix(tick, "firm")],
+      ["job-mwprg3k0-", "job-mwprg3k0-soft-", "job-mwprg3k0-firm-"]
+    )
+    assert.strictEqual(
+      Format.recordId({ state: "done", tick, upTo: tick + 1, at: tick + 2, starts: 3 }, id),
+      "done-mwprg3k0-mwprg3k1-mwprg3k2-3-f4c026c991468866"
+    )
+  })
+
+  it("are read back as they were written, and are no longer than the laws try", () => {
+    const random = chance(1)
+    const time = () => Math.floor(random() ** 3 * Date.parse("5000-01-01T00:00:00Z"))
+    for (let round = 0; round < 500; round++) {
+      const state = states[round % states.length]!
+      const record = { state, tick: time(), upTo: time(), at: time(), starts: round % 4 }
+      const kind = ([undefined, "soft", "firm"] as const)[round % 3]
+      const [ofRecord, ofRun] = [Format.recordId(record, id), Format.runPrefix(record.tick, kind) + id]
+      for (const closed of ["", "closed:"]) {
+        assert.deepStrictEqual(Format.recordOf(holder(closed + ofRecord)), record)
+        assert.deepStrictEqual(Format.runOf(holder(closed + ofRun)), {
+          tick: record.tick,
+          isClosed: closed !== "",
+          kind
+        })
+        assert.isUndefined(Format.recordOf(holder(closed + ofRun)))
+        assert.isUndefined(Format.runOf(holder(closed + ofRecord)))
+      }
+      for (const each of [ofRecord, ofRun]) assert.match(each, new RegExp(`^[a-z0-9-]{1,${longestOwnerId}}$`))
+    }
+  })
+
+  it("are not seen in other owner ids, and every time in them is a date", () => {
+    const random = chance(2)
+    const pieces = [...states, "closed:", "-", "-", "-", "-", "-", "0", "zzzzz", "Z", "\n", "%shared", id]
+    let found = 0
+    for (let round = 0; round < 20_000; round++) {
+      const rest = Array.from({ length: 12 }, () => pieces[Math.floor(random() * pieces.length)]).join("")
+      const record = Format.recordOf(holder(`done-1-1-${rest}`))
+      if (record !== undefined) found++
+      assert.isFalse(Number.isNaN(new Date(record?.at ?? 0).getTime()), rest)
+    }
+    assert.isAbove(found, 0)
+    for (const other of [id, `closed:${id}`, "%shared", "done", "done-1-2-3", `x-done-1-2-3-4-${id}`]) {
+      assert.isUndefined(Format.recordOf(holder(other)) ?? Format.runOf(holder(other)), other)
+    }
+  })
+})
+
+describe("sha256", () => {
+  it("agrees with Node's, at every length of a key", () => {
+    const random = chance(3)
+    const letters = ["a", "Z", "/", "ü", "語", "🔒"]
+    for (let length = 0; length <= 512; length++) {
+      const mixed = Array.from({ length }, () => letters[Math.floor(random() * letters.length)]).join("")
+      for (const text of ["k".repeat(length), mixed]) {
+        assert.strictEqual(sha256(text), createHash("sha256").update(text).digest("hex"))
+      }
+    }
+  })
+})

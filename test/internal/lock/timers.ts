@@ -1,0 +1,30 @@
+/** Time as the core keeps it, for tests of what waits. */
+import { Clock, type Duration, Effect } from "effect"
+import { Timer } from "../../../src/internal/lock/timer.ts"
+import type { Timers } from "../../../src/internal/lock/waitForCallback.ts"
+
+/** Timers as an instance has them, one for each clock. */
+const kept = new Map<Clock.Clock, Timer>()
+
+export const timers: Timers = {
+  timerOf(fiber, clock) {
+    const timer = kept.get(clock) ?? new Timer(fiber, clock)
+    kept.set(clock, timer)
+    return timer
+  }
+}
+
+/** How many sleeps were started on the clock, and are pending. */
+export const countingSleeps = Effect.map(Clock.Clock, (clock) => {
+  const sleeps = { started: 0, pending: 0 }
+  // The live clock's methods are its prototype's.
+  const counting: Clock.Clock = Object.assign(Object.create(clock), {
+    sleep: (duration: Duration.Duration) =>
+      Effect.suspend(() => {
+        sleeps.started++
+        sleeps.pending++
+        return Effect.ensuring(clock.sleep(duration), Effect.sync(() => sleeps.pending--))
+      })
+  })
+  return { sleeps, on: Effect.provideService(Clock.Clock, counting) }
+})

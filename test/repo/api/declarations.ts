@@ -1,0 +1,182 @@
+/**
+ * What a program can import, with its type and its comment, from the declarations that the compiler emits: it says what
+ * the types are, dprint lays them out, and the parser finds them. No second compiler is needed.
+ */
+import { execFileSync } from "node:child_process"
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import * as path from "node:path"
+import type { Comment, Declaration, Directive, Statement } from "oxc-parser"
+import { parseSync } from "oxc-parser"
+import { subpaths } from "./api.ts"
+
+const root = path.join(import.meta.dirname, "../../..")
+
+/** One export. */
+export interface Export {
+  /** As it is imported: a module may export a name under another one. */
+  readonly name: string
+  readonly signature: string
+  /** Its comment, as markdown. */
+  readonly comment: string
+}
+
+/** A module of `src`, or a namespace: what one writes before the dot. */
+export interface Module {
+  readonly exports: ReadonlyMap<string, Export>
+  /** `export * as name from "./file.ts"`: name and file. */
+  readonly namespaces: ReadonlyMap<string, string>
+}
+
+/** The declarations of every module that a subpath of the package leads to. */
+export const declarations = (): ReadonlyMap<string, Module> => {
+  mkdirSync(path.join(root, ".tmp"), { recursive: true })
+  const folder = mkdtempSync(path.join(root, ".tmp/declarations-"))
+  try {
+    emit(folder)
+    const modules = new Map<string, Module>()
+    const load = (file: string): Module => {
+      const known = modules.get(file)
+      if (known !== undefined) return known
+      const module = read(folder, file, load)
+      modules.set(file, module)
+      return module
+    }
+    for (const [, file] of subpaths()) load(path.posix.relative("src", path.posix.normalize(file)))
+    return modules
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+/** What each subpath exports, by the names that `api.txt` has. */
+export const published = (
+  modules: ReadonlyMap<string, Module>
+): ReadonlyArray<readonly [subpath: string, exports: ReadonlyArray<readonly [name: string, item: Export]>]> =>
+  subpaths().map(([subpath, entry]) => {
+    const { exports, namespaces } = modules.get(path.posix.relative("src", path.posix.normalize(entry)))!
+    const within = [...namespaces].flatMap(([namespace, file]) =>
+      [...modules.get(file)!.exports].map(([name, item]) => [`${namespace}.${name}`, item] as const)
+    )
+    return [subpath, [...exports, ...within].sort(([a], [b]) => a < b ? -1 : 1)]
+  })
+
+/** The text of `test/repo/api.d.txt`: every export with its type, so that a type which changes shows in a difference. */
+export const signatures = (modules = declarations()): string =>
+  published(modules).flatMap(([subpath, exports]) => [
+    subpath,
+    ...exports.flatMap(([name, { signature }]) => ["", name, signature.replace(/^(?=.)/gm, "  ")]),
+    ""
+  ]).join("\n")
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const emit = (folder: string): void => {
+  const run = (cwd: string, program: string, ...args: ReadonlyArray<string>) =>
+    execFileSync(process.execPath, [path.join(root, "node_modules", program), ...args], { cwd, stdio: "pipe" })
+  const options = ["--emitDeclarationOnly", "--declarationMap", "false", "--outDir", folder]
+  run(root, "typescript/bin/tsc", "-p", "tsconfig.build.json", ...options)
+  // For the width of a page.
+  const config = JSON.parse(readFileSync(path.join(root, "dprint.json"), "utf8"))
+  const plugins = config.plugins.map((plugin: string) => path.join(root, plugin))
+  const ours = { ...config, lineWidth: 72, includes: ["**/*.d.ts"], excludes: [], plugins }
+  writeFileSync(path.join(folder, "dprint.json"), JSON.stringify(ours))
+  run(folder, "dprint/bin.cjs", "fmt")
+}
+
+const read = (folder: string, file: string, load: (file: string) => Module): Module => {
+  const text = readFileSync(path.join(folder, file.replace(/\.ts$/, ".d.ts")), "utf8")
+  const { comments, program } = parseSync("module.d.ts", text)
+  const declared = new Declared(text, comments.filter(({ type, value }) => type === "Block" && value.startsWith("*")))
+  const exports = new Map<string, Export>()
+  const namespaces = new Map<string, string>()
+  const fileOf = (specifier: string) => path.posix.join(path.posix.dirname(file), specifier)
+  for (const statement of program.body) {
+    if (statement.type === "ExportAllDeclaration") {
+      const target = fileOf(statement.source.value)
+      if (statement.exported !== null) {
+        load(target)
+        namespaces.set(nameOf(statement.exported), target)
+        continue
+      }
+      for (const [name, item] of load(target).exports) exports.set(name, item)
+    } else if (statement.type !== "ExportNamedDeclaration") {
+      declared.add(statement, statement.start)
+    } else if (statement.declaration !== null) {
+      const name = declared.add(statement.declaration, statement.start)
+      if (name !== undefined) exports.set(name, declared.get(name)!)
+    } else {
+      for (const { exported, local, start } of statement.specifiers) {
+        const [name, source] = [nameOf(exported), statement.source?.value]
+        const item = source === undefined
+          ? declared.get(nameOf(local))
+          : load(fileOf(source)).exports.get(nameOf(local))
+        if (item === undefined) continue
+        const signature = item.signature.replace(new RegExp(`\\b${item.name}\\b`), name)
+        exports.set(name, { ...item, name, signature, comment: declared.commentBefore(start) || item.comment })
+      }
+    }
+  }
+  return { exports, namespaces }
+}
+
+const nameOf = (node: { readonly type: string; readonly name?: string; readonly value?: string }): string =>
+  node.name ?? node.value ?? ""
+
+const markdown = (comment: string) => comment.split("\n").map((line) => line.replace(/^\s*\*+ ?/, "")).join("\n").trim()
+
+/** What one file declares, exported or not. */
+class Declared {
+  private readonly items = new Map<string, Export>()
+  /** What a class extends is a constant of its own in a declaration file; a reader wants to see it in its place. */
+  private readonly bases = new Map<string, string>()
+
+  private readonly text: string
+  private readonly comments: ReadonlyArray<Comment>
+
+  constructor(text: string, comments: ReadonlyArray<Comment>) {
+    this.text = text
+    this.comments = comments
+  }
+
+  get(name: string): Export | undefined {
+    return this.items.get(name)
+  }
+
+  /** Takes note of a declaration, and says its name. */
+  add(node: Statement | Directive | Declaration, start: number): string | undefined {
+    const target = node.type === "VariableDeclaration" ? node.declarations[0] : node
+    if (target === undefined || !("id" in target) || target.id === null || !("name" in target.id)) return undefined
+    const name = target.id.name
+    if (typeof name !== "string") return undefined
+    const type = "typeAnnotation" in target.id ? target.id.typeAnnotation?.typeAnnotation : undefined
+    if (name.endsWith("_base") && type !== undefined) this.bases.set(name, this.bare(type))
+    const own = this.bare(node).replace(/\b\w+_base\b/g, (base) => this.bases.get(base) ?? base)
+    // An overload, or a type and a value of one name.
+    const before = this.items.get(name)
+    this.items.set(name, {
+      name,
+      signature: before === undefined ? own : `${before.signature}\n${own}`,
+      comment: this.commentBefore(start) || (before?.comment ?? "")
+    })
+    return name
+  }
+
+  commentBefore(start: number): string {
+    const found = this.comments.findLast(({ end }) => end <= start)
+    return found === undefined || this.text.slice(found.end, start).trim() !== "" ? "" : markdown(found.value)
+  }
+
+  /** Without the comments inside. */
+  private bare({ end, start }: { readonly start: number; readonly end: number }): string {
+    return this.comments.filter((comment) => comment.start >= start && comment.end <= end)
+      .reduceRight(
+        (code, comment) => code.slice(0, comment.start - start).replace(/\n *$/, "") + code.slice(comment.end - start),
+        this.text.slice(start, end)
+      )
+      .replace(/^(export )?(declare )?/, "")
+      .replace(/;?\s*$/, "")
+      .replace(/import\("effect\/(\w+)"\)/g, "$1")
+  }
+}

@@ -1,0 +1,150 @@
+/** What the page for operators says of metrics, spans and log lines is what the code has. */
+import { assert, describe, it } from "@effect/vitest"
+import { LockLost, prometheusName } from "effect-lock"
+import { readdirSync, readFileSync } from "node:fs"
+import * as path from "node:path"
+import { type Definition, definitions } from "../../../src/internal/contract/metrics.ts"
+import { spanNames } from "../../../src/internal/lock/spans.ts"
+import { parse } from "../api/Source.ts"
+import { logLinesOf } from "./logLines.ts"
+
+const root = path.join(import.meta.dirname, "../../..")
+const read = (file: string) => readFileSync(path.join(root, file), "utf8")
+const page = read("docs/operations.md")
+
+/** The cells of the rows of the first table below a title. */
+const table = (title: string): ReadonlyArray<ReadonlyArray<string>> => {
+  const [, ...rows] = page.slice(page.indexOf(`\n## ${title}\n`)).split("\n## ")[1]!.split(/\n\|[-|]+\|\n/)
+  return rows[0]!.split("\n\n")[0]!.trim().split("\n").map((row) =>
+    row.split("|").slice(1, -1).map((cell) => cell.trim())
+  )
+}
+
+const code = (cell: string) => [...cell.matchAll(/`([^`]+)`/g)].map(([, text = ""]) => text)
+
+const known: Readonly<Record<string, Definition>> = definitions
+
+/** What a Collector of OpenTelemetry calls a metric of ours: it adds `_ratio` to gauges, and to nothing else. */
+const collectorName = (name: string): string =>
+  known[name]!.type === "gauge" ? prometheusName(name) : prometheusName(name).replace(/_ratio$/, "")
+
+describe("the page for operators", () => {
+  it("has every metric, with its unit, its labels and its name in Prometheus", () => {
+    const rows = table("Metrics").map(([name = "", inPrometheus = "", , unit = "", labels = ""]) => [
+      ...code(name),
+      ...code(inPrometheus),
+      ...code(unit),
+      ...code(labels).filter((label) => label.includes("."))
+    ])
+    const metrics = Object.entries(known).map(([name, { labels, unit }]) => [
+      ...[name, prometheusName(name), unit],
+      ...Object.keys(labels)
+    ])
+    assert.deepStrictEqual(rows, metrics)
+  })
+
+  it("has every span", () =>
+    assert.deepStrictEqual(table("Spans").flatMap(([name = ""]) => code(name)), [...spanNames]))
+
+  it("has every line of the log, with its level", () => {
+    const files = readdirSync(path.join(root, "src"), { recursive: true, encoding: "utf8" })
+      .filter((file) => file.endsWith(".ts") && !/^(cli|testing)/.test(file))
+      .map((file) => `src/${file.replaceAll(path.sep, "/")}`)
+    const written = files.flatMap((file) => logLinesOf(parse(file, read(file))))
+    // The one line that is the message of an error.
+    const lost = "lease … of lock … was lost: …"
+    const { message } = new LockLost({ key: "k", ownerId: "a", reason: "Gone" })
+    assert.match(message, new RegExp(`^${lost.replaceAll("…", ".+")}$`))
+    const lines = [...written.map(({ level, text }) => `${level}: ${text}`), `Warning: ${lost}`]
+    assert.isAbove(lines.length, 20)
+    // The page lists each line by its beginning.
+    const listed = table("Log lines").flatMap(([level, cell = ""]) => code(cell).map((start) => `${level}: ${start}`))
+    assert.deepStrictEqual(lines.filter((line) => !listed.some((start) => line.startsWith(start))), [], "not listed")
+    assert.deepStrictEqual(listed.filter((start) => !lines.some((line) => line.startsWith(start))), [], "never logged")
+    assert.deepStrictEqual(listed.filter((start) => start.split(" ").length < 4), [], "too short to find")
+  })
+
+  it("and a line that is written in another way than the page says would be noticed", () => {
+    const lines = logLinesOf(parse(
+      "src/x.ts",
+      `const job = \`job \${key}\`
+       yield* Effect.logInfo(\`\${job} is done\`)
+       say("Warning", isOne ? "there is one" : "there " + "are many")
+       connection.say("not a line")`
+    ))
+    assert.deepStrictEqual(lines.map(({ level, text }) => `${level}: ${text}`), [
+      "Info: job … is done",
+      "Warning: there is one",
+      "Warning: there are many"
+    ])
+  })
+})
+
+/** What is wrong with a query: it names no metric of ours, or one or a label that does not exist. */
+const complaintsAbout = (query: string): ReadonlyArray<string> => {
+  const names = new Map(
+    Object.entries(known).flatMap(([name, definition]) =>
+      [prometheusName(name), collectorName(name)].map((each) => [each, definition])
+    )
+  )
+  const series = [...query.matchAll(/effect_lock_\w+/g)].map(([name]) => name)
+  const labelOf = (label: string) => label.replace(/[^a-zA-Z0-9_]/g, "_")
+  const metrics = series.flatMap((name) => names.get(name) ?? names.get(name.replace(/_(bucket|sum|count)$/, "")) ?? [])
+  const labels = new Set([
+    ...["effect_lock_backend", "effect_lock_namespace", "le"],
+    ...metrics.flatMap((metric) => Object.keys(metric.labels).map(labelOf))
+  ])
+  const used = [
+    ...[...query.matchAll(/(\w+)\s*(?:=~|!~|!=|=)\s*"/g)].map(([, label = ""]) => label),
+    ...[...query.matchAll(/\bby \(([^)]*)\)/g)].flatMap(([, list = ""]) => list.split(/,\s*/))
+  ]
+  const unknown = series.filter((name) =>
+    !labels.has(name) && !names.has(name)
+    && names.get(name.replace(/_(bucket|sum|count)$/, ""))?.type !== "histogram"
+  )
+  return [
+    ...metrics.length === 0 ? [`no metric in ${query}`] : [],
+    ...unknown.map((name) => `${name} in ${query}`),
+    ...used.filter((label) => !labels.has(label)).map((label) => `the label ${label} in ${query}`)
+  ]
+}
+
+const dashboard: ReadonlyArray<string> = JSON.parse(read("docs/grafana.json")).panels.flatMap(
+  ({ targets }: { readonly targets: ReadonlyArray<{ readonly expr: string }> }) => targets.map(({ expr }) => expr)
+)
+
+describe("queries", () => {
+  it("of the dashboard name metrics and labels that there are", () => {
+    assert.isAbove(dashboard.length, 10)
+    assert.deepStrictEqual(dashboard.flatMap(complaintsAbout), [])
+  })
+
+  it("of the dashboard find what a Collector writes, and what this process serves", () => {
+    const others = Object.keys(known).filter((name) => collectorName(name) !== prometheusName(name))
+    assert.deepStrictEqual(others, ["effect_lock.renew.margin"])
+    const [served, written] = [prometheusName(others[0]!), collectorName(others[0]!)]
+    const queries = dashboard.filter((query) => query.includes(written))
+    assert.lengthOf(queries, 2)
+    for (const query of queries) {
+      assert.include(query, `rate(${served}_bucket{`)
+      assert.include(query, `rate(${written}_bucket{`)
+    }
+    assert.include(page, `\`${written}\``)
+  })
+
+  it("of the three alerts do too", () => {
+    const rules = page.split("- alert: ").slice(1)
+    assert.lengthOf(rules, 3)
+    assert.deepStrictEqual(
+      rules.flatMap((rule) => complaintsAbout(/expr:([^]*?)\n {8}(annotations|for):/.exec(rule)?.[1] ?? "")),
+      []
+    )
+  })
+
+  it("that name others are refused", () => {
+    assert.lengthOf(complaintsAbout("up"), 1)
+    assert.lengthOf(complaintsAbout("rate(effect_lock_acquired[5m])"), 2)
+    assert.lengthOf(complaintsAbout("effect_lock_lease_count{key=\"k\"}"), 1)
+    assert.lengthOf(complaintsAbout("sum by (error_type) (effect_lock_waiter_count)"), 1)
+  })
+})

@@ -1,0 +1,34 @@
+/**
+ * Where the code of the documentation is, in any checkout.
+ */
+import { existsSync, readdirSync, readFileSync } from "node:fs"
+import * as path from "node:path"
+import { parse } from "../api/Source.ts"
+import { blocksOf, blocksOfComments, type CodeBlock } from "./CodeBlock.ts"
+
+/** The files below a folder, from the root of the checkout. */
+export const filesIn = (checkout: string, folder: string, ending: string): ReadonlyArray<string> =>
+  existsSync(path.join(checkout, folder))
+    ? readdirSync(path.join(checkout, folder), { recursive: true, encoding: "utf8" })
+      .map((file) => path.posix.join(folder, file.replaceAll(path.sep, "/")))
+      .filter((file) => file.endsWith(ending))
+      .sort()
+    : []
+
+export const pagesOf = (checkout: string): ReadonlyArray<string> => [
+  ...["CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md", "bench/README.md"],
+  ...filesIn(checkout, "docs", ".md")
+]
+
+/** The code of every page and doc comment. */
+export const codeOf = (checkout: string): ReadonlyArray<CodeBlock> => {
+  const read = (file: string) => readFileSync(path.join(checkout, file), "utf8")
+  return [
+    ...pagesOf(checkout).flatMap((file) => blocksOf(file, read(file))),
+    ...filesIn(checkout, "src", ".ts").flatMap((file) => blocksOfComments(parse(file, read(file))))
+  ]
+}
+
+/** Whether a program needs the server of a store. Only test/backends/records/clients runs it: elsewhere an SDK would look for a real service. */
+export const needsStore = ({ code }: Pick<CodeBlock, "code">): boolean =>
+  /"effect-lock\/layers\/(S3|DynamoDb|MongoDb|Nats|AzureBlob)"/.test(code) && code.includes("runMain")

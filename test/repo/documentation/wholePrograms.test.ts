@@ -1,0 +1,40 @@
+/**
+ * The whole programs of the pages, on real servers. `npm test` compiles them all (documentation.test.ts), and runs those of the readme
+ * and of Redis. `npm run test:full` runs them all.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import * as path from "node:path"
+import { sized } from "../../support/size.ts"
+import { isWhole } from "./CodeBlock.ts"
+import { codeOf, needsStore } from "./pages.ts"
+import { complaintsAboutWhole, hasServersFor } from "./wholePrograms.ts"
+
+describe("whole programs", () => {
+  const code = codeOf(path.join(import.meta.dirname, "../../.."))
+  const all = sized({ whole: code, sample: code.filter(({ file }) => file === "docs/backends/redis.md") })
+  const pages = Map.groupBy(all.filter((block) => isWhole(block) && !needsStore(block)), ({ file }) => file)
+  for (const [page, programs] of pages) {
+    it.live.skipIf(!hasServersFor(programs))(
+      page,
+      () => Effect.map(complaintsAboutWhole(programs), (complaints) => assert.deepStrictEqual(complaints, []))
+    )
+  }
+
+  it.live("the check accepts what works, and refuses the rest", () =>
+    Effect.gen(function*() {
+      const programs = [
+        "console.log('INFO one') // prints: one",
+        "process.on('SIGINT', () => process.exit(130)); setInterval(console.log, 10, 1) // until Ctrl-C\n// prints: 1",
+        "process.exit(1)",
+        "console.log('2 1')\n// prints: 1\n// prints: 2",
+        "const url = 'redis://example.invalid'"
+      ].map((code, line) => ({ file: "page.md", line, info: "ts", code }))
+      const complaints = yield* complaintsAboutWhole(programs)
+      assert.deepStrictEqual(complaints.map((each) => each.split(/\s/, 2).join(" ")), [
+        "page.md:2: ends",
+        "page.md:3: prints",
+        "page.md:4: names"
+      ])
+    }))
+})

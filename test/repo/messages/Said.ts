@@ -1,0 +1,44 @@
+/** What is said in which situation, and how it is made comparable. */
+import { Effect, Logger } from "effect"
+import { Warned } from "../../../src/internal/contract/optionWarnings.ts"
+
+/** A situation, and the error or line of a log that tells of it. */
+export type Said = readonly [situation: string, told: { readonly message: string } | string]
+
+/** Everything about one thing, in the order of the file. */
+export type Section = ReadonlyArray<Said>
+
+/** What comes of an effect, and the lines that it writes into the log, as in a process that was warned of nothing yet. */
+export const logged = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.suspend(() => {
+    const lines: Array<string> = []
+    const logger = Logger.make(({ message }) => void lines.push([message].flat().map(String).join(" ")))
+    const alone = Effect.provide(self, Logger.layer([logger])).pipe(Effect.provideService(Warned, new Set<string>()))
+    return Effect.map(Effect.result(alone), (result) => ({ result, lines }))
+  })
+
+/** The lock that all messages are about, as it might be in a program. */
+export const key = "invoices/2026-11"
+export const metadata = { host: "db-1", job: "close the books" }
+
+// What differs from run to run and from machine to machine, as it might look.
+const changing: ReadonlyArray<readonly [RegExp, string]> = [
+  [/\b(127\.0\.0\.1|localhost):\d{4,5}/g, "$1:12345"],
+  [/\b[0-9a-f]{32}\b/g, "7d4a07c83d06db87f4c026c991468866"],
+  [/\b20\d\d-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z/g, "2026-11-21T00:40:00.000Z"],
+  [/\/\S*effect-lock-messages-[^/\s"]+/g, "/var/lib/app"]
+]
+
+/** The same of the times that a real clock measured. */
+export const asIfTimed = (message: string): string =>
+  message.replace(/(ttl left: )[^,.]+/, "$129s")
+    .replace(/pid=\d+/, "pid=4711")
+    .replace(/Gave up (at once|after [^,:]+)/, "Gave up after 12ms")
+    .replace(/within \d+m?s( \d+ms)?/g, "within 1s 300ms")
+
+/** The section as text: each situation, and below it the sentence that tells of it. */
+export const textOf = (section: Section): string =>
+  section.map(([situation, told]) => {
+    const message = typeof told === "string" ? told : told.message
+    return `${situation}\n    ${changing.reduce((text, [what, as]) => text.replace(what, as), message)}\n`
+  }).join("")

@@ -1,0 +1,79 @@
+/**
+ * Every kind of message, on every backend, as it is in `messages.txt`: what happened, to which lock, who has it, what to do.
+ * Read that file when it changes; it is written anew with
+ *
+ *   EFFECT_LOCK_MESSAGES=write npx vitest run test/repo/messages
+ */
+import { afterAll, assert, describe, it } from "@effect/vitest"
+import { Effect, Random, type Scope } from "effect"
+import { readFileSync, writeFileSync } from "node:fs"
+import * as path from "node:path"
+import { backends, isMissing } from "../../support/everyBackend.ts"
+import { answers } from "./answers.ts"
+import * as Core from "./core.ts"
+import { options } from "./options.ts"
+import { type Section, textOf } from "./Said.ts"
+import { held, unreachable } from "./servers.ts"
+import { stores } from "./stores.ts"
+
+const file = path.join(import.meta.dirname, "messages.txt")
+const isWritten = process.env["EFFECT_LOCK_MESSAGES"] === "write"
+
+const head = `What locks say: each situation, and below it the sentence that somebody reads who has never seen the code.
+Compared by messages.test.ts, which says how to write it anew.
+`
+
+/** The sections of the file, by their titles. */
+const written = new Map(
+  readFileSync(file, "utf8").split(/^## /m).slice(1).map((text): [string, string] => {
+    const [title = "", , ...lines] = text.trimEnd().split("\n")
+    return [title, `${lines.join("\n")}\n`]
+  })
+)
+/** In the order of the file. */
+const titles: Array<string> = []
+
+const says = (title: string, section: Effect.Effect<Section, unknown, Scope.Scope>) => {
+  titles.push(title)
+  return () =>
+    Effect.map(section, (section) => {
+      const text = textOf(section)
+      assert.notMatch(text, /\dns\b/, "nobody reads nanoseconds")
+      if (isWritten) written.set(title, text)
+      assert.strictEqual(text, written.get(title) ?? "", title)
+    })
+}
+
+afterAll(() => {
+  if (!isWritten) return
+  const sections = titles.map((title) => `\n## ${title}\n\n${written.get(title) ?? ""}`)
+  writeFileSync(file, head + sections.join(""))
+})
+
+describe("what is said", () => {
+  const core = {
+    "Somebody else has the lock": Core.contention,
+    "Permits and readers": Core.parts,
+    "A lock was lost": Core.loss,
+    "A resource refuses a holder": Core.fences,
+    "A step is done once": Core.steps,
+    "A request is wrong": Core.requests,
+    "A backend is wrong, whichever it is": Core.backends
+  }
+  // Renewals are spread by chance, and what is left of a ttl with them.
+  const half = Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 })
+  for (const [title, section] of Object.entries(core)) it.effect(title, says(title, half(section)))
+})
+
+describe("what is said, on its server, by", { concurrent: true }, () => {
+  for (const backend of backends) {
+    const name = backend.name as keyof typeof options
+    it.live(`${name}, of its options`, says(`${name}: its options`, options[name]))
+    if (name !== "memory") {
+      const all = Effect.map(unreachable(name), (said) => [...said, ...answers[name]])
+      it.live(`${name}, of answers`, says(`${name}: answers`, all))
+    }
+    it.live.skipIf(isMissing(backend))(`${name}, of a holder`, says(`${name}: a holder`, held(backend)))
+  }
+  for (const [name, section] of Object.entries(stores)) it.live(name, says(`${name}: options and answers`, section))
+})

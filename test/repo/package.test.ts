@@ -1,0 +1,304 @@
+/**
+ * The package as a user gets it: packed, installed into an empty project, compiled against and run.
+ */
+import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync
+} from "node:fs"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { type Outcome, run, succeed } from "../support/command.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { subpaths } from "./api/api.ts"
+import { blocksOf } from "./documentation/CodeBlock.ts"
+import { complaintsAboutTurnsIn, firstProgramOf } from "./documentation/firstProgram.ts"
+
+const root = path.join(import.meta.dirname, "../..")
+const manifest = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"))
+
+/** For npm to pack or unpack 2,000 files on a busy machine. */
+const timeout = 600_000
+
+let project: string
+let installed: string
+let installation: Outcome
+
+beforeAll(async () => {
+  project = mkdtempSync(path.join(tmpdir(), "effect-lock-package-"))
+  installed = path.join(project, "node_modules/effect-lock")
+  // The script `prepack` builds, unless `npm test` just did.
+  const scripts = process.env["EFFECT_LOCK_BUILT"] === undefined ? [] : ["--ignore-scripts"]
+  await succeed("npm", ["pack", "--silent", ...scripts, "--pack-destination", project], { cwd: root, timeout })
+  const tarball = readdirSync(project).find((file) => file.endsWith(".tgz"))
+  writeFileSync(path.join(project, "package.json"), JSON.stringify({ private: true, type: "module" }))
+  // Offline, and without the peers, which are linked below: the package itself must need nothing else.
+  const offline = ["--offline", "--legacy-peer-deps", "--no-audit", "--no-fund", "--no-update-notifier"]
+  installation = await succeed("npm", ["install", ...offline, `./${tarball}`], { cwd: project, timeout })
+  for (const name of ["effect", "vitest", "@effect", "@types"]) {
+    symlinkSync(path.join(root, "node_modules", name), path.join(project, "node_modules", name), "junction")
+  }
+  cpSync(path.join(root, "test/repo/package"), path.join(project, "src"), { recursive: true })
+}, 2 * timeout)
+
+afterAll(() => rmSync(project, { recursive: true, force: true }))
+
+const node = (args: ReadonlyArray<string>) => succeed(process.execPath, args, { cwd: project })
+
+const evaluate = async (code: string): Promise<unknown> => {
+  const script = path.join(project, "evaluate.mjs")
+  writeFileSync(script, code)
+  return JSON.parse((await node([script])).stdout)
+}
+
+describe("the package", () => {
+  const files = () =>
+    readdirSync(installed, { recursive: true, withFileTypes: true })
+      .filter((entry) => entry.isFile())
+      .map((entry) => path.relative(installed, path.join(entry.parentPath, entry.name)).replaceAll(path.sep, "/"))
+
+  it("holds the built library, its sources, the command line's bundle and four documents, and nothing else", () => {
+    const built =
+      /^(src\/.+\.ts|dist\/(bin\/(LICENSES\.txt|bom\.cdx\.json|[\w@-]+\.mjs)|(?!cli\/|bin\/).+\.(js|d\.ts)(\.map)?))$/
+    assert.deepStrictEqual(
+      files().filter((file) => !built.test(file)).sort(),
+      ["CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md", "package.json"]
+    )
+  })
+
+  it("has the comments of its sources, and maps that lead to them", () => {
+    const library = files().filter((file) => /^dist\/(?!bin\/).+\.(js|d\.ts)$/.test(file))
+    for (const file of library) {
+      const { sources } = JSON.parse(readFileSync(path.join(installed, `${file}.map`), "utf8"))
+      assert.isTrue(existsSync(path.join(installed, path.dirname(file), sources[0])), file)
+    }
+    for (const file of ["dist/internal/grant.js", "dist/internal/grant.d.ts"]) {
+      assert.include(library, file)
+      assert.include(readFileSync(path.join(installed, file), "utf8"), "/**")
+    }
+  })
+
+  it("is installed without a warning about it", () => assert.notInclude(installation.stderr, "effect-lock"))
+
+  it("depends on nothing, and has effect as its only required peer", () => {
+    const { dependencies, engines, optionalDependencies, peerDependencies, peerDependenciesMeta } = JSON.parse(
+      readFileSync(path.join(installed, "package.json"), "utf8")
+    )
+    assert.isUndefined(dependencies)
+    assert.isUndefined(optionalDependencies)
+    const required = Object.keys(peerDependencies).filter((name) => peerDependenciesMeta[name]?.optional !== true)
+    assert.deepStrictEqual(required, ["effect"])
+    assert.deepStrictEqual(engines, { node: ">=22.19.0" })
+  })
+
+  // In an empty folder, as npx has it: not even effect is there.
+  describe("has a command line that needs nothing else", () => {
+    let folder: string
+    let bin: string
+    beforeAll(() => {
+      folder = mkdtempSync(path.join(tmpdir(), "effect-lock-bin-"))
+      cpSync(installed, path.join(folder, "npx/node_modules/effect-lock"), { recursive: true })
+      const { bin: { "effect-lock": file } } = JSON.parse(readFileSync(path.join(installed, "package.json"), "utf8"))
+      bin = path.join(folder, "npx/node_modules/effect-lock", file)
+      mkdirSync(path.join(folder, "project/node_modules"), { recursive: true })
+      symlinkSync(
+        path.join(root, "node_modules/ioredis"),
+        path.join(folder, "project/node_modules/ioredis"),
+        "junction"
+      )
+    })
+    afterAll(() => rmSync(folder, { recursive: true, force: true }))
+
+    const effectLock = (args: ReadonlyArray<string>, env: Readonly<Record<string, string>> = {}) =>
+      run(process.execPath, [bin, ...args], { cwd: path.join(folder, "project"), env })
+
+    it("and runs a command", async () => {
+      assert.include((await effectLock(["--version"])).stdout, manifest.version)
+      const env = { EFFECT_LOCK_URL: `file://${folder}/locks` }
+      const { code, stdout } = await effectLock(["run", "k", "--", "sh", "-c", "echo $EFFECT_LOCK_KEY; exit 3"], env)
+      assert.deepStrictEqual([code, stdout], [3, "k\n"])
+    })
+
+    it("and looks for drivers beside itself, never in the working directory, but where npx was started", async () => {
+      const url = { EFFECT_LOCK_URL: "redis://127.0.0.1:1" }
+      const alone = await effectLock(["run", "--try", "k", "--", "true"], url)
+      assert.match(alone.stderr, /needs the package ioredis: run npm install ioredis@6 .* npm install -g ioredis@6/)
+      assert.strictEqual(alone.code, 78)
+      const npx = { npm_command: "exec", npm_config_local_prefix: path.join(folder, "project") }
+      const found = await effectLock(["run", "--try", "k", "--", "true"], { ...url, ...npx })
+      assert.match(found.stderr, /Unreachable/)
+      assert.strictEqual(found.code, 69)
+    })
+
+    for (
+      const [name, version, said] of [
+        ["bun", "1.5.0", /this is Bun 1.5.0/],
+        ["node", "20.20.2", /needs Node 22.19/]
+      ] as const
+    ) {
+      it(`and says that it does not run on ${name} ${version}`, async () => {
+        const pretend =
+          `data:text/javascript,Object.defineProperty(process.versions, "${name}", { value: "${version}" })`
+        const { code, stderr } = await run(process.execPath, ["--import", pretend, bin, "--version"], { cwd: folder })
+        assert.match(stderr, said)
+        assert.strictEqual(code, 78)
+      })
+    }
+
+    it("and keeps its compiled code where XDG_CACHE_HOME says", async () => {
+      const env = { XDG_CACHE_HOME: path.join(folder, "caches"), NODE_COMPILE_CACHE: "" }
+      assert.strictEqual((await effectLock(["--version"], env)).code, 0)
+      assert.isAbove(readdirSync(path.join(folder, "caches/effect-lock"), { recursive: true }).length, 1)
+    })
+
+    const beside = (file: string) => readFileSync(path.join(path.dirname(bin), file), "utf8")
+    const code = () => readdirSync(path.dirname(bin)).filter((file) => file.endsWith(".mjs")).map(beside).join("\n")
+
+    it("and can be read, and changes nothing about how Node loads modules", () => {
+      assert.isTrue(code().includes("\nconst selectBackend = "), "it has lost its names")
+      assert.isNull(/registerHooks|[mM]odule\.register\(/.exec(code())?.[0] ?? null)
+    })
+
+    it("and lists each package that is in it, with its version and licence, as SECURITY.md does", () => {
+      const origins = code().matchAll(/^\/\/.*node_modules\/((?:@[^/]+\/)?[^/]+)\//gm)
+      const inside = [...new Set([...origins].map(([, name = ""]) => name))].sort()
+      assert.includeMembers(inside, ["effect", "undici"])
+      const expected = inside.map((name) => {
+        const { license, version } = JSON.parse(
+          readFileSync(path.join(root, "node_modules", name, "package.json"), "utf8")
+        )
+        assert.include(beside("LICENSES.txt"), `\n${name} ${version} (${license})\n`)
+        assert.include(readFileSync(path.join(installed, "SECURITY.md"), "utf8"), `\`${name}\``)
+        return { purl: `pkg:npm/${name.replace("@", "%40")}@${version}`, licenses: [{ license: { id: license } }] }
+      })
+      const listed: typeof expected = JSON.parse(beside("bom.cdx.json")).components
+      assert.sameDeepMembers(listed.map(({ licenses, purl }) => ({ purl, licenses })), expected)
+    })
+  })
+
+  // Whoever does not use a driver need not have it.
+  describe("without any driver", () => {
+    for (const example of readdirSync(path.join(import.meta.dirname, "package"))) {
+      it(`runs the program ${example}`, async () => {
+        const { stdout } = await node([path.join(project, "src", example)])
+        assert.strictEqual(stdout, "held 1, then free\n")
+      })
+    }
+
+    it("has declarations that compile", () => compile(["effect-lock", ...withoutDriver], "alone.ts"))
+
+    it("says which is missing", async () => {
+      const failure = await evaluate(`
+        const { Effect } = await import("effect")
+        const Redis = await import("effect-lock/layers/Redis")
+        const made = Effect.scoped(Effect.flip(Redis.make({ url: "redis://127.0.0.1" })))
+        console.log(JSON.stringify((await Effect.runPromise(made)).message))
+      `)
+      assert.match(String(failure), /Misconfigured: the package ioredis is not installed: npm install ioredis@6/)
+    })
+
+    it("says which client of a store is missing", async () => {
+      const failure = await evaluate(`
+        const { Effect } = await import("effect")
+        const MongoDb = await import("effect-lock/layers/MongoDb")
+        for (const name of ["S3", "DynamoDb", "Nats", "AzureBlob"]) await import("effect-lock/layers/" + name)
+        const made = Effect.scoped(Effect.flip(MongoDb.make({ url: "mongodb://127.0.0.1" })))
+        console.log(JSON.stringify((await Effect.runPromise(made)).message))
+      `)
+      assert.match(String(failure), /Misconfigured: the package mongodb is not installed: npm install mongodb@\d/)
+    })
+  })
+})
+
+describe("the package, with every driver", () => {
+  beforeAll(() => {
+    for (const name of ["ioredis", "@google-cloud", "@kubernetes", "@aws-sdk", "@azure", "@nats-io", "mongodb"]) {
+      symlinkSync(path.join(root, "node_modules", name), path.join(project, "node_modules", name), "junction")
+    }
+  })
+
+  it("exports what api.txt says, built, under every subpath", async () => {
+    const api = readFileSync(path.join(root, "api.txt"), "utf8")
+    const expected: Record<string, Array<string>> = {}
+    for (const section of api.trim().split("\n\n")) {
+      const [subpath = "", ...lines] = section.split("\n")
+      const values = lines.filter((line) => !line.endsWith(" (type)")).map((line) => line.trim().replace(/\..*/, ""))
+      expected[subpath] = [...new Set(values)].sort()
+    }
+    const actual = await evaluate(`
+      const found = {}
+      for (const subpath of ${JSON.stringify(subpaths().map(([subpath]) => subpath))}) {
+        if (!import.meta.resolve(subpath).includes("/dist/")) throw new Error(subpath + " is not the built one")
+        found[subpath] = Object.keys(await import(subpath)).sort()
+      }
+      console.log(JSON.stringify(found))
+    `)
+    assert.deepStrictEqual(actual, expected)
+  })
+
+  it("keeps its inner modules to itself", async () => {
+    const inner = [
+      "internal/lock/timer",
+      "backends/support/deadlines",
+      "src/index.ts",
+      "dist/index.js",
+      "Lock",
+      "internal/urls/parse"
+    ]
+    const codes = await evaluate(`
+      const codes = {}
+      for (const name of ${JSON.stringify(inner)}) {
+        codes[name] = await import("effect-lock/" + name).then(() => "imported", (error) => error.code)
+      }
+      const manifest = await import("effect-lock/package.json", { with: { type: "json" } })
+      console.log(JSON.stringify({ ...codes, version: manifest.default.version }))
+    `)
+    assert.deepStrictEqual(codes, {
+      ...Object.fromEntries(inner.map((name) => [name, "ERR_PACKAGE_PATH_NOT_EXPORTED"])),
+      version: manifest.version
+    })
+  })
+
+  it("has declarations that compile in a strict project, library files checked too", () =>
+    compile(subpaths().map(([subpath]) => subpath), "all.ts"))
+
+  it.live.skipIf(!isInstalled("redis-server"))("runs the readme's first program, two of which take turns", () => {
+    const first = firstProgramOf(blocksOf("README.md", readFileSync(path.join(root, "README.md"), "utf8")))
+    return Effect.map(complaintsAboutTurnsIn(project, first), (complaints) => assert.deepStrictEqual(complaints, []))
+  })
+})
+
+const withoutDriver = ["EffectRedis", "Etcd", "File", "Gcs", "Kubernetes", "Memcached", "Memory"].map((name) =>
+  `effect-lock/layers/${name}`
+)
+
+/** A strict project that imports all of these. */
+const compile = async (entries: ReadonlyArray<string>, file: string) => {
+  const compilerOptions = {
+    target: "ES2023",
+    // Effect's own declarations need DOM for web cryptography.
+    lib: ["ES2024", "DOM"],
+    module: "NodeNext",
+    strict: true,
+    exactOptionalPropertyTypes: true,
+    skipLibCheck: false,
+    noEmit: true,
+    types: ["node"]
+  }
+  const folder = path.join(project, "compiled", file)
+  mkdirSync(folder, { recursive: true })
+  writeFileSync(
+    path.join(folder, file),
+    entries.map((entry, index) => `export * as Entry${index} from "${entry}"\n`).join("")
+  )
+  writeFileSync(path.join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions, include: [".", "../../src"] }))
+  await node([path.join(root, "node_modules/typescript/bin/tsc"), "-p", folder])
+}

@@ -1,0 +1,41 @@
+/**
+ * How the documentation becomes a site. `npm run site:check` tests the built site.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { globSync } from "node:fs"
+import { examplePages, oldAddresses, placeOf, relinked, root, sources } from "../../../site/pages.ts"
+
+describe("the pages of the site", () => {
+  const copy = (line: string, repository?: string) => relinked("docs/backends/redis.md", line, repository)
+
+  it("link to pages, examples and attachments, and to the repository for other files", () => {
+    assert.strictEqual(copy("[a](../job.md#options)"), "[a](/job.md#options)")
+    assert.strictEqual(copy("[b](../../README.md) [c](../../SECURITY.md)"), "[b](/index.md) [c](/security.md)")
+    assert.strictEqual(copy("[d](../../examples/)"), "[d](/examples/index.md)")
+    assert.strictEqual(copy("[d](../../examples/job)"), "[d](/examples/job.md)")
+    assert.strictEqual(copy("[`d`](../../../examples/job/main.ts)"), "[`d`](/examples/job.md#maints)")
+    assert.strictEqual(copy("[e](../../../bench/results/redis.json)"), "[e](/bench/results/redis.json)")
+    assert.strictEqual(copy("[`f`](../../../src/Lock.ts)"), "`f`")
+    assert.strictEqual(copy("[f](../../../src/Lock.ts)", "https://host/x"), "[f](https://host/x/blob/main/src/Lock.ts)")
+    assert.throws(() => copy("[g](nowhere.md)"), /redis\.md links to nowhere\.md/)
+  })
+
+  it("leave code alone", () => {
+    const code = "```ts\n[e](nowhere.md)\n```\n`[e](nowhere.md)`"
+    assert.strictEqual(copy(code), code)
+  })
+
+  it("are all in the side bar", () => {
+    const docs = globSync("docs/**/*.md", { cwd: root }).map((file) => file.replaceAll("\\", "/"))
+    assert.sameMembers(sources.filter((file) => file.startsWith("docs/")), docs)
+  })
+
+  it("are where the old addresses lead, and no redirect hides one", () => {
+    const pages = [...sources.map(placeOf), ...examplePages().map(([place]) => place)]
+      .map((place) => place.replace(/md$/, "html"))
+    for (const [from, to] of oldAddresses.filter(([from]) => !from.startsWith("api/"))) {
+      assert.include(pages, to.replace(/#.*/, ""))
+      if (from !== to) assert.notInclude(pages, from)
+    }
+  })
+})

@@ -1,0 +1,108 @@
+/** Starts a server, a relay and a worker, and judges what the worker has counted. */
+import { Effect, type Scope } from "effect"
+import * as Sql from "effect-lock/layers/Sql"
+import * as path from "node:path"
+import { startWorker } from "../../../src/cli/drill/workerProcess.ts"
+import { visitor } from "../../backends/redis/redisLocks.ts"
+import { on, postgresClient } from "../../backends/sql/clients.ts"
+import { postgresProgram, postgresServer } from "../../support/servers/PostgresServer.ts"
+import { redisServer, slots } from "../../support/servers/RedisServer.ts"
+import { relay } from "../../support/servers/relay.ts"
+import { minio, nats, type Store } from "../../support/servers/stores.ts"
+import { releasedCopy } from "../torture/copies.ts"
+import type { Played, Setup } from "./counts.ts"
+import { judge, type Server, type Verdict } from "./judge.ts"
+
+export interface Ground extends Server {
+  readonly name: string
+  readonly program: string
+  readonly start: Effect.Effect<Pick<Setup, "port" | "url">, never, Scope.Scope>
+  /** Makes a server that tells clients its address name the relay's port. */
+  readonly announce?: (server: number, relay: number) => Effect.Effect<unknown>
+}
+
+const ofStore = ({ name, program, start, url }: Store): Ground => ({
+  ...{ name, program, isPipelined: false },
+  start: Effect.map(start, ({ port }) => ({ port, url: url(port) }))
+})
+
+/** Each with the layer of its URL and no option. */
+export const grounds: ReadonlyArray<Ground> = [
+  {
+    ...{ name: "redis", program: "redis-server", isPipelined: true },
+    start: Effect.map(redisServer(), ({ port, url }) => ({ port, url }))
+  },
+  {
+    // All callers of a key meet on one node, so one is enough.
+    ...{ name: "redis-cluster", program: "redis-server", isPipelined: true },
+    start: Effect.gen(function*() {
+      const { port } = yield* redisServer("--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1")
+      const { call } = yield* visitor(port)
+      yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
+      while (!String(yield* call("CLUSTER", "INFO")).includes("state:ok")) yield* Effect.sleep("50 millis")
+      return { port, url: `redis+cluster://127.0.0.1:${port}` }
+    }),
+    announce: (server, relay) =>
+      Effect.scoped(
+        Effect.flatMap(visitor(server), ({ call }) => call("CONFIG", "SET", "cluster-announce-port", relay))
+      )
+  },
+  {
+    ...{ name: "postgresql", program: postgresProgram, isPipelined: false },
+    start: Effect.gen(function*() {
+      const { port } = yield* postgresServer()
+      yield* Effect.orDie(Effect.scoped(Effect.flatMap(postgresClient(port), (client) => on(client)(Sql.migrate()))))
+      return { port, url: `postgres://postgres@127.0.0.1:${port}/postgres` }
+    })
+  },
+  ofStore(nats),
+  ofStore(minio)
+]
+
+export interface Options extends Omit<Setup, "port" | "url"> {
+  readonly ground: Ground
+  /** Milliseconds of a round trip. */
+  readonly distance: number
+  /** A commit of `test/released` that plays instead of this version. */
+  readonly released?: string | undefined
+  readonly onVerdict?: (verdict: Verdict) => void
+}
+
+export interface Report {
+  readonly ground: string
+  /** Milliseconds, as the relay and the worker have measured them. They are shown, not judged. */
+  readonly roundTrip: number
+  readonly standstill: number
+  readonly verdicts: ReadonlyArray<Verdict>
+}
+
+export const trial = ({ distance, ground, onVerdict, released, ...rest }: Options): Effect.Effect<Report> =>
+  Effect.scoped(Effect.gen(function*() {
+    const server = yield* ground.start
+    // In this process, which is idle: a crowd in the worker does not make the way longer.
+    const { port, roundTrip } = yield* relay(server.port, { distance })
+    yield* ground.announce?.(server.port, port) ?? Effect.void
+    const setup: Setup = { ...rest, port, url: server.url.replace(`127.0.0.1:${server.port}`, `127.0.0.1:${port}`) }
+    const folder = released === undefined
+      ? import.meta.dirname
+      : path.join(yield* releasedCopy(released, "test/stress/crowds", "test/support/servers"), "test/stress/crowds")
+    const verdicts: Array<Verdict> = []
+    let standstill = 0
+    const worker = yield* startWorker(
+      [process.execPath, "--conditions=effect-lock-source", path.join(folder, "worker.ts"), JSON.stringify(setup)],
+      {
+        stderr: "inherit",
+        onLine: (line) => {
+          const played: Played = JSON.parse(line)
+          standstill = played.standstill
+          for (const verdict of judge(played, ground)) {
+            verdicts.push(verdict)
+            onVerdict?.(verdict)
+          }
+        }
+      }
+    )
+    yield* worker.ended
+    if (worker.exit() !== 0) return yield* Effect.die(`the worker on ${ground.name} ended with ${worker.exit()}`)
+    return { ground: ground.name, roundTrip: roundTrip(), standstill, verdicts }
+  }))

@@ -1,0 +1,105 @@
+/** A holder that guards write after write keeps nothing of them, also if it looks its lease up each time. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Layer, Option, type Scope } from "effect"
+import { Fence, type Lease, Lock, LockBackend } from "effect-lock"
+import * as HttpFence from "effect-lock/fences/Http"
+import * as RedisFence from "effect-lock/fences/Redis"
+import * as SqlFence from "effect-lock/fences/Sql"
+import * as Sql from "effect-lock/layers/Sql"
+import { HttpClient, HttpClientResponse } from "effect/http"
+import { SqlClient } from "effect/sql/SqlClient"
+import { isInstalled, start } from "../../backends/redis/redisLocks.ts"
+import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "../../backends/sql/clients.ts"
+import { conditionalStore } from "../../fences/conditionalStore.ts"
+import { mariadbServer } from "../../support/servers/MariadbServer.ts"
+import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
+import { sized } from "../../support/size.ts"
+import { heap } from "./measure.ts"
+
+type Write = (lease: Lease) => Effect.Effect<unknown, unknown, SqlClient>
+
+const writes = sized({ whole: 20_000, sample: 1000 })
+
+/** `make` prepares one guarded write. The lock is in the database that `open` leads to. */
+const keepsNothing = (make: Effect.Effect<Write, unknown, SqlClient | Scope.Scope>, open = sqliteClient(":memory:")) =>
+  Effect.gen(function*() {
+    const client = yield* open
+    yield* on(client)(Effect.andThen(Sql.migrate(), SqlFence.migrate()))
+    const write = yield* on(client)(make)
+    const one = Effect.flatMap(Lock.current("k"), (lease) => write(Option.getOrThrow(lease)))
+    const round = Effect.andThen(Effect.replicateEffect(one, writes, { discard: true }), heap)
+    const grown: Array<number> = []
+    yield* Effect.gen(function*() {
+      // The first rounds also compile code. What stays of each write would show in every round.
+      for (let before = yield* round; grown.length < 5 && !grown.some((bytes) => bytes < 50);) {
+        const after = yield* round
+        grown.push((after - before) / writes)
+        before = after
+      }
+    }).pipe(
+      Lock.guard("k", { ttl: "1 hour" }),
+      Effect.provideService(LockBackend, yield* locksOn(client)),
+      on(client)
+    )
+    assert.isBelow(Math.min(...grown), 50, `bytes of heap for each write: ${grown}`)
+  })
+
+const inRegister = (register: Layer.Layer<Fence.Register, never, SqlClient>) =>
+  Effect.map(Layer.build(register), (context): Write => (lease) =>
+    Effect.provideContext(
+      Effect.flatMap(Fence.claim(lease), ({ check, guard }) => Effect.andThen(guard(Effect.yieldNow), check)),
+      context
+    ))
+
+const fenced = Effect.succeed<Write>((lease) => Sql.fenced(lease)(Effect.yieldNow))
+
+describe("nothing stays of a write under", () => {
+  const databases: ReadonlyArray<readonly [name: string, isThere: boolean, open: Open]> = [
+    ["SQLite", true, sqliteClient(":memory:")],
+    ["PostgreSQL", hasPostgres, Effect.flatMap(postgresServer(), ({ port }) => postgresClient(port))],
+    ["MariaDB", isInstalled("mariadbd"), Effect.flatMap(mariadbServer(), ({ port }) => mysqlClient(port))]
+  ]
+  for (const [name, isThere, open] of sized({ whole: databases, sample: databases.slice(0, 1) })) {
+    it.live.skipIf(!isThere)(`fenced, on ${name}`, () => keepsNothing(fenced, open))
+
+    it.live.skipIf(!isThere)(
+      `assertHeld, on ${name}`,
+      () => keepsNothing(Effect.map(SqlClient, (sql) => (lease) => sql.withTransaction(Sql.assertHeld(lease))), open)
+    )
+
+    it.live.skipIf(!isThere)(`a fence in ${name}`, () => keepsNothing(inRegister(SqlFence.layer()), open))
+  }
+
+  it.live("lease.guard", () => keepsNothing(Effect.succeed((lease) => lease.guard(Effect.yieldNow))))
+
+  it.live("a fence in memory", () => keepsNothing(inRegister(Fence.layerMemory)))
+
+  it.live("a conditional fence", () =>
+    keepsNothing(Effect.sync(() => {
+      const { claim } = Fence.conditional(conditionalStore().store)
+      return (lease) => Effect.flatMap(claim(lease), ({ update }) => update((n) => Effect.succeed(n + 1)))
+    })))
+
+  it.live("a fence over HTTP", () => {
+    const http = HttpClient.make((request) => Effect.succeed(HttpClientResponse.fromWeb(request, new Response())))
+    return keepsNothing(
+      Effect.succeed((lease) =>
+        Effect.flatMap(HttpFence.client(lease), (client) => client.get("http://127.0.0.1/")).pipe(
+          Effect.provideService(HttpClient.HttpClient, http)
+        )
+      )
+    )
+  })
+
+  it.live.skipIf(!isInstalled("redis-server"))(
+    "a fence in Redis",
+    () =>
+      keepsNothing(
+        Effect.map(
+          start(),
+          ({ visitor }) => (lease) =>
+            Effect.flatMap(RedisFence.claim(visitor.driver, lease), ({ run }) => run("return 1", [], []))
+        )
+      )
+  )
+})

@@ -1,0 +1,70 @@
+/** `npm run leaks` in small. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { sized } from "../../support/size.ts"
+import { grounds } from "./ground.ts"
+import { manyLeases, outage } from "./load.ts"
+import { measure, slopeOf } from "./measure.ts"
+
+// The whole of it counts single bytes. So few cycles tell what is counted, leases, keys, connections, to the last one; of
+// the heap, in which code is still being compiled, only what keeps some kilobytes of each cycle.
+const amounts = { cycles: 400, interrupted: 200, failed: 50, waiters: 200 }
+const mostBytes = 1_200_000
+const leases = sized({ whole: 10_000, sample: 3000 })
+const waiters = sized({ whole: 5000, sample: 1000 })
+
+describe("leaks", () => {
+  for (const ground of sized({
+    whole: grounds,
+    sample: grounds.filter(({ name }) => !/^((memory|sqlite)-parts|redlock|etcd|memcached)$/.test(name))
+  })) {
+    it.live.skipIf(ground.program !== undefined && !isInstalled(ground.program))(
+      `${ground.name}: cycles, interruptions, failures and a crowd leave everything as it was`,
+      () =>
+        Effect.gen(function*() {
+          // A commit of etcd is a flush of the disk.
+          const cycles = ground.name === "etcd" ? 100 : amounts.cycles
+          const { bytesPerCycle, callsPerAcquisition, left } = yield* measure(ground, {
+            ...amounts,
+            cycles,
+            allowed: mostBytes / cycles
+          })
+          assert.deepStrictEqual(left, [])
+          assert.isAtMost(callsPerAcquisition, 6, "calls of the backend per acquisition")
+          assert.isAtMost(bytesPerCycle * cycles, mostBytes, "bytes of heap")
+        })
+    )
+  }
+
+  it.live(
+    `${leases.toLocaleString("en")} leases are held, renewed, given back, and forgotten`,
+    () =>
+      Effect.gen(function*() {
+        const { bytesLeft, lost, renewalsPerSecond } = yield* manyLeases(leases, 10_000)
+        assert.isAbove(renewalsPerSecond, 0)
+        assert.strictEqual(lost, 0)
+        assert.isAtMost(bytesLeft, 200, "bytes left per lease")
+      })
+  )
+
+  it.live.skipIf(!isInstalled("redis-server"))(
+    `with the server gone, ${
+      waiters.toLocaleString("en")
+    } waiters ask a few times a second, and all are served when it is back`,
+    () =>
+      Effect.gen(function*() {
+        const redis = grounds.find(({ name }) => name === "redis")!
+        const { bytesPerWaiter, callsPerSecond, failed } = yield* outage(redis, waiters, 1500)
+        assert.isAtMost(callsPerSecond, 50)
+        assert.strictEqual(failed, 0)
+        assert.isAtMost(bytesPerWaiter, 200)
+      })
+  )
+
+  it("the slope is that of the line, whatever one point says", () => {
+    const line: ReadonlyArray<readonly [number, number]> = [[0, 5], [1, 7], [2, 9], [3, 11], [4, 13], [5, 15]]
+    assert.strictEqual(slopeOf(line), 2)
+    assert.strictEqual(slopeOf(line.with(2, [2, 1e6])), 2)
+  })
+})

@@ -1,0 +1,111 @@
+/**
+ * What happens in a history of one job. Times are milliseconds of true time, which no machine can read.
+ */
+import type * as Package from "effect-lock"
+import type * as Records from "effect-lock/layers/Records"
+import type { World } from "../../../../src/testing/simulation/World.ts"
+
+export const second = 1000
+/** The time between two ticks. Tick n is due at n times this. */
+export const interval = 600 * second
+/** Each clock is wrong by up to this much. */
+export const skew = 30 * second
+export const catchUp = 400 * second
+
+/** A version of the package. */
+export interface Version {
+  readonly core: typeof Package
+  readonly records: typeof Records
+}
+
+/** What may go wrong in a history. */
+export interface Mix {
+  /** One machine is always awake. Otherwise all may be down. */
+  readonly isCovered: boolean
+  readonly catchesUp?: boolean
+  /** Some ticks kill each machine that runs them. */
+  readonly isDeadly?: boolean
+  /** It begins with machines of the released version, which are replaced. */
+  readonly isMixed?: boolean
+  /** The server is down at times. */
+  readonly hasOutages?: boolean
+}
+
+/** A machine, as the witness sees it. */
+export interface Life {
+  readonly name: string
+  readonly isOld: boolean
+  readonly startedAt: number
+  /** How far its clock is ahead. */
+  readonly ahead: number
+  /** `Infinity` while it is frozen, and when it has ended. */
+  awakeSince: number
+  isUp: boolean
+  wasFrozen: boolean
+  /** When it crashed, froze, or lost its server. */
+  readonly hits: Array<number>
+  /** When it last sent a write for the job's record. */
+  lastRecordWrite: number
+}
+
+/** One start of a tick. */
+export interface Run {
+  readonly tick: number
+  readonly machine: Life
+  readonly begunAt: number
+  end?: { readonly how: "finished" | "interrupted" | "crashed"; readonly at: number }
+  /** A machine that keeps a record was awake while its cooldown began. */
+  isSeen?: boolean
+}
+
+/** A machine has logged that a tick is missed or given up. */
+export interface Alarm {
+  readonly tick: number
+  readonly machine: Life
+  readonly isGivenUp: boolean
+  readonly line: string
+}
+
+export class History {
+  readonly world: World
+  readonly mix: Mix
+  readonly machines: Array<Life> = []
+  readonly runs: Array<Run> = []
+  readonly alarms: Array<Alarm> = []
+  /** When a machine was hit halfway through a write of the record, which may leave none. */
+  readonly tornWrites: Array<number> = []
+  readonly keys = new Set<string>()
+  readonly defects: Array<string> = []
+  readonly outages: Array<{ readonly from: number; readonly until: number }> = []
+
+  constructor(world: World, mix: Mix) {
+    this.world = world
+    this.mix = mix
+  }
+
+  /** When the latest outage ends. */
+  get outageUntil(): number {
+    return this.outages.at(-1)?.until ?? 0
+  }
+
+  hit(machine: Life): void {
+    const { now } = this.world
+    machine.hits.push(now)
+    if (now - machine.lastRecordWrite < 100) this.tornWrites.push(now)
+  }
+
+  end(run: Run, how: NonNullable<Run["end"]>["how"]): void {
+    if (run.end !== undefined) return
+    run.end = { how, at: this.world.now }
+    this.world.after(4 * skew, () => run.isSeen = this.awakeFor(5 * skew).some(({ isOld }) => !isOld))
+    this.world.note(`${run.machine.name} has ${how} tick ${run.tick}`)
+  }
+
+  runsOf(tick: number): ReadonlyArray<Run> {
+    return this.runs.filter((run) => run.tick === tick)
+  }
+
+  awakeFor(millis: number): ReadonlyArray<Life> {
+    return this.machines.filter(({ awakeSince }) => awakeSince <= this.world.now - millis)
+  }
+}

@@ -1,0 +1,144 @@
+/**
+ * A simulated process that has the job, and what can be done to it.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Logger from "effect/Logger"
+import * as References from "effect/References"
+import * as Schedule from "effect/Schedule"
+import { OwnerIds } from "../../../../src/internal/lock/ownerId.ts"
+import { Process } from "../../../../src/testing/simulation/Process.ts"
+import { catchUp, type History, interval, type Life, type Run, second, type Version } from "./history.ts"
+import type { Connect } from "./server.ts"
+
+/** What the run of a tick does. */
+export interface Work {
+  readonly lasts: number
+  readonly killsItsMachine: boolean
+}
+
+/** What all machines of a history have in common. */
+export interface Site {
+  readonly seed: number
+  readonly history: History
+  readonly connect: Connect
+  readonly workOf: (tick: number) => Work
+}
+
+const cron = Schedule.cron("*/10 * * * *", "UTC")
+
+export class Machine {
+  readonly life: Life
+  readonly process: Process
+  private readonly site: Site
+  private readonly version: Version
+  private readonly fiber: Fiber.Fiber<unknown, unknown>
+  /** What a right clock shows at the true time 0. */
+  private readonly zero: number
+
+  constructor(site: Site, version: Version, isOld: boolean, ahead: number) {
+    const { history: { defects, machines, mix, world }, seed } = site
+    const id = machines.length
+    const name = `${isOld ? "old" : "new"}${id}`
+    this.site = site
+    this.version = version
+    this.life = {
+      ...{ name, isOld, ahead, startedAt: world.now, awakeSince: world.now },
+      ...{ isUp: true, wasFrozen: false, hits: [], lastRecordWrite: -Infinity }
+    }
+    machines.push(this.life)
+    world.note(`${name} starts, with a clock that is ahead by`, ahead)
+    this.process = new Process(world, id, seed, 1)
+    const epoch = this.process.clock.currentTimeMillisUnsafe() - Math.floor(world.now)
+    this.zero = epoch - epoch % interval
+    this.process.setWall(this.zero - epoch + ahead)
+
+    let ownerIds = 0
+    const context = this.process.context.pipe(
+      Context.add(References.MinimumLogLevel, "Info"),
+      Context.add(Logger.CurrentLoggers, new Set([Logger.make(({ message }) => this.onLine(String(message)))])),
+      Context.add(OwnerIds, () => `m${id}o${ownerIds++}`)
+    )
+    const { Job, LockBackend } = version.core
+    const options = { atMostFor: "1 hour", ...mix.catchesUp && !isOld ? { catchUp } : {} } as const
+    const job = Job.schedule(this.work, "k", cron, options)
+    this.fiber = Effect.runForkWith(context)(
+      Effect.scoped(Effect.provideServiceEffect(job, LockBackend, site.connect(version, this.life)))
+    )
+    this.fiber.addObserver((exit) => {
+      if (Exit.isSuccess(exit) || !Cause.hasInterruptsOnly(exit.cause)) defects.push(`the job of ${name} has ended`)
+    })
+  }
+
+  /** As in a deployment. */
+  stop(): void {
+    const { process, site: { history: { world } } } = this
+    this.end("stops")
+    world.after(0, () => this.fiber.interruptUnsafe(), process)
+  }
+
+  crash(): void {
+    const { life, process, site: { history } } = this
+    this.end("crashes")
+    history.hit(life)
+    for (const run of history.runs) if (run.machine === life) history.end(run, "crashed")
+    process.kill()
+    history.world.runners.splice(history.world.runners.indexOf(process), 1)
+  }
+
+  /** If it is `asleep`, its monotonic clock stops too. */
+  freeze(millis: number, asleep: boolean): void {
+    const { life, site: { history } } = this
+    history.world.note(`${life.name} ${asleep ? "sleeps" : "freezes"} for`, millis)
+    history.hit(life)
+    life.awakeSince = Infinity
+    life.wasFrozen = true
+    this.process.pause(millis, asleep)
+    history.world.after(millis, () => {
+      if (life.isUp) life.awakeSince = history.world.now
+    })
+  }
+
+  private end(how: string): void {
+    this.site.history.world.note(`${this.life.name} ${how}`)
+    this.life.isUp = false
+    this.life.awakeSince = Infinity
+  }
+
+  private get work() {
+    return Effect.gen({ self: this }, function*() {
+      const { life, site: { history, workOf }, version: { core: { Job } } } = this
+      const { duration, now } = yield* Schedule.CurrentMetadata
+      const tick = Math.round((now + Duration.toMillis(duration) - this.zero) / interval)
+      const run: Run = { tick, machine: life, begunAt: history.world.now }
+      history.runs.push(run)
+      history.world.note(`${life.name} begins tick ${tick}`)
+      const { killsItsMachine, lasts } = workOf(tick)
+      const dies = Effect.andThen(Effect.sync(() => this.crash()), Effect.never)
+      yield* Effect.sleep(killsItsMachine ? second : lasts).pipe(
+        Effect.andThen(killsItsMachine ? dies : Effect.void),
+        // As work whose writes are fenced: it finishes only under its lease.
+        Effect.andThen(Effect.flatMap(Job.assertGuarded("k"), ({ check }) => check)),
+        Effect.catch(() => Effect.never),
+        Effect.onExit((exit) => Effect.sync(() => history.end(run, Exit.isSuccess(exit) ? "finished" : "interrupted")))
+      )
+    })
+  }
+
+  private onLine(line: string): void {
+    const { life, site: { history } } = this
+    history.world.note(`${life.name} logs: ${line.slice(0, 160)}`)
+    const [, verb, at] = /(misses|gives up) its tick of (\S+Z)/.exec(line) ?? []
+    if (at === undefined) return
+    history.alarms.push({
+      tick: (Date.parse(at) - this.zero) / interval,
+      machine: life,
+      isGivenUp: verb !== "misses",
+      line
+    })
+  }
+}

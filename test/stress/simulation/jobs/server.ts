@@ -1,0 +1,83 @@
+/**
+ * The server that the machines of a job share, and the network between: latency, lost replies and outages.
+ */
+import type * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type * as Scope from "effect/Scope"
+import * as Memory from "../../../../src/layers/Memory.ts"
+import type { LockBackend } from "../../../../src/LockBackend.ts"
+import type { LockBackendError } from "../../../../src/LockError.ts"
+import type { Chance } from "../../../../src/testing/simulation/World.ts"
+import type { History, Life, Version } from "./history.ts"
+
+/** Makes one machine's backend. */
+export type Connect = (version: Version, machine: Life) => Effect.Effect<LockBackend["Service"], never, Scope.Scope>
+
+/** Memory that wakes waiters, memory that they poll, or a store in which each version writes its own records. */
+export type Backend = "memory" | "polled" | "records"
+
+const maxLatency = 10
+const lostReplies = 0.02
+
+export const serverOf = (history: History, backend: Backend, clock: Clock.Clock, chance: Chance): Connect => {
+  const store = Memory.makeStoreUnsafe({ clock })
+  const texts = textStoreOf(history)
+  return ({ core, records }, machine) =>
+    Effect.gen(function*() {
+      const inner = backend === "records"
+        ? Context.get(yield* Effect.orDie(Layer.build(records.layer(texts))), core.LockBackend)
+        : yield* Effect.orDie(Memory.make({ store }))
+      // A machine that is frozen or dead never gets past a sleep.
+      const travel = Effect.suspend(() => Effect.sleep(Math.ceil(maxLatency * chance())))
+      const sent =
+        <Request extends { readonly key: string }, A>(
+          operation: LockBackendError["operation"],
+          call: (request: Request) => Effect.Effect<A, LockBackendError>
+        ) =>
+        (request: Request) =>
+          Effect.gen(function*() {
+            const { key } = request
+            const failure = (detail: string) =>
+              new core.LockBackendError({ backend, operation, key, reason: new core.Unreachable({ detail }) })
+            yield* travel
+            if (history.world.now < history.outageUntil) return yield* failure("the server is down")
+            history.keys.add(key)
+            if (key !== "k" && operation !== "inspect") machine.lastRecordWrite = history.world.now
+            const reply = yield* call(request)
+            yield* travel
+            return chance() < lostReplies ? yield* failure("the reply is lost") : reply
+          })
+      return yield* core.LockBackend.make({
+        name: backend,
+        capabilities: { ...inner.capabilities, ordered: false },
+        defaults: inner.defaults,
+        tryAcquire: sent("acquire", inner.tryAcquire),
+        renew: sent("renew", inner.renew),
+        release: sent("release", inner.release),
+        inspect: sent("inspect", inner.inspect),
+        break: sent("break", inner.break!),
+        awaitTurn: backend === "memory" ? (request) => Effect.andThen(inner.awaitTurn!(request), travel) : undefined
+      })
+    })
+}
+
+const textStoreOf = ({ world }: History): Parameters<Version["records"]["layer"]>[0] => {
+  const texts = new Map<string, { readonly text: string; readonly version: string; readonly at: number }>()
+  return {
+    tellsAge: true,
+    read: (name) =>
+      Effect.sync(() => {
+        const found = texts.get(name)
+        return found && { ...found, age: world.now - found.at }
+      }),
+    write: (name, text, version) =>
+      Effect.sync(() => {
+        if (texts.get(name)?.version !== version) return undefined
+        const next = { text, version: String(Number(version ?? 0) + 1), at: world.now }
+        texts.set(name, next)
+        return next
+      })
+  }
+}

@@ -1,0 +1,176 @@
+/**
+ * Random histories of one job: machines start, stop, crash and freeze, their clocks differ, and replies get lost.
+ */
+import { createRequire } from "node:module"
+import * as path from "node:path"
+import { Process } from "../../../../src/testing/simulation/Process.ts"
+import { type Chance, chance, World } from "../../../../src/testing/simulation/World.ts"
+import { History, interval, type Mix, second, skew, type Version } from "./history.ts"
+import { Machine, type Site, type Work } from "./machine.ts"
+import { type Backend, serverOf } from "./server.ts"
+import { judge, leftAlone, type Violation } from "./witness.ts"
+
+/** A third of them has machines of the released version. */
+export const jobMixes: Readonly<Record<string, Mix>> = {
+  "jobs/covered": { isCovered: true },
+  "jobs/down": { isCovered: false },
+  "jobs/down-catch-up": { isCovered: false, catchesUp: true },
+  "jobs/outages-catch-up": { isCovered: false, catchesUp: true, hasOutages: true },
+  "jobs/deadly": { isCovered: true, isDeadly: true },
+  "jobs/deadly-catch-up": { isCovered: false, isDeadly: true, catchesUp: true },
+  "jobs/upgrade": { isCovered: true, isMixed: true },
+  "jobs/upgrade-catch-up": { isCovered: true, isMixed: true, catchesUp: true },
+  "jobs/upgrade-down-catch-up": { isCovered: false, isMixed: true, catchesUp: true }
+}
+
+export interface Verdict {
+  readonly violations: ReadonlyArray<Violation>
+  readonly history: History
+}
+
+/** One history of the version `present`. */
+export const simulateJob = (seed: number, mix: Mix, present: Version, keepHistory = false): Verdict => {
+  const world = new World(seed, { disorder: seed % 2 === 0 ? 0 : 0.02, keepHistory })
+  const history = new History(world, mix)
+  const director = new Director(seed, history, present)
+  world.after(interval / 2, () => director.begin())
+  if (!world.run(maxSteps)) history.defects.push("it does not end")
+  const left = director.machines.filter(({ process }) => !process.dead && process.alive.length > 0)
+  const strange = [...history.keys].filter((key) => key !== "k" && key !== recordKey)
+  const violations = [
+    ...director.violations,
+    ...judge(history),
+    ...history.defects.map((detail) => ({ oracle: "no defect", detail })),
+    ...left.map(({ life }) => ({ oracle: "no fiber outlives its machine", detail: life.name })),
+    ...strange.map((detail) => ({ oracle: "a job has two keys", detail }))
+  ]
+  return { violations, history }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const ticks = 4
+const maxSteps = 2_000_000
+const recordKey = "effect-lock/tick/8254c329a92850f6d539dd376f4816ee"
+const backends: ReadonlyArray<Backend> = ["memory", "polled", "memory", "polled", "records"]
+
+const released = (): Version => {
+  const load = createRequire(path.join(import.meta.dirname, "../../../released/ec0fc1f/package.json"))
+  return { core: load("effect-lock"), records: load("effect-lock/layers/Records") }
+}
+
+/** Decides what happens to the machines. */
+class Director {
+  readonly machines: Array<Machine> = []
+  readonly violations: Array<Violation> = []
+  private readonly history: History
+  private readonly present: Version
+  private readonly site: Site
+  private readonly chance: Chance
+  /** How likely it is that a chosen machine is harmed. */
+  private readonly trouble: number
+  /** From then on, machines that start have the present version. */
+  private readonly upgradeAt: number
+
+  constructor(seed: number, history: History, present: Version) {
+    const { mix, world } = history
+    this.history = history
+    this.present = present
+    this.chance = chance(seed, 3)
+    // The released version can't tell of a run that ends just before the next tick.
+    const lengths = [0, 2, 40, 100, 200, ...mix.isMixed ? [] : [590, 597, 700]]
+    const works = Array.from({ length: ticks + 4 }, (): Work => ({
+      lasts: this.pick(lengths)! * second,
+      killsItsMachine: mix.isDeadly === true && this.chance() < 0.4
+    }))
+    const { clock } = new Process(world, -1, seed, 1)
+    const connect = serverOf(history, backends[seed % backends.length]!, clock, chance(seed, 4))
+    this.site = { seed, history, connect, workOf: (tick) => works[tick]! }
+    this.trouble = this.pick([0.2, 0.5, 1])!
+    this.upgradeAt = mix.isMixed ? interval * (1 + 2 * this.chance()) : 0
+  }
+
+  begin(): void {
+    for (let count = 2 + this.site.seed % 3; count > 0; count--) this.start()
+    this.plan(0)
+  }
+
+  /** Most happens around a tick. */
+  private plan(pause: number): void {
+    const { world } = this.history
+    const isHot = (world.now + pause + skew) % interval < 150 * second
+    world.after(pause + Math.ceil(this.chance() * (isHot ? 20 : 60) * second), () => {
+      const violation = leftAlone(this.history)
+      if (violation !== undefined) this.violations.push(violation)
+      if (world.now < (ticks + 0.9) * interval && violation === undefined) this.plan(this.act())
+      else for (const machine of this.up) machine.stop()
+    })
+  }
+
+  /** Returns how long nothing else happens. */
+  private act(): number {
+    const { chance, history, up } = this
+    const { mix: { hasOutages, isCovered, isDeadly }, runs, world } = history
+    const isOutdated = world.now >= this.upgradeAt && up.some(({ life }) => life.isOld)
+    if (!isCovered && (isOutdated || chance() < 0.06)) {
+      for (const machine of up) machine[chance() < 0.5 ? "crash" : "stop"]()
+      return Math.ceil(chance() * interval)
+    }
+    if (hasOutages && chance() < 0.05) return this.cutOff(this.pick([2, 10, 40, 200])! * second)
+    const runner = runs.findLast(({ end, machine }) => end === undefined && machine.isUp)?.machine
+    const machine = (chance() < 0.5 ? up.find(({ life }) => life === runner) : undefined) ?? this.pick(up)
+    const what = chance()
+    if (isDeadly && up.length < 5) {
+      do this.start()
+      while (isCovered && this.up.length < 5)
+    } else if (machine === undefined || what < (isCovered ? 0.3 : 0.15)) {
+      if (up.length < 4) this.start()
+    } else if (what < 0.55 && !(isDeadly && isCovered) && chance() < this.trouble) this.harm(machine)
+    return 0
+  }
+
+  private start(): void {
+    const isOld = this.history.world.now < this.upgradeAt
+    const ahead = Math.round((2 * this.chance() - 1) * skew)
+    this.machines.push(new Machine(this.site, isOld ? released() : this.present, isOld, ahead))
+  }
+
+  private harm(machine: Machine): void {
+    if (machine.process.paused || (this.history.mix.isCovered && !this.isCoveredWithout(machine))) return
+    const how = this.chance()
+    if (how < 0.3) machine.crash()
+    else if (how < 0.75) machine.stop()
+    else machine.freeze(this.pick([5, 40, 100, 200, 700])! * second, this.chance() < 0.5)
+  }
+
+  private cutOff(millis: number): number {
+    const { history } = this
+    const from = history.world.now
+    history.world.note("the server is down for", millis)
+    history.outages.push({ from, until: from + millis })
+    for (const { life } of this.up) history.hit(life)
+    return millis
+  }
+
+  private isCoveredWithout({ life }: Machine): boolean {
+    const { history } = this
+    const { now } = history.world
+    const sinceFirstClock = (now + skew) % interval
+    // A tick can fall between two clocks, if a machine ends sooner after the start of another than they differ.
+    const isComing = sinceFirstClock < 2 * skew && history.runsOf(Math.round(now / interval)).length === 0
+    // A machine of the released version stands by only if it was up at the tick.
+    return history.awakeFor(isComing ? 2 * skew : 5 * second).some((other) =>
+      other !== life && (!other.isOld || other.awakeSince < now - sinceFirstClock)
+    )
+  }
+
+  private get up(): ReadonlyArray<Machine> {
+    return this.machines.filter(({ life }) => life.isUp)
+  }
+
+  private pick<A>(from: ReadonlyArray<A>): A | undefined {
+    return from[Math.floor(this.chance() * from.length)]
+  }
+}

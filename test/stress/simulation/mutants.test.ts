@@ -1,0 +1,50 @@
+/**
+ * The test of the simulation: code that is wrong on purpose, which it must notice.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import type * as File from "effect-lock/layers/File"
+import type { Simulation } from "effect-lock/testing"
+import { everyNth } from "../../support/size.ts"
+import { changedText, type Load, withChange } from "./changedSources.ts"
+import { fileModel } from "./fileModel.ts"
+import { type Mutant, mutants } from "./mutants.ts"
+import { redisMixes } from "./redisMixes.ts"
+import type * as RedisModel from "./redisModel.ts"
+import { worlds } from "./worlds.ts"
+
+/** Each mutant is noticed within so many seeds of its mix; the real code passes ten times as many, or for files as many. */
+const mostSeeds = 1000
+
+/** The model of a mix, made of the copy. */
+const modelOf = async (name: Mutant["mix"], load: Load): Promise<Simulation.Options["model"]> => {
+  if (name in redisMixes) {
+    const { redisModel } = await load<typeof RedisModel>("test/stress/simulation/redisModel.ts")
+    return redisModel(redisMixes[name as keyof typeof redisMixes].weather)
+  }
+  return worlds[name]!.model && fileModel((await load<typeof File>("src/layers/File.ts")).make)
+}
+
+Error.stackTraceLimit = 3
+
+describe("simulation", () => {
+  it("has mutants that all fit the sources", () => {
+    for (const mutant of mutants) assert.include(changedText(mutant), mutant.replace, mutant.name)
+  })
+
+  for (const mutant of everyNth(8, mutants)) {
+    it(`notices, under ${mutant.mix}, that ${mutant.name}`, () =>
+      withChange(mutant, async (load) => {
+        const { simulate } = await load<typeof Simulation>("src/testing/simulation/Simulation.ts")
+        const { mix } = worlds[mutant.mix]!
+        const { hold, processes = 2 } = mutant
+        const options = { processes, rounds: 1, hold, model: await modelOf(mutant.mix, load) }
+        for (let seed = 0; seed < mostSeeds; seed++) {
+          const violation = simulate(seed, mix, options).violations[0]
+          if (violation === undefined) continue
+          process.stdout.write(`${mutant.name}: seed ${seed}, ${violation.oracle}: ${violation.detail}\n`)
+          return
+        }
+        assert.fail(`${mostSeeds} seeds of ${mutant.mix} passed although ${mutant.name}`)
+      }))
+  }
+})

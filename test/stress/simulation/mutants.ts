@@ -1,0 +1,304 @@
+/**
+ * Ways to write the core or a backend wrong. Each is one change of one file, and the mix of faults that shows it: a
+ * simulation that does not notice them proves nothing about the code that is right.
+ */
+import type { Simulation } from "effect-lock/testing"
+import type { Change } from "./changedSources.ts"
+import type { fileMixes } from "./fileModel.ts"
+import type { redisMixes } from "./redisMixes.ts"
+
+export interface Mutant extends Change {
+  readonly name: string
+  readonly mix: Simulation.MixName | keyof typeof fileMixes | keyof typeof redisMixes
+  /** How many it takes to show; two unless given. */
+  readonly processes?: number
+  /** Milliseconds: how long every call holds the lock, where that matters. */
+  readonly hold?: number
+}
+
+const server = "testing/simulation/ServerLock.ts"
+
+export const mutants: ReadonlyArray<Mutant> = [
+  {
+    name: "a grant is trusted from its reply on",
+    file: "internal/lock/acquire.ts",
+    find: "return this.onAcquired(reply, sentAt)",
+    replace: "return this.onAcquired(reply, this.request.timer.now())",
+    mix: "rates"
+  },
+  {
+    name: "a renewal is trusted from its reply on",
+    file: "internal/lock/renewal.ts",
+    find: "trustAfter(options, sentAt, reply, now), now)",
+    replace: "trustAfter(options, now, reply, now), now)",
+    mix: "rates"
+  },
+  {
+    name: "trust looks at the monotonic clock only",
+    file: "Lease.ts",
+    find: "Math.max(to.monotonic - from.monotonic, to.wall - from.wall, 0)",
+    replace: "Math.max(to.monotonic - from.monotonic, 0)",
+    mix: "clocks"
+  },
+  // That trust looks at the wall clock only makes no difference here, because what it counts from follows a clock that is
+  // set back; Lease.test.ts notices it.
+  {
+    name: "what trust counts from follows also a clock that ran ahead",
+    file: "internal/lock/renewal.ts",
+    find: "return then < wall - clockNoise ?",
+    replace: "return Math.abs(then - wall) > clockNoise ?",
+    mix: "clocks"
+  },
+  {
+    name: "a takeover believes the clock that ran ahead",
+    file: "Lease.ts",
+    find: "Math.max(Math.min(to.monotonic - from.monotonic, to.wall - from.wall), 0)",
+    replace: "Math.max(to.monotonic - from.monotonic, to.wall - from.wall, 0)",
+    mix: "takeover"
+  },
+  {
+    name: "there is no safety margin",
+    file: "internal/lock/renewal.ts",
+    find: "Duration.toMillis(reply.grantedTtl) - safetyMargin",
+    replace: "Duration.toMillis(reply.grantedTtl)",
+    mix: "rates"
+  },
+  {
+    name: "a caller that gives up sends no release",
+    file: "internal/lock/acquire.ts",
+    find: "mayHold ? this.release(() => this.leaveQueue()) : this.leaveQueue()",
+    replace: "this.leaveQueue()",
+    mix: "unanswered"
+  },
+  {
+    name: "a release does not tell that a try stayed without an answer",
+    file: "internal/lock/acquire.ts",
+    find: "this.unanswered = true",
+    replace: "this.unanswered = false",
+    mix: "unanswered"
+  },
+  {
+    name: "trust goes on while the release is under way",
+    file: "internal/lock/grant.ts",
+    find: "if (lease.ended === undefined) this.end(\"Released\", now, \"sent\")\n"
+      + "      this.state = \"sent\"\n",
+    replace:
+      "this.state = \"sent\"\n      if (awaitRelease) return Effect.map(this.sendRelease(now, retryFor), () => {\n"
+      + "        if (lease.ended === undefined) lease.end(\"Released\", now)\n      })\n",
+    mix: "healthy"
+  },
+  {
+    name: "nobody notices that trust has run out",
+    file: "internal/lock/grant.ts",
+    find: "if (renewal.remaining(now) <= Lease.roundOff) return this.lose(\"Expired\", now)",
+    replace: "",
+    mix: "replays"
+  },
+  {
+    name: "a guarded body goes on after the loss",
+    file: "internal/lock/guard.ts",
+    find: "stopped = true\n          child.interruptUnsafe()",
+    replace: "stopped = true",
+    mix: "clocks"
+  },
+  {
+    name: "a lease that was given back stays with its instance",
+    file: "internal/lock/grant.ts",
+    find: "this.instance.leases.delete(this)",
+    replace: "",
+    mix: "healthy"
+  },
+  {
+    name: "contention is told as an outage",
+    file: "internal/lock/verdict.ts",
+    find: "isRefused || queue.grant?.isInUse === true",
+    replace: "queue.grant?.isInUse === true",
+    mix: "healthy"
+  },
+  {
+    name: "an outage is told as contention",
+    file: "internal/lock/verdict.ts",
+    find: "return failure",
+    replace: "return contended(caller, \"WaitOver\")",
+    mix: "unanswered"
+  },
+  {
+    name: "a try in front that was not answered yet is taken for contention",
+    file: "internal/lock/verdict.ts",
+    find: "if (queue.hasBeenHeldSince(place))",
+    replace: "if (caller.refusals >= 0)",
+    mix: "rates"
+  },
+  {
+    name: "a renewal that says lost is not believed",
+    file: "internal/lock/renewal.ts",
+    find: "grant.lose(reply.reason)",
+    replace: "",
+    mix: "operators"
+  },
+  {
+    name: "a grant that comes while the backend closes is left",
+    file: "internal/lock/acquire.ts",
+    find: "if (request.instance.isClosed) return Effect.fail(",
+    replace: "if (false) return Effect.fail(",
+    mix: "operators"
+  },
+  {
+    name: "a closing backend waits for those who are gone",
+    file: "internal/lock/backendState.ts",
+    find: "if (this.acquiring === 0) signal()",
+    replace: "",
+    mix: "operators"
+  },
+  {
+    name: "a fiber goes on listening for a caller who is gone",
+    file: "internal/lock/pause.ts",
+    find: "this.subscription?.interruptUnsafe()",
+    replace: "",
+    mix: "messages"
+  },
+  {
+    name: "the timer's fiber goes on when there is nothing left to keep",
+    file: "internal/lock/timer.ts",
+    find: "if (fiber !== undefined) ignoreThrows(() => fiber.interruptUnsafe())",
+    replace: "",
+    mix: "healthy"
+  },
+  {
+    name: "the fiber of a call goes on when its time is over",
+    file: "internal/lock/callTimeout.ts",
+    find: "fiber.interruptUnsafe()\n      return Effect.fail(timedOut(call))",
+    replace: "return Effect.fail(timedOut(call))",
+    mix: "messages"
+  },
+  {
+    name: "the backend's tokens begin anew when it has forgotten",
+    file: server,
+    find: "this.lastFence = Math.floor(this.time * 1000)",
+    replace: "this.lastFence = 0",
+    mix: "operators"
+  },
+  {
+    name: "the backend reserves no tokens for those who are handed the lock",
+    file: server,
+    find: "this.lastFence += tokensPerGrant",
+    replace: "this.lastFence++",
+    mix: "healthy"
+  },
+  {
+    name: "the backend breaks whoever has the lock",
+    file: server,
+    find: "const isMeant = held !== undefined && held.ownerId === request.ownerId",
+    replace: "const isMeant = held !== undefined",
+    mix: "operators"
+  },
+  {
+    name: "the backend frees a lock that should drain",
+    file: server,
+    find: "    this.draining = true\n    return \"Draining\"",
+    replace: "    this.free(held)\n    return \"Draining\"",
+    mix: "operators"
+  },
+  {
+    name: "the backend releases whoever holds the lock",
+    file: server,
+    find: "const isOurs = held !== undefined && held.ownerId === ownerId\n"
+      + "      && Option.getOrElse(request.handle, () => String(held.fence)) === String(held.fence)",
+    replace: "const isOurs = held !== undefined",
+    mix: "messages"
+  },
+  {
+    name: "the backend forgets whom it released",
+    file: server,
+    find: "if (request.unanswered || this.mayRepeat) this.dead.add(ownerId)",
+    replace: "",
+    mix: "unanswered"
+  },
+  {
+    name: "the backend renews what is gone",
+    file: server,
+    find: "const held = this.holder()\n    const isOurs = held !== undefined && held.ownerId === request.ownerId",
+    replace: "const held = this.holder() ?? this.give(request.ownerId)\n"
+      + "    const isOurs = held !== undefined && held.ownerId === request.ownerId",
+    mix: "twice"
+  },
+  {
+    name: "the backend does not renew on a replay",
+    file: server,
+    find: "    this.extend(grant, ttl)\n    this.world.note(`server acquired",
+    replace: "    if (held === undefined) this.extend(grant, ttl)\n    this.world.note(`server acquired",
+    mix: "replays"
+  },
+  {
+    name: "a leader gives the lead back while its work still stops",
+    file: "internal/leader/election.ts",
+    find: "Effect.asSome(term.guard(work))",
+    replace:
+      "Effect.asSome(\n        Effect.raceFirst(term.guard(work), Effect.onInterrupt(Effect.never, () => term.release))\n      )",
+    mix: "leaders"
+  },
+  {
+    name: "a job that succeeded closes nothing",
+    file: "internal/lock/grant.ts",
+    find: "      this.closedFor = cooldown\n",
+    replace: "",
+    mix: "jobs"
+  },
+  {
+    name: "where the backend can't keep a lock closed, nobody does",
+    file: "internal/lock/grant.ts",
+    find: "    this.end(\"Released\", now, \"cooldown\")\n",
+    replace: "    if (cooldown > 0) return this.release(lease)\n    this.end(\"Released\", now, \"cooldown\")\n",
+    mix: "jobs"
+  },
+  {
+    name: "any other process is taken for dead",
+    file: "backends/file/processIdentity.ts",
+    find: "(found.startTime !== other.startTime || found.ended)",
+    replace: "found.startTime !== self.startTime",
+    mix: "files/kills"
+  },
+  {
+    name: "a record is judged over when half of its ttl has passed",
+    file: "backends/file/expiry.ts",
+    find: "mtime + ttl <= Math.min(before.wall, after.wall)",
+    replace: "mtime + ttl / 2 <= Math.min(before.wall, after.wall)",
+    mix: "files/kills"
+  },
+  {
+    name: "what was seen of a record counts for longer than it was seen",
+    file: "backends/file/storedObservation.ts",
+    find: "const age = now - kept.mtime",
+    replace: "const age = now - kept.mtime + 900",
+    mix: "files/kills",
+    processes: 3
+  },
+  {
+    name: "a release marks nothing",
+    file: "backends/file/renewAndRelease.ts",
+    find: "if (!(yield* markReleased(store, path)) || !held) return \"NotHeld\"",
+    replace: "if (!held) return \"NotHeld\"",
+    mix: "files/hangs"
+  },
+  {
+    name: "requests wait in the driver's pool",
+    file: "internal/lock/backendState.ts",
+    find: "new SendQueue(this, backend.connections,",
+    replace: "new SendQueue(this, Infinity,",
+    mix: "crowds"
+  },
+  {
+    name: "a caller that is interrupted while it waits for a connection keeps its place",
+    file: "internal/lock/acquire.ts",
+    find: "this.endAttempt(false)\n    instance.telemetry.onGivenUp",
+    replace: "instance.telemetry.onGivenUp",
+    mix: "crowds"
+  },
+  {
+    name: "a lease that waited for a connection is trusted from a timeout after its sending",
+    file: "internal/lock/acquire.ts",
+    find: "return this.send(now)\n      },",
+    replace: "return this.send({ monotonic: now.monotonic + 250, wall: now.wall + 250 })\n      },",
+    mix: "pools"
+  }
+]

@@ -1,0 +1,280 @@
+/**
+ * Runs the steps of one caller through the public API, and notes in the history what it is told.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Scope from "effect/Scope"
+import * as Job from "../../../../src/Job.ts"
+import type { Lease } from "../../../../src/Lease.ts"
+import * as Lock from "../../../../src/Lock.ts"
+import type { LockBackend } from "../../../../src/LockBackend.ts"
+import { LockContended } from "../../../../src/LockError.ts"
+import * as Permits from "../../../../src/Permits.ts"
+import type { World } from "../../../../src/testing/simulation/World.ts"
+import type { Call, History, Holding, Work } from "./history.ts"
+import { type Ask, callOf, partOf, type Program, type Step, type Wrapper } from "./program.ts"
+
+export interface Stage {
+  readonly program: Program
+  readonly world: World
+  readonly history: History
+}
+
+type Failure = { readonly _tag: string }
+type Running = Effect.Effect<unknown, Failure, LockBackend>
+
+/** Where a step stands: in which scope, and under which `Lock.detached`. */
+interface Place {
+  readonly scope?: { readonly scope: Scope.Scope; readonly isWatched: boolean; readonly calls: Array<Call> }
+  readonly detached?: symbol
+}
+
+/** A holding that has not ended: where it was taken, and where `lease.guard` runs under it. */
+interface Held {
+  readonly holding: Holding
+  readonly place: Place
+  readonly guards: Array<Place>
+}
+
+export class RunningCaller {
+  private readonly stage: Stage
+  private readonly index: number
+  private readonly process: number
+  private held: ReadonlyArray<Held> = []
+
+  constructor(stage: Stage, index: number, process: number) {
+    this.stage = stage
+    this.index = index
+    this.process = process
+  }
+
+  run(body: ReadonlyArray<Step>, place: Place = {}): Running {
+    return Effect.forEach(body, (step) => Effect.suspend(() => this.step(step, place)), { discard: true })
+  }
+
+  private step(step: Step, place: Place): Running {
+    switch (step._tag) {
+      case "Work":
+        return Effect.andThen(this.look(place), this.work(step.millis, step.cleanup))
+      case "Fail":
+        return Effect.fail({ _tag: "Failed" })
+      case "Take":
+        return this.take(step.ask, place)
+      case "Release":
+        return this.release()
+      case "Guard":
+        return this.guard(step.ask, step.body, place)
+      case "Wrap":
+        return this.wrap(step.wrapper, step.body, place)
+    }
+  }
+
+  private work(millis: number, cleanup: number): Effect.Effect<void> {
+    const { history: { works } } = this.stage
+    const begin = Effect.sync((): Work => {
+      const holdings = this.held.map(({ holding }) => holding)
+      const watched = this.held.flatMap(({ guards, holding }) =>
+        holding.isWatched || guards.length > 0 ? [holding] : []
+      )
+      const work = { from: this.now, began: works.length, ended: Infinity, stoppedAt: Infinity, holdings, watched }
+      works.push(work)
+      return work
+    })
+    return Effect.acquireUseRelease(begin, () => millis === 0 ? Effect.void : Effect.sleep(millis), (work, exit) => {
+      work.stoppedAt = this.now
+      const finalizer = Exit.isSuccess(exit) || cleanup === 0 ? Effect.void : Effect.sleep(cleanup)
+      return Effect.map(finalizer, () => void (work.ended = works.length))
+    })
+  }
+
+  private look(place: Place): Effect.Effect<void, never, LockBackend> {
+    const { process, stage: { history } } = this
+    return Effect.forEach(
+      new Set(this.held.map(({ holding }) => holding.key)),
+      (key) =>
+        Effect.map(
+          Effect.all([Lock.current(key), Effect.isSuccess(Job.assertGuarded(key))]),
+          ([current, passes]) => {
+            const known = this.held.filter((held) => held.holding.key === key && isKnown(held, place))
+            const look = { at: this.now, process, key, isCurrent: Option.isSome(current), isGuarded: passes }
+            history.looks.push({ ...look, known: known.map(({ holding }) => holding) })
+          }
+        ),
+      { discard: true }
+    )
+  }
+
+  private guard(ask: Ask, body: ReadonlyArray<Step>, place: Place): Running {
+    const { history, program } = this.stage
+    let holdings: ReadonlyArray<Holding> = []
+    const under = (call: Call) =>
+      Effect.flatMap(Effect.forEach(ask.keys, Lock.current), (found): Running => {
+        const leases = Option.getOrUndefined(Option.all(found))
+        if (leases === undefined) {
+          // A closed layer shows no lease. A fiber that is made to yield may lose it between its start and this look.
+          const wasLost = history.lines.some(({ at, process, text }) =>
+            at === this.now && process === this.process && text.includes(`lock "${ask.keys[0]}" was lost`)
+          )
+          if (wasLost && program.disorder === 0) {
+            history.wrongs.push(`${callOf(ask, true)} starts work under a lost lease`)
+          }
+          return Effect.never
+        }
+        return Effect.acquireUseRelease(
+          Effect.sync(() => holdings = this.granted(call, leases, true, place)),
+          () => Effect.andThen(this.work(0, 0), this.run(body, place)),
+          (_, exit) => Effect.sync(() => this.end(holdings, Exit.isSuccess(exit), false))
+        )
+      })
+    return Effect.onExit(
+      this.call(ask, true, place, (call) => guarding(ask, under(call))),
+      (exit) =>
+        Effect.sync(() => {
+          for (const holding of holdings) holding.hasSucceeded = Exit.isSuccess(exit)
+        })
+    )
+  }
+
+  private take(ask: Ask, place: Place): Running {
+    if (place.scope === undefined) return Effect.void
+    const { calls, isWatched, scope } = place.scope
+    const kept = (call: Call) =>
+      Effect.uninterruptibleMask((restore) => {
+        calls.push(call)
+        return Effect.flatMap(restore(Scope.provide(taking(ask), scope)), (leases) => {
+          const holdings = leases.length === 0 ? [] : this.granted(call, leases, isWatched, place)
+          const end = (isSuccess: boolean) => Effect.sync(() => this.end(holdings, isSuccess, isSuccess))
+          return Scope.addFinalizerExit(scope, (exit) => end(Exit.isSuccess(exit)))
+        })
+      })
+    return Effect.andThen(this.call(ask, false, place, kept), this.work(0, 0))
+  }
+
+  private release(): Running {
+    const holding = this.lastTaken?.holding
+    if (holding === undefined) return Effect.void
+    const end = Effect.sync(() => this.end([holding], true, true))
+    return Effect.uninterruptible(Effect.andThen(end, holding.lease.release))
+  }
+
+  private wrap(wrapper: Wrapper, body: ReadonlyArray<Step>, place: Place): Running {
+    if (wrapper === "Effect.ignore") return Effect.ignore(this.run(body, place))
+    if (wrapper === "Lock.detached") return Lock.detached(this.run(body, { ...place, detached: Symbol() }))
+    if (wrapper === "lease.guard") return this.underLease(body, place)
+    const [isWatched, calls] = [wrapper === "Lock.scoped", [] as Array<Call>]
+    const closing = Effect.sync(() => {
+      for (const { holding } of this.held) if (calls.includes(holding.call)) holding.closingAt = this.now
+    })
+    const inside = Effect.flatMap(
+      Effect.scope,
+      (scope) => Effect.ensuring(this.run(body, { ...place, scope: { scope, isWatched, calls } }), closing)
+    )
+    const closed = Effect.sync(() => calls.forEach((call) => call.scopeClosedAt = this.now))
+    return Effect.ensuring(isWatched ? Lock.scoped(inside) : Effect.scoped(inside), closed)
+  }
+
+  private underLease(body: ReadonlyArray<Step>, place: Place): Running {
+    const held = this.lastTaken
+    if (held === undefined) return this.run(body, place)
+    const time = { from: this.now, until: Infinity }
+    return Effect.acquireUseRelease(
+      Effect.sync(() => [held.guards.push(place), held.holding.guards.push(time)]),
+      () => held.holding.lease.guard(this.run(body, place)),
+      () => Effect.sync(() => [held.guards.pop(), time.until = this.now])
+    )
+  }
+
+  private call(ask: Ask, isGuard: boolean, place: Place, run: (call: Call) => Running): Running {
+    const { index: caller, process, stage: { history, program, world } } = this
+    const begin = Effect.sync((): Call => {
+      const those = (is: typeof isKnown) => this.held.filter((held) => is(held, place)).map(({ holding }) => holding)
+      const own = { known: those(isKnown), ofScope: those(isOfScope), guarded: those(isGuarded) }
+      const options = { ...program.defaults, ...ask.options } as Call["options"]
+      const call = { caller, process, ask, isGuard, options, from: this.now, until: Infinity, outcome: "", own }
+      history.calls.push(call)
+      world.note(`caller ${caller} asks ${callOf(ask, isGuard)}`)
+      return call
+    })
+    return Effect.acquireUseRelease(begin, run, (call, exit) => Effect.sync(() => this.answered(call, outcomeOf(exit))))
+  }
+
+  private answered(call: Call, outcome: string): void {
+    if (call.outcome !== "") return
+    Object.assign(call, { until: this.now, outcome })
+    this.stage.world.note(`caller ${this.index}: ${outcome}`)
+  }
+
+  private granted(call: Call, leases: ReadonlyArray<Lease>, isWatched: boolean, place: Place): ReadonlyArray<Holding> {
+    this.answered(call, "granted")
+    const part = partOf(call)
+    const begun = { call, part, from: this.now, until: Infinity, hasWorked: false, hasSucceeded: false, isWatched }
+    const holdings = leases.map((lease): Holding => ({ ...begun, key: lease.key, lease, guards: [] }))
+    this.stage.history.holdings.push(...holdings)
+    this.held = [...this.held, ...holdings.map((holding) => ({ holding, place, guards: [] }))]
+    for (const { key, ownerId } of leases) this.stage.world.note(`caller ${this.index} holds ${key} as ${ownerId}`)
+    return holdings
+  }
+
+  private end(holdings: ReadonlyArray<Holding>, hasWorked: boolean, hasSucceeded: boolean): void {
+    for (const holding of holdings.filter(({ until }) => until === Infinity)) {
+      Object.assign(holding, { until: this.now, hasWorked, hasSucceeded })
+      this.stage.world.note(`caller ${this.index} is done with ${holding.key}${hasWorked ? "" : ", without success"}`)
+    }
+    this.held = this.held.filter(({ holding }) => holding.until === Infinity)
+  }
+
+  private get lastTaken(): Held | undefined {
+    return this.held.findLast(({ holding }) => !holding.call.isGuard)
+  }
+
+  private get now(): number {
+    return this.stage.world.now
+  }
+}
+
+const guarding = ({ ifAvailable, keys, options, part, what }: Ask, work: Running): Running => {
+  const key = keys[0]!
+  if (what === "all") return Lock.guardAll(work, keys.toReversed(), options)
+  if (what === "read") {
+    return ifAvailable ? Lock.guardReadIfAvailable(work, key, options) : Lock.guardRead(work, key, options)
+  }
+  if (what === "lock") return ifAvailable ? Lock.guardIfAvailable(work, key, options) : Lock.guard(work, key, options)
+  const { withPermits, withPermitsIfAvailable } = Permits.make(key, part!.limit, options)
+  return (ifAvailable ? withPermitsIfAvailable : withPermits)(part!.permits)(work)
+}
+
+const taking = (
+  { ifAvailable, keys, options, part, what }: Ask
+): Effect.Effect<ReadonlyArray<Lease>, Failure, LockBackend | Scope.Scope> => {
+  const key = keys[0]!
+  if (what === "all") return Lock.withLocks(keys.toReversed(), options)
+  if (ifAvailable) {
+    const take = what === "read" ? Lock.withReadLockIfAvailable : Lock.withLockIfAvailable
+    return Effect.map(take(key, options), Option.toArray)
+  }
+  const one = what === "any"
+    ? Lock.withLockOfAny(keys, options)
+    : what === "permits"
+    ? Permits.make(key, part!.limit, options).takeScoped(part!.permits)
+    : (what === "read" ? Lock.withReadLock : Lock.withLock)(key, options)
+  return Effect.map(one, (lease) => [lease])
+}
+
+/** Of a call that was not granted. */
+const outcomeOf = (exit: Exit.Exit<unknown, Failure>): string => {
+  if (Exit.isSuccess(exit)) return "None"
+  const error = Option.getOrUndefined(Cause.findErrorOption(exit.cause))
+  return error instanceof LockContended ? error.reason : error?._tag ?? "interrupted"
+}
+
+/** Code knows the leases of the guards and of the `Lock.scoped` around it, up to the next `Lock.detached`. */
+const isKnown = (held: Held, here: Place): boolean =>
+  isGuarded(held, here) || (held.holding.isWatched && held.place.detached === here.detached)
+
+const isGuarded = ({ guards }: Held, { detached }: Place): boolean => guards.some((each) => each.detached === detached)
+
+/** Of other leases it knows those that it took in the same scope, unless it has been detached since. */
+const isOfScope = ({ holding, place }: Held, { detached = place.detached, scope }: Place): boolean =>
+  !holding.call.isGuard && place.scope === scope && place.detached === detached

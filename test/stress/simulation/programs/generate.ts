@@ -1,0 +1,131 @@
+/**
+ * The program of a seed. Few keys and few distinct times, so that callers meet, and often in the same moment.
+ */
+import { type Chance, chance } from "../../../../src/testing/simulation/World.ts"
+import { allKeys, type Ask, type Caller, type Event, type Options, type Program, type Step } from "./program.ts"
+
+export const generate = (seed: number, backend: Program["backend"]): Program => {
+  const draw = new Draw(chance(seed, backend === "memory" ? 20 : 21))
+  return {
+    seed,
+    backend,
+    defaults: { ttl: draw.ttl, handOver: draw.oneOf([false, 250, 250]) },
+    latency: draw.oneOf([0, 0, 2, 20]),
+    disorder: draw.oneOf([0, 0.02, 0.1]),
+    callers: draw.some(1, 5, () => draw.caller()),
+    events: draw.some(0, 3, () => draw.event(backend)),
+    connections: draw.oneOf([0, 0, 1, 2])
+  }
+}
+
+class Draw {
+  readonly ttl: number
+  private readonly next: Chance
+  private readonly processes: number
+  private readonly keys: ReadonlyArray<string>
+
+  constructor(next: Chance) {
+    this.next = next
+    this.ttl = this.oneOf([3000, 30_000])
+    this.processes = this.oneOf([1, 2, 2, 3])
+    this.keys = allKeys.slice(0, this.oneOf([1, 2, 2, 3]))
+  }
+
+  oneOf<const A>(all: ReadonlyArray<A>): A {
+    return all[Math.floor(this.next() * all.length)]!
+  }
+
+  some<A>(least: number, most: number, make: () => A): ReadonlyArray<A> {
+    return Array.from({ length: least + Math.floor(this.next() * (most - least + 1)) }, make)
+  }
+
+  caller(): Caller {
+    const startAt = this.oneOf([0, 0, this.moment()])
+    const body = this.some(1, 2, () => this.block(0, false))
+    return { process: this.process(), startAt, ...this.sometimes(0.2, { interruptAt: startAt + this.moment() }), body }
+  }
+
+  event(backend: Program["backend"]): Event {
+    const [at, process] = [this.moment(), this.process()]
+    const last = backend === "records" ? "write" : "renew"
+    const operation = this.oneOf(["acquire", "acquire", "renew", "release", last] as const)
+    const breaking: Event = { _tag: "Break", at, key: this.oneOf(this.keys), now: this.next() < 0.6 }
+    const losing: Event = { _tag: "LostReply", at, process, operation, as: this.oneOf(["hang", "reset"]) }
+    const outage: Event = { _tag: "Outage", at, process, millis: this.ttls([0.1, 0.5, 1.2]) }
+    return this.oneOf([breaking, breaking, losing, losing, outage, { _tag: "Close", at, process }])
+  }
+
+  /** Steps inside `depth` others. A scope begins with a lock, more often than not. */
+  private steps(depth: number, inScope: boolean): ReadonlyArray<Step> {
+    const first = inScope && this.next() < 0.6 ? [this.take()] : []
+    return [...first, ...this.some(1, 2, () => this.step(depth, inScope))]
+  }
+
+  private step(depth: number, inScope: boolean): Step {
+    const drawn = this.next()
+    if (drawn < 0.55 / depth) return this.block(depth, inScope)
+    if (drawn > 0.97) return { _tag: "Fail" }
+    if (inScope && drawn > 0.92) return { _tag: "Release" }
+    if (inScope && drawn > 0.84) return this.take()
+    const millis = this.oneOf([0, 10, 100, this.ttls([0.1, 0.4, 0.7]), this.ttls([1.1, 1.6])])
+    return { _tag: "Work", millis, cleanup: this.oneOf([0, 0, 40]) }
+  }
+
+  private block(depth: number, inScope: boolean): Step {
+    if (this.next() < 0.45) return { _tag: "Guard", ask: this.ask(true), body: this.steps(depth + 1, inScope) }
+    const wrapper = inScope
+      ? this.oneOf(["Effect.scoped", "Lock.scoped", "Lock.detached", "Lock.detached", "lease.guard", "Effect.ignore"])
+      : this.oneOf(["Effect.scoped", "Effect.scoped", "Lock.scoped", "Lock.scoped", "Lock.detached", "Effect.ignore"])
+    const body = wrapper === "Effect.ignore" && this.next() < 0.7
+      ? [this.block(depth + 1, inScope)]
+      : this.steps(depth + 1, inScope || wrapper.endsWith("scoped"))
+    return { _tag: "Wrap", wrapper, body }
+  }
+
+  private take(): Step {
+    return { _tag: "Take", ask: this.ask(false) }
+  }
+
+  private ask(isGuard: boolean): Ask {
+    const several: Ask["what"] = this.keys.length === 1
+      ? "lock"
+      : this.oneOf<Ask["what"]>(["all", isGuard ? "all" : "any"])
+    const what = this.oneOf<Ask["what"]>(["lock", "lock", "lock", "read", "permits", several])
+    const options = this.options(what === "read" || what === "permits")
+    if (what === "all" || what === "any") {
+      return { what, keys: this.oneOf([this.keys, this.keys.slice(-2)]), ifAvailable: false, options }
+    }
+    const ifAvailable = this.next() < 0.15 && (isGuard || what !== "permits") && options.wait === undefined
+    const limit = this.oneOf([2, 3, 3])
+    const part = what === "permits" ? { part: { permits: this.oneOf([1, 1, 2]), limit } } : {}
+    return { what, keys: [this.oneOf(this.keys)], ...part, ifAvailable, options }
+  }
+
+  private options(isPart: boolean): Options {
+    return {
+      ...this.sometimes(0.05, { ttl: 2 * this.ttl }),
+      ...this.sometimes(0.25, { wait: this.oneOf([0, 1000, this.ttl]) }),
+      ...this.sometimes(0.25, { renewEvery: this.oneOf([false, this.ttls([0.1, 2 / 3]), this.ttls([2 / 3])]) }),
+      ...this.sometimes(0.2, { maxHold: this.ttls([0.3, 0.9, 1.2, 1.5]) }),
+      ...this.sometimes(isPart ? 0 : 0.15, { restFor: this.oneOf([100, this.ttls([0.5, 1.5])]) }),
+      ...this.sometimes(0.05, { handOver: this.oneOf([false, 250]) }),
+      ...this.sometimes(0.1, { awaitRelease: false })
+    }
+  }
+
+  private moment(): number {
+    return this.oneOf([0, 1, 10, 30, 100, this.ttls([0.1, 0.4, 0.7, 1.1]), Math.floor(this.next() * 2 * this.ttl)])
+  }
+
+  private process(): number {
+    return Math.floor(this.next() * this.processes)
+  }
+
+  private ttls(times: ReadonlyArray<number>): number {
+    return Math.round(this.ttl * this.oneOf(times))
+  }
+
+  private sometimes<const A extends object>(probability: number, fields: A): A | undefined {
+    return this.next() < probability ? fields : undefined
+  }
+}

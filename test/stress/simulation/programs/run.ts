@@ -1,0 +1,147 @@
+/**
+ * Runs a program in virtual time: its processes with their layers, its callers, and what happens to them.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import * as References from "effect/References"
+import * as Scope from "effect/Scope"
+import { OwnerIds } from "../../../../src/internal/lock/ownerId.ts"
+import * as Lock from "../../../../src/Lock.ts"
+import { LockBackend } from "../../../../src/LockBackend.ts"
+import { Process } from "../../../../src/testing/simulation/Process.ts"
+import { World } from "../../../../src/testing/simulation/World.ts"
+import { RunningCaller, type Stage } from "./caller.ts"
+import { History } from "./history.ts"
+import { type Caller, type Event, type Program } from "./program.ts"
+import { serverOf } from "./server.ts"
+
+/** Callers that wait for each other are interrupted after so many ttls. */
+const horizon = 4
+const maxSteps = 1_000_000
+
+/** What happened; in words too, if they are to be kept. */
+export const run = (program: Program, keepHistory = false): Stage => {
+  const world = new World(program.seed, { disorder: program.disorder, keepHistory })
+  const stage = { program, world, history: new History() }
+  const { callers, defaults, events } = program
+  const operatorId = 1 + Math.max(0, ...[...callers, ...events].map((each) => "process" in each ? each.process : 0))
+  const processes = Array.from({ length: operatorId + 1 }, (_, id) => new Process(world, id, program.seed, 1))
+  const layerOf = serverOf(stage, processes[operatorId]!.clock)
+  const hosts = processes.map((process) => new Host(stage, process, layerOf(process.id)))
+  const operator = hosts[operatorId]!
+  const runOut = () => void (world.run(maxSteps) || stage.history.wrongs.push("the program does not end"))
+  runOut()
+
+  let running = callers.length
+  const whenAllHaveEnded = () => {
+    const probe = operator.call(callers.length, { process: operatorId, startAt: 0, body: probesAfter(stage.history) })
+    probe.addObserver(() => hosts.forEach((host) => host.close()))
+  }
+  for (const [index, caller] of callers.entries()) {
+    world.after(caller.startAt, () => {
+      const fiber = hosts[caller.process]!.call(index, caller)
+      const interrupt = world.after(Math.max((caller.interruptAt ?? horizon * defaults.ttl) - world.now, 0), () => {
+        stage.history.interruptedAt.set(index, world.now)
+        world.note(`caller ${index} is interrupted`)
+        fiber.interruptUnsafe()
+      })
+      fiber.addObserver(() => {
+        interrupt.cancelled = true
+        if (--running === 0) world.after(1000, whenAllHaveEnded)
+      })
+    })
+  }
+  for (const event of events) {
+    if (event._tag === "Close") world.after(event.at, () => hosts[event.process]!.close())
+    if (event._tag === "Break") world.after(event.at, () => operator.fork(breaking(stage, event)))
+  }
+  runOut()
+
+  if (running > 0) stage.history.wrongs.push(`${running} callers never end`)
+  if (processes.some(({ alive }) => alive.length > 0)) stage.history.wrongs.push("a fiber outlives its layer")
+  noteLosses(stage.history)
+  return stage
+}
+
+/** A last caller, to whom every lock that nobody has must be free. */
+const probesAfter = ({ calls }: History): Caller["body"] =>
+  [...new Set(calls.flatMap(({ ask }) => ask.keys))].map((key) => ({
+    _tag: "Guard",
+    ask: { what: "lock", keys: [key], ifAvailable: true, options: {} },
+    body: []
+  }))
+
+/** A process with its layer, which is built when the world runs. */
+class Host {
+  private readonly stage: Stage
+  private readonly id: number
+  private readonly scope = Scope.makeUnsafe()
+  private context: Context.Context<LockBackend>
+
+  constructor(stage: Stage, { context, id }: Process, layer: Layer.Layer<LockBackend, unknown>) {
+    const { history, world } = stage
+    const logger = Logger.make(({ message }) => {
+      history.lines.push({ at: world.now, process: id, text: String(message) })
+      world.note(`process ${id} logs: ${String(message)}`)
+    })
+    let ownerIds = 0
+    this.stage = stage
+    this.id = id
+    this.context = context.pipe(
+      Context.add(References.MinimumLogLevel, "Warn"),
+      Context.add(Logger.CurrentLoggers, new Set([logger])),
+      Context.add(OwnerIds, () => `p${id}o${ownerIds++}`)
+    ) as Context.Context<LockBackend>
+    const built = Effect.orDie(Layer.buildWithScope(layer, this.scope))
+    this.fork(
+      Effect.map(built, (all) => this.context = Context.add(this.context, LockBackend, Context.get(all, LockBackend)))
+    )
+  }
+
+  call(index: number, { body }: Caller): Fiber.Fiber<unknown, unknown> {
+    return this.fork(new RunningCaller(this.stage, index, this.id).run(body))
+  }
+
+  close(): void {
+    const { history: { closedAt, closingTook }, world } = this.stage
+    if (closedAt.has(this.id)) return
+    closedAt.set(this.id, world.now)
+    world.note(`the layer of process ${this.id} closes`)
+    this.fork(Scope.close(this.scope, Exit.void)).addObserver(() =>
+      closingTook.set(this.id, world.now - closedAt.get(this.id)!)
+    )
+  }
+
+  fork<A, E>(effect: Effect.Effect<A, E, LockBackend>): Fiber.Fiber<A, E> {
+    const fiber = Effect.runForkWith(this.context)(effect)
+    fiber.addObserver((exit) => {
+      if (Exit.isFailure(exit) && Cause.hasDies(exit.cause)) this.stage.history.wrongs.push(Cause.pretty(exit.cause))
+    })
+    return fiber
+  }
+}
+
+const breaking = ({ history, world }: Stage, { key, now }: Extract<Event, { _tag: "Break" }>) =>
+  Effect.gen(function*() {
+    const [holder] = yield* Lock.inspect(key)
+    if (holder === undefined) return
+    const sent = { key, ownerId: holder.ownerId, now, sentAt: world.now, doneAt: Infinity }
+    history.breaks.push(sent)
+    const answer = yield* Lock.break(key, holder.ownerId, { now })
+    if (answer !== "NotHeld") sent.doneAt = world.now
+    world.note(`an operator breaks ${key} of ${holder.ownerId}: ${answer}`)
+  })
+
+/** Every lease has ended by now, and says why. */
+const noteLosses = ({ holdings, lines }: History): void => {
+  for (const holding of holdings.filter(({ until }) => until < Infinity)) {
+    const { key, ownerId, reason } = Effect.runSync(Effect.flip(holding.lease.check))
+    const line = lines.find(({ text }) => text.startsWith(`lease ${ownerId} of lock "${key}" was lost`))
+    if (reason !== "Released") holding.loss = { reason, line }
+  }
+}

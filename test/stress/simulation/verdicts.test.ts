@@ -1,0 +1,48 @@
+/**
+ * The test of the verdicts: code that tells the wrong kind of error is noticed within 200 histories.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { TestClock } from "effect/testing"
+import { type Library, verdictOf } from "../../Lock/verdicts.ts"
+import { type Change, withChange } from "./changedSources.ts"
+
+const mutants: ReadonlyArray<Change & { readonly name: string }> = [
+  {
+    name: "a wait that ends just as a holder of the same process leaves is an outage",
+    file: "internal/lock/verdict.ts",
+    find: "if (queue.hasBeenHeldSince(place)) return contended(caller, \"WaitOver\")",
+    replace: ""
+  },
+  {
+    name: "who does not wait takes whoever is in front for a holder",
+    file: "internal/lock/acquire.ts",
+    find: "if (failure !== undefined) return Effect.fail(failure)",
+    replace: ""
+  },
+  {
+    name: "an outage is told though somebody was seen to have the lock",
+    file: "internal/lock/verdict.ts",
+    find: "if (isRefused || queue.grant?.isInUse === true) return contended(caller, \"WaitOver\")",
+    replace: ""
+  }
+]
+
+describe("verdicts", () => {
+  for (const mutant of mutants) {
+    it(`notice that ${mutant.name}`, () =>
+      withChange(mutant, async (load) => {
+        const library = {
+          core: await load<Library["core"]>("src/index.ts"),
+          memory: await load<Library["memory"]>("src/layers/Memory.ts")
+        }
+        for (let seed = 0; seed < 200; seed++) {
+          const { wrong } = await Effect.runPromise(Effect.provide(verdictOf(library, seed), TestClock.layer()))
+          if (wrong === undefined) continue
+          process.stdout.write(`${mutant.name}: ${wrong}\n`)
+          return
+        }
+        assert.fail(`200 histories passed although ${mutant.name}`)
+      }))
+  }
+})

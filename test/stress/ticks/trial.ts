@@ -1,0 +1,319 @@
+/** Machines that are ready for one job, what is done to whoever runs it or stands by, and what came of each tick. */
+import { Effect, type Scope } from "effect"
+import * as path from "node:path"
+import { hostTime } from "../../../src/cli/drill/time.ts"
+import type { Ground } from "../torture/arenas.ts"
+import { type Crew, crew as makeCrew } from "../torture/crew.ts"
+import { randomOf } from "../torture/plan.ts"
+import {
+  type Fault,
+  type Hit,
+  isRound,
+  isTakenOver,
+  type Note,
+  type Outcome,
+  outcomeOf,
+  type Replacement
+} from "./judge.ts"
+import type { MachineSetup, Order } from "./messages.ts"
+
+export interface Options {
+  readonly ground: Ground
+  readonly seed: string
+  /** A round each, in an order that the seed decides. */
+  readonly faults: ReadonlyArray<Fault>
+  /** Jobs of three machines each, which share the rounds and know nothing of each other. */
+  readonly jobs: number
+  /** Seconds from tick to tick. */
+  readonly every: number
+  readonly onProgress?: (progress: { readonly left: number; readonly again: number }) => void
+  readonly onWrong?: (what: string) => void
+}
+
+export interface Round {
+  readonly fault: Fault
+  readonly isTakenOver: boolean
+  readonly isTwice: boolean
+}
+
+export interface Report {
+  readonly ground: Ground
+  readonly rounds: ReadonlyArray<Round>
+  /** Rounds that a machine was too slow for, and that were done again: why. */
+  readonly again: ReadonlyArray<string>
+  readonly outcomes: ReadonlyArray<Outcome>
+  /** What went wrong, in words, with what the machines told. */
+  readonly wrong: ReadonlyArray<string>
+}
+
+const worker = path.join(import.meta.dirname, "worker.ts")
+/** Milliseconds until nobody is waited for any more: a busy machine takes its time. */
+const patience = 180_000
+/** So many rounds in a row that don't count are not bad luck. */
+const mostInVain = 30
+
+export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scope> =>
+  Effect.gen(function*() {
+    const { every, faults, ground, jobs, onProgress, onWrong = () => {}, seed } = options
+    const { direct: backend } = yield* ground.open(0)
+    const random = randomOf(`${seed} ${ground.name}`)
+    const order = faults.map((fault) => ({ fault, place: random() })).sort((a, b) => a.place - b.place)
+    let [left, again] = [order.length, 0]
+    const reports = yield* Effect.forEach(
+      Array.from({ length: jobs }, (_, job) => job),
+      (job) =>
+        Effect.scoped(play({
+          setup: { backend, key: `job ${job}`, every, lasts: 200 * every },
+          random: randomOf(`${seed} ${ground.name} ${job}`),
+          faults: order.filter((_, nth) => nth % jobs === job).map(({ fault }) => fault),
+          onRound: (counts) => {
+            if (counts) left--
+            else again++
+            onProgress?.({ left, again })
+          },
+          onWrong
+        })),
+      { concurrency: "unbounded" }
+    )
+    return {
+      ground,
+      rounds: reports.flatMap(({ rounds }) => rounds),
+      again: reports.flatMap(({ again }) => again),
+      outcomes: reports.flatMap(({ outcomes }) => outcomes),
+      wrong: reports.flatMap(({ wrong }) => wrong)
+    }
+  })
+
+interface Play {
+  readonly setup: MachineSetup
+  readonly random: () => number
+  readonly faults: ReadonlyArray<Fault>
+  readonly onRound: (counts: boolean) => void
+  readonly onWrong: (what: string) => void
+}
+
+type Begun = Extract<Note, { readonly tag: "begins" }>
+
+/** One job: a round begins with a run, and is over when the next tick's begins. */
+const play = (
+  { faults, onRound, onWrong, random, setup }: Play
+): Effect.Effect<Omit<Report, "ground">, never, Scope.Scope> =>
+  Effect.gen(function*() {
+    const notes: Array<Note> = []
+    const hits: Array<Hit> = []
+    const rounds: Array<Round> = []
+    const again: Array<string> = []
+    const wrong: Array<string> = []
+    const fleet: Fleet = { machines: [0, 1, 2], spares: [3, 4, 5], catchesUp: false }
+    const left = [...faults]
+    const crew = yield* makeCrew<Order>(
+      () => worker,
+      (machine): MachineSetup =>
+        fleet.spares.includes(machine)
+          ? { ...setup, isSpare: true, catchesUp: left[0] === "down" }
+          : { ...setup, catchesUp: fleet.catchesUp },
+      (line, life) => notes.push({ ...JSON.parse(line), life })
+    )
+    for (const each of fleet.machines) crew.start(each)
+
+    const isThere = (tick: number) => (machine: number) =>
+      notes.some((note) => note.tag === "ready" && note.life === crew.nameOf(machine) && note.wall < tick)
+    const next = Effect.fnUntraced(function*(after: number) {
+      if (needsSpares(left[0])) {
+        for (const each of fleet.spares) crew.start(each)
+        if (!(yield* allTell("loaded", fleet.spares.map(crew.nameOf), notes))) return undefined
+      }
+      const since = hostTime()
+      return yield* found(() =>
+        notes.slice(-20).find((note): note is Begun =>
+          note.tag === "begins" && note.at > since && note.tick > after && fleet.machines.every(isThere(note.tick))
+        )
+      )
+    })
+
+    const show = (outcome: Outcome) => [...outcome.wrong, ...historyOf(outcome, notes, hits, setup)].join("\n  ")
+
+    const outcomesOf = (from: number, to: number) =>
+      Array.from(
+        { length: (to - from) / (1000 * setup.every) },
+        (_, nth) => outcomeOf(from + nth * 1000 * setup.every, notes, hits)
+      )
+
+    const first = yield* next(0)
+    let run = first
+    let inVain = 0
+    while (run !== undefined && left.length > 0 && inVain < mostInVain) {
+      const fault = left.shift()!
+      const from = run.tick
+      const hit = yield* strike(fault, run, { crew, fleet, hits, notes, random, setup })
+      const tick = hit?.tick ?? from
+      run = yield* next(tick)
+      const outcome = outcomeOf(tick, notes, hits)
+      const wrong = outcomesOf(from, run?.tick ?? tick).filter(({ wrong }) => wrong.length > 0)
+      if (wrong.length === 0 && (hit === undefined || !isRound(outcome, hit))) {
+        again.push(`${fault}: ${outcome.done === 0 ? outcome.missed.join(", ") : "it came too late"}`)
+        left.push(fault)
+        inVain++
+        onRound(false)
+        // Its spares are not there yet.
+        if (left.length === 1 && run !== undefined && needsSpares(fault)) run = yield* next(run.tick)
+        continue
+      }
+      inVain = 0
+      rounds.push({ fault, isTakenOver: hit !== undefined && isTakenOver(outcome, hit), isTwice: outcome.done > 1 })
+      onRound(true)
+      for (const each of wrong) onWrong(show(each))
+    }
+    if (inVain === mostInVain) wrong.push(`${mostInVain} rounds in a row did not count`)
+    if (run === undefined) wrong.push(`nobody has begun the job for ${patience / 1000} s`)
+
+    const outcomes = outcomesOf(first?.tick ?? 0, run?.tick ?? 0)
+    wrong.push(...outcomes.filter(({ wrong }) => wrong.length > 0).map(show))
+    return { rounds, again, outcomes, wrong: [...wrong, ...crew.complaints()] }
+  })
+
+/** The workers that have the job, and those that will replace them. */
+interface Fleet {
+  machines: ReadonlyArray<number>
+  spares: ReadonlyArray<number>
+  catchesUp: boolean
+}
+
+const needsSpares = (fault: Fault | undefined): boolean => fault === "deploy" || fault === "down"
+
+interface Scene extends Pick<Play, "random" | "setup"> {
+  readonly crew: Crew<Order>
+  readonly fleet: Fleet
+  readonly hits: Array<Hit>
+  readonly notes: ReadonlyArray<Note>
+}
+
+/** Does to a machine what can happen to it, and undoes it; nothing if the moment for it does not come. */
+const strike = (
+  fault: Fault,
+  { life, tick }: Begun,
+  { crew, fleet, hits, notes, random, setup: { every, lasts } }: Scene
+): Effect.Effect<Hit | undefined> =>
+  Effect.gen(function*() {
+    const { machines, spares } = fleet
+    const period = 1000 * every
+    const [moment, size] = [random() * lasts, random()]
+    const machineOf = (life: string) => machines.find((each) => crew.nameOf(each) === life)!
+    const runner = machineOf(life)
+    const bystander = machines.filter((each) => each !== runner)[size < 0.5 ? 0 : 1]!
+    const note = (machine: number, of = tick): Hit => {
+      const hit = { fault, tick: of, life: crew.nameOf(machine), at: hostTime(), until: Infinity }
+      hits.push(hit)
+      return hit
+    }
+    const stop = Effect.fnUntraced(function*<A>(machine: number, meanwhile: Effect.Effect<A>) {
+      const hit = note(machine)
+      crew.pause(machine)
+      const found = yield* meanwhile
+      crew.resume(machine)
+      hit.until = hostTime()
+      return { found, hit }
+    })
+    const end = Effect.fnUntraced(function*(machine: number, of = tick) {
+      const hit = note(machine, of)
+      yield* fault === "terminate" ? crew.terminate(machine) : crew.kill(machine)
+      crew.start(machine)
+      return hit
+    })
+    const told = <A extends Note>(is: (note: Note) => note is A) => found(() => notes.slice(-20).find(is), 3000 * every)
+    const replaced = (hit: Hit, until: number): Hit => {
+      const replacement: Replacement = { from: tick, until, lives: spares.map(crew.nameOf), period }
+      hits.push({ ...hit, replacement })
+      Object.assign(fleet, { machines: spares, spares: machines, catchesUp: fault === "down" })
+      return hit
+    }
+
+    switch (fault) {
+      case "kill":
+      case "terminate":
+        yield* Effect.sleep(moment)
+        return yield* end(runner)
+      // Some are back before anybody has noticed, some when the next tick is over.
+      case "stop":
+        yield* Effect.sleep(moment)
+        return (yield* stop(runner, Effect.sleep(600 * every * random()))).hit
+      case "stop-bystander":
+        yield* Effect.sleep(moment)
+        return (yield* stop(bystander, Effect.sleep(1200 * every * random()))).hit
+      case "kill-once-done": {
+        crew.send(runner, { tag: "linger", millis: 400 })
+        const done = yield* told((note): note is Note & { readonly tag: "done" } =>
+          note.tag === "done" && note.tick === tick && note.life === life
+        )
+        return done === undefined ? undefined : yield* end(runner)
+      }
+      case "kill-before-late": {
+        const { found: next } = yield* stop(
+          bystander,
+          told((note): note is Begun => note.tag === "begins" && note.tick > tick)
+        )
+        if (next === undefined) return undefined
+        yield* Effect.sleep(lasts / 2 + moment / 4)
+        return yield* end(machineOf(next.life), next.tick)
+      }
+      // If the runner is not the last to end, another old machine may take over, and is then interrupted too.
+      case "deploy": {
+        for (const each of machines) crew.send(each, { tag: "hold" })
+        yield* Effect.sleep(moment / 2)
+        const order = machines.filter((each) => each !== runner).toSpliced(
+          size < 0.5 ? 2 : size < 0.75 ? 1 : 0,
+          0,
+          runner
+        )
+        const ended: Array<Hit> = []
+        for (const [nth, old] of order.entries()) {
+          crew.send(spares[nth]!, { tag: "start" })
+          yield* allTell("ready", [crew.nameOf(spares[nth]!)], notes)
+          yield* Effect.sleep(random() * lasts / 4)
+          ended.push(note(old))
+          yield* crew.terminate(old)
+        }
+        return replaced(ended[order.indexOf(runner)]!, Date.now())
+      }
+      case "down": {
+        yield* told((note): note is Note & { readonly tag: "ended" } => note.tag === "ended" && note.tick >= tick)
+        for (const each of machines) note(each)
+        yield* Effect.forEach(machines, size < 0.5 ? crew.kill : crew.terminate, { concurrency: "unbounded" })
+        // The lease of a machine that was killed at a bad moment has expired by then.
+        const missed = (Math.ceil((Date.now() + 1000) / period) + (random() < 0.25 ? 1 : 0)) * period
+        yield* Effect.sleep(missed + 50 + random() * period / 2 - Date.now())
+        const hit = { fault, tick: missed, life: "all", at: hostTime(), until: Infinity }
+        const until = Date.now()
+        for (const each of spares) crew.send(each, { tag: "start" })
+        return replaced(hit, until)
+      }
+    }
+  })
+
+/** What was done and told around a tick, as a line each. */
+const historyOf = (
+  { runs, tick }: Outcome,
+  notes: ReadonlyArray<Note>,
+  hits: ReadonlyArray<Hit>,
+  { every }: MachineSetup
+): ReadonlyArray<string> => {
+  const from = runs[0]?.begunAt ?? hits.find((hit) => hit.tick >= tick)?.at ?? 0
+  return [...notes, ...hits].filter(({ at }) => at > from - 1000 && at < from + 1500 * every)
+    .sort((a, b) => a.at - b.at)
+    .map(({ at, ...what }) => `${((at - from) / 1000).toFixed(3)} s: ${JSON.stringify(what)}`)
+}
+
+/** Waits until each of these processes has told that. */
+const allTell = (tag: Note["tag"], lives: ReadonlyArray<string>, notes: ReadonlyArray<Note>) =>
+  found(() => lives.every((life) => notes.some((note) => note.tag === tag && note.life === life)) || undefined)
+
+/** What `find` finds, as soon as it does. */
+const found = <A>(find: () => A | undefined, millis = patience): Effect.Effect<A | undefined> =>
+  Effect.gen(function*() {
+    const giveUpAt = hostTime() + millis
+    for (;;) {
+      const one = find()
+      if (one !== undefined || hostTime() > giveUpAt) return one
+      yield* Effect.sleep("10 millis")
+    }
+  })

@@ -1,0 +1,306 @@
+/**
+ * Redis as people run it: what is between a program and the server that has its locks, and what happens to that while
+ * programs work.
+ */
+import { Effect, type Scope } from "effect"
+import { writeFileSync } from "node:fs"
+import * as path from "node:path"
+import { temporaryFolder } from "../../../src/cli/drill/temporaryFolder.ts"
+import { hostTime } from "../../../src/cli/drill/time.ts"
+import type { Span } from "../../../src/cli/drill/timeline.ts"
+import { type RedisBalancer, redisBalancer } from "../../support/servers/RedisBalancer.ts"
+import { redisPair } from "../../support/servers/RedisPair.ts"
+import { ask, redisServer } from "../../support/servers/RedisServer.ts"
+import { sentinel } from "../../support/servers/Sentinel.ts"
+import type { Access } from "./task.ts"
+
+export interface Topology {
+  readonly name: string
+  readonly what: string
+  readonly open: (course: Course) => Effect.Effect<Terrain, never, Scope.Scope>
+}
+
+/** How far the programs are, and what the seed decides. */
+export interface Course {
+  /** From 0 to 1. */
+  readonly random: () => number
+  /** Waits until so much of the work is done, from 0 to 1. */
+  readonly reach: (share: number) => Effect.Effect<void>
+  /** What happens again and again happens once only. */
+  readonly isShort: boolean
+}
+
+export interface Terrain {
+  readonly accessOf: (program: number) => Access
+  /** What happens meanwhile. */
+  readonly events: Effect.Effect<void>
+  /** When the server could lose locks. */
+  readonly upheavals?: ReadonlyArray<Span>
+}
+
+const host = "127.0.0.1"
+const to = (port: number): Access => ({ options: { host, port } })
+
+const between = ({ random }: Course, from: number, to: number) => Math.round(from + random() * (to - from))
+
+/** Again and again while they work, at moments that the seed decides. */
+const often = (course: Course, most: number, event: Effect.Effect<unknown>): Effect.Effect<void> => {
+  const times = course.isShort ? 1 : most
+  return Effect.forEach(
+    Array.from({ length: times }, (_, index) => (index + 0.2 + 0.6 * course.random()) * 0.8 / times),
+    (share) => course.reach(share).pipe(Effect.andThen(Effect.sleep(between(course, 0, 400))), Effect.andThen(event)),
+    { discard: true }
+  )
+}
+
+/** An event during which the server may lose locks. */
+const upheaval = (upheavals: Array<Span>, event: Effect.Effect<unknown>) =>
+  Effect.suspend(() => {
+    const from = hostTime()
+    // Until it is over there is no end of it.
+    upheavals.push({ from, to: Infinity })
+    return Effect.map(event, () => {
+      upheavals.pop()
+      upheavals.push({ from, to: hostTime() })
+    })
+  })
+
+const overBoth: Topology = {
+  name: "balancer",
+  what: "one address over a master and its replica; a connection gets either",
+  open: (course) =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const balancer = yield* redisBalancer(() => (course.random() < 0.4 ? pair.replica() : pair.master()).port)
+      return {
+        accessOf: () => to(balancer.port),
+        events: often(course, 3, ask(pair.master().port, "CLIENT KILL TYPE pubsub"))
+      }
+    })
+}
+
+/** An address that follows the master, `late` milliseconds after it was changed; connections that are open stay. */
+const moving = (name: string, what: string, late: readonly [number, number]): Topology => ({
+  name,
+  what,
+  open: (course) =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const balancer = yield* redisBalancer(() => pair.master().port)
+      const move = Effect.gen(function*() {
+        const [before, after] = [pair.master().port, pair.replica().port]
+        yield* balancer.route(() => before)
+        const pause = between(course, ...late)
+        if (pause < 0) yield* Effect.andThen(balancer.route(() => after), Effect.sleep(-pause))
+        yield* pair.switchOver
+        yield* Effect.sleep(Math.max(pause, 0))
+        yield* balancer.route(() => after)
+      })
+      return { accessOf: () => to(balancer.port), events: often(course, 3, move) }
+    })
+})
+
+const crash: Topology = {
+  name: "crash",
+  what: "the master is killed, its replica promoted, sometimes without the last writes; the old master comes back as a "
+    + "replica, behind the same address",
+  open: (course) =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const balancer = yield* redisBalancer(() => pair.master().port)
+      const upheavals: Array<Span> = []
+      const event = Effect.gen(function*() {
+        yield* balancer.route(() => pair.master().port)
+        const isLate = course.random() < 0.5
+        const die = Effect.andThen(Effect.sleep(between(course, 0, 300)), pair.crash)
+        yield* upheaval(upheavals, isLate ? Effect.andThen(pair.part, die) : pair.crash)
+        yield* pair.comeBack
+        yield* balancer.route(() => (course.random() < 0.4 ? pair.replica() : pair.master()).port)
+        yield* ask(pair.master().port, "CLIENT KILL TYPE pubsub")
+      })
+      return { accessOf: () => to(balancer.port), events: often(course, 2, event), upheavals }
+    })
+}
+
+/** Every other connection for commands. */
+const killSome = (port: number) =>
+  Effect.flatMap(ask(port, "CLIENT LIST TYPE normal"), (said) =>
+    Effect.forEach(
+      [...said.matchAll(/^id=(\d+)/gm)].filter((_, index) => index % 2 === 0),
+      ([, id]) => ask(port, `CLIENT KILL ID ${id}`),
+      { discard: true }
+    ))
+
+const bySentinel = (name: string, what: string, isPlanned: boolean, failoverDetector = false): Topology => ({
+  name,
+  what,
+  open: (course) =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const [master, replica] = [pair.master(), pair.replica()]
+      const { port } = yield* sentinel(master.port)
+      yield* until(Effect.map(ask(port, "SENTINEL REPLICAS main"), (said) => said.includes(String(replica.port))))
+      const upheavals: Array<Span> = []
+      const isMaster = (port: number) => Effect.map(ask(port, "INFO replication"), (said) => /role:master/.test(said))
+      const change = Effect.gen(function*() {
+        if (isPlanned) yield* ask(port, "SENTINEL FAILOVER main")
+        else yield* master.kill
+        yield* until(isMaster(replica.port))
+        yield* until(Effect.map(
+          ask(port, "SENTINEL GET-MASTER-ADDR-BY-NAME main"),
+          (said) => said.includes(String(replica.port))
+        ))
+        // Until it is told to follow, the old master grants locks too, to whoever is still connected to it.
+        if (isPlanned) yield* killSome(master.port)
+        yield* until(Effect.map(isMaster(master.port), (is) => !is))
+      })
+      return {
+        accessOf: () => ({ options: { sentinels: [{ host, port }], name: "main", failoverDetector } }),
+        events: often(course, 1, upheaval(upheavals, change)),
+        upheavals
+      }
+    })
+})
+
+const nodes: Topology = {
+  name: "cluster nodes",
+  what: "a plain client before the nodes of a cluster: messages are heard on each, wherever they come from",
+  open: (course) =>
+    Effect.gen(function*() {
+      const start = redisServer("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no")
+      const [one, other] = yield* Effect.all([start, start], { concurrency: 2 })
+      yield* ask(one.port, "CLUSTER ADDSLOTSRANGE 1 16383")
+      yield* ask(other.port, "CLUSTER ADDSLOTSRANGE 0 0")
+      yield* ask(one.port, `CLUSTER MEET ${host} ${other.port}`)
+      for (const { port } of [one, other]) {
+        yield* until(
+          Effect.map(ask(port, "CLUSTER INFO"), (said) => /state:ok/.test(said) && /slots_ok:16384/.test(said))
+        )
+      }
+      // The first connection of a program is for commands.
+      const addresses = yield* Effect.forEach(
+        everybody,
+        () => redisBalancer((connection) => connection > 0 && course.random() < 0.6 ? other.port : one.port)
+      )
+      return {
+        accessOf: (program) => to(addresses[program]!.port),
+        events: often(course, 3, Effect.all([one, other].map(({ port }) => ask(port, "CLIENT KILL TYPE pubsub"))))
+      }
+    })
+}
+
+const astray: Topology = {
+  name: "astray",
+  what: "some programs' connections for messages never reach the server that takes their commands, but its replica",
+  open: (course) =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const addresses = yield* Effect.forEach(everybody, (program) => {
+        const isAstray = program === 0 || course.random() < 0.4
+        return redisBalancer((_, hasCommands) => (isAstray && hasCommands ? pair.replica() : pair.master()).port)
+      })
+      return {
+        accessOf: (program) => to(addresses[program]!.port),
+        events: often(course, 2, killSome(pair.master().port))
+      }
+    })
+}
+
+/** One server, whose connections for messages suffer. */
+const messages = (
+  name: string,
+  what: string,
+  times: number,
+  event: (at: { readonly port: number; readonly balancer: RedisBalancer; readonly course: Course }) => Effect.Effect<
+    unknown
+  >
+): Topology => ({
+  name,
+  what,
+  open: (course) =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer()
+      const balancer = yield* redisBalancer(() => port)
+      return { accessOf: () => to(balancer.port), events: often(course, times, event({ port, balancer, course })) }
+    })
+})
+
+const rotated: Topology = {
+  name: "credentials",
+  what: "the password changes, and the old one ends with all its connections",
+  open: (course) =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer()
+      const passwordFile = path.join(yield* temporaryFolder("topologies"), "password")
+      let nth = 0
+      const add = Effect.gen(function*() {
+        yield* ask(port, `ACL SETUSER app on >password-${++nth} ~* &* +@all`)
+        yield* Effect.sync(() => writeFileSync(passwordFile, `password-${nth}`))
+      })
+      yield* add
+      const rotate = Effect.gen(function*() {
+        yield* add
+        yield* Effect.sleep(between(course, 0, 200))
+        yield* ask(port, `ACL SETUSER app <password-${nth - 1}`)
+        yield* ask(port, "CLIENT KILL USER app")
+      })
+      return {
+        accessOf: () => ({ options: { host, port, username: "app" }, passwordFile }),
+        events: often(course, 3, rotate)
+      }
+    })
+}
+
+const forgetful: Topology = {
+  name: "restart",
+  what: "a server without persistence is killed and starts empty",
+  open: (course) =>
+    Effect.gen(function*() {
+      const server = yield* redisServer()
+      const upheavals: Array<Span> = []
+      const restart = Effect.gen(function*() {
+        yield* server.kill
+        yield* Effect.sleep(between(course, 0, 500))
+        yield* server.start
+      })
+      return { accessOf: () => to(server.port), events: often(course, 2, upheaval(upheavals, restart)), upheavals }
+    })
+}
+
+/** Programs of one trial, at most. */
+const everybody = Array.from({ length: 6 }, (_, index) => index)
+
+const until = (isSo: Effect.Effect<boolean>): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    while (!(yield* isSo)) yield* Effect.sleep("20 millis")
+  })
+
+export const topologies: ReadonlyArray<Topology> = [
+  overBoth,
+  moving("failover", "a planned failover; the address moves a little before or after it", [-300, 300]),
+  moving("late endpoint", "a planned failover; the address stays with the old master for up to three seconds", [
+    500,
+    3000
+  ]),
+  crash,
+  bySentinel("sentinel crash", "the master is killed, and Sentinel promotes its replica", false),
+  bySentinel("sentinel switch", "SENTINEL FAILOVER: the old master grants locks until it is told to follow", true),
+  bySentinel("sentinel tells", "the same, with clients that listen to Sentinel (failoverDetector)", true, true),
+  nodes,
+  astray,
+  messages("silent", "connections for messages die and do not say so", 3, ({ balancer }) => balancer.freeze),
+  messages(
+    "killed",
+    "connections for messages are cut again and again",
+    12,
+    ({ port }) => ask(port, "CLIENT KILL TYPE pubsub")
+  ),
+  messages("hanging", "messages come up to three seconds late", 4, ({ balancer, course }) =>
+    Effect.gen(function*() {
+      yield* balancer.hold
+      yield* Effect.sleep(between(course, 50, 3000))
+      yield* balancer.letGo
+    })),
+  rotated,
+  forgetful
+]

@@ -1,0 +1,135 @@
+/** The torture of parts: what workers ask for, and the count of the permits when the faults are over. */
+import { NodeServices } from "@effect/platform-node"
+import { Effect, Exit, Option, Schedule } from "effect"
+import { type Lease, LockBackend, Permits } from "effect-lock"
+import type { History } from "../../../src/cli/drill/history.ts"
+import { hostTime, until } from "../../../src/cli/drill/time.ts"
+import { type Part, reader } from "../../../src/internal/contract/parts.ts"
+import type { Arena, Ground } from "./arenas.ts"
+import { type Crew, slack } from "./crew.ts"
+import type { Choice } from "./plan.ts"
+import { nameOf, spansOf, type Violation } from "./witness.ts"
+import { backendOf } from "./workerBackend.ts"
+import type { Lane } from "./works.ts"
+
+const key = "parts"
+
+/** Each as often as it is to be asked for. Some callers know a larger limit, as in the middle of a deployment. */
+const partsOf = (limit: number): ReadonlyArray<Part | null> => {
+  const times = (count: number, part: Part | null) => Array.from({ length: count }, () => part)
+  return [
+    ...times(7, { permits: 1, limit }),
+    ...times(3, { permits: 2, limit }),
+    ...times(1, { permits: limit, limit }),
+    ...times(2, { permits: 1, limit: limit + 2 }),
+    ...times(1, { permits: 3, limit: limit + 2 }),
+    ...times(4, reader),
+    ...times(2, null)
+  ]
+}
+
+/** The lanes of a worker: as many as there are permits, so that the workers together want more. */
+export const lanesOf = (limit: number, isHasty: boolean): ReadonlyArray<Lane> =>
+  Array.from({ length: limit }, () => ({ work: "parts", keys: [key], parts: partsOf(limit), isHasty }))
+
+/** The lanes of a version that knows no parts. */
+export const writing: ReadonlyArray<Lane> = [{ work: "parts", keys: [key], parts: [null] }]
+
+/** Kills come more often than for plain locks: a dead holder beside living ones is what only parts have. */
+export const weighed = (choice: Choice): Choice =>
+  choice.fault === "kill" ? { ...choice, weight: 2 * choice.weight } : choice
+
+/** The counters' names of all that is asked for. */
+export const namesOf = (limit: number): ReadonlyArray<string> => [
+  ...new Set(partsOf(limit).map((part) => part === null ? key : nameOf(key, part)))
+]
+
+/** Milliseconds until all permits were free; `undefined`: they were not. */
+export interface Returns {
+  readonly afterRest: number | undefined
+  readonly afterKill: number | undefined
+  readonly violations: ReadonlyArray<Violation>
+}
+
+export const untried: Returns = { afterRest: undefined, afterKill: undefined, violations: [] }
+
+interface Scene {
+  readonly ground: Ground
+  readonly arena: Arena
+  readonly crew: Crew
+  readonly everybody: ReadonlyArray<number>
+  readonly takesAll: (worker: number) => boolean
+  readonly limit: number
+  /** The processes that have stopped all of their lanes. */
+  readonly stopped: ReadonlySet<string>
+  readonly history: () => History
+}
+
+/** Milliseconds in which a request that was on its way reaches a busy server. */
+const underWay = 2000
+
+/**
+ * Counts the permits twice: when the workers have stopped and live on, and when they were killed while they held. Ends with
+ * all workers dead.
+ *
+ * The harness holds and renews one permit all the time. A lock that is free in between would forget a wrong count.
+ */
+export const count = (scene: Scene): Effect.Effect<Returns> =>
+  Effect.gen(function*() {
+    const { arena, crew, everybody, history, takesAll, limit, stopped } = scene
+    // Where there is no queue, the caller that asks most often wins.
+    const schedule = Schedule.spaced("50 millis")
+    const permits = Permits.make(key, limit, { ttl: "1 minute", schedule, wait: slack, outageBudget: slack })
+    const own = yield* Effect.exit(permits.takeScoped(1))
+    if (Exit.isFailure(own)) {
+      return { ...untried, violations: [{ rule: "P2", what: `the harness got no permit: ${own.cause}` }] } as const
+    }
+    const violations: Array<Violation> = []
+
+    for (const each of everybody) crew.send(each, { tag: "lanes", lanes: [] })
+    yield* until(() => everybody.every((each) => stopped.has(crew.nameOf(each))), slack)
+    const afterRest = yield* untilFree(scene, own.value)
+    if (afterRest === undefined) violations.push({ rule: "P2", what: "permits stay taken that no caller holds" })
+
+    const keeping: Lane = { work: "kept parts", keys: [key], parts: [{ permits: 1, limit }] }
+    const lanes = Array.from({ length: limit }, () => keeping)
+    for (const each of everybody) if (!takesAll(each)) crew.send(each, { tag: "lanes", lanes })
+    const areTaken = () => spansOf(history()).filter(({ to }) => to > hostTime()).length >= limit - 1
+    yield* until(areTaken, slack)
+    yield* Effect.forEach(everybody, crew.kill, { concurrency: "unbounded" })
+    for (const link of arena.links.flat()) link.reset()
+    const afterKill = yield* untilFree(scene, own.value)
+    if (afterKill === undefined) violations.push({ rule: "P3", what: "permits of killed holders outlast their ttl" })
+    return { afterRest, afterKill, violations }
+  }).pipe(
+    Effect.scoped,
+    Effect.provideServiceEffect(LockBackend, Effect.orDie(backendOf(scene.arena.direct))),
+    Effect.scoped,
+    Effect.provide(NodeServices.layer)
+  )
+
+/**
+ * Milliseconds until the harness gets all permits but its own. Only a refusal of a try that was sent after the time is over
+ * ends this with `undefined`, so a slow machine does not.
+ */
+const untilFree = ({ ground, limit }: Scene, own: Lease): Effect.Effect<number | undefined, never, LockBackend> =>
+  Effect.gen(function*() {
+    const others = Permits.make(key, limit, { ttl: ground.ttl }).withPermitsIfAvailable(limit - 1)(
+      Effect.sync(hostTime)
+    )
+    const startedAt = hostTime()
+    // Some stores count a ttl from when this process first saw the record.
+    let dueAt = Infinity
+    while (hostTime() < startedAt + slack) {
+      const sentAt = hostTime()
+      const answer = yield* Effect.exit(others)
+      if (Exit.isSuccess(answer)) {
+        if (Option.isSome(answer.value)) return answer.value.value - startedAt
+        if (sentAt > dueAt) break
+        dueAt = Math.min(dueAt, hostTime() + ground.freesPartsIn! + underWay)
+      }
+      yield* Effect.ignore(own.renew)
+      yield* Effect.sleep("100 millis")
+    }
+    return undefined
+  })

@@ -1,0 +1,169 @@
+/**
+ * A real server that a test starts on a free port of loopback, and stops by pid.
+ *
+ * A server dies with the process that started it, however that ends, and leaves no files.
+ *
+ * It is the program of that name on the PATH, or another version that a variable of the environment names:
+ * `EFFECT_LOCK_REDIS_SERVER=/opt/valkey/bin/valkey-server`, and so `EFFECT_LOCK_MEMCACHED` and `EFFECT_LOCK_ETCD`.
+ */
+import { Deferred, Effect, Exit, type Scope, Semaphore } from "effect"
+import { type ChildProcess, spawn } from "node:child_process"
+import { existsSync, mkdtempSync, rmSync } from "node:fs"
+import { createServer } from "node:net"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+
+export interface ServerOptions {
+  readonly name: string
+  /** The program and its arguments, with the port and a directory of its own. */
+  readonly command: (
+    at: { readonly port: number; readonly directory: string }
+  ) => readonly [string, ...ReadonlyArray<string>]
+  readonly env?: Readonly<Record<string, string>>
+  /** Whether it answers; asked again and again until it does. */
+  readonly answers: (port: number) => Effect.Effect<boolean>
+  /** Instead of SIGTERM and SIGKILL, for a server to which they mean something else. */
+  readonly endedBy?: { readonly stop: NodeJS.Signals; readonly kill: NodeJS.Signals }
+}
+
+export interface ServerProcess {
+  readonly port: number
+  /** Where the server keeps its data; survives restarts, goes with the scope. */
+  readonly directory: string
+  readonly pid: () => number
+  readonly signal: (signal: NodeJS.Signals) => Effect.Effect<void>
+  /** SIGKILL, or what the server takes for it, and wait for the end. */
+  readonly kill: Effect.Effect<void>
+  /** SIGTERM, or what the server takes for it, and wait for the end. */
+  readonly stop: Effect.Effect<void>
+  /** On the same port, with the same data; nothing if it runs. */
+  readonly start: Effect.Effect<void>
+}
+
+// Debian keeps servers in the `sbin` beside a `bin`, and its users have none on their PATH.
+const besides = (folder: string) => [folder, path.join(folder, "../sbin")]
+const folders = (process.env["PATH"] ?? "").split(path.delimiter).flatMap(besides)
+
+// Where the set-up puts those that Debian does not have.
+const own = (name: string) =>
+  [".servers/bin", `.stores/${name}/bin`, ".bin"].map((bin) =>
+    path.join(import.meta.dirname, "../../../node_modules", bin, name)
+  )
+
+/** The program to start where `name` is needed. */
+export const programOf = (name: string): string => {
+  const named = process.env[`EFFECT_LOCK_${name.toUpperCase().replaceAll("-", "_")}`]
+  if (named !== undefined) return named
+  return own(name).find((place) => existsSync(place)) ?? name
+}
+
+/** Where that program is; empty if the machine has none. */
+export const pathOf = (name: string): string =>
+  folders.map((folder) => path.resolve(folder, programOf(name))).find((place) => existsSync(place)) ?? ""
+
+/** Whether the machine has a program: suites that need it are skipped by name where it is missing. */
+export const isInstalled = (name: string): boolean => pathOf(name) !== ""
+
+/**
+ * A port of loopback that nobody listens on at this moment. Below those that the system hands out by itself, or a
+ * connection of another test might have it before the server does.
+ */
+export const freePort: Effect.Effect<number> = Effect.suspend(() => {
+  const port = 10_000 + Math.floor(Math.random() * 22_000)
+  return Effect.flatMap(isFree(port), (free) => free ? Effect.succeed(port) : freePort)
+})
+
+const isFree = (port: number): Effect.Effect<boolean> =>
+  Effect.callback((resume) => {
+    const server = createServer()
+    server.once("error", () => resume(Effect.succeed(false)))
+    server.listen(port, "127.0.0.1", () => server.close(() => resume(Effect.succeed(true))))
+  })
+
+/** Starts a server and waits until it answers; the port may be lost to another program in between, so it is tried anew. */
+export const serverProcess = (options: ServerOptions): Effect.Effect<ServerProcess, never, Scope.Scope> =>
+  Effect.gen(function*() {
+    const directory = yield* Effect.acquireRelease(
+      Effect.sync(() => mkdtempSync(path.join(tmpdir(), `effect-lock-${options.name}-`))),
+      (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+    )
+    const running: Running = { child: undefined, said: "" }
+    const { kill, stop } = options.endedBy ?? { stop: "SIGTERM", kill: "SIGKILL" }
+    yield* Effect.addFinalizer(() => end(running, kill))
+    // One that did not answer in time may be about to: the next would find its data taken.
+    const launch = (port: number) => Effect.onError(begin(running, options, port, directory), () => end(running, kill))
+    // Faults of several kinds overlap: a kill in the middle of a start, or two starts, would end a server for good.
+    const turns = yield* Semaphore.make(1)
+    for (let tries = 1;; tries++) {
+      const port = yield* freePort
+      const exit = yield* Effect.exit(launch(port))
+      if (Exit.isFailure(exit)) {
+        if (tries < 5) continue
+        return yield* Effect.failCause(exit.cause)
+      }
+      const server: ServerProcess = {
+        port,
+        directory,
+        pid: () => running.child?.pid ?? 0,
+        signal: (signal) => Effect.sync(() => void running.child?.kill(signal)),
+        kill: turns.withPermit(end(running, kill)),
+        stop: turns.withPermit(end(running, stop)),
+        start: turns.withPermit(Effect.suspend(() => isAlive(running) ? Effect.void : launch(port)))
+      }
+      return server
+    }
+  })
+
+interface Running {
+  child: ChildProcess | undefined
+  said: string
+}
+
+const isAlive = ({ child }: Running): boolean =>
+  child !== undefined && child.pid !== undefined && child.exitCode === null && child.signalCode === null
+
+const setpriv = "/usr/bin/setpriv"
+
+const begin = (running: Running, options: ServerOptions, port: number, directory: string): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const [name, ...args] = options.command({ port, directory })
+    const program = programOf(name)
+    running.said = ""
+    // Not even a test runner that was killed leaves a server behind.
+    const at = { cwd: directory, env: { ...process.env, ...options.env, PATH: folders.join(path.delimiter) } }
+    const child = existsSync(setpriv)
+      ? spawn(setpriv, ["--pdeathsig", "KILL", program, ...args], at)
+      : spawn(program, args, at)
+    running.child = child
+    const keep = (text: Buffer) => {
+      running.said = (running.said + String(text)).slice(-4000)
+    }
+    child.stdout.on("data", keep)
+    child.stderr.on("data", keep)
+    child.once("error", (error) => keep(Buffer.from(error.message)))
+    const deadline = performance.now() + 120_000
+    while (!(yield* options.answers(port))) {
+      const over = child.exitCode !== null || child.signalCode !== null
+      if (over || performance.now() > deadline) {
+        return yield* Effect.die(new Error(`${options.name} does not answer on ${port}: ${running.said}`))
+      }
+      yield* Effect.sleep("20 millis")
+    }
+    // Who answers may be another test's server, and ours about to find the port taken.
+    yield* Effect.sleep("30 millis")
+    if (child.exitCode !== null || child.signalCode !== null) {
+      return yield* Effect.die(new Error(`${options.name} ended: ${running.said}`))
+    }
+  })
+
+const end = (running: Running, signal: NodeJS.Signals): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const { child } = running
+    if (child === undefined || !isAlive(running)) return
+    const ended = yield* Deferred.make<void>()
+    child.once("exit", () => Deferred.doneUnsafe(ended, Effect.void))
+    child.kill(signal)
+    // A stopped process takes nothing but SIGKILL.
+    if (signal !== "SIGKILL") child.kill("SIGCONT")
+    yield* Deferred.await(ended)
+  })
