@@ -8,21 +8,14 @@ const conditions = [source, "node", "development|production"]
 // What counts bytes, descriptors, requests or metrics of its process, or loads changed copies of the sources: in one of its own.
 const alone = [
   "test/Lock/Lock.load.test.ts",
-  "test/backends/gcs/Gcs.sockets.test.ts",
+  "test/backends/gcs/Gcs.sockets.integration.test.ts",
   "test/stress/leaks/**/*.test.ts",
   "test/stress/simulation/**/*.test.ts",
   "test/Lock/telemetry/**/*.test.ts",
   "test/stress/torture/**/*.test.ts"
 ]
 // Long runs that `npm test` leaves out unless it is given their names. Each subject keeps shorter tests there.
-const long = process.env.EFFECT_LOCK_SHORT !== "1" ? [] : [
-  "test/cli/sessions.test.ts",
-  "test/backends/gcs/Gcs.{chaos,service,observedExpiry}.test.ts",
-  "test/backends/kubernetes/Kubernetes.{chaos,live}.test.ts",
-  "test/backends/redis/Redis.processes.test.ts",
-  "test/backends/sql/Sql.{cost,processes,torture}.test.ts",
-  "test/stress/process/fileTakeover.test.ts"
-]
+const long = process.env.EFFECT_LOCK_SHORT !== "1" ? [] : ["**/*.full.test.ts"]
 const all = ["test/**/*.test.ts"]
 
 // The driver's version before: all that a lock on Redis does, but what that driver keeps to itself about a server that
@@ -30,16 +23,16 @@ const all = ["test/**/*.test.ts"]
 const driver5 = process.env.EFFECT_LOCK_FULL === "1"
   ? {
     include: ["test/backends/redis/*.test.ts"],
-    exclude: ["**/Redis.stages.test.ts", "**/EffectRedis.*"]
+    exclude: ["**/Redis.stages.integration.test.ts", "**/EffectRedis.*"]
   }
-  : { include: ["test/backends/redis/Redis.test.ts", "test/backends/redis/client.test.ts"] }
+  : { include: ["test/backends/redis/Redis.integration.test.ts", "test/backends/redis/client.integration.test.ts"] }
 
 export default defineConfig({
   resolve: { conditions },
   ssr: { resolve: { conditions } },
   test: {
     projects: [
-      { extends: true, test: { name: "alone", include: alone } },
+      { extends: true, test: { name: "alone", include: alone, exclude: long } },
       // Loading what most files load anyway took a fifth of all time.
       { extends: true, test: { name: "shared", include: all, exclude: [...alone, ...long], isolate: false } },
       {

@@ -2,7 +2,7 @@
 // here: a test that waits for its condition only takes longer.
 //
 //   npm run test:busy                               the whole
-//   npm run test:busy -- test/backends/redlock/Redlock.test.ts    only that file
+//   npm run test:busy -- test/backends/redlock/Redlock.integration.test.ts    only that file
 //
 // The busy processes end with this one, however it ends: each is told by its standard input, which closes then.
 import { spawn, spawnSync } from "node:child_process"

@@ -3,7 +3,7 @@
  *
  *   npm run lowest       the oldest of each peer: the package is compiled against it, and what the peer is for is tested
  *   npm run newest       whatever is newest today, of drivers, Effect and Node.js: the whole suite
- *   npm run lowest -- test/backends/redis/Redis.test.ts …        only these
+ *   npm run lowest -- test/backends/redis/Redis.integration.test.ts …        only these
  */
 import { execFileSync } from "node:child_process"
 import { chmodSync, cpSync, existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs"
@@ -53,7 +53,7 @@ const [, , what, ...only] = process.argv
 const isNewest = what === "newest"
 
 /** What the oldest driver keeps to itself: why a server turned it away. */
-const isUntold = (file: string) => !isNewest && file === "test/backends/redis/Redis.stages.test.ts"
+const isUntold = (file: string) => !isNewest && file === "test/backends/redis/Redis.stages.integration.test.ts"
 
 try {
   const files = execFileSync("git", ["ls-files"], { cwd: root, encoding: "utf8" }).trim().split("\n")
@@ -63,7 +63,7 @@ try {
   }
   const manifest = read("package.json")
   const { packages } = read("package-lock.json")
-  const tests = new Set(["test/repo/package.test.ts"])
+  const tests = new Set(["test/repo/package.integration.test.ts"])
   const oldest: Readonly<Record<string, string>> = {
     effect: manifest.peerDependencies.effect.replace("^", ""),
     ...Object.fromEntries(Object.entries(supported).map(([name, { oldest }]) => [name, oldest]))

@@ -1,4 +1,4 @@
-/** Where the command line keeps its compiled code. `test/repo/package.test.ts` looks that it does. */
+/** Where the command line keeps its compiled code. `test/repo/package.integration.test.ts` looks that it does. */
 import { afterEach, assert, beforeEach, describe, it, vi } from "@effect/vitest"
 import * as fs from "node:fs"
 import { tmpdir } from "node:os"

@@ -180,7 +180,7 @@ const complaintsAboutCommands = (code: string): ReadonlyArray<string> => {
   ])
   const works = (command: string): boolean => {
     const [program, verb, ...rest] = command.split(/\s+/)
-    // test/cli/documentation.test.ts runs these.
+    // test/cli/documentation.integration.test.ts runs these.
     if (program === name || command.includes(`exec ${name} `)) return true
     if (program === "npx") return (verb === "--no-install" ? rest[0] : verb) === name
     if (program !== "npm") return false

@@ -37,5 +37,5 @@ export const completed = (blocks: ReadonlyArray<CodeBlock>): ReadonlyArray<CodeB
     return blocks.map((block) => block === found[0] ? { ...block, info: "ts", code: block.code + ending } : block)
   }, blocks)
 
-/** The laws need vitest, so their block only compiles. examples.test.ts makes the same two calls. */
+/** The laws need vitest, so their block only compiles. examples.integration.test.ts makes the same two calls. */
 export const isRun = (block: CodeBlock): boolean => !isWhole(block) && !block.code.includes("await testLaws(")

@@ -3,7 +3,7 @@
  * shipped ones. Requests arrive in any order, some are lost, and other scripts run between the steps of a renewal.
  *
  * A node takes or refuses a script, and each of its commands, by the rule of Redis' `getNodeByQuery`.
- * `Redis.cluster.parts.test.ts` has the same on a real Cluster.
+ * `Redis.cluster.parts.integration.test.ts` has the same on a real Cluster.
  */
 import { Clock, Context, Duration, Effect, Exit, Option, Scope } from "effect"
 import type { RedisClient } from "../../../../src/backends/redis/client.ts"

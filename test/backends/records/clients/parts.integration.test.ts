@@ -13,7 +13,7 @@ import { backendAt, patient } from "./locks.ts"
 
 const isWhole = sized({ whole: true, sample: false })
 
-// `servers.test.ts` asks all laws in the whole run.
+// `servers.integration.test.ts` asks all laws in the whole run.
 const laws = BackendLaws.all.filter(({ id }) => /^parts\/(sum|inspect-all|keeps-room|wakes|batch)$/.test(id))
 
 describe.skipIf(isWhole || !presentStores.includes(nats))("parts on nats", () => {
