@@ -23,7 +23,7 @@ const all = ["test/**/*.test.ts"]
 const driver5 = process.env.EFFECT_LOCK_FULL === "1"
   ? {
     include: ["test/backends/redis/*.test.ts"],
-    exclude: ["**/Redis.stages.integration.test.ts", "**/EffectRedis.*"]
+    exclude: ["**/Redis.connectionErrors.integration.test.ts", "**/EffectRedis.*"]
   }
   : { include: ["test/backends/redis/Redis.integration.test.ts", "test/backends/redis/client.integration.test.ts"] }
 

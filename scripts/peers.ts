@@ -53,7 +53,7 @@ const [, , what, ...only] = process.argv
 const isNewest = what === "newest"
 
 /** What the oldest driver keeps to itself: why a server turned it away. */
-const isUntold = (file: string) => !isNewest && file === "test/backends/redis/Redis.stages.integration.test.ts"
+const isUntold = (file: string) => !isNewest && file === "test/backends/redis/Redis.connectionErrors.integration.test.ts"
 
 try {
   const files = execFileSync("git", ["ls-files"], { cwd: root, encoding: "utf8" }).trim().split("\n")

@@ -16,7 +16,7 @@ import { sized } from "../../support/size.ts"
 import { inTime, refused, until, verbs } from "../redis/redisLocks.ts"
 import { astray, locksOn, on, type Open, rewriting } from "./clients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "./databases.ts"
-import { outcome } from "./outcome.ts"
+import { outcome } from "./transactionOutcome.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
 

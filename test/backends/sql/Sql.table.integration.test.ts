@@ -16,7 +16,7 @@ import { hasPostgres } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
 import { failureOf, inTime, refused, tokenOf, until, verbs } from "../redis/redisLocks.ts"
-import { atWork } from "./atWork.ts"
+import { backgroundLoad } from "./backgroundLoad.ts"
 import { astray, locksOn, on, type Open } from "./clients.ts"
 import { mysqlDatabase, mysqls, pgbouncerDatabase, postgresDatabase, sqliteDatabase } from "./databases.ts"
 
@@ -72,7 +72,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
         const dialect = dialectOf(root)!
         for (const statement of tables[dialect]) yield* root.unsafe(statement).unprepared
         yield* on(root)(Sql.migrate())
-        const processes = yield* atWork(yield* some, options)
+        const processes = yield* backgroundLoad(yield* some, options)
         yield* processes.getOn("before")
         const newer = yield* some
         const migration = Effect.forEach(

@@ -14,7 +14,7 @@ const pause = Effect.sleep("20 millis")
  * One process on each client: it holds a lock, which it must never lose, takes others, and now and then the one that all
  * want. `getOn` waits until each has got on, and fails with what one of them failed with.
  */
-export const atWork = (clients: ReadonlyArray<SqlClient>, options?: Sql.Options) =>
+export const backgroundLoad = (clients: ReadonlyArray<SqlClient>, options?: Sql.Options) =>
   Effect.gen(function*() {
     const rounds = clients.map(() => 0)
     let turns = 0

@@ -29,7 +29,7 @@ import {
   postgresDatabase,
   sqliteDatabase
 } from "./databases.ts"
-import { outcome } from "./outcome.ts"
+import { outcome } from "./transactionOutcome.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
 
