@@ -1,7 +1,7 @@
 /**
  * Programs that were written for a released version go on working.
  *
- * What a page or an example still shows as it was is left to `test/repo/documentation.integration.test.ts` and `test/repo/examples.integration.test.ts`, which
+ * What a page or an example still shows as it was is left to `test/repo/documentation/codeBlocks.integration.test.ts` and `test/repo/examples.integration.test.ts`, which
  * run it anyway.
  */
 import { assert, describe, it } from "@effect/vitest"
@@ -52,7 +52,7 @@ const assertNone = (complaints: ReadonlyArray<string>) => {
 describe("programs written for a released version", () => {
   it("are there", () => assert.isNotEmpty(frozen))
 
-  // All in one go, as in test/repo/documentation.integration.test.ts.
+  // All in one go, as in test/repo/documentation/codeBlocks.integration.test.ts.
   it("compile, run and print what they say", async () => {
     const firsts = frozen.flatMap(({ first }) => first.map(({ program }) => program))
     const all = [...firsts, ...frozen.flatMap(({ others }) => others.map(withoutNames))]

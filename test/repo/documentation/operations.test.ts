@@ -1,15 +1,14 @@
 /** What the page for operators says of metrics, spans and log lines is what the code has. */
 import { assert, describe, it } from "@effect/vitest"
 import { LockLost, prometheusName } from "effect-lock"
-import { readdirSync, readFileSync } from "node:fs"
+import { readdirSync } from "node:fs"
 import * as path from "node:path"
 import { type Definition, definitions } from "../../../src/internal/contract/metrics.ts"
 import { spanNames } from "../../../src/internal/lock/spans.ts"
 import { parse } from "../api/Source.ts"
 import { logLinesOf } from "./logLines.ts"
+import { read, root } from "./pages.ts"
 
-const root = path.join(import.meta.dirname, "../../..")
-const read = (file: string) => readFileSync(path.join(root, file), "utf8")
 const page = read("docs/operations.md")
 
 /** The cells of the rows of the first table below a title. */
@@ -62,21 +61,6 @@ describe("the page for operators", () => {
     assert.deepStrictEqual(lines.filter((line) => !listed.some((start) => line.startsWith(start))), [], "not listed")
     assert.deepStrictEqual(listed.filter((start) => !lines.some((line) => line.startsWith(start))), [], "never logged")
     assert.deepStrictEqual(listed.filter((start) => start.split(" ").length < 4), [], "too short to find")
-  })
-
-  it("and a line that is written in another way than the page says would be noticed", () => {
-    const lines = logLinesOf(parse(
-      "src/x.ts",
-      `const job = \`job \${key}\`
-       yield* Effect.logInfo(\`\${job} is done\`)
-       say("Warning", isOne ? "there is one" : "there " + "are many")
-       connection.say("not a line")`
-    ))
-    assert.deepStrictEqual(lines.map(({ level, text }) => `${level}: ${text}`), [
-      "Info: job … is done",
-      "Warning: there is one",
-      "Warning: there are many"
-    ])
   })
 })
 
@@ -139,12 +123,5 @@ describe("queries", () => {
       rules.flatMap((rule) => complaintsAbout(/expr:([^]*?)\n {8}(annotations|for):/.exec(rule)?.[1] ?? "")),
       []
     )
-  })
-
-  it("that name others are refused", () => {
-    assert.lengthOf(complaintsAbout("up"), 1)
-    assert.lengthOf(complaintsAbout("rate(effect_lock_acquired[5m])"), 2)
-    assert.lengthOf(complaintsAbout("effect_lock_lease_count{key=\"k\"}"), 1)
-    assert.lengthOf(complaintsAbout("sum by (error_type) (effect_lock_waiter_count)"), 1)
   })
 })

@@ -6,6 +6,11 @@ import * as path from "node:path"
 import { parse } from "../api/Source.ts"
 import { blocksOf, blocksOfComments, type CodeBlock } from "./CodeBlock.ts"
 
+export const root = path.join(import.meta.dirname, "../../..")
+
+/** A file, by its path from the root of this repository. */
+export const read = (file: string): string => readFileSync(path.join(root, file), "utf8")
+
 /** The files below a folder, from the root of the checkout. */
 export const filesIn = (checkout: string, folder: string, ending: string): ReadonlyArray<string> =>
   existsSync(path.join(checkout, folder))

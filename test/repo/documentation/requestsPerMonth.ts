@@ -10,7 +10,7 @@ import { setImmediate } from "node:timers/promises"
 import { Process } from "../../../src/testing/simulation/Process.ts"
 import { World } from "../../../src/testing/simulation/World.ts"
 import { MemoryRecords } from "../../backends/records/memoryRecords.ts"
-import { read } from "./facts.ts"
+import { read } from "./pages.ts"
 
 /** Numbers of requests. */
 export interface Sent {
@@ -51,8 +51,7 @@ export const monthly = async (backend: Counted): Promise<Rates> => {
 
 /** On a store of records without `watch`. `changes` gets that store, which counts, and the one below, which does not. */
 export const onRecords = (
-  changes: (counting: Records.Store, below: Records.Store) => Partial<Records.Store> = () => ({}),
-  options: Records.Options = {}
+  changes: (counting: Records.Store, below: Records.Store) => Partial<Records.Store> = () => ({})
 ): Counted => {
   const below = Object.assign(new MemoryRecords(), { tellsTime: true }).store()
   return (sent) => {
@@ -62,7 +61,7 @@ export const onRecords = (
       read: (...args) => Effect.tap(below.read(...args), () => Effect.sync(() => sent.reads++)),
       write: (...args) => Effect.tap(below.write(...args), () => Effect.sync(() => sent.writes++))
     }
-    return Records.make({ ...counting, ...changes(counting, below) }, options)
+    return Records.make({ ...counting, ...changes(counting, below) })
   }
 }
 
@@ -83,7 +82,7 @@ export const assertRates = (page: string, rates: Rates): void => {
 }
 
 /** A figure such as "270,000" or "2.6 million" is right within a tenth. */
-export const assertAbout = (figure: string, counted: number, what: string): void => {
+const assertAbout = (figure: string, counted: number, what: string): void => {
   const stated = parseFloat(figure.replaceAll(",", "")) * (figure.includes("million") ? 1e6 : 1)
   assert.closeTo(counted, stated, stated / 10, what)
 }

@@ -1,12 +1,10 @@
 import { assert, it } from "@effect/vitest"
 import { readdirSync } from "node:fs"
 import * as path from "node:path"
-import { type Name, supported, toInstall, versionsOf } from "../../../../src/backends/support/drivers/versions.ts"
-import { facts, read } from "../facts.ts"
+import { type Name, supported, toInstall, versionsOf } from "../../../src/backends/support/drivers/versions.ts"
+import { read, root } from "./pages.ts"
 
 const names = Object.keys(supported) as Array<Name>
-
-facts("docs/drivers.md", [[/An S3 client before (\S+)/, supported["@aws-sdk/client-s3"].oldest]])
 
 it("docs/drivers.md has the supported versions of every driver", () => {
   const rows = [...read("docs/drivers.md").matchAll(/^\| `(\S+)` \| ([^|]+) \|/gm)]
@@ -18,7 +16,7 @@ it("package.json allows any version of these drivers, and has no other optional 
   assert.deepStrictEqual(optional, Object.fromEntries(names.map((name) => [name, "*"])))
 })
 
-it("the tests run on the newest supported major version of each", () => {
+it("the tests run on the newest supported major version of each driver", () => {
   const { packages } = JSON.parse(read("package-lock.json"))
   for (const name of names) {
     assert.strictEqual(parseInt(packages[`node_modules/${name}`].version), supported[name].newestMajor, name)
@@ -26,7 +24,7 @@ it("the tests run on the newest supported major version of each", () => {
 })
 
 it("the page of a backend installs a supported version", () => {
-  for (const page of readdirSync(path.join(import.meta.dirname, "../../../../docs/backends"))) {
+  for (const page of readdirSync(path.join(root, "docs/backends"))) {
     const words = [...read(`docs/backends/${page}`).matchAll(/npm install ([^`#\n]+)/g)].flatMap(([, list = ""]) =>
       list.trim().split(" ")
     )

@@ -1,0 +1,39 @@
+/** The published results claim that each lock excluded. These tests show that the benchmark would notice otherwise. */
+import { assert, describe, it } from "@effect/vitest"
+import type { Row, Table } from "../../bench/harness/Table.ts"
+import { judge, type Turn } from "../../bench/harness/turns.ts"
+import { text } from "../../bench/report.ts"
+
+const turn = (waiter: number, granted: number, ended: number): Turn => ({ waiter, asked: 0, granted, ended })
+
+describe("the benchmark's check for two holders", () => {
+  it("turns that overlap count as violations, and turns that follow each other do not", () => {
+    assert.strictEqual(judge([turn(0, 1, 5), turn(1, 4, 8)], 0, 10).violations, 1)
+    assert.strictEqual(judge([turn(0, 1, 9), turn(1, 2, 3), turn(2, 4, 5)], 0, 10).violations, 2)
+    assert.strictEqual(judge([turn(0, 1, 5), turn(1, 5, 8)], 0, 10).violations, 0)
+  })
+
+  it("a third holder of two permits counts as a violation", () => {
+    assert.strictEqual(judge([turn(0, 1, 9), turn(1, 2, 3), turn(2, 4, 6)], 0, 10, 2).violations, 0)
+    assert.strictEqual(judge([turn(0, 1, 9), turn(1, 2, 5), turn(2, 4, 6)], 0, 10, 2).violations, 1)
+  })
+
+  it("the report marks the row of a lock with violations", () => {
+    const values = { rate: { median: 500, p10: 450, p90: 550, n: 9 } }
+    const rows: ReadonlyArray<Row> = [
+      { name: "correct", role: "effect-lock", status: "measured", violations: 0, values },
+      { name: "careless", role: "peer", status: "measured", violations: 3, values }
+    ]
+    const columns: Table["columns"] = [{
+      id: "rate",
+      title: "locks per second",
+      unit: "/s",
+      digits: 0,
+      best: "highest"
+    }]
+    const report = text({ id: "made-up", title: "Made up", about: "", columns, rows, charts: [] }, true)
+    const red = report.split("\n").filter((line) => line.startsWith("\u001b[31m"))
+    assert.lengthOf(red, 1)
+    assert.match(red[0] ?? "", /careless .* VIOLATED 3 times/)
+  })
+})

@@ -1,0 +1,8 @@
+import { assert, it } from "@effect/vitest"
+import { codes } from "../../../src/cli/exitCodes.ts"
+import { read } from "./pages.ts"
+
+it("the table in docs/cli.md lists every exit code", () => {
+  const listed = [...read("docs/cli.md").matchAll(/^\| ([\d, ]+) \|/gm)].flatMap(([, cell = ""]) => cell.split(", "))
+  assert.sameMembers(listed.map(Number), Object.values<number>(codes))
+})
