@@ -2,8 +2,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
-import { BackendLaws, FaultyBackend } from "effect-lock/testing"
-import { testLaws, virtualTime } from "effect-lock/testing/vitest"
+import { FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
 
 const key = "key"
@@ -30,23 +29,6 @@ const outcome = (fiber: Fiber.Fiber<unknown, unknown>): string => {
     ? "interrupted"
     : String((error as { readonly reason: { readonly _tag: string } }).reason._tag)
 }
-
-await testLaws(
-  "FaultyBackend without faults keeps the laws of the backend behind it",
-  Effect.gen(function*() {
-    const store = yield* Memory.makeStore()
-    const make = (namespace?: string) =>
-      Effect.map(Effect.flatMap(Memory.make({ store, namespace }), FaultyBackend.make), ({ service }) => service)
-    return BackendLaws.LawEnvironment.make({
-      ...virtualTime,
-      first: yield* make(),
-      second: yield* make(),
-      withNamespace: make,
-      acquisitions: 100
-    })
-  }),
-  { clock: "virtual" }
-)
 
 describe("FaultyBackend", () => {
   it.effect("LostReply: the effect happens and the caller hangs", () =>

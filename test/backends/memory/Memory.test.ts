@@ -2,8 +2,6 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Config, ConfigProvider, Deferred, Duration, Effect, Fiber, Layer, Option } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
-import { BackendLaws } from "effect-lock/testing"
-import { testLaws, virtualTime } from "effect-lock/testing/vitest"
 import { TestClock } from "effect/testing"
 
 type Service = LockBackend["Service"]
@@ -54,18 +52,6 @@ const twoInstances = Effect.gen(function*() {
     second: yield* Memory.make({ store })
   }
 })
-
-await testLaws(
-  "Memory keeps the laws",
-  Effect.map(twoInstances, ({ store, first, second }) =>
-    BackendLaws.LawEnvironment.make({
-      ...virtualTime,
-      first,
-      second,
-      withNamespace: (namespace) => Memory.make({ store, namespace })
-    })),
-  { clock: "virtual" }
-)
 
 describe("Memory", () => {
   describe("keeps nothing for ever", () => {

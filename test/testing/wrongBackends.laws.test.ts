@@ -8,8 +8,8 @@ import * as BackendLaws from "../../src/testing/BackendLaws.ts"
 import { LawEnvironment } from "../../src/testing/BackendLaws.ts"
 import * as FaultyBackend from "../../src/testing/FaultyBackend.ts"
 import { virtualTime } from "../../src/testing/vitest.ts"
-import { partMutants } from "./partMutants.ts"
-import { statusMutants } from "./statusMutants.ts"
+import { partMutants } from "./wrongParts.ts"
+import { statusMutants } from "./wrongStatus.ts"
 
 type Service = LockBackend["Service"]
 type Reply = Effect.Effect<Acquired | Held, LockBackendError>

@@ -1,0 +1,18 @@
+import { Effect } from "effect"
+import * as Memory from "effect-lock/layers/Memory"
+import { BackendLaws } from "effect-lock/testing"
+import { testLaws, virtualTime } from "effect-lock/testing/vitest"
+
+await testLaws(
+  "Memory keeps the laws",
+  Effect.gen(function*() {
+    const store = yield* Memory.makeStore()
+    return BackendLaws.LawEnvironment.make({
+      ...virtualTime,
+      first: yield* Memory.make({ store }),
+      second: yield* Memory.make({ store }),
+      withNamespace: (namespace) => Memory.make({ store, namespace })
+    })
+  }),
+  { clock: "virtual" }
+)
