@@ -1,20 +1,16 @@
 /**
  * Retries of a failing backend: the backoff, and the log lines at the start and end of an outage.
  */
-import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
-import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import { rounded } from "../../Holder.ts"
 import type * as Lease from "../../Lease.ts"
 import { LockBackendError, retryAfter } from "../../LockError.ts"
-import type { ResolvedOptions } from "../../LockOptions.ts"
 import { tryOr } from "./catchThrows.ts"
-import type { LockRequest } from "./localQueue.ts"
-import { isOverload } from "./sendQueue.ts"
 import { reasonText, type Telemetry } from "./telemetry.ts"
+import type { Timer } from "./timer.ts"
 
 /** At most one outage is logged in this many milliseconds: a flapping server would fill the log. */
 const logInterval = 60_000
@@ -42,7 +38,7 @@ export class Outage {
 
   /** A call failed, and will be retried for another `millis`. */
   onFailed(
-    { caller, timer, key }: Pick<LockRequest, "caller" | "timer" | "key">,
+    { caller, timer, key }: { readonly caller: Context.Context<never>; readonly timer: Timer; readonly key: string },
     error: LockBackendError,
     millis: number
   ): void {
@@ -100,32 +96,6 @@ export const pauseAfter = (
 /** A random number from 0 to 1, for jitter. */
 export const randomFraction = (context: Context.Context<never>): number =>
   tryOr(() => Context.get(context, Random.Random).nextDoubleUnsafe(), () => 0.5)
-
-/**
- * Retries `ask` for the outage budget, for callers that wait for an answer but not for the lock. Only the pauses are
- * interruptible, through `restore`. `isQuiet`: the caller does not depend on the answer, so no outage is logged.
- */
-export const retryThroughOutage = <A, E, R>(
-  ask: Effect.Effect<A, E, R>,
-  { instance, key, outageBudget }: Pick<LockRequest, "instance" | "key"> & Pick<ResolvedOptions, "outageBudget">,
-  restore: <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>,
-  isQuiet = false
-): Effect.Effect<A, E, R> =>
-  Effect.withFiber((fiber) => {
-    const timer = instance.timerOf(fiber, fiber.getRef(Clock.Clock))
-    const now = () => timer.now().monotonic
-    const until = now() + outageBudget
-    const attempt = (failures: number): Effect.Effect<A, E, R> =>
-      Effect.catch(ask, (error) => {
-        if (!isOutage(error)) return Effect.fail(error)
-        const pause = pauseAfter(error, fiber.context, failures)
-        const left = until - now()
-        if (pause >= left) return Effect.fail(error)
-        if (!isQuiet && !isOverload(error)) instance.outage.onFailed({ caller: fiber.context, timer, key }, error, left)
-        return Effect.andThen(restore(Effect.sleep(Duration.millis(pause))), attempt(failures + 1))
-      })
-    return attempt(0)
-  })
 
 /** The server has answered, and refuses only for now: it is busy, or a session has expired. */
 export const isRefusal = ({ isRetryable, reason }: LockBackendError): boolean =>

@@ -6,6 +6,7 @@ import * as Context from "effect/Context"
 import type * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
 import type { LockLost } from "../../LockError.ts"
+import type { BackendState } from "./backendState.ts"
 import type { HeldLease } from "./heldLease.ts"
 
 /** What a guard watches: a lease, or several, whose trust ends. */
@@ -125,4 +126,16 @@ export const ofScope = (region: Region | undefined, scope: Scope.Scope): Region 
     if (each.scope === scope) return each
   }
   return region?.detached
+}
+
+/** The innermost lease of `key`, or of a part of it, that the running code runs under and for which `is` is true. */
+export const inRegion = (
+  instance: BackendState,
+  key: string,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  is: (lease: HeldLease) => boolean,
+  except?: Region
+): HeldLease | undefined => {
+  const isWanted = (lease: HeldLease) => lease.grant.instance === instance && is(lease)
+  return findHeld(fiber, (region) => region === except ? undefined : region.leases.find(key, isWanted))
 }

@@ -1,10 +1,8 @@
 /**
- * From a caller's request to a lease: validation, detecting a caller that would wait for itself, and tying the lease to
- * its scope.
+ * From a caller's request to a lease: validation, and tying the lease to its scope.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -18,21 +16,21 @@ import {
   invalid,
   type InvalidLockRequest,
   type LockBackendError,
-  LockContended,
+  type LockContended,
   type LockLost,
   Misconfigured
 } from "../../LockError.ts"
 import type { LockOptions, ResolvedOptions } from "../../LockOptions.ts"
 import { invalidKey } from "../contract/names.ts"
-import { fitTogether, isPart, mostPermits, type Part, whole } from "../contract/parts.ts"
+import { isPart, mostPermits, type Part } from "../contract/parts.ts"
 import { acquire, type AcquireError, type Restore } from "./acquire.ts"
 import { BackendState } from "./backendState.ts"
-import type { Grant } from "./grant.ts"
 import { watchedBy } from "./guardedScope.ts"
 import type { HeldLease } from "./heldLease.ts"
 import { LeaseHandle } from "./leaseHandle.ts"
 import type { LockRequest } from "./localQueue.ts"
-import { callerOf, CurrentRegion, findHeld, ofScope, type Region } from "./region.ts"
+import { CurrentRegion, findHeld, inRegion, ofScope } from "./region.ts"
+import { isSelf, refuseHolderOfAll, refuseSelf } from "./selfWait.ts"
 import { attributesOf, isTraced, spanned, WaitTrace } from "./spans.ts"
 
 /** What a caller wants: a part or the whole lock, and whether to give up at the first refusal. */
@@ -218,31 +216,6 @@ export const heldAloneBy = (
   return lease && new LeaseHandle(lease)
 }
 
-/** The innermost lease of `key`, or of a part of it, that the running code runs under and for which `is` is true. */
-const inRegion = (
-  instance: BackendState,
-  key: string,
-  fiber: Fiber.Fiber<unknown, unknown>,
-  is: (lease: HeldLease) => boolean,
-  except?: Region
-): HeldLease | undefined => {
-  const isWanted = (lease: HeldLease) => lease.grant.instance === instance && is(lease)
-  return findHeld(fiber, (region) => region === except ? undefined : region.leases.find(key, isWanted))
-}
-
-/** Fails with `LockContended(Self)`, and counts that like other contention. */
-export const refuseSelf = (
-  instance: BackendState,
-  key: string,
-  fiber: Fiber.Fiber<unknown, unknown>
-): Effect.Effect<never, LockContended> => {
-  const refusal = Exit.fail(
-    new LockContended({ key, reason: "Self", attempts: 0, waited: Duration.zero, holders: [] })
-  )
-  instance.telemetry.onGivenUp(fiber.context, refusal)
-  return refusal
-}
-
 /** Counts a call for several keys as given up, once. `Self` was already counted where it was detected. */
 export const countOnce = <I, A, E extends AcquireError | InvalidLockRequest, R>(
   tag: Context.Key<I, LockBackend["Service"]>,
@@ -269,15 +242,6 @@ export const resolveFor = (
       ? warnOfOrder(instance, keys[0]!, fiber)
       : refuseHolderOfAll(instance, keys, resolved, fiber))
 
-/** Refuses a caller that wants any of `keys` and holds all of them: it would wait for itself. */
-const refuseHolderOfAll = (
-  instance: BackendState,
-  keys: ReadonlyArray<string>,
-  options: ResolvedOptions,
-  fiber: Fiber.Fiber<unknown, unknown>
-): Effect.Effect<void, LockContended> =>
-  keys.every((key) => isSelf(instance, key, options, fiber)) ? refuseSelf(instance, keys[0]!, fiber) : Effect.void
-
 /** Warns once if locks from `first` on are taken while a later key is held, which can deadlock. */
 const warnOfOrder = (
   instance: BackendState,
@@ -300,38 +264,6 @@ const warnOfOrder = (
     } is held: callers that take them in different `
       + "orders can wait for each other forever. Take all of them in one withLocks or guardAll."
   )
-}
-
-// Only a caller that would wait forever is refused; a bounded wait just waits. A holder of a part that wants a second
-// part may queue behind a caller that waits for the first. It may take several only within one scope, plain or of
-// `Lock.scoped`, as with Effect's semaphore: there it may be waiting for a worker's early release. A guard in a plain
-// scope must fit beside them.
-const isSelf = (
-  instance: BackendState,
-  key: string,
-  options: ResolvedOptions,
-  fiber: Fiber.Fiber<unknown, unknown>,
-  part?: Part,
-  isForScope = true
-): boolean => {
-  const queue = options.wait === Infinity ? instance.queues.get(key) : undefined
-  if (queue === undefined) return false
-  const isLasting = (lease: HeldLease) => lease.grant.holder === lease && lease.grant.isInUse && lease.isOpenEnded
-  const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
-  const addsUp = part !== undefined && isForScope
-  const isBesideParts = addsUp && queue.grant === undefined && watchedBy(scope!) !== undefined
-  const ofOwnScope = isBesideParts ? ofScope(fiber.getRef(CurrentRegion), scope!) : undefined
-  if (inRegion(instance, key, fiber, isLasting, ofOwnScope) !== undefined) return true
-  // A plain scope is no region. Another caller, or another scope, may well wait for one of its leases.
-  if (scope === undefined) return false
-  const [callerId, detached] = [callerOf(fiber), fiber.getRef(CurrentRegion)?.detached]
-  const isInScope = ({ holder }: Grant) =>
-    holder?.taker?.scope === scope && holder.taker.callerId === callerId &&
-    (detached === undefined || holder.taker.detached === detached) && isLasting(holder)
-  if (queue.grant !== undefined && isInScope(queue.grant)) return true
-  if (queue.parts === undefined || addsUp) return false
-  const own = [...queue.parts].filter(isInScope).map((grant) => grant.part!)
-  return !fitTogether([...own, part ?? whole])
 }
 
 /**

@@ -12,13 +12,21 @@ import { LockBackendError, LockContended, LockLost } from "../../LockError.ts"
 import type { MetricName } from "../contract/metrics.ts"
 import { inWords, isReading, type Part } from "../contract/parts.ts"
 import { ignoreThrows } from "./catchThrows.ts"
-import type { HeldLease } from "./heldLease.ts"
 
 /** What a log line or a span is about. */
 export interface Subject {
   readonly key?: string | undefined
   readonly ownerId?: string | undefined
   readonly part?: Part | undefined
+}
+
+/** What the metrics read of a held lease. */
+interface CountedLease {
+  readonly context: Context.Context<never>
+  readonly part: Part | undefined
+  /** How often the lock was handed over in this process before this lease. */
+  readonly nth: number
+  readonly inJeopardy: boolean
 }
 
 /** The level of a log line: `Effect.log…`. */
@@ -68,7 +76,7 @@ export class Telemetry {
   // metrics; a gauge goes up and down in one context, because its labels may come from there
   // ---------------------------------------------------------------------------
 
-  onAcquired({ context, nth, part }: HeldLease, waitedMillis: number): void {
+  onAcquired({ context, nth, part }: CountedLease, waitedMillis: number): void {
     ignoreThrows(() => {
       this.held.modifyUnsafe(1, context)
       this.acquired.modifyUnsafe(1, context)
@@ -83,7 +91,7 @@ export class Telemetry {
       this.held.modifyUnsafe(begins ? -1 : 1, context)
     })
   }
-  onEnded({ context, inJeopardy, part }: HeldLease, heldMillis: number): void {
+  onEnded({ context, inJeopardy, part }: CountedLease, heldMillis: number): void {
     ignoreThrows(() => {
       const count = inJeopardy ? this.inJeopardy : this.held
       count.modifyUnsafe(-1, context)

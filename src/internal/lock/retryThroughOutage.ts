@@ -1,0 +1,36 @@
+/**
+ * Retries a call through an outage of the backend.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type { ResolvedOptions } from "../../LockOptions.ts"
+import type { LockRequest } from "./localQueue.ts"
+import { isOutage, pauseAfter } from "./outage.ts"
+import { isOverload } from "./sendQueue.ts"
+
+/**
+ * Retries `ask` for the outage budget, for callers that wait for an answer but not for the lock. Only the pauses are
+ * interruptible, through `restore`. `isQuiet`: the caller does not depend on the answer, so no outage is logged.
+ */
+export const retryThroughOutage = <A, E, R>(
+  ask: Effect.Effect<A, E, R>,
+  { instance, key, outageBudget }: Pick<LockRequest, "instance" | "key"> & Pick<ResolvedOptions, "outageBudget">,
+  restore: <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>,
+  isQuiet = false
+): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const timer = instance.timerOf(fiber, fiber.getRef(Clock.Clock))
+    const now = () => timer.now().monotonic
+    const until = now() + outageBudget
+    const attempt = (failures: number): Effect.Effect<A, E, R> =>
+      Effect.catch(ask, (error) => {
+        if (!isOutage(error)) return Effect.fail(error)
+        const pause = pauseAfter(error, fiber.context, failures)
+        const left = until - now()
+        if (pause >= left) return Effect.fail(error)
+        if (!isQuiet && !isOverload(error)) instance.outage.onFailed({ caller: fiber.context, timer, key }, error, left)
+        return Effect.andThen(restore(Effect.sleep(Duration.millis(pause))), attempt(failures + 1))
+      })
+    return attempt(0)
+  })

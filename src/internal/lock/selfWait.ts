@@ -1,0 +1,75 @@
+/**
+ * Detects and refuses a caller that would wait forever for a lock that it holds itself.
+ */
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Scope from "effect/Scope"
+import { LockContended } from "../../LockError.ts"
+import type { ResolvedOptions } from "../../LockOptions.ts"
+import { fitTogether, type Part, whole } from "../contract/parts.ts"
+import type { BackendState } from "./backendState.ts"
+import type { Grant } from "./grant.ts"
+import { watchedBy } from "./guardedScope.ts"
+import type { HeldLease } from "./heldLease.ts"
+import { callerOf, CurrentRegion, inRegion, ofScope } from "./region.ts"
+
+/**
+ * Whether the caller would wait for a lock that it holds.
+ *
+ * Only a caller that would wait forever is refused; a bounded wait just waits. A holder of a part that wants a second
+ * part may queue behind a caller that waits for the first. It may take several only within one scope, plain or of
+ * `Lock.scoped`, as with Effect's semaphore: there it may be waiting for a worker's early release. A guard in a plain
+ * scope must fit beside them.
+ */
+export const isSelf = (
+  instance: BackendState,
+  key: string,
+  options: ResolvedOptions,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  part?: Part,
+  isForScope = true
+): boolean => {
+  const queue = options.wait === Infinity ? instance.queues.get(key) : undefined
+  if (queue === undefined) return false
+  const isLasting = (lease: HeldLease) => lease.grant.holder === lease && lease.grant.isInUse && lease.isOpenEnded
+  const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
+  const addsUp = part !== undefined && isForScope
+  const isBesideParts = addsUp && queue.grant === undefined && watchedBy(scope!) !== undefined
+  const ofOwnScope = isBesideParts ? ofScope(fiber.getRef(CurrentRegion), scope!) : undefined
+  if (inRegion(instance, key, fiber, isLasting, ofOwnScope) !== undefined) return true
+  // A plain scope is no region. Another caller, or another scope, may well wait for one of its leases.
+  if (scope === undefined) return false
+  const [callerId, detached] = [callerOf(fiber), fiber.getRef(CurrentRegion)?.detached]
+  const isInScope = ({ holder }: Grant) =>
+    holder?.taker?.scope === scope && holder.taker.callerId === callerId &&
+    (detached === undefined || holder.taker.detached === detached) && isLasting(holder)
+  if (queue.grant !== undefined && isInScope(queue.grant)) return true
+  if (queue.parts === undefined || addsUp) return false
+  const own = [...queue.parts].filter(isInScope).map((grant) => grant.part!)
+  return !fitTogether([...own, part ?? whole])
+}
+
+/** Fails with `LockContended(Self)`, and counts that like other contention. */
+export const refuseSelf = (
+  instance: BackendState,
+  key: string,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Effect.Effect<never, LockContended> => {
+  const refusal = Exit.fail(
+    new LockContended({ key, reason: "Self", attempts: 0, waited: Duration.zero, holders: [] })
+  )
+  instance.telemetry.onGivenUp(fiber.context, refusal)
+  return refusal
+}
+
+/** Refuses a caller that wants any of `keys` and holds all of them: it would wait for itself. */
+export const refuseHolderOfAll = (
+  instance: BackendState,
+  keys: ReadonlyArray<string>,
+  options: ResolvedOptions,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Effect.Effect<void, LockContended> =>
+  keys.every((key) => isSelf(instance, key, options, fiber)) ? refuseSelf(instance, keys[0]!, fiber) : Effect.void
