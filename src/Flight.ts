@@ -183,9 +183,9 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): FlightsOn<I>
         const refuseHolder = (key: string) =>
           Effect.withFiber((fiber): Effect.Effect<void, LockContended> => {
             const lock = lockOf(key)
-            const instance = BackendState.of(backend, "acquire", lock)
-            return instance instanceof BackendState && heldBy(instance, lock, fiber) !== undefined
-              ? Effect.mapError(refuseSelf(instance, lock, fiber), (error) => withNameHint(error, key, name))
+            const backendState = BackendState.of(backend, "acquire", lock)
+            return backendState instanceof BackendState && heldBy(backendState, lock, fiber) !== undefined
+              ? Effect.mapError(refuseSelf(backendState, lock, fiber), (error) => withNameHint(error, key, name))
               : Effect.void
           })
 

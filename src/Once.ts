@@ -290,7 +290,9 @@ export const marks = <E>(
   const write = Effect.fnUntraced(function*(key: string, lease: Lease, failure?: string) {
     const token = Option.getOrUndefined(lease.fencingToken)
     const mark = {
-      ...{ key, fingerprint, at: yield* DateTime.now },
+      key,
+      fingerprint,
+      at: yield* DateTime.now,
       ...(token === undefined ? undefined : { token: `${token}` }),
       ...(failure === undefined ? undefined : { failure })
     }

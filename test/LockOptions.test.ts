@@ -13,7 +13,7 @@ import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { invalidKey, invalidNamespace } from "../src/internal/contract/names.ts"
 import type { Warn } from "../src/internal/contract/optionWarnings.ts"
-import { defaultSchedule, fullJitter, isBlind, optionNames, resolve, resolveDuration } from "../src/LockOptions.ts"
+import { defaultSchedule, fullJitter, ignoresInput, optionNames, resolve, resolveDuration } from "../src/LockOptions.ts"
 import { logged } from "./repo/messages/Said.ts"
 import { backend } from "./support/stubBackend.ts"
 
@@ -466,8 +466,8 @@ describe("schedule", () => {
 
   it.effect("the default is exponential from 50 ms to 2 s, and looks at no refusal", () =>
     Effect.gen(function*() {
-      assert.isTrue(isBlind(defaultSchedule))
-      assert.isFalse(isBlind(fullJitter(defaultSchedule)))
+      assert.isTrue(ignoresInput(defaultSchedule))
+      assert.isFalse(ignoresInput(fullJitter(defaultSchedule)))
       const step = yield* Schedule.toStep(defaultSchedule)
       const drawn: Array<number> = []
       for (let i = 0; i < 8; i++) {

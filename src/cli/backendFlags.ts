@@ -86,9 +86,12 @@ export const selectBackend = (given: Given): Effect.Effect<Selection, CommandLin
       if (inUrl !== undefined && inUrl !== space) yield* Effect.logWarning(twoNamespaces)
     }
     return {
-      ...{ address, url, namespace },
+      address,
+      url,
+      namespace,
       env: { EFFECT_LOCK_URL: url, EFFECT_LOCK_NAMESPACE: namespace },
-      ...{ space, where: whereIn(address, space) }
+      space,
+      where: whereIn(address, space)
     }
   })
 

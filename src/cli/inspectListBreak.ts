@@ -61,7 +61,10 @@ const answerIsNo = new Ended({ code: 1 })
 export const inspect = Cli.make(
   "inspect",
   {
-    ...{ ...flags, json: asJson, quiet, watch: watched },
+    ...flags,
+    json: asJson,
+    quiet,
+    watch: watched,
     key: Argument.String("KEY").pipe(
       Argument.withDescription("The name of the lock. If it begins with a dash: -- -KEY")
     )
@@ -106,7 +109,10 @@ export const inspect = Cli.make(
 export const list = Cli.make(
   "list",
   {
-    ...{ ...flags, json: asJson, quiet, watch: watched },
+    ...flags,
+    json: asJson,
+    quiet,
+    watch: watched,
     prefix: Argument.String("PREFIX").pipe(
       Argument.withDescription("List only the locks whose names begin with this"),
       Argument.withDefault("")
@@ -163,7 +169,9 @@ const breakMessagesForParts = {
 export const breakLock = Cli.make(
   "break",
   {
-    ...{ ...flags, json: asJson, quiet },
+    ...flags,
+    json: asJson,
+    quiet,
     now: toggle(
       "now",
       "Free the lock at once, without waiting for its holder to stop. Only if the holder is known to be dead"

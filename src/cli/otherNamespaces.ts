@@ -14,11 +14,11 @@ import { operands, printed } from "./shellCommands.ts"
 /** Prints one line. `key` is the lock that the user asked about. Whatever cannot be found out is left out. */
 export const reportNamespace = ({ address, space }: Selection, key?: string): Effect.Effect<void, never, LockBackend> =>
   Effect.gen(function*() {
-    const { everywhere } = yield* LockBackend
+    const { listAllNamespaces } = yield* LockBackend
     const others = new Set<string>()
     const withKey = new Set<string>()
-    if (everywhere !== undefined) {
-      yield* everywhere().pipe(
+    if (listAllNamespaces !== undefined) {
+      yield* listAllNamespaces().pipe(
         Stream.runForEach((name) =>
           Effect.sync(() => {
             // An invalid namespace means that some other program wrote this entry.

@@ -57,7 +57,10 @@ const checkLaws = Effect.fnUntraced(
       ttl: Duration.millis(Math.max(2000, minTtl)),
       // Some backends round the ttl up, and some must observe a lease for a whole ttl to see that it has expired.
       expirySlack: Duration.millis(Math.max(4000, 2.5 * minTtl)),
-      ...{ contenders: 20, acquisitions: 200, positions: 40, races: 200 }
+      contenders: 20,
+      acquisitions: 200,
+      positions: 40,
+      races: 200
     })
     const draws = !json && process.stdout.isTTY
     const counts = { Kept: 0, Broken: 0, Inapplicable: 0 }

@@ -191,8 +191,12 @@ const open = Effect.fnUntraced(function*({ client, connections, options = {}, ta
   })
   const scan = (prefix: string, ExclusiveStartKey: Item | undefined) =>
     new Sdk.ScanCommand({
-      ...{ TableName, ExclusiveStartKey, ConsistentRead: true, FilterExpression: "begins_with(#name, :prefix)" },
-      ...{ ExpressionAttributeNames: { "#name": "name" }, ExpressionAttributeValues: { ":prefix": { S: prefix } } }
+      TableName,
+      ExclusiveStartKey,
+      ConsistentRead: true,
+      FilterExpression: "begins_with(#name, :prefix)",
+      ExpressionAttributeNames: { "#name": "name" },
+      ExpressionAttributeValues: { ":prefix": { S: prefix } }
     })
   return {
     connections: pool.connections,

@@ -299,7 +299,7 @@ const implementation = (etcd: Etcd, { connections, defaults, namespace }: Option
   awaitTurn: ({ key }) =>
     Effect.mapError(awaitTurn(etcd.gateway, etcd.names.locks + key), (failure) => unapplied(reasonOf(failure))),
   list: (keyPrefix) => heldKeys(etcd, keyPrefix),
-  everywhere: () => everywhere(etcd),
+  listAllNamespaces: () => listAllNamespaces(etcd),
   break: (request) =>
     request.now
       ? breakLock(etcd, request)
@@ -332,7 +332,7 @@ const heldKeys = ({ gateway, names }: Etcd, keyPrefix: string): Stream.Stream<Lo
   ))
 
 // A lock's key exists only while the lock is held.
-const everywhere = ({ gateway }: Etcd): Stream.Stream<LockBackend.HeldName, EtcdFailure> =>
+const listAllNamespaces = ({ gateway }: Etcd): Stream.Stream<LockBackend.HeldName, EtcdFailure> =>
   Stream.filter(Stream.map(keysUnder(gateway, rootPrefix), (kv) => nameOf(keyOf(kv))), (name) => name !== undefined)
 
 const keysUnder = (gateway: Gateway, prefix: string) =>

@@ -324,7 +324,7 @@ const implementation = (store: FileStore, options: Options): InnerOperations<Fil
     ),
   awaitTurn: ({ key }) => Effect.mapError(awaitTurn(store, key), unapplied),
   list: (keyPrefix) => Stream.mapError(heldKeys(store, keyPrefix), unapplied),
-  everywhere: () => Stream.mapError(everywhere(store), unapplied),
+  listAllNamespaces: () => Stream.mapError(listAllNamespaces(store), unapplied),
   break: (request) => Effect.uninterruptible(RenewAndRelease.breakLock(store, request))
 })
 
@@ -408,7 +408,7 @@ const heldKeys = (store: FileStore, keyPrefix: string): Stream.Stream<LockBacken
   )
 
 // Skips namespaces so long that their directory is named by a hash.
-const everywhere = (store: FileStore): Stream.Stream<LockBackend.HeldName, FileFailure> => {
+const listAllNamespaces = (store: FileStore): Stream.Stream<LockBackend.HeldName, FileFailure> => {
   const root = store.path.dirname(store.locks)
   return Stream.fromIterableEffect(store.fs.readDirectory(root)).pipe(
     Stream.flatMap((name) => {

@@ -291,7 +291,7 @@ const ownDefaults: LockOptions.LockOptions = {
   // A watch wakes the waiters. Polls only detect a dead holder, and put load on the API server.
   schedule: Schedule.min([Schedule.exponential("250 millis"), Schedule.spaced("5 seconds")]).pipe(
     LockOptions.fullJitter,
-    LockOptions.blindly
+    LockOptions.ignoringInput
   )
 }
 
@@ -402,7 +402,7 @@ const implementation = (store: State.Store, defaults: LockOptions.LockOptions): 
     ),
   awaitTurn: (request) => awaitTurn(store, request),
   list: (keyPrefix) => heldKeys(store, keyPrefix),
-  everywhere: () => everywhere(store),
+  listAllNamespaces: () => listAllNamespaces(store),
   break: (request) => breakLock(store, request)
 })
 
@@ -421,7 +421,7 @@ const heldKeys = (store: State.Store, keyPrefix: string): Stream.Stream<LockBack
     Stream.flattenIterable
   )
 
-const everywhere = (store: State.Store): Stream.Stream<LockBackend.HeldName, BackendReason> =>
+const listAllNamespaces = (store: State.Store): Stream.Stream<LockBackend.HeldName, BackendReason> =>
   Stream.map(labelled(store, `${label.manager}=${manager}`), ({ lease }) => ({
     namespace: annotationOf(lease, "namespace"),
     key: annotationOf(lease, "key")

@@ -250,10 +250,10 @@ const implementation = (
   inspect: (request) => RenewAndRelease.inspect(quorum, request),
   list: (keyPrefix) => Stream.fromIterableEffect(RenewAndRelease.list(quorum, keyPrefix, listTimeout)),
   // A holder has a majority, so any majority of nodes finds it. The result may also include locks without a majority.
-  everywhere: () =>
+  listAllNamespaces: () =>
     Stream.mergeAll(
       quorum.members.map(({ node }) =>
-        Stream.catch(node.everywhere?.(listTimeout) ?? Stream.empty, () => Stream.empty)
+        Stream.catch(node.listAllNamespaces?.(listTimeout) ?? Stream.empty, () => Stream.empty)
       ),
       { concurrency: "unbounded" }
     ),

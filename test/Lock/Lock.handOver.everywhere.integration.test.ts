@@ -38,8 +38,8 @@ describe("callers of one process pass the lock on without a request, each with a
         yield* Effect.gen(function*() {
           const first = yield* lease
           // Who looks into another namespace is told of this one.
-          const { everywhere } = yield* make("")
-          const seen = everywhere === undefined ? undefined : yield* Stream.runCollect(everywhere())
+          const { listAllNamespaces } = yield* make("")
+          const seen = listAllNamespaces === undefined ? undefined : yield* Stream.runCollect(listAllNamespaces())
           const cannotTell = ["memory", "memcached"].includes(backend.name)
           assert.deepStrictEqual(
             seen?.find(({ key }) => key === "k"),

@@ -142,7 +142,7 @@ const operationsOf = (locks: State.Locks, { defaults, minTtl }: Traits): InnerOp
     status: (request) => status(locks, request),
     break: (request) => breakLock(locks, request),
     list: list && ((keyPrefix) => ListAndPrune.heldKeys(locks, list, keyPrefix)),
-    everywhere: list && (() => ListAndPrune.everywhere(locks, list)),
+    listAllNamespaces: list && (() => ListAndPrune.listAllNamespaces(locks, list)),
     awaitTurn: watch && Effect.fnUntraced(function*({ key, ownerId, part }) {
       const free = yield* watch(yield* State.nameOf(locks, key), locks.refused.get(ownerId)).pipe(
         Stream.filter((stored) =>

@@ -22,7 +22,7 @@ export const heldKeys = (locks: Locks, list: List, keyPrefix: string): Stream.St
   Stream.map(held(locks, records(locks, list, keyPrefix)), ({ holders, record: { key } }) => ({ key, holders }))
 
 /** The held locks of all namespaces, whose folders are `n-…` and `nh-…`. */
-export const everywhere = (locks: Locks, list: List): Stream.Stream<HeldName, BackendReason> =>
+export const listAllNamespaces = (locks: Locks, list: List): Stream.Stream<HeldName, BackendReason> =>
   Stream.map(held(locks, list("n")), ({ record: { key, namespace } }) => ({ namespace, key }))
 
 /** Removes the records that were released, or expired, at least `olderThan` milliseconds ago. Returns how many. */

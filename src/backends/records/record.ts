@@ -173,8 +173,16 @@ export const entry = (
   number: bigint,
   since: number
 ): Entry => ({
-  ...{ ownerId, state, permits, limit, number: String(number) },
-  ...{ mark: freshMark(), ttl: wholeMillis(ttl), idle: 0, since, metadata }
+  ownerId,
+  state,
+  permits,
+  limit,
+  number: String(number),
+  mark: freshMark(),
+  ttl: wholeMillis(ttl),
+  idle: 0,
+  since,
+  metadata
 })
 
 /** The same part with its ttl restarted. The ttl may grow, but never shrinks. */

@@ -13,7 +13,7 @@ import { type Backend, check, type InnerOperations, mergeDefaults, misconfigured
 import { warnOfSpelling } from "../support/spelling.ts"
 import type { RedisClient } from "./client.ts"
 import * as Keys from "./keys.ts"
-import { everywhere, list } from "./list.ts"
+import { list, listAllNamespaces } from "./list.ts"
 import * as Operations from "./operations.ts"
 import { awaitTurn } from "./places.ts"
 import { tokensPerGrant } from "./scripts.ts"
@@ -63,7 +63,7 @@ export const implementation = (locks: Operations.Locks, options: CommonOptions):
       ? undefined
       : ({ key, ownerId }) => awaitTurn(locks, inbox, key, Keys.escapeOwner(ownerId)),
     list: (keyPrefix) => list(locks.client, locks.names, keyPrefix),
-    everywhere: () => everywhere(locks.client),
+    listAllNamespaces: () => listAllNamespaces(locks.client),
     break: (request) => Operations.breakLock(locks, request)
   }
 }
@@ -100,4 +100,4 @@ const capabilities = (client: RedisClient): LockBackend.Capabilities => ({
 const safetyPolls: LockOptions.WaitSchedule = Schedule.min([
   Schedule.exponential("1 second"),
   Schedule.spaced("1600 millis")
-]).pipe(Schedule.jittered, LockOptions.blindly)
+]).pipe(Schedule.jittered, LockOptions.ignoringInput)

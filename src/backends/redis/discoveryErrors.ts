@@ -44,8 +44,12 @@ const sentinelOf = (driver: Redis): Redis => {
   // An undefined value unsets the option.
   const options: object = {
     ...once,
-    ...{ port: 26_379, ...sentinels?.[0], sentinels: undefined, tls: sentinelTLS },
-    ...{ username: sentinelUsername, password: sentinelPassword }
+    port: 26_379,
+    ...sentinels?.[0],
+    sentinels: undefined,
+    tls: sentinelTLS,
+    username: sentinelUsername,
+    password: sentinelPassword
   }
   return driver.duplicate(options)
 }

@@ -53,7 +53,7 @@ export const list = (
   })
 
 /** The held locks of all namespaces. A record exists only while its lock is held. */
-export const everywhere = (client: RedisClient): Stream.Stream<HeldName, BackendReason> => {
+export const listAllNamespaces = (client: RedisClient): Stream.Stream<HeldName, BackendReason> => {
   const pages = { endpoint: client.endpoint, pattern: patternOfAll(client.keyPrefix), timeout: pageTimeout }
   return Stream.fromIterableEffect(masters(client)).pipe(
     Stream.flatMap((node) => scan(node, pages)),

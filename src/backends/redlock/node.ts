@@ -128,5 +128,5 @@ export interface QuorumNode {
     timeout: number
   ) => Effect.Effect<ReadonlyArray<{ readonly key: string; readonly record: NodeRecord }>, BackendReason>
   /** The locks of all namespaces that this node has a record of. */
-  readonly everywhere?: (timeout: number) => Stream.Stream<HeldName, BackendReason>
+  readonly listAllNamespaces?: (timeout: number) => Stream.Stream<HeldName, BackendReason>
 }

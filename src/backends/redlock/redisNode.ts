@@ -107,7 +107,7 @@ export const make = (client: RedisClient, namespace: string): QuorumNode => {
         )
         return inspections.flatMap(({ key, record }) => record === undefined ? [] : [{ key, record }])
       }),
-    everywhere: (timeout) => {
+    listAllNamespaces: (timeout) => {
       const start = `${client.keyPrefix}${root}`
       const pattern = `${escaped(start)}*:l:{*}`
       return scan(client, { endpoint, pattern, timeout: Duration.millis(timeout) }).pipe(

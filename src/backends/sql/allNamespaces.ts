@@ -8,7 +8,7 @@ import type { Failure } from "./errors.ts"
 import { sqliteNow, textOf } from "./record.ts"
 
 /** At most 10,000 of them. `table` is quoted. */
-export const everywhere = (
+export const listAllNamespaces = (
   send: Send,
   dialect: Dialect,
   table: string

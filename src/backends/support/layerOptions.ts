@@ -224,7 +224,7 @@ const implement = <E>(backend: Backend<E>, operations: InnerOperations<E>): Impl
       Effect.mapError(run(request), errorOf(backend, operation, request.key))
     return LockBackend.isBounded(run) ? LockBackend.bounded(failing) : failing
   }
-  const { awaitTurn, break: breakLock, everywhere, list, status } = operations
+  const { awaitTurn, break: breakLock, listAllNamespaces, list, status } = operations
   return {
     ...operations,
     name: backend.name,
@@ -237,7 +237,8 @@ const implement = <E>(backend: Backend<E>, operations: InnerOperations<E>): Impl
     list: list === undefined
       ? undefined
       : (keyPrefix) => Stream.mapError(list(keyPrefix), errorOf(backend, "list")),
-    everywhere: everywhere && (() => Stream.mapError(everywhere(undefined), errorOf(backend, "list"))),
+    listAllNamespaces: listAllNamespaces &&
+      (() => Stream.mapError(listAllNamespaces(undefined), errorOf(backend, "list"))),
     break: breakLock === undefined ? undefined : wrap("break", breakLock)
   }
 }

@@ -53,8 +53,16 @@ export const counterServer: Effect.Effect<CounterServer, never, Scope.Scope> = E
   const finished = new Map<string, ReadonlyArray<string>>()
   const clockChanges: Array<Faults["clockChanges"][number]> = []
   const counts: Counts = {
-    ...{ acquisitions: 0, reads: 0, writes: 0, lateWrites: 0, lateRefused: 0, refused: 0 },
-    ...{ losses: new Map(), early: [], failures: new Map(), stalls: [] }
+    acquisitions: 0,
+    reads: 0,
+    writes: 0,
+    lateWrites: 0,
+    lateRefused: 0,
+    refused: 0,
+    losses: new Map(),
+    early: [],
+    failures: new Map(),
+    stalls: []
   }
 
   const onCall = ({ at, deadline, hold: id, kind, late, value }: Message & { readonly tag: "call" }): Reply => {
@@ -133,8 +141,12 @@ export const counterServer: Effect.Effect<CounterServer, never, Scope.Scope> = E
       })
   )
   const history: CounterServer["history"] = ({ dataLosses = [], kills = new Map() } = {}) => ({
-    ...{ calls, holds: [...holds.values()], counters },
-    ...{ clockChanges, dataLosses, kills }
+    calls,
+    holds: [...holds.values()],
+    counters,
+    clockChanges,
+    dataLosses,
+    kills
   })
   return { socket, history, counts, acquiredAt, connected, finished }
 })

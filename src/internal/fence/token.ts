@@ -135,7 +135,7 @@ export const of = (lease: Lease): Effect.Effect<Token, FenceUnavailable> =>
     if (Option.isNone(lease.fencingToken)) {
       return Effect.fail(new FenceUnavailable({ key: lease.key, ...(held?.part && { isPart: true }) }))
     }
-    const backend = held?.grant.instance.backend.name ?? "unknown"
+    const backend = held?.grant.backendState.backend.name ?? "unknown"
     const token: Token = { value: lease.fencingToken.value, ownerId: lease.ownerId, backend }
     Object.defineProperty(token, "toJSON", { value: () => encodeToken(token) })
     if (held !== undefined) leases.set(token, held)
@@ -170,7 +170,7 @@ export const reject = (resource: string, token: Token, seen: Token): Effect.Effe
     const rejected = new FenceRejected({ resource, token, seen })
     const lease = leases.get(token)
     if (lease === undefined) return Effect.fail(rejected)
-    lease.grant.instance.telemetry.onRefused(fiber.context, rejected.reason)
+    lease.grant.backendState.telemetry.onRefused(fiber.context, rejected.reason)
     lease.refuse(rejected)
     // Yield, so that a guard that has just started notices the loss before the guarded work continues.
     return Effect.andThen(Effect.yieldNow, Effect.fail(rejected))

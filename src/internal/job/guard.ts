@@ -51,7 +51,9 @@ const openDefaultCooldown = <I>(
   Effect.gen(function*() {
     const run = runOf(holder)
     if (holder === undefined || run?.isClosed !== true || run.kind === "firm" || job.atLeastFor) return false
-    const record = run.kind === "soft" && job.instance.backend.break ? yield* new Recorder(tag, job).read : undefined
+    const record = run.kind === "soft" && job.backendState.backend.break
+      ? yield* new Recorder(tag, job).read
+      : undefined
     const isOpen = mayOpen(run, record) && (yield* openCooldown(job, holder, record!).pipe(
       Effect.as(true),
       Effect.catchIf((error) => !isOutage(error), () => Effect.succeed(false))

@@ -13,20 +13,24 @@ import { callForOperator } from "../lock/inspectListBreak.ts"
 export type CallError = LockBackendError | InvalidLockRequest
 
 /** The holder of `key`; the first one if there are several. */
-export const holderOf = (instance: BackendState, key: string): Effect.Effect<Holder | undefined, CallError> =>
+export const holderOf = (backendState: BackendState, key: string): Effect.Effect<Holder | undefined, CallError> =>
   Effect.withFiber((fiber) =>
-    callForOperator(instance, fiber, "inspect", key, (budget) => instance.backend.inspect({ key, budget }))
+    callForOperator(backendState, fiber, "inspect", key, (budget) => backendState.backend.inspect({ key, budget }))
   ).pipe(Effect.map(([holder]) => holder))
 
 /** Frees `key` if `holder` still has it, and returns whether it did. Only for a backend with `break`. */
-export const breakNow = (instance: BackendState, key: string, { ownerId }: Holder): Effect.Effect<boolean, CallError> =>
+export const breakNow = (
+  backendState: BackendState,
+  key: string,
+  { ownerId }: Holder
+): Effect.Effect<boolean, CallError> =>
   Effect.withFiber((fiber) =>
     callForOperator(
-      instance,
+      backendState,
       fiber,
       "break",
       key,
-      (budget) => instance.backend.break!({ key, ownerId, now: true, budget })
+      (budget) => backendState.backend.break!({ key, ownerId, now: true, budget })
     )
   ).pipe(Effect.map((answer) => answer === "Broken"))
 

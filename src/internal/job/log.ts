@@ -39,9 +39,9 @@ export const giveUp = ({ log, name }: Named, tick: number, starts: number): Effe
   log("Error", `job ${name} gives up its tick of ${iso(tick)}: ${starts} runs ended in a crash or a lost lock`)
 
 /** This machine starts a tick again. It is also counted. */
-export const takeOver = ({ instance, log, name }: Job, runner: Holder): Effect.Effect<void> =>
+export const takeOver = ({ backendState, log, name }: Job, runner: Holder): Effect.Effect<void> =>
   Effect.withFiber((fiber) => {
-    instance.telemetry.onTakenOver(fiber.context)
+    backendState.telemetry.onTakenOver(fiber.context)
     // Its lease has ended since it was last seen.
     const holder = format({ ...runner, remaining: Option.none() })
     return log("Info", `job ${name} is taken over: the run of ${holder} was cut short`)
@@ -56,10 +56,10 @@ export const noTakeOver = ({ log, name }: Named): Effect.Effect<void> =>
   )
 
 /** Logged once for each backend instance. */
-export const cooldownTooLong = ({ instance, name }: Job): Effect.Effect<void> =>
+export const cooldownTooLong = ({ backendState, name }: Job): Effect.Effect<void> =>
   Effect.withFiber((fiber) =>
     Effect.sync(() =>
-      instance.warnIn(fiber)(
+      backendState.warnIn(fiber)(
         `atLeastFor of job ${name} is not less than the time between two ticks, so ticks may be `
           + "skipped: set it to half of that time"
       )

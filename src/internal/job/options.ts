@@ -18,7 +18,7 @@ export interface Job {
   readonly key: string
   /** The key in quotes. */
   readonly name: string
-  readonly instance: BackendState
+  readonly backendState: BackendState
   readonly log: (level: Level, line: string, ...cause: ReadonlyArray<unknown>) => Effect.Effect<void>
   readonly lock: LockOptions
   readonly atMostFor: number
@@ -55,8 +55,8 @@ export const jobOf = (
   key: string,
   options: GivenOptions
 ): Result.Result<Job, InvalidLockRequest | LockBackendError> => {
-  const instance = BackendState.of(backend, "acquire")
-  if (!(instance instanceof BackendState)) return Result.fail(instance)
+  const backendState = BackendState.of(backend, "acquire")
+  if (!(backendState instanceof BackendState)) return Result.fail(backendState)
   const keyError = invalidKey(key)
   if (keyError !== undefined) return Result.fail(keyError)
   const { atLeastFor, atMostFor, catchUp = 0, ifCrashed = "again", ...lock } = options
@@ -71,7 +71,7 @@ export const jobOf = (
   // Unknown options are errors here: a misspelt `atLeastFor` would let the job run again when it must not.
   const error = isValid ? refuseFields(lock, optionNames) : invalid("ifCrashed", ifCrashed, "\"again\" or \"skip\"")
   if (error !== undefined) return Result.fail(error)
-  const resolved = instance.options(fiber, { ...lock, wait: 0 })
+  const resolved = backendState.options(fiber, { ...lock, wait: 0 })
   if (Result.isFailure(resolved)) return Result.fail(resolved.failure)
 
   const { closes = false, minTtl, ttlGranularity } = backend.capabilities
@@ -88,8 +88,8 @@ export const jobOf = (
   return Result.succeed({
     key,
     name: JSON.stringify(key),
-    instance,
-    log: (level, line, ...cause) => instance.telemetry.log(level, { key }, line, ...cause),
+    backendState,
+    log: (level, line, ...cause) => backendState.telemetry.log(level, { key }, line, ...cause),
     // `atMostFor` is a job's limit. A default `maxHold` would end the run as a crash does.
     lock: { ...lock, maxHold: lock.maxHold ?? Infinity, ...longer, wait: 0 },
     atMostFor: most,

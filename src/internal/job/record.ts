@@ -60,7 +60,7 @@ export class Recorder<I> {
   get read(): Effect.Effect<TickRecord | undefined, CallError, I> {
     return Effect.gen({ self: this }, function*() {
       if (this.unwritten !== undefined) yield* this.writeOrWarn(this.unwritten)
-      const holder = yield* this.retried(holderOf(this.job.instance, this.key), readBudget)
+      const holder = yield* this.retried(holderOf(this.job.backendState, this.key), readBudget)
       const now = yield* Clock.currentTimeMillis
       this.found = { holder }
       return this.latest = this.unwritten === undefined ? trusted(holder, now) : stamped(this.unwritten, now)
@@ -106,12 +106,13 @@ export class Recorder<I> {
 
   private replace(entry: Entry): Effect.Effect<boolean, CallError, I> {
     return Effect.gen({ self: this }, function*() {
-      const { job: { catchUp, instance }, key } = this
-      const refusal = (reason: Misconfigured | Throttled) => backendError(instance.backend.name, "acquire", key, reason)
+      const { job: { catchUp, backendState }, key } = this
+      const refusal = (reason: Misconfigured | Throttled) =>
+        backendError(backendState.backend.name, "acquire", key, reason)
       for (let round = 0; round < maxRounds; round++) {
         const { found } = this
         this.found = undefined
-        const holder = found === undefined ? yield* holderOf(instance, key) : found.holder
+        const holder = found === undefined ? yield* holderOf(backendState, key) : found.holder
         const now = yield* Clock.currentTimeMillis
         const record = stamped(entry, now)
         if (holder !== undefined && recordOf(holder) === undefined) {
@@ -120,7 +121,7 @@ export class Recorder<I> {
         }
         const isCopy = Equal.equals(record, recordOf(holder)) && isEnding(holder)
         if (!isCopy && !replaces(record, trusted(holder, now), this.written)) return false
-        if (holder !== undefined) yield* breakNow(instance, key, holder)
+        if (holder !== undefined) yield* breakNow(backendState, key, holder)
         // Another schedule on this key may need the record for longer.
         const life = catchUp > 0 ? maxLife : Math.max(minLife, (entry.keepUntil ?? 0) - now, leftOf(holder) ?? 0)
         if (yield* this.create(record, Math.min(life, maxLife))) return true
@@ -169,7 +170,10 @@ const writeBudget = 5000
 const maxRounds = 8
 
 const stamped = ({ at, starts = 0, state, tick, upTo = tick }: Entry, now: number): TickRecord => ({
-  ...{ state, tick, upTo, starts },
+  state,
+  tick,
+  upTo,
+  starts,
   at: at ?? Math.floor(now)
 })
 

@@ -19,8 +19,8 @@ export const rerunOn = <I>(
       Effect.fromResult(jobOf(Context.getUnsafe(fiber.context, tag), fiber, key, { atMostFor: 1 }))
     )
     if (!job.canRecord) return "NoTick"
-    const record = recordOf(yield* holderOf(job.instance, recordKeyOf(key)))
-    if (runOf(yield* holderOf(job.instance, key))?.isClosed === false) return "Running"
+    const record = recordOf(yield* holderOf(job.backendState, recordKeyOf(key)))
+    if (runOf(yield* holderOf(job.backendState, key))?.isClosed === false) return "Running"
     if (record === undefined || record.state === "since") return "NoTick"
     // It is refused only if a later tick has begun meanwhile.
     return (yield* new Recorder(tag, job).write({ state: "again", tick: record.tick, at: record.at }))

@@ -53,18 +53,18 @@ export class JobState {
    */
   readonly starting: Semaphore.Semaphore
   private readonly blockers = new Map<string, Blocker>()
-  private readonly instance: BackendState
+  private readonly backendState: BackendState
 
-  private constructor(instance: BackendState) {
-    this.instance = instance
-    this.starting = Semaphore.makeUnsafe(instance.backend.connections ?? Infinity)
+  private constructor(backendState: BackendState) {
+    this.backendState = backendState
+    this.starting = Semaphore.makeUnsafe(backendState.backend.connections ?? Infinity)
   }
 
-  static of(instance: BackendState): JobState {
-    const known = states.get(instance)
+  static of(backendState: BackendState): JobState {
+    const known = states.get(backendState)
     if (known !== undefined) return known
-    const made = new JobState(instance)
-    states.set(instance, made)
+    const made = new JobState(backendState)
+    states.set(backendState, made)
     return made
   }
 
@@ -76,7 +76,7 @@ export class JobState {
     isOurs: boolean,
     atMostFor: number
   ): Effect.Effect<void> {
-    const { telemetry } = this.instance
+    const { telemetry } = this.backendState
     telemetry.onSkipped(fiber.context)
     if (holder !== undefined) {
       const since = Option.getOrUndefined(Option.map(holder.since, DateTime.formatIso))
@@ -129,10 +129,13 @@ export class JobState {
 }
 
 /** Leaves a tick to the lock's holder. */
-export const skipTick = ({ atMostFor, instance, key }: Job, holder: Holder.Holder | undefined): Effect.Effect<void> =>
+export const skipTick = (
+  { atMostFor, backendState, key }: Job,
+  holder: Holder.Holder | undefined
+): Effect.Effect<void> =>
   Effect.withFiber((fiber) => {
-    const isOurs = heldAloneBy(instance, key, fiber) !== undefined
-    return JobState.of(instance).skipped(fiber, key, holder, isOurs, atMostFor)
+    const isOurs = heldAloneBy(backendState, key, fiber) !== undefined
+    return JobState.of(backendState).skipped(fiber, key, holder, isOurs, atMostFor)
   })
 
 /** After a success the lock stays closed for the rest of `atLeastFor`. After any other end, `ifCrashed` decides. */
@@ -143,11 +146,11 @@ export const cooldownOf = ({ atLeastFor = 0, ifCrashed }: Job): HeldLease["coold
  * Logs every minute that an interrupted run is still going. A run that obeys the interruption ends before the first
  * line.
  */
-export const logOverrun = ({ atMostFor, instance, key }: Job): Effect.Effect<void> => {
+export const logOverrun = ({ atMostFor, backendState, key }: Job): Effect.Effect<void> => {
   const line = `job ${JSON.stringify(key)} was interrupted after ${Duration.format(Duration.millis(atMostFor))}`
     + " and still runs: something in it can't be interrupted. It keeps its lock until it ends."
   return Effect.delay(
-    Effect.asVoid(Effect.repeat(instance.telemetry.log("Error", { key }, line), Schedule.spaced("1 minute"))),
+    Effect.asVoid(Effect.repeat(backendState.telemetry.log("Error", { key }, line), Schedule.spaced("1 minute"))),
     "1 second"
   )
 }

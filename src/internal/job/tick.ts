@@ -12,7 +12,7 @@ import type { Holder } from "../../Holder.ts"
 import type * as Lease from "../../Lease.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import type { LockContended } from "../../LockError.ts"
-import { blindly } from "../../LockOptions.ts"
+import { ignoringInput } from "../../LockOptions.ts"
 import type { Restore } from "../lock/acquire.ts"
 import type { HeldLease } from "../lock/heldLease.ts"
 import { isOutage } from "../lock/outage.ts"
@@ -45,7 +45,7 @@ export interface Ticking<I, O, ES, R> {
 }
 
 /** How often a standby polls. Backends with wake-ups wake it sooner. */
-const standbyPolling = blindly(Schedule.jittered(Schedule.spaced("5 seconds")))
+const standbyPolling = ignoringInput(Schedule.jittered(Schedule.spaced("5 seconds")))
 /** By this many milliseconds a standby that polls has found a free lock. */
 const takeOverTime = 7000
 
@@ -106,7 +106,7 @@ export class Tick<I, O, ES, R> {
       const step = decide(facts, "free")
       const askedAt = yield* now
       if (step !== "run" && step !== "giveUp") {
-        const holder = yield* holderOf(job.instance, job.key)
+        const holder = yield* holderOf(job.backendState, job.key)
         return yield* this.withoutLock(facts.record, holder === undefined ? "free" : stateOf(holder), holder, askedAt)
       }
       return yield* Effect.uninterruptibleMask((restore) =>
@@ -302,7 +302,7 @@ export class Tick<I, O, ES, R> {
     )
     // Only the wait can be interrupted. A start that is recorded goes on, so that it is taken back.
     return Effect.catchCause(
-      restore(JobState.of(job.instance).starting.withPermit(write)),
+      restore(JobState.of(job.backendState).starting.withPermit(write)),
       (cause) => mayStart ? Effect.succeed(true) : Effect.failCause(cause)
     )
   }
@@ -334,7 +334,7 @@ export class Tick<I, O, ES, R> {
   private missed(logged: Effect.Effect<void>): Effect.Effect<void> {
     return Effect.withFiber((fiber) => {
       this.hasLostTrack = true
-      this.job.instance.telemetry.onMissed(fiber.context)
+      this.job.backendState.telemetry.onMissed(fiber.context)
       return logged
     })
   }

@@ -83,7 +83,7 @@ export class Calendar<I, O, ES, R> {
       const { last, recorder, ticking, ticking: { job, times } } = this
       const known = recorder?.latest
       const askedAt = yield* now
-      const holder = job.canTakeOver ? yield* holderOf(job.instance, job.key) : undefined
+      const holder = job.canTakeOver ? yield* holderOf(job.backendState, job.key) : undefined
       const run = runOf(holder)
       const record = yield* recorder?.read ?? Effect.undefined
       const { wall } = yield* now

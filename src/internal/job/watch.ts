@@ -53,7 +53,12 @@ export class Watch<R> {
       const isOverrun = found !== undefined && found.tick < due && due <= found.upTo
       const record = isOverrun && !(yield* this.times.has(found.tick)) ? forOthers(found) : found
       return {
-        ...{ job, record, timing: this.timing, now: at.wall, wasUp: arrivedAt !== undefined, seenRun: runOf(runner) },
+        job,
+        record,
+        timing: this.timing,
+        now: at.wall,
+        wasUp: arrivedAt !== undefined,
+        seenRun: runOf(runner),
         trustLeft: patienceOf(this.timing) - age,
         starts: Math.max(this.starts, says(record, "open", due) ? record!.starts : 0)
       }

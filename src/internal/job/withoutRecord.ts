@@ -53,7 +53,7 @@ export const openCooldown = (job: Job, holder: Holder, record: TickRecord): Effe
     const checkInterval = Math.min(((leftOf(holder) ?? Infinity) + age) / 4, maxCheckInterval)
     const wait = checkInterval + replyTime - age
     if (wait > 0) yield* Effect.sleep(wait)
-    return yield* breakNow(job.instance, job.key, holder)
+    return yield* breakNow(job.backendState, job.key, holder)
   })
 
 // -----------------------------------------------------------------------------

@@ -164,11 +164,11 @@ const counted = <I, A, E, R>(
   work: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
-    const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "inspect")
-    if (!(instance instanceof BackendState)) return work
-    instance.telemetry.onLeading(fiber.context, 1)
+    const backendState = BackendState.of(Context.getUnsafe(fiber.context, tag), "inspect")
+    if (!(backendState instanceof BackendState)) return work
+    backendState.telemetry.onLeading(fiber.context, 1)
     return Effect.onExitPrimitive(work, () => {
-      instance.telemetry.onLeading(fiber.context, -1)
+      backendState.telemetry.onLeading(fiber.context, -1)
       return undefined
     })
   })

@@ -13,7 +13,7 @@ import * as Schedule from "effect/Schedule"
 import * as Lease from "../../Lease.ts"
 import type { Acquired, Held } from "../../LockBackend.ts"
 import type { LockBackendError, LockContended } from "../../LockError.ts"
-import { isBlind, type ResolvedOptions } from "../../LockOptions.ts"
+import { ignoresInput, type ResolvedOptions } from "../../LockOptions.ts"
 import { isSamePart } from "../contract/parts.ts"
 import { closedError } from "./backendState.ts"
 import { type Call, callUninterruptibly, timedOut } from "./callTimeout.ts"
@@ -93,12 +93,12 @@ class Acquisition implements Caller {
   private stopWaiting: (() => void) | undefined
 
   constructor(request: LockRequest, restore: Restore) {
-    const { fiber, ifAvailable, instance, timer, key, options } = request
-    const { backend, isBounded } = instance
+    const { fiber, ifAvailable, backendState, timer, key, options } = request
+    const { backend, isBounded } = backendState
     this.request = request
     this.restore = restore
     this.ownerId = fiber.getRef(OwnerIds)()
-    this.queue = LocalQueue.of(instance.queues, key)
+    this.queue = LocalQueue.of(backendState.queues, key)
     this.wait = ifAvailable ? 0 : options.wait
     this.calledAt = timer.now()
     this.place = new Place(fiber, this.calledAt.monotonic, this.wait, options.outageBudget, request.part)
@@ -107,8 +107,8 @@ class Acquisition implements Caller {
   }
 
   enter(): Outcome {
-    const { request: { instance, options }, place, queue } = this
-    instance.begin()
+    const { request: { backendState, options }, place, queue } = this
+    backendState.begin()
     place.servedBefore = queue.served
     // Nothing happened between the call and its first attempt, so one clock reading serves both.
     if (queue.isFree) {
@@ -211,18 +211,18 @@ class Acquisition implements Caller {
 
   /** Ends a call that others are ahead of. If nobody knows yet whether the lock is taken, it first waits to hear that. */
   private refuse(reason: LockContended["reason"]): Outcome {
-    const { call, place, queue, request: { fiber, ifAvailable, instance, key } } = this
+    const { call, place, queue, request: { fiber, ifAvailable, backendState, key } } = this
     const refused = Effect.suspend(() => ifAvailable ? Effect.undefined : Effect.fail(contended(this, reason)))
     const failure = queue.grant?.isInUse === true || wasRefusedInTime(this) ? undefined : failureOfTurn(this)
     if (failure !== undefined) return Effect.fail(failure)
     if (!queue.isUndecided || queue.hasBeenHeldSince(place)) return refused
-    const heard = signalWithin<News>(instance, place.since + leastWaitToSend(call) - this.monotonic(), (signal) => {
+    const heard = signalWithin<News>(backendState, place.since + leastWaitToSend(call) - this.monotonic(), (signal) => {
       if (!queue.isUndecided) signal(queue.outage?.error ?? (queue.isFree ? "left" : "taken"))
       return queue.listen((news) => fiber.currentDispatcher.scheduleTask(() => signal(news), 0))
     })
     return Effect.flatMap(this.restore(heard), (news = queue.isFree ? "left" : unanswered(this)): Outcome => {
       if (news !== "left") return news === "taken" ? refused : Effect.fail(news)
-      this.queue = LocalQueue.of(instance.queues, key)
+      this.queue = LocalQueue.of(backendState.queues, key)
       if (!this.queue.isFree) return this.refuse(reason)
       this.queue.enter(place)
       return this.attemptAt(this.request.timer.now())
@@ -231,7 +231,7 @@ class Acquisition implements Caller {
 
   private wokenWithin(millis: number): Effect.Effect<void> {
     const { place } = this
-    return this.restore(signalWithin<void>(this.request.instance, millis, (signal) => {
+    return this.restore(signalWithin<void>(this.request.backendState, millis, (signal) => {
       if (place.woken !== undefined || place.isInvited) signal()
       place.wake = () => signal()
       return () => {
@@ -267,7 +267,7 @@ class Acquisition implements Caller {
   // ---------------------------------------------------------------------------
 
   private attemptAt(now: Lease.Stamp): Outcome {
-    const { instance: { isClosed, sendQueue }, part } = this.request
+    const { backendState: { isClosed, sendQueue }, part } = this.request
     if (sendQueue === undefined || isClosed) return this.send(now)
     const deferral = now.monotonic + Lease.roundOff >= this.pollAt ? pollDeferral : 0
     this.group = sendQueue.enter(this.call, part, now.monotonic + deferral)
@@ -276,7 +276,7 @@ class Acquisition implements Caller {
 
   /** Nothing has been sent while it waits for a connection, so that can be interrupted, and needs no release. */
   private sendWhenAdmitted(sendQueue: SendQueue, group: Group, now: number): Outcome {
-    const { call, place, request: { fiber, instance, timer } } = this
+    const { call, place, request: { fiber, backendState, timer } } = this
     // However short its wait, a caller waits for a first answer.
     const until = Math.max(place.until, wasRefusedInTime(this) ? 0 : place.since + leastWaitToSend(call))
     place.unsentSince = now
@@ -292,14 +292,14 @@ class Acquisition implements Caller {
         this.endAttempt(false)
         if (!isOverload(error)) return this.onFailed(error)
         const verdict = overBeforeSent(this)
-        if (verdict._tag === "LockBackendError") instance.telemetry.onBackendError(fiber.context, verdict)
+        if (verdict._tag === "LockBackendError") backendState.telemetry.onBackendError(fiber.context, verdict)
         return Effect.fail(verdict)
       }
     })
   }
 
   private endAttempt(isAnswered: boolean): void {
-    const { call, group, place, request: { instance: { sendQueue } } } = this
+    const { call, group, place, request: { backendState: { sendQueue } } } = this
     if (group === undefined) return
     // A group counts as one, for its last member.
     if (place.admittedAt !== undefined && group.members === 1) {
@@ -311,8 +311,8 @@ class Acquisition implements Caller {
   }
 
   private send(sentAt: Lease.Stamp): Outcome {
-    const { place, queue, request: { fiber, instance, key, options, part, trace } } = this
-    if (instance.isClosed) return Effect.fail(closedError(instance.backend.name, "acquire", key))
+    const { place, queue, request: { fiber, backendState, key, options, part, trace } } = this
+    if (backendState.isClosed) return Effect.fail(closedError(backendState.backend.name, "acquire", key))
     // Since its invitation it may have got the turn, or the turn may have been refused.
     if (place.state === "turn") place.isInvited = false
     if (place.isInvited && (place.state === "left" || queue.isTurnStuck)) {
@@ -334,12 +334,12 @@ class Acquisition implements Caller {
       part
     }
     return callUninterruptibly(
-      instance,
+      backendState,
       this.call,
-      () => instance.backend.tryAcquire(request),
+      () => backendState.backend.tryAcquire(request),
       (reply) => {
         this.endAttempt(true)
-        instance.outage.onAnswered(fiber.context)
+        backendState.outage.onAnswered(fiber.context)
         if (isAcquired(reply)) return this.onAcquired(reply, sentAt)
         if (!isHeld(reply)) return this.onFailed(unknownReply(this.call))
         place.wasRefused = !place.isInvited
@@ -361,9 +361,9 @@ class Acquisition implements Caller {
   private onAcquired(reply: Acquired, sentAt: Lease.Stamp): Outcome {
     const { request, ownerId, place, unanswered } = this
     // The backend began to close while the attempt was in flight: no work may start now.
-    if (request.instance.isClosed) return Effect.fail(closedError(this.call.backend, "acquire", request.key))
+    if (request.backendState.isClosed) return Effect.fail(closedError(this.call.backend, "acquire", request.key))
     const now = request.timer.now()
-    const queue = place.state === "turn" ? this.queue : LocalQueue.of(request.instance.queues, request.key)
+    const queue = place.state === "turn" ? this.queue : LocalQueue.of(request.backendState.queues, request.key)
     const grant = new Grant(request, queue, place, { reply, ownerId, sentAt, unanswered }, now)
     if (grant.renewal.isFresh(now)) return Effect.succeed(grant.leaseTo(request, place, ownerId, now))
     return Effect.flatMap(grant.refreshed(this.restore), (result) => {
@@ -399,7 +399,7 @@ class Acquisition implements Caller {
   private onFailed(error: LockBackendError): Outcome {
     const { request, place, queue } = this
     const now = this.monotonic()
-    request.instance.telemetry.onBackendError(request.fiber.context, error)
+    request.backendState.telemetry.onBackendError(request.fiber.context, error)
     queue.outage = { since: queue.outage?.since ?? now, error }
     // Each caller has its own outage budget, even behind a caller with a longer one.
     queue.failParked(now)
@@ -414,7 +414,7 @@ class Acquisition implements Caller {
     const outageLeft = request.options.outageBudget - (now - Math.max(queue.outage.since, place.since))
     if (outageLeft <= Lease.roundOff) return Effect.fail(error)
     this.startWaiting()
-    request.instance.outage.onFailed(request, error, Math.min(outageLeft, place.until - now))
+    request.backendState.outage.onFailed(request, error, Math.min(outageLeft, place.until - now))
     return Effect.andThen(this.pause(Math.min(delay, outageLeft), undefined), this.retry)
   }
 
@@ -423,7 +423,7 @@ class Acquisition implements Caller {
   private retryRefused(error: LockBackendError, at: number): Outcome {
     const { request, calledAt } = this
     if (at >= calledAt.monotonic + request.options.operationTimeout) return Effect.fail(error)
-    const sleep = signalWithin<void>(request.instance, at - this.monotonic(), () => () => {})
+    const sleep = signalWithin<void>(request.backendState, at - this.monotonic(), () => () => {})
     return Effect.andThen(this.restore(sleep), Effect.suspend(() => this.attemptAt(request.timer.now())))
   }
 
@@ -436,7 +436,7 @@ class Acquisition implements Caller {
 
   private pause(delay: number, wakeUps: WakeUps | undefined): Effect.Effect<void> {
     // If the backend sends no wake-ups, a part released by this process triggers the next attempt.
-    const hasNoWakeUps = wakeUps !== undefined && this.request.instance.backend.awaitTurn === undefined
+    const hasNoWakeUps = wakeUps !== undefined && this.request.backendState.backend.awaitTurn === undefined
     const mayHaveRoom = () => hasNoWakeUps && this.queue.partsEnded !== this.partsEnded
     return pause(this.request, this.queue, this.place, delay, wakeUps, mayHaveRoom, this.restore)
   }
@@ -456,7 +456,7 @@ class Acquisition implements Caller {
         })
       }
       // Creating an error with its stack costs more than the rest of a refusal.
-      const refused = isBlind(schedule) ? undefined as never : contended(this, "ScheduleOver")
+      const refused = ignoresInput(schedule) ? undefined as never : contended(this, "ScheduleOver")
       return Pull.matchEffect(step(timer.now().wall, refused), {
         onSuccess: ([, delay]) => Effect.succeed(Duration.toMillis(delay)),
         onDone: () => Effect.fail(contended(this, "ScheduleOver")),
@@ -470,16 +470,16 @@ class Acquisition implements Caller {
   // ---------------------------------------------------------------------------
 
   giveUp(exit: Exit.Exit<HeldLease | undefined, AcquireError>): Effect.Effect<void> | undefined {
-    const { request: { fiber, instance }, mayHold, received } = this
+    const { request: { fiber, backendState }, mayHold, received } = this
     this.endAttempt(false)
-    instance.telemetry.onGivenUp(fiber.context, exit)
+    backendState.telemetry.onGivenUp(fiber.context, exit)
     if (received !== undefined) return Effect.map(received.release, () => this.finish())
     return mayHold ? this.release(() => this.leaveQueue()) : this.leaveQueue()
   }
 
   /** Takes at most one operationTimeout: an interrupted caller waits only for the attempt in flight and for this. */
   private release(onOver?: () => void): Effect.Effect<void> {
-    const { request: { fiber: { context }, instance, timer, key, options, part }, ownerId, unanswered } = this
+    const { request: { fiber: { context }, backendState, timer, key, options, part }, ownerId, unanswered } = this
     const { operationTimeout } = options
     const retryUntil = this.monotonic() + operationTimeout
     const release = {
@@ -494,10 +494,10 @@ class Acquisition implements Caller {
       context
     }
     // The release may outlast its caller, and the backend must stay open for it.
-    instance.begin()
-    return sendRelease(instance, release, () => {
+    backendState.begin()
+    return sendRelease(backendState, release, () => {
       onOver?.()
-      instance.end()
+      backendState.end()
     })
   }
 
@@ -509,7 +509,7 @@ class Acquisition implements Caller {
   /** The waiting has ended, with or without a lease. */
   finish(): undefined {
     this.wakeUps?.stop()
-    this.request.instance.end()
+    this.request.backendState.end()
     this.stopWaiting?.()
   }
 

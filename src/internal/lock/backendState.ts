@@ -93,9 +93,9 @@ export class BackendState {
       const detail = invalid("connections", connections, "a whole number from 1").message
       return misconfigured(backend.name, operation, key, detail)
     }
-    const instance = new BackendState(backend)
-    slot.state = instance
-    return instance
+    const backendState = new BackendState(backend)
+    slot.state = backendState
+    return backendState
   }
 
   get isClosed(): boolean {

@@ -54,7 +54,7 @@ const minYield = 5
 
 /** One grant. A mutable class, because one is created for every acquisition. */
 export class Grant implements TimerEntry {
-  readonly instance: BackendState
+  readonly backendState: BackendState
   readonly timer: Timer
   readonly queue: LocalQueue
   readonly key: string
@@ -95,9 +95,9 @@ export class Grant implements TimerEntry {
   private waiters: Set<() => void> | undefined
 
   constructor(request: LockRequest, queue: LocalQueue, turn: Place, granted: Granted, now: Lease.Stamp) {
-    const { caller, instance, timer, options, part } = request
+    const { caller, backendState, timer, options, part } = request
     const { ownerId, reply, sentAt } = granted
-    this.instance = instance
+    this.backendState = backendState
     this.timer = timer
     this.queue = queue
     this.key = queue.key
@@ -112,12 +112,12 @@ export class Grant implements TimerEntry {
     this.renewal = new Renewal(this, reply, sentAt, now)
     queue.begin(this, turn, now)
     this.isContended = queue.isContended(now)
-    instance.leases.add(this)
+    backendState.leases.add(this)
   }
 
   /** Makes the caller of `request` the holder. */
   leaseTo(request: LockRequest, turn: Place, callId: string, now: Lease.Stamp): HeldLease {
-    const { instance, granted: { reply } } = this
+    const { backendState, granted: { reply } } = this
     this.state = "held"
     this.turn = turn
     this.options = request.options
@@ -127,8 +127,8 @@ export class Grant implements TimerEntry {
     if (this.handOvers > 0) this.renewal.replan()
     else if (this.part !== undefined) this.passTurn()
     this.schedule(now)
-    instance.telemetry.onAcquired(lease, now.monotonic - turn.since)
-    if (instance.isNewlyDegraded(reply)) {
+    backendState.telemetry.onAcquired(lease, now.monotonic - turn.since)
+    if (backendState.isNewlyDegraded(reply)) {
       lease.warn(`lock ${JSON.stringify(this.key)} was granted, but degraded: ${reply.degraded}`)
     }
     return lease
@@ -165,7 +165,7 @@ export class Grant implements TimerEntry {
     this.state = "over"
     if (this.queue.grant === this && this.holder === undefined) this.queue.grant = undefined
     this.timer.cancel(this)
-    this.instance.leases.delete(this)
+    this.backendState.leases.delete(this)
     this.queue.endPart(this)
   }
 
@@ -304,7 +304,7 @@ export class Grant implements TimerEntry {
       this.onUnused = () => {}
       this.retryAfterEnd = retryFor
       if (this.isLive) this.end("BackendClosed", now)
-      const unused = signalWithin<void>(this.instance, retryFor, (signal) => {
+      const unused = signalWithin<void>(this.backendState, retryFor, (signal) => {
         this.onUnused = () => signal()
         // Interrupting the work may have ended it, and sent the release.
         if (!this.isUsed || this.isReleaseSent) signal()
@@ -332,7 +332,7 @@ export class Grant implements TimerEntry {
   }
 
   private sendRelease(now: Lease.Stamp, retryFor: number): Effect.Effect<void> {
-    const { closedFor, context, granted: { unanswered }, instance, timer, key, ownerId, part, renewal } = this
+    const { closedFor, context, granted: { unanswered }, backendState, timer, key, ownerId, part, renewal } = this
     const { inFlight } = renewal
     timer.cancel(this)
     const handle = () => Option.some(renewal.handle)
@@ -341,9 +341,9 @@ export class Grant implements TimerEntry {
     const isTwo = unanswered && closedFor !== undefined
     const retryUntil = now.monotonic + (isTwo ? Math.max(retryFor, operationTimeout) : retryFor)
     const release = { key, ownerId, part, handle, unanswered, closedFor, operationTimeout, retryUntil, timer, context }
-    const send = sendRelease(instance, release, () => this.onReleased())
+    const send = sendRelease(backendState, release, () => this.onReleased())
     // The next waiter is woken in a separate task, so its request comes right after this release.
-    if (inFlight === undefined && instance.backend.capabilities.ordered === true) this.passTurn()
+    if (inFlight === undefined && backendState.backend.capabilities.ordered === true) this.passTurn()
     // Cancel a renewal in flight first, so that it does not arrive after the release.
     return inFlight === undefined ? send : Effect.andThen(Fiber.interrupt(inFlight), send)
   }
@@ -368,7 +368,7 @@ export class Grant implements TimerEntry {
 
   /** Waits until the release has ended, for at most `millis`. */
   private releaseDone(millis: number): Effect.Effect<void> {
-    return signalWithin<void>(this.instance, millis, (signal) => {
+    return signalWithin<void>(this.backendState, millis, (signal) => {
       if (this.state === "over") signal()
       const done = () => signal()
       this.waiters ??= new Set()
@@ -390,12 +390,12 @@ export class Grant implements TimerEntry {
    * that has the turn only if that caller wants the same part, so later readers never delay a writer.
    */
   private tryHandOver(now: Lease.Stamp): boolean {
-    const { granted, instance, options, part, queue, renewal, turn } = this
+    const { granted, backendState, options, part, queue, renewal, turn } = this
     const next = queue.nextFor(part)
-    if (next?.take === undefined || options.handOver === 0 || granted.unanswered || instance.isClosed) return false
+    if (next?.take === undefined || options.handOver === 0 || granted.unanswered || backendState.isClosed) return false
     if (part !== undefined && !queue.isTurnFor(part)) return false
     if (!renewal.isHealthy(now)) return false
-    const { fencing, tokensPerGrant = 1 } = instance.backend.capabilities
+    const { fencing, tokensPerGrant = 1 } = backendState.backend.capabilities
     const tokens = fencing.grade === "none" || part !== undefined ? Infinity : tokensPerGrant
     if (this.handOvers >= Math.min(this.isContended ? mostIfContended : maxHandOvers, tokens - 1)) return false
     const maxMillis = Math.min(
@@ -432,12 +432,12 @@ export class Grant implements TimerEntry {
   private passTurn(): void {
     if (this.hasPassedTurn) return
     this.hasPassedTurn = true
-    const { granted: { sentAt }, instance, options, part, queue, since, turn } = this
-    if (part !== undefined || options.handOver === 0 || queue.parked === 0 || instance.backend.capabilities.fair) {
+    const { granted: { sentAt }, backendState, options, part, queue, since, turn } = this
+    if (part !== undefined || options.handOver === 0 || queue.parked === 0 || backendState.backend.capabilities.fair) {
       return queue.leave(turn)
     }
     const yieldFor = Math.max(Math.min(2 * (since.monotonic - sentAt.monotonic), options.handOver), minYield)
-    const over = signalWithin<void>(instance, yieldFor, (signal) => {
+    const over = signalWithin<void>(backendState, yieldFor, (signal) => {
       // Called when the backend closes.
       queue.nudge = () => {
         queue.leave(turn)
@@ -452,7 +452,7 @@ export class Grant implements TimerEntry {
   }
 
   private get canClose(): boolean {
-    return this.instance.backend.capabilities.closes === true
+    return this.backendState.backend.capabilities.closes === true
   }
 
   /** The holder is done, and no caller may get the lock for `cooldown` milliseconds. */
@@ -462,7 +462,7 @@ export class Grant implements TimerEntry {
       return this.release(lease)
     }
     // The backend can't keep the lock closed, so this process keeps holding it.
-    const { instance, options } = this
+    const { backendState, options } = this
     this.end("Released", now, "cooldown")
     this.holder = undefined
     this.heldSince = now
@@ -473,11 +473,11 @@ export class Grant implements TimerEntry {
     this.renewal.replan()
     this.schedule(now)
     this.notifyWaiters()
-    if (!instance.hasWarnedOfCooldown) {
-      instance.hasWarnedOfCooldown = true
+    if (!backendState.hasWarnedOfCooldown) {
+      backendState.hasWarnedOfCooldown = true
       this.warn(
         `${this.label} stays closed for ${rounded(Duration.millis(cooldown))} only while this process is running: `
-          + `the backend ${JSON.stringify(instance.backend.name)} can't keep a lock closed`
+          + `the backend ${JSON.stringify(backendState.backend.name)} can't keep a lock closed`
       )
     }
     return Effect.void
@@ -488,6 +488,6 @@ export class Grant implements TimerEntry {
   }
 
   private warn(message: string): void {
-    this.instance.telemetry.logIn(this.context, "Warning", this, message)
+    this.backendState.telemetry.logIn(this.context, "Warning", this, message)
   }
 }

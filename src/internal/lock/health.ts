@@ -75,10 +75,10 @@ export interface Healthy {
 }
 
 /** Judges by the instance's state. Contention is healthy. */
-export const healthOf = (instance: BackendState | LockBackendError): Result.Result<Healthy, LockUnhealthy> => {
+export const healthOf = (backendState: BackendState | LockBackendError): Result.Result<Healthy, LockUnhealthy> => {
   // A closed layer holds nothing.
-  if (instance instanceof LockBackendError) return Result.succeed({ held: 0, waiting: 0 })
-  const { backend, leases, outage, standingBy, waiting } = instance
+  if (backendState instanceof LockBackendError) return Result.succeed({ held: 0, waiting: 0 })
+  const { backend, leases, outage, standingBy, waiting } = backendState
   const unhealthy: Array<LockUnhealthy["leases"][number]> = []
   const parts: { permits?: number; readers?: number } = {}
   let held = 0

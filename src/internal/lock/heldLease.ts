@@ -84,7 +84,7 @@ export class HeldLease implements Trusted {
     this.options = options
     this.metadata = trace?.metadata ?? options.metadata
     this.grantedAt = now
-    this.span = trace && HoldSpan.begin(caller, attributesOf(this, grant.instance.telemetry))
+    this.span = trace && HoldSpan.begin(caller, attributesOf(this, grant.backendState.telemetry))
     this.context = this.span?.context ?? caller
   }
 
@@ -170,7 +170,7 @@ export class HeldLease implements Trusted {
   setJeopardy(begins: boolean): void {
     if (this.inJeopardy === begins) return
     this.inJeopardy = begins
-    this.grant.instance.telemetry.onJeopardy(this.context, begins)
+    this.grant.backendState.telemetry.onJeopardy(this.context, begins)
     if (begins) {
       this.warn(`lease of lock ${JSON.stringify(this.key)} is in jeopardy: its renewal is overdue`)
     }
@@ -179,7 +179,7 @@ export class HeldLease implements Trusted {
 
   /** Called by the grant when trust ends. */
   end(reason: LockLost["reason"], now: Lease.Stamp): void {
-    const { telemetry } = this.grant.instance
+    const { telemetry } = this.grant.backendState
     this.heldTooLong = reason === "Expired" && this.grant.renewal.holdLeft(now) <= Lease.roundOff
     this.ended = reason
     telemetry.onEnded(this, now.monotonic - this.grantedAt.monotonic)
@@ -210,7 +210,7 @@ export class HeldLease implements Trusted {
   }
 
   warn(message: string): void {
-    this.grant.instance.telemetry.logIn(this.context, "Warning", this, message, this.grant.renewal.lastError)
+    this.grant.backendState.telemetry.logIn(this.context, "Warning", this, message, this.grant.renewal.lastError)
   }
 
   // ---------------------------------------------------------------------------

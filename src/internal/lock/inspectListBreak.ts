@@ -16,7 +16,7 @@ import { leastWaitToSend } from "./sendQueue.ts"
 
 /** Validates `key`, and makes one call about it. */
 export const callForOperator = <A>(
-  instance: BackendState,
+  backendState: BackendState,
   fiber: Fiber.Fiber<unknown, unknown>,
   operation: "inspect" | "break",
   key: string,
@@ -24,22 +24,22 @@ export const callForOperator = <A>(
 ): Effect.Effect<A, LockBackendError | InvalidLockRequest> => {
   const invalid = invalidKey(key)
   if (invalid !== undefined) return Effect.fail(invalid)
-  const options = instance.options(fiber, undefined)
+  const options = backendState.options(fiber, undefined)
   if (Result.isFailure(options)) return Effect.fail(options.failure)
   const budget = options.success.operationTimeout
-  const call = { backend: instance.backend.name, operation, key, budget }
-  const sent = callWithTimeout(instance, call, Effect.suspend(() => ask(Duration.millis(budget))))
+  const call = { backend: backendState.backend.name, operation, key, budget }
+  const sent = callWithTimeout(backendState, call, Effect.suspend(() => ask(Duration.millis(budget))))
   const unlessClosed = Effect.suspend(() =>
-    instance.isClosed ? Effect.fail(closedError(call.backend, operation, key)) : sent
+    backendState.isClosed ? Effect.fail(closedError(call.backend, operation, key)) : sent
   )
   const until = monotonicOf(fiber.getRef(Clock.Clock))
-  return instance.sendQueue?.through(call, { millis: leastWaitToSend(call), until }, unlessClosed) ?? unlessClosed
+  return backendState.sendQueue?.through(call, { millis: leastWaitToSend(call), until }, unlessClosed) ?? unlessClosed
 }
 
 /** The error for an operation that the backend does not support. */
 export const unsupported = (
-  instance: BackendState,
+  backendState: BackendState,
   operation: "list" | "break",
   key: string | undefined,
   detail: string
-): LockBackendError => backendError(instance.backend.name, operation, key, new Misconfigured({ detail }))
+): LockBackendError => backendError(backendState.backend.name, operation, key, new Misconfigured({ detail }))

@@ -35,7 +35,7 @@ export class LeaseHandle implements Lease.Lease {
   }
 
   get [LockBackend.giver](): LockBackend["Service"] {
-    return this.held.grant.instance.backend
+    return this.held.grant.backendState.backend
   }
 
   get [LockBackend.handOver](): HandOver {

@@ -19,7 +19,7 @@ import type { Timer } from "./timer.ts"
 
 /** A validated request, and the caller that made it. */
 export interface LockRequest {
-  readonly instance: BackendState
+  readonly backendState: BackendState
   readonly key: string
   /** The part of the lock that is wanted; `undefined` for the whole lock. */
   readonly part: Part | undefined

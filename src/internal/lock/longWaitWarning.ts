@@ -15,19 +15,19 @@ const longWait = 30_000
 
 /** Records that the caller begins to wait. Call the result when it stops. */
 export const trackWaiter = (
-  { fiber: { context }, instance, timer, trace }: LockRequest,
+  { fiber: { context }, backendState, timer, trace }: LockRequest,
   queue: LocalQueue,
   waiter: LocalWaiter
 ): () => void => {
   if (queue.grant !== undefined) trace?.onHeld([queue.grant.describe()])
-  const warning = queue.longWaitWarning ??= new LongWaitWarning(instance, timer, queue)
+  const warning = queue.longWaitWarning ??= new LongWaitWarning(backendState, timer, queue)
   warning.addWaiter()
   const waiters = queue.waiters ??= new Set()
   waiters.add(waiter)
   const count = (change: 1 | -1) => {
-    instance.waiting += change
-    if (Context.get(context, IsStandingBy)) instance.standingBy += change
-    instance.telemetry.onWaiting(context, change)
+    backendState.waiting += change
+    if (Context.get(context, IsStandingBy)) backendState.standingBy += change
+    backendState.telemetry.onWaiting(context, change)
   }
   count(1)
   return () => {
@@ -42,14 +42,14 @@ export class LongWaitWarning implements TimerEntry {
   dueAt = 0
   heapIndex = -1
   readonly ttl = Infinity
-  private readonly instance: BackendState
+  private readonly backendState: BackendState
   private readonly timer: Timer
   private readonly queue: LocalQueue
   private waiting = 0
   private lastLogged: Place | undefined
 
-  constructor(instance: BackendState, timer: Timer, queue: LocalQueue) {
-    this.instance = instance
+  constructor(backendState: BackendState, timer: Timer, queue: LocalQueue) {
+    this.backendState = backendState
     this.timer = timer
     this.queue = queue
   }
@@ -81,7 +81,7 @@ export class LongWaitWarning implements TimerEntry {
     const others = grant === undefined ? parked : parked - 1
     const who = others === 0 ? "" : `, with ${others} more in this process`
     const waited = Holder.rounded(Duration.millis(now.monotonic - oldestWaiter.since))
-    this.instance.telemetry.logIn(
+    this.backendState.telemetry.logIn(
       oldestWaiter.fiber.context,
       "Info",
       { key },

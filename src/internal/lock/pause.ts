@@ -27,8 +27,8 @@ export class WakeUps {
   /** Called when it fires. */
   wake: (() => void) | undefined
 
-  constructor({ fiber, instance, part }: LockRequest, ownerId: string) {
-    this.backend = instance.backend
+  constructor({ fiber, backendState, part }: LockRequest, ownerId: string) {
+    this.backend = backendState.backend
     this.fiber = fiber
     this.ownerId = ownerId
     this.part = part
@@ -79,7 +79,7 @@ export class WakeUps {
  * wait ended, or waiters behind the caller need an earlier attempt. Only the sleep is interruptible, through `restore`.
  */
 export const pause = (
-  { instance, timer, key }: LockRequest,
+  { backendState, timer, key }: LockRequest,
   queue: LocalQueue,
   place: Place,
   delay: number,
@@ -101,19 +101,25 @@ export const pause = (
       const { parked } = queue
       const others = parked === 0 ? Infinity : start + maxPauseWithWaiters
       const until = Math.min(start + delay, place.until, others)
-      if (until <= now + Lease.roundOff || instance.isClosed || mayHaveRoom()) {
+      if (until <= now + Lease.roundOff || backendState.isClosed || mayHaveRoom()) {
         wakeUps?.resetDelay()
         return Effect.void
       }
-      const sleep = signalWithin<void>(instance, (listening ? until : Math.min(until, listenFrom)) - now, (signal) => {
-        queue.nudge = () => signal()
-        if (wakeUps !== undefined) wakeUps.wake = () => signal()
-        if (wakeUps?.isDue === true || queue.parked !== parked || instance.isClosed || mayHaveRoom()) signal()
-        return () => {
-          queue.nudge = undefined
-          if (wakeUps !== undefined) wakeUps.wake = undefined
+      const sleep = signalWithin<void>(
+        backendState,
+        (listening ? until : Math.min(until, listenFrom)) - now,
+        (signal) => {
+          queue.nudge = () => signal()
+          if (wakeUps !== undefined) {
+            wakeUps.wake = () => signal()
+          }
+          if (wakeUps?.isDue === true || queue.parked !== parked || backendState.isClosed || mayHaveRoom()) signal()
+          return () => {
+            queue.nudge = undefined
+            if (wakeUps !== undefined) wakeUps.wake = undefined
+          }
         }
-      })
+      )
       return Effect.andThen(restore(sleep), loop)
     })
     return loop

@@ -130,12 +130,12 @@ export const ofScope = (region: Region | undefined, scope: Scope.Scope): Region 
 
 /** The innermost lease of `key`, or of a part of it, that the running code runs under and for which `is` is true. */
 export const inRegion = (
-  instance: BackendState,
+  backendState: BackendState,
   key: string,
   fiber: Fiber.Fiber<unknown, unknown>,
   is: (lease: HeldLease) => boolean,
   except?: Region
 ): HeldLease | undefined => {
-  const isWanted = (lease: HeldLease) => lease.grant.instance === instance && is(lease)
+  const isWanted = (lease: HeldLease) => lease.grant.backendState === backendState && is(lease)
   return findHeld(fiber, (region) => region === except ? undefined : region.leases.find(key, isWanted))
 }

@@ -110,8 +110,8 @@ export class Renewal {
   start(): void {
     if (this.inFlight !== undefined) return
     this.nextAt = Infinity
-    const { context, instance } = this.grant
-    const attributes = instance.telemetry.attributes(this.grant)
+    const { context, backendState } = this.grant
+    const attributes = backendState.telemetry.attributes(this.grant)
     const fiber = Effect.runForkWith(context)(spanned("Lock.renew", attributes, () => this.send, (exit) => ({
       exit: Exit.isSuccess(exit) && exit.value !== undefined ? Exit.fail(exit.value) : exit
     })))
@@ -141,7 +141,7 @@ export class Renewal {
   }
 
   private get call(): Call {
-    const { instance: { backend, isBounded }, key, options: { operationTimeout: budget } } = this.grant
+    const { backendState: { backend, isBounded }, key, options: { operationTimeout: budget } } = this.grant
     return { backend: backend.name, operation: "renew", key, budget, isBounded: isBounded.renew }
   }
 
@@ -156,8 +156,8 @@ export class Renewal {
   private get send(): Effect.Effect<RenewalFailure> {
     return Effect.suspend(() => {
       const { call, grant, handle } = this
-      const { context, instance, timer, key, options: { ttl }, ownerId, part } = grant
-      const { backend, outage, sendQueue, telemetry } = instance
+      const { context, backendState, timer, key, options: { ttl }, ownerId, part } = grant
+      const { backend, outage, sendQueue, telemetry } = backendState
       let sentAt = timer.now()
       const request = { key, ownerId, part, ttl: Duration.millis(ttl), handle, budget: Duration.millis(call.budget) }
       const sent = Effect.suspend(() => {
@@ -165,7 +165,7 @@ export class Renewal {
         if (!grant.isLive) return Effect.interrupt
         sentAt = timer.now()
         this.lastSentAt = sentAt.monotonic
-        return callWithTimeout(instance, call, Effect.suspend(() => backend.renew(request)))
+        return callWithTimeout(backendState, call, Effect.suspend(() => backend.renew(request)))
       })
       const until = sentAt.monotonic + Lease.remainingTrust(this.trust, sentAt)
       return Effect.match(sendQueue?.through(call, { millis: Infinity, part, until }, sent) ?? sent, {
@@ -187,10 +187,10 @@ export class Renewal {
   }
 
   private onRenewed(reply: Renewed, sentAt: Lease.Stamp): undefined {
-    const { context, instance, timer, options } = this.grant
+    const { context, backendState, timer, options } = this.grant
     const now = timer.now()
     const left = Math.max(this.remaining(now), 0) / options.ttl
-    instance.telemetry.onRenewed(context, now.monotonic - sentAt.monotonic, left)
+    backendState.telemetry.onRenewed(context, now.monotonic - sentAt.monotonic, left)
     this.handle = reply.handle
     this.trust = Lease.longer(this.trust, trustAfter(options, sentAt, reply, now), now)
     this.failures = 0
@@ -202,7 +202,7 @@ export class Renewal {
   // Every error is retried until trust ends, even one that is not retryable: credentials rotate, and asking costs
   // nothing.
   private onFailed(error: LockBackendError, sentAt = this.grant.timer.now()): LockBackendError {
-    const { context, instance: { outage, telemetry }, timer, key, options: { renewEvery } } = this.grant
+    const { context, backendState: { outage, telemetry }, timer, key, options: { renewEvery } } = this.grant
     const now = timer.now()
     telemetry.onNotRenewed(context, now.monotonic - sentAt.monotonic, error.reason._tag)
     this.lastError = error

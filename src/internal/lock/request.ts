@@ -115,18 +115,20 @@ export const acquireOn = <I>(
 ): Effect.Effect<HeldLease | undefined, AcquireError | InvalidLockRequest> => {
   const invalid = invalidKey(key) ?? (part && invalidPart(part, options))
   if (invalid !== undefined) return Effect.fail(invalid)
-  const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire", key)
-  if (!(instance instanceof BackendState)) return Effect.fail(instance)
-  const resolved = instance.options(fiber, options)
+  const backendState = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire", key)
+  if (!(backendState instanceof BackendState)) return Effect.fail(backendState)
+  const resolved = backendState.options(fiber, options)
   if (Result.isFailure(resolved)) return Effect.fail(resolved.failure)
-  if (part !== undefined && instance.backend.capabilities.parts !== true) return Effect.fail(noParts(instance, key))
-  if (!ifAvailable && isSelf(instance, key, resolved.success, fiber, part, scope !== undefined)) {
-    return refuseSelf(instance, key, fiber)
+  if (part !== undefined && backendState.backend.capabilities.parts !== true) {
+    return Effect.fail(noParts(backendState, key))
   }
-  const timer = instance.timerOf(fiber, fiber.getRef(Clock.Clock))
+  if (!ifAvailable && isSelf(backendState, key, resolved.success, fiber, part, scope !== undefined)) {
+    return refuseSelf(backendState, key, fiber)
+  }
+  const timer = backendState.timerOf(fiber, fiber.getRef(Clock.Clock))
   const { context: caller } = fiber
   const request = {
-    instance,
+    backendState,
     key,
     part,
     // A default `restFor` applies only to a whole lock.
@@ -161,7 +163,7 @@ const traced = (request: LockRequest, restore: Restore): ReturnType<typeof acqui
   let trace: WaitTrace | undefined
   return spanned(
     "Lock.wait",
-    request.instance.telemetry.attributes(request),
+    request.backendState.telemetry.attributes(request),
     (span) => {
       trace = span && new WaitTrace(span, request.options.metadata)
       return Effect.suspend(() => acquire({ ...request, trace }, restore))
@@ -170,7 +172,7 @@ const traced = (request: LockRequest, restore: Restore): ReturnType<typeof acqui
       const outcome = Exit.isFailure(exit)
         ? undefined
         : exit.value
-        ? attributesOf(exit.value, request.instance.telemetry)
+        ? attributesOf(exit.value, request.backendState.telemetry)
         : contended
       return { exit, attributes: { ...outcome, "effect_lock.attempts": trace?.attempts } }
     }
@@ -189,30 +191,30 @@ export const checkRequest = <I>(
   Effect.withFiber((fiber): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockBackendError> => {
     const invalid = invalidKey(key)
     if (invalid !== undefined) return Effect.fail(invalid)
-    const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
-    return instance instanceof BackendState
-      ? Effect.fromResult(instance.options(fiber, options))
-      : Effect.fail(instance)
+    const backendState = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
+    return backendState instanceof BackendState
+      ? Effect.fromResult(backendState.options(fiber, options))
+      : Effect.fail(backendState)
   })
 
 /** The lease of `key` that the running code is known to hold, if it is trusted. */
 export const heldBy = (
-  instance: BackendState,
+  backendState: BackendState,
   key: string,
   fiber: Fiber.Fiber<unknown, unknown>
 ): Lease | undefined => {
-  const lease = inRegion(instance, key, fiber, (lease) => lease.remainingMillis() > 0)
+  const lease = inRegion(backendState, key, fiber, (lease) => lease.remainingMillis() > 0)
   return lease && new LeaseHandle(lease)
 }
 
 /** The same, if the lease keeps all others out: it is the whole lock, or all of its permits. */
 export const heldAloneBy = (
-  instance: BackendState,
+  backendState: BackendState,
   key: string,
   fiber: Fiber.Fiber<unknown, unknown>
 ): Lease | undefined => {
   const isAlone = ({ part }: HeldLease) => part === undefined || part.permits === part.limit
-  const lease = inRegion(instance, key, fiber, (lease) => isAlone(lease) && lease.remainingMillis() > 0)
+  const lease = inRegion(backendState, key, fiber, (lease) => isAlone(lease) && lease.remainingMillis() > 0)
   return lease && new LeaseHandle(lease)
 }
 
@@ -223,40 +225,42 @@ export const countOnce = <I, A, E extends AcquireError | InvalidLockRequest, R>(
 ): Effect.Effect<A, E, I | R> =>
   Effect.tapError(self, (error) =>
     Effect.withFiber((fiber): Effect.Effect<void, never, I> => {
-      const instance = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
+      const backendState = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
       const isCounted = error._tag === "LockContended" && error.reason === "Self"
-      if (instance instanceof BackendState && !isCounted) instance.telemetry.onGivenUp(fiber.context, Exit.fail(error))
+      if (backendState instanceof BackendState && !isCounted) {
+        backendState.telemetry.onGivenUp(fiber.context, Exit.fail(error))
+      }
       return Effect.void
     }))
 
 /** Resolves the options of a caller that wants all or any of the sorted `keys`. */
 export const resolveFor = (
-  instance: BackendState,
+  backendState: BackendState,
   fiber: Fiber.Fiber<unknown, unknown>,
   wanted: "all" | "any",
   keys: ReadonlyArray<string>,
   options: LockOptions | undefined
 ): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockContended> =>
-  Effect.tap(Effect.fromResult(instance.options(fiber, options)), (resolved) =>
+  Effect.tap(Effect.fromResult(backendState.options(fiber, options)), (resolved) =>
     wanted === "all"
-      ? warnOfOrder(instance, keys[0]!, fiber)
-      : refuseHolderOfAll(instance, keys, resolved, fiber))
+      ? warnOfOrder(backendState, keys[0]!, fiber)
+      : refuseHolderOfAll(backendState, keys, resolved, fiber))
 
 /** Warns once if locks from `first` on are taken while a later key is held, which can deadlock. */
 const warnOfOrder = (
-  instance: BackendState,
+  backendState: BackendState,
   first: string,
   fiber: Fiber.Fiber<unknown, unknown>
 ): Effect.Effect<void> => {
-  if (instance.hasWarnedOfOrder) return Effect.void
+  if (backendState.hasWarnedOfOrder) return Effect.void
   const held = findHeld(
     fiber,
     ({ leases: { last } }) =>
-      last?.grant.instance === instance && last.key > first && last.remainingMillis() > 0 ? last : undefined
+      last?.grant.backendState === backendState && last.key > first && last.remainingMillis() > 0 ? last : undefined
   )?.key
   if (held === undefined) return Effect.void
-  instance.hasWarnedOfOrder = true
-  return instance.telemetry.log(
+  backendState.hasWarnedOfOrder = true
+  return backendState.telemetry.log(
     "Warning",
     { key: first },
     `the lock ${JSON.stringify(first)} is taken while ${

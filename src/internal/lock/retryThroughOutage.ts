@@ -15,12 +15,14 @@ import { isOverload } from "./sendQueue.ts"
  */
 export const retryThroughOutage = <A, E, R>(
   ask: Effect.Effect<A, E, R>,
-  { instance, key, outageBudget }: Pick<LockRequest, "instance" | "key"> & Pick<ResolvedOptions, "outageBudget">,
+  { backendState, key, outageBudget }:
+    & Pick<LockRequest, "backendState" | "key">
+    & Pick<ResolvedOptions, "outageBudget">,
   restore: <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>,
   isQuiet = false
 ): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
-    const timer = instance.timerOf(fiber, fiber.getRef(Clock.Clock))
+    const timer = backendState.timerOf(fiber, fiber.getRef(Clock.Clock))
     const now = () => timer.now().monotonic
     const until = now() + outageBudget
     const attempt = (failures: number): Effect.Effect<A, E, R> =>
@@ -29,7 +31,9 @@ export const retryThroughOutage = <A, E, R>(
         const pause = pauseAfter(error, fiber.context, failures)
         const left = until - now()
         if (pause >= left) return Effect.fail(error)
-        if (!isQuiet && !isOverload(error)) instance.outage.onFailed({ caller: fiber.context, timer, key }, error, left)
+        if (!isQuiet && !isOverload(error)) {
+          backendState.outage.onFailed({ caller: fiber.context, timer, key }, error, left)
+        }
         return Effect.andThen(restore(Effect.sleep(Duration.millis(pause))), attempt(failures + 1))
       })
     return attempt(0)

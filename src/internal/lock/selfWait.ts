@@ -25,21 +25,21 @@ import { callerOf, CurrentRegion, inRegion, ofScope } from "./region.ts"
  * scope must fit beside them.
  */
 export const isSelf = (
-  instance: BackendState,
+  backendState: BackendState,
   key: string,
   options: ResolvedOptions,
   fiber: Fiber.Fiber<unknown, unknown>,
   part?: Part,
   isForScope = true
 ): boolean => {
-  const queue = options.wait === Infinity ? instance.queues.get(key) : undefined
+  const queue = options.wait === Infinity ? backendState.queues.get(key) : undefined
   if (queue === undefined) return false
   const isLasting = (lease: HeldLease) => lease.grant.holder === lease && lease.grant.isInUse && lease.isOpenEnded
   const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
   const addsUp = part !== undefined && isForScope
   const isBesideParts = addsUp && queue.grant === undefined && watchedBy(scope!) !== undefined
   const ofOwnScope = isBesideParts ? ofScope(fiber.getRef(CurrentRegion), scope!) : undefined
-  if (inRegion(instance, key, fiber, isLasting, ofOwnScope) !== undefined) return true
+  if (inRegion(backendState, key, fiber, isLasting, ofOwnScope) !== undefined) return true
   // A plain scope is no region. Another caller, or another scope, may well wait for one of its leases.
   if (scope === undefined) return false
   const [callerId, detached] = [callerOf(fiber), fiber.getRef(CurrentRegion)?.detached]
@@ -54,22 +54,24 @@ export const isSelf = (
 
 /** Fails with `LockContended(Self)`, and counts that like other contention. */
 export const refuseSelf = (
-  instance: BackendState,
+  backendState: BackendState,
   key: string,
   fiber: Fiber.Fiber<unknown, unknown>
 ): Effect.Effect<never, LockContended> => {
   const refusal = Exit.fail(
     new LockContended({ key, reason: "Self", attempts: 0, waited: Duration.zero, holders: [] })
   )
-  instance.telemetry.onGivenUp(fiber.context, refusal)
+  backendState.telemetry.onGivenUp(fiber.context, refusal)
   return refusal
 }
 
 /** Refuses a caller that wants any of `keys` and holds all of them: it would wait for itself. */
 export const refuseHolderOfAll = (
-  instance: BackendState,
+  backendState: BackendState,
   keys: ReadonlyArray<string>,
   options: ResolvedOptions,
   fiber: Fiber.Fiber<unknown, unknown>
 ): Effect.Effect<void, LockContended> =>
-  keys.every((key) => isSelf(instance, key, options, fiber)) ? refuseSelf(instance, keys[0]!, fiber) : Effect.void
+  keys.every((key) => isSelf(backendState, key, options, fiber))
+    ? refuseSelf(backendState, keys[0]!, fiber)
+    : Effect.void

@@ -38,7 +38,7 @@ export class SendQueue {
   readonly window: AttemptWindow
   /** How many operations the backend has answered. */
   answers = 0
-  private readonly instance: Timers & { readonly telemetry: Telemetry }
+  private readonly backendState: Timers & { readonly telemetry: Telemetry }
   private readonly limit: number
   private readonly renewsTogether: boolean
   private readonly renewals = new Line()
@@ -46,8 +46,8 @@ export class SendQueue {
   private readonly others: Line
   private warnedAt = -Infinity
 
-  constructor(instance: SendQueue["instance"], limit: number, renewsTogether: boolean) {
-    this.instance = instance
+  constructor(backendState: SendQueue["backendState"], limit: number, renewsTogether: boolean) {
+    this.backendState = backendState
     this.limit = limit
     this.renewsTogether = renewsTogether
     this.window = new AttemptWindow(limit)
@@ -94,7 +94,7 @@ export class SendQueue {
    */
   admission(group: Group, call: Call, millis: number): Effect.Effect<void, LockBackendError> {
     return Effect.withFiber((fiber) => {
-      const timer = this.instance.timerOf(fiber, fiber.getRef(Clock.Clock))
+      const timer = this.backendState.timerOf(fiber, fiber.getRef(Clock.Clock))
       const until = timer.now().monotonic + millis
       const wait = (left: number): Effect.Effect<void, LockBackendError> => {
         const { answers } = this
@@ -140,7 +140,7 @@ export class SendQueue {
   }
 
   private admittedWithin(group: Group, millis: number, fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> {
-    return signalWithin<void>(this.instance, millis, (signal) => {
+    return signalWithin<void>(this.backendState, millis, (signal) => {
       if (group.isAdmitted) signal()
       // Uses the scheduler: operations that fail at once would nest on one stack.
       const wake = () => fiber.currentDispatcher.scheduleTask(() => signal(), 0)
@@ -155,7 +155,7 @@ export class SendQueue {
     if (now - this.warnedAt < warningInterval) return
     this.warnedAt = now
     const line = `${backend} answers, but ${tooMany} ${this.capacity}. ${remedy}`
-    this.instance.telemetry.logIn(fiber.context, "Warning", { key }, line)
+    this.backendState.telemetry.logIn(fiber.context, "Warning", { key }, line)
   }
 
   private get capacity(): string {

@@ -45,15 +45,15 @@ export interface Release {
  * connection by then goes on in the background. `onOver` is always called when the release has ended, because the next
  * waiter depends on it.
  */
-export const sendRelease = (instance: BackendState, release: Release, onOver: () => void): Effect.Effect<void> =>
-  new Sender(instance, release, onOver).attempt(release.operationTimeout)
+export const sendRelease = (backendState: BackendState, release: Release, onOver: () => void): Effect.Effect<void> =>
+  new Sender(backendState, release, onOver).attempt(release.operationTimeout)
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
 class Sender {
-  private readonly instance: BackendState
+  private readonly backendState: BackendState
   private readonly release: Release
   private readonly onOver: () => void
   private retryUntil: number
@@ -61,8 +61,8 @@ class Sender {
   /** The cooldown that the backend has not confirmed yet. */
   private closedFor: number | undefined
 
-  constructor(instance: BackendState, release: Release, onOver: () => void) {
-    this.instance = instance
+  constructor(backendState: BackendState, release: Release, onOver: () => void) {
+    this.backendState = backendState
     this.release = release
     this.onOver = onOver
     this.retryUntil = release.retryUntil
@@ -70,13 +70,13 @@ class Sender {
   }
 
   attempt(budget: number): Effect.Effect<void> {
-    const { instance: { backend, isBounded, sendQueue }, release: { key } } = this
+    const { backendState: { backend, isBounded, sendQueue }, release: { key } } = this
     const call: Call = { backend: backend.name, operation: "release", key, budget, isBounded: isBounded.release }
     return sendQueue === undefined ? this.send(call) : Effect.suspend(() => this.sendThrough(sendQueue, call))
   }
 
   private sendThrough(sendQueue: SendQueue, call: Call): Effect.Effect<void> {
-    const { instance, release: { operationTimeout, part, timer } } = this
+    const { backendState, release: { operationTimeout, part, timer } } = this
     const group = sendQueue.enter(call, part)
     const leave = (isAnswered: boolean) => sendQueue.leave(group, isAnswered)
     if (group.isAdmitted) return this.send(call, leave)
@@ -103,22 +103,22 @@ class Sender {
     })
     return Effect.flatMap(
       Effect.forkDetach(sent, { startImmediately: true, uninterruptible: true }),
-      (fiber) => signalWithin<void>(instance, patience, (signal) => fiber.addObserver(() => signal()))
+      (fiber) => signalWithin<void>(backendState, patience, (signal) => fiber.addObserver(() => signal()))
     )
   }
 
   private send(call: Call, onEnd?: (isAnswered: boolean) => void): Effect.Effect<void> {
-    const { closedFor, instance, release: { key, ownerId, part } } = this
+    const { closedFor, backendState, release: { key, ownerId, part } } = this
     const unanswered = this.release.unanswered && closedFor === undefined
     const operation = () => {
       // An unanswered attempt may have taken the lock again after an expiry, under an unknown handle.
       const handle = unanswered ? Option.none() : this.release.handle()
       const request = { key, ownerId, part, handle, unanswered, budget: Duration.millis(call.budget) }
-      return instance.backend.release(
+      return backendState.backend.release(
         closedFor === undefined ? request : { ...request, closedFor: Duration.millis(closedFor) }
       )
     }
-    return callUninterruptibly(instance, call, operation, () => {
+    return callUninterruptibly(backendState, call, operation, () => {
       onEnd?.(true)
       if (closedFor !== undefined && this.release.unanswered) return this.retire()
       this.onOver()
@@ -143,7 +143,7 @@ class Sender {
     const { context, operationTimeout, timer } = this.release
     // The caller's clock and the backend's error may both throw.
     const timeLeft = Effect.suspend(() => {
-      this.instance.telemetry.onBackendError(context, error)
+      this.backendState.telemetry.onBackendError(context, error)
       const pause = pauseAfter(error, context, this.failures++)
       const left = this.retryUntil - timer.now().monotonic - pause
       return error.isRetryable && left > 0 ? Effect.as(sleepFor(pause), left) : Effect.fail(reasonText(error))
@@ -158,7 +158,7 @@ class Sender {
     const { closedFor, context, key, ownerId } = this.release
     const line = `could not release lock ${JSON.stringify(key)}; it expires after its ttl (${Cause.squash(cause)})`
     // If only the second of two releases has failed, the lock is released.
-    if (this.closedFor === closedFor) this.instance.telemetry.logIn(context, "Warning", { key, ownerId }, line)
+    if (this.closedFor === closedFor) this.backendState.telemetry.logIn(context, "Warning", { key, ownerId }, line)
     this.onOver()
     return Effect.void
   }

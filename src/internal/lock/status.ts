@@ -20,10 +20,10 @@ export const statusOn =
   (key: string): Effect.Effect<Status, LockBackendError | InvalidLockRequest, I> =>
     Effect.withFiber((fiber) => {
       const backend = Context.getUnsafe(fiber.context, tag)
-      const instance = BackendState.of(backend, "inspect", invalidKey(key) === undefined ? key : undefined)
-      if (!(instance instanceof BackendState)) return Effect.fail(instance)
-      return callForOperator(instance, fiber, "inspect", key, (budget) => {
-        const here = () => [...instance.queues.get(key)?.waiters ?? []]
+      const backendState = BackendState.of(backend, "inspect", invalidKey(key) === undefined ? key : undefined)
+      if (!(backendState instanceof BackendState)) return Effect.fail(backendState)
+      return callForOperator(backendState, fiber, "inspect", key, (budget) => {
+        const here = () => [...backendState.queues.get(key)?.waiters ?? []]
         const ownerId = here().find(({ place }) => place.state === "turn")?.ownerId
         return Effect.map(
           backend.status?.({ key, ownerId, budget }) ??

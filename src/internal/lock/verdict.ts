@@ -64,8 +64,8 @@ export const wasRefusedInTime = ({ place, queue }: Caller): boolean =>
 // -----------------------------------------------------------------------------
 
 const overload = (caller: Caller): LockBackendError => {
-  const { call, place, queue, request: { instance } } = caller
-  return instance.sendQueue!.overload(call, now(caller) - Math.min(place.since, queue.unsentSince))
+  const { call, place, queue, request: { backendState } } = caller
+  return backendState.sendQueue!.overload(call, now(caller) - Math.min(place.since, queue.unsentSince))
 }
 
 const waited = (caller: Caller): number => now(caller) - caller.place.since

@@ -17,8 +17,10 @@ export const postgres: Open = (address, common) =>
     const wakeUp = word<"poll" | "listen">(address, "wakeUp")
     const login = loginOf(address, 5432)
     const client = PgClient.layer({
-      ...{ ...login, maxConnections: Number(text(address, "connections") ?? (wakeUp === "listen" ? 3 : 2)) },
-      ...{ ssl: false, stream: yield* postgresEncryption(address, login) },
+      ...login,
+      maxConnections: Number(text(address, "connections") ?? (wakeUp === "listen" ? 3 : 2)),
+      ssl: false,
+      stream: yield* postgresEncryption(address, login),
       applicationName: text(address, "application_name"),
       connectTimeout: duration(address, "connect_timeout"),
       startupOptions: text(address, "options"),
@@ -36,7 +38,8 @@ export const mysql: Open = (address, common) =>
     const timeout = duration(address, "connectTimeout") ?? duration(address, "connect_timeout")
     const clientOf = (encryption: { readonly ssl?: object | undefined }) =>
       MysqlClient.layer({
-        ...{ ...loginOf(address, 3306), maxConnections: Number(text(address, "connections") ?? 2) },
+        ...loginOf(address, 3306),
+        maxConnections: Number(text(address, "connections") ?? 2),
         poolConfig: {
           ...(encryption.ssl === undefined ? {} : { ssl: encryption.ssl }),
           ...(socketPath === undefined ? {} : { socketPath }),

@@ -67,8 +67,12 @@ const unexpandedVariable = /\$[{(]\s*[\w.{]|\{\{|^\$\w+$|^%\w+%$/
 
 // Schemes of other clients, and what to write instead.
 const otherSchemes: Readonly<Record<string, string>> = {
-  ...{ unix: "redis+unix: for the socket of a Redis", "redis+socket": "redis+unix:", "redis-socket": "redis+unix:" },
-  ...{ "valkey+sentinel": "redis+sentinel:", "valkey+cluster": "redis+cluster:", jdbc: "the rest of the URL" }
+  unix: "redis+unix: for the socket of a Redis",
+  "redis+socket": "redis+unix:",
+  "redis-socket": "redis+unix:",
+  "valkey+sentinel": "redis+sentinel:",
+  "valkey+cluster": "redis+cluster:",
+  jdbc: "the rest of the URL"
 }
 
 const read = (text: string): Read<Address> => {

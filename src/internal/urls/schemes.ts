@@ -73,7 +73,10 @@ const redis = { ...common, acceptEviction: "boolean", ...redisConnection } as co
 const db = { instead: "write the number after the host, as in /0" } as const
 const sentinel = { ...redis, sentinelUser: "text", sentinelPassword: "secret" } as const
 const redlock = {
-  ...{ ...common, maxTtl: "duration", perNodeTimeout: "duration", restartGuard: "boolean" } as const,
+  ...common,
+  maxTtl: "duration",
+  perNodeTimeout: "duration",
+  restartGuard: "boolean",
   ...redisConnection
 } as const
 
@@ -149,7 +152,9 @@ const redisForm = {
   options: { ...redis, db }
 } as const
 const redissForm = {
-  ...{ ...redisForm, isEncrypted: true, example: "rediss://:password@host:6379/0" } as const,
+  ...redisForm,
+  isEncrypted: true,
+  example: "rediss://:password@host:6379/0",
   options: { ...redis, ...redisTls, db }
 } as const
 const sentinelForm = {

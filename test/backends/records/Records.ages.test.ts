@@ -301,7 +301,7 @@ describe("a check of an age", () => {
       const memory = new MemoryRecords()
       yield* Effect.andThen(holder(memory.store()), TestClock.adjust(ttl))
       const next = yield* holder(memory.store())
-      assert.lengthOf(yield* Stream.runCollect(next.service.everywhere!()), 1)
+      assert.lengthOf(yield* Stream.runCollect(next.service.listAllNamespaces!()), 1)
       yield* TestClock.adjust("2 days")
       assert.strictEqual(yield* Records.prune(memory.store(), { olderThan: "1 day" }), 1)
       assert.deepStrictEqual([...memory.entries.keys()], ["n-/clock"])

@@ -307,7 +307,7 @@ describe("a backend", () => {
       for (const { key, namespace } of names) yield* (yield* open(memory, key, {}, namespace)).take("a")
       const here = yield* open(memory)
       yield* here.release("a", handleOf(yield* here.take("a")))
-      assert.deepStrictEqual(yield* Stream.runCollect(here.service.everywhere!()), names)
+      assert.deepStrictEqual(yield* Stream.runCollect(here.service.listAllNamespaces!()), names)
     }))
 
   it.effect("remembers a bounded number of keys and waiting callers", () =>

@@ -18,7 +18,7 @@ import * as Redis from "effect-lock/layers/Redis"
 import { Cluster, Redis as Driver, type RedisOptions } from "ioredis"
 import { inspect, isDeepStrictEqual } from "node:util"
 import type { LockBackendError } from "../../../src/LockError.ts"
-import { isBlind } from "../../../src/LockOptions.ts"
+import { ignoresInput } from "../../../src/LockOptions.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import {
   budget,
@@ -268,7 +268,7 @@ describe("options", () => {
     Effect.gen(function*() {
       const { defaults } = yield* Redis.make({ url: "redis://127.0.0.1:1" })
       assert(defaults?.schedule !== undefined)
-      assert.isTrue(isBlind(defaults.schedule))
+      assert.isTrue(ignoresInput(defaults.schedule))
       const step = yield* Schedule.toStep(defaults.schedule)
       for (const least of [800, 1280, 1280]) {
         const [, delay] = yield* Effect.orDie(step(0, undefined as never))

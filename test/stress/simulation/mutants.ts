@@ -104,7 +104,7 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "a lease that was given back stays with its instance",
     file: "internal/lock/grant.ts",
-    find: "this.instance.leases.delete(this)",
+    find: "this.backendState.leases.delete(this)",
     replace: "",
     mix: "healthy"
   },
@@ -139,7 +139,7 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "a grant that comes while the backend closes is left",
     file: "internal/lock/acquire.ts",
-    find: "if (request.instance.isClosed) return Effect.fail(",
+    find: "if (request.backendState.isClosed) return Effect.fail(",
     replace: "if (false) return Effect.fail(",
     mix: "operators"
   },
@@ -290,8 +290,8 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "a caller that is interrupted while it waits for a connection keeps its place",
     file: "internal/lock/acquire.ts",
-    find: "this.endAttempt(false)\n    instance.telemetry.onGivenUp",
-    replace: "instance.telemetry.onGivenUp",
+    find: "this.endAttempt(false)\n    backendState.telemetry.onGivenUp",
+    replace: "backendState.telemetry.onGivenUp",
     mix: "crowds"
   },
   {

@@ -73,7 +73,7 @@ describe("a service that takes the ETag in If-Match", () => {
             ["k", "other"],
             (key) => old.tryAcquire({ ...claim("old", key), ...times })
           )
-          const held = yield* Stream.runCollect(old.everywhere!())
+          const held = yield* Stream.runCollect(old.listAllNamespaces!())
           return [...replies.map(({ _tag }) => _tag), ...held.map(({ key }) => key)]
         })))
       })
@@ -144,7 +144,7 @@ describe("S3", () => {
       const locks = yield* backendAt(minio.url(self.port))
       for (const key of ["a1", "a2", "b1", "b2", "b3"]) yield* take(locks, claim("holder", key))
       assert.deepStrictEqual(yield* keysOf(locks), ["a1", "a2", "b1", "b2", "b3"])
-      assert.lengthOf(yield* Stream.runCollect(locks.everywhere!()), 5)
+      assert.lengthOf(yield* Stream.runCollect(locks.listAllNamespaces!()), 5)
       self.asked.length = 0
       assert.deepStrictEqual(yield* keysOf(locks, "b"), ["b1", "b2", "b3"])
       assert.lengthOf(self.asked.filter(({ name }) => name !== ""), 3)

@@ -70,7 +70,7 @@ const sampled: ReadonlyArray<Mutant> = [
     name: "a guard waits for a lease of its caller's own scope",
     file: "internal/lock/request.ts",
     find: "if (!ifAvailable && isSelf(",
-    replace: "if (!ifAvailable && (scope ?? heldBy(instance, key, fiber)) !== undefined && isSelf("
+    replace: "if (!ifAvailable && (scope ?? heldBy(backendState, key, fiber)) !== undefined && isSelf("
   }
 ]
 
