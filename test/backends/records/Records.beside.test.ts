@@ -56,7 +56,8 @@ const playOn =
       renew: (who: Who, handle: string) => run((it) => it.renew({ ...base, ...who, handle })),
       release: (who: Who, handle?: string) =>
         run((it) => it.release({ ...base, ...who, handle: Option.fromUndefinedOr(handle), unanswered: !handle })),
-      listed: () => run((it) => Stream.runCollect(it.listAllNamespaces!()))
+      // The released version calls this internal operation `everywhere`.
+      listed: () => run((it) => Stream.runCollect((it.listAllNamespaces ?? Reflect.get(it, "everywhere") as never)()))
     }
   }
 
