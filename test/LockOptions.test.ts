@@ -14,7 +14,7 @@ import * as path from "node:path"
 import { invalidKey, invalidNamespace } from "../src/internal/contract/names.ts"
 import type { Warn } from "../src/internal/contract/optionWarnings.ts"
 import { defaultSchedule, fullJitter, ignoresInput, optionNames, resolve, resolveDuration } from "../src/LockOptions.ts"
-import { logged } from "./repo/messages/Said.ts"
+import { logged } from "./support/logged.ts"
 import { backend } from "./support/stubBackend.ts"
 
 const limits = { minTtl: 100, granularity: 0 }

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { ConfigProvider, Effect, type Layer, Option, Redacted } from "effect"
 import { Lock, LockBackend, type LockBackendError, withLock, withLockIfAvailable } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { deafPort } from "./support/servers/deafPort.ts"
+import { closedPort } from "./support/servers/closedPort.ts"
 import { redisServer } from "./support/servers/RedisServer.ts"
 import { isInstalled } from "./support/servers/ServerProcess.ts"
 import { urls } from "./support/servers/urls.ts"
@@ -70,7 +70,7 @@ describe("a URL", () => {
 
   it.live("of a database that is not there is an outage", () =>
     Effect.gen(function*() {
-      const port = yield* deafPort
+      const port = yield* closedPort
       for (const scheme of ["postgres", "mysql"]) {
         const error = yield* failure(FromUrl.layer(Redacted.make(`${scheme}://u@127.0.0.1:${port}/d`)))
         assert.match(String(error), /Unreachable/, scheme)

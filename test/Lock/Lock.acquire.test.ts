@@ -12,7 +12,7 @@ import {
   withLockIfAvailable
 } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { logged } from "../repo/messages/Said.ts"
+import { logged } from "../support/logged.ts"
 import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
 
 type Errors = InvalidLockRequest | LockBackendError | LockContended

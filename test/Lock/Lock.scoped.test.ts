@@ -6,7 +6,7 @@ import { Deferred, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
 import { Job, Leader, Lock, type LockBackend, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { logged } from "../repo/messages/Said.ts"
+import { logged } from "../support/logged.ts"
 import { backend, hold, start, steal } from "../support/stubBackend.ts"
 
 type Work = Effect.Effect<unknown, unknown, LockBackend>

@@ -8,7 +8,7 @@ import * as Records from "effect-lock/layers/Records"
 import { Doubles, FaultyBackend } from "effect-lock/testing"
 import { writeFileSync } from "node:fs"
 import { assertInFlight, type Gate, gateTo } from "../support/inFlight.ts"
-import { deafPort } from "../support/servers/deafPort.ts"
+import { closedPort } from "../support/servers/closedPort.ts"
 import { etcdServer } from "../support/servers/EtcdServer.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
 import { kubeconfigFor, kubernetesServer } from "../support/servers/KubernetesServer.ts"
@@ -50,7 +50,7 @@ const localGate = () => {
 describe("the number of operations at once", () => {
   it.live("is the one on the backend's page, or the one in its URL", () =>
     Effect.gen(function*() {
-      const port = yield* deafPort
+      const port = yield* closedPort
       const urls = {
         ...Object.fromEntries(
           [minio, dynalite, mongodb, nats, azurite].map(({ backend, url }) => [backend, url(port)])

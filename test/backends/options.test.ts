@@ -19,8 +19,8 @@ import { FetchHttpClient, type HttpClient } from "effect/http"
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { logged } from "../repo/messages/Said.ts"
-import { taken } from "../support/kinds.ts"
+import { logged } from "../support/logged.ts"
+import { wrongTypesAccepted } from "../support/wrongOptionTypes.ts"
 
 const folder = Effect.acquireRelease(
   Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-options-"))),
@@ -40,7 +40,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
             Effect.flatMap(LockBackend, (backend) => backend.inspect({ key: "k", budget: backend.capabilities.minTtl }))
               .pipe(Effect.provideContext(context))
         )
-      assert.deepStrictEqual(yield* taken({}, first, ["namespace", "defaults", "store"]), [])
+      assert.deepStrictEqual(yield* wrongTypesAccepted({}, first, ["namespace", "defaults", "store"]), [])
     }))
 
   it.live("of locks in files", () =>
@@ -48,7 +48,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
       const names = ["directory", "namespace", "durable", "blocking", "connections", "defaults"]
       const right = { directory: path.join(yield* folder, "locks") }
       const mayBe = { directory: ["string"], durable: ["boolean"], blocking: ["boolean"] } as const
-      assert.deepStrictEqual(yield* taken(right, File.make, names, mayBe), [])
+      assert.deepStrictEqual(yield* wrongTypesAccepted(right, File.make, names, mayBe), [])
     }).pipe(Effect.provide(NodeServices.layer)))
 
   it.live("of locks in a bucket", () =>
@@ -58,7 +58,10 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
         ...["bucket", "objectPrefix", "namespace", "storage", "endpoint", "userProject"],
         ...["onRelease", "expiry", "maxSkew", "connections", "defaults"]
       ]
-      assert.deepStrictEqual(yield* taken<Gcs.Options, HttpClient.HttpClient>(right, Gcs.make, names, takes), [])
+      assert.deepStrictEqual(
+        yield* wrongTypesAccepted<Gcs.Options, HttpClient.HttpClient>(right, Gcs.make, names, takes),
+        []
+      )
     }).pipe(Effect.provide(FetchHttpClient.layer)))
 
   it.live("of locks in Kubernetes", () =>
@@ -75,7 +78,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
         "defaults"
       ]
       assert.deepStrictEqual(
-        yield* taken<Kubernetes.Options, HttpClient.HttpClient>(right, Kubernetes.make, names, takes),
+        yield* wrongTypesAccepted<Kubernetes.Options, HttpClient.HttpClient>(right, Kubernetes.make, names, takes),
         []
       )
     }).pipe(Effect.provide(FetchHttpClient.layer)))

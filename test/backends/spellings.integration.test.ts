@@ -16,8 +16,8 @@ import * as Sql from "effect-lock/layers/Sql"
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { logged } from "../repo/messages/Said.ts"
-import { deafPort } from "../support/servers/deafPort.ts"
+import { logged } from "../support/logged.ts"
+import { closedPort } from "../support/servers/closedPort.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
 import { kubeconfigFor } from "../support/servers/KubernetesServer.ts"
 import { ask, redisServer } from "../support/servers/RedisServer.ts"
@@ -51,12 +51,12 @@ const whileHeld = <A>(layer: Locks, look: Effect.Effect<A>): Effect.Effect<A> =>
 
 /** A URL for each backend. Nothing is sent to them. */
 const everyUrl: Effect.Effect<ReadonlyArray<string>, never, Scope.Scope> = Effect.gen(function*() {
-  const [port, home] = [yield* deafPort, yield* folder]
+  const [port, home] = [yield* closedPort, yield* folder]
   const server = `127.0.0.1:${port}`
   writeFileSync(path.join(home, "config"), kubeconfigFor(`https://${server}`))
   return [
     ...["memory:", `file://${home}/locks`, `sqlite://${home}/locks.db`, `k8s://default?kubeconfig=${home}/config`],
-    ...[`redis://${server}`, `redlock://${server},127.0.0.1:${yield* deafPort},127.0.0.1:${yield* deafPort}`],
+    ...[`redis://${server}`, `redlock://${server},127.0.0.1:${yield* closedPort},127.0.0.1:${yield* closedPort}`],
     ...[`etcd://${server}`, `memcached://${server}`, `gs://locks/app/?endpoint=http://${server}`],
     ...[minio.url(port), dynalite.url(port), `mongodb://${server}/app`, `nats://${server}/locks`],
     `azblob://locks/app/?connectionString=${encodeURIComponent(azureAdmin(port))}`
@@ -75,10 +75,10 @@ describe("an odd spelling gets one warning", () => {
 
   it.live("in the other options that name a place", () =>
     Effect.gen(function*() {
-      const [port, home] = [yield* deafPort, yield* folder]
+      const [port, home] = [yield* closedPort, yield* folder]
       const endpoint = `http://127.0.0.1:${port}`
       const options = (port: number) => ({ options: { host: "127.0.0.1", port, keyPrefix: "app: " } })
-      const nodes = [port, yield* deafPort, yield* deafPort].map(options)
+      const nodes = [port, yield* closedPort, yield* closedPort].map(options)
       const noSlash = "objectPrefix \"app\" has no slash at its end"
       const odd: ReadonlyArray<readonly [Locks, string]> = [
         [at(`gs://locks/app?endpoint=${endpoint}`), noSlash],
@@ -229,7 +229,7 @@ describe("a variable behind a mark", () => {
 
   it.live("is refused by each layer whose client reads it, unless an option takes its place", () =>
     Effect.gen(function*() {
-      const [port, home] = [yield* deafPort, yield* folder]
+      const [port, home] = [yield* closedPort, yield* folder]
       const endpoint = `http://127.0.0.1:${port}`
       writeFileSync(path.join(home, "config"), kubeconfigFor(endpoint))
       const azure = `azblob://locks?connectionString=${encodeURIComponent(azureAdmin(port))}`

@@ -2,10 +2,10 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { lasting } from "../support/servers/lasting.ts"
+import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { present, released, startVersion } from "./versions.ts"
 
-const started = (folder: string) => lasting(Effect.provide(startVersion(folder), NodeServices.layer))
+const started = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const here = started(present)
 
 for (const [commit, folder] of released("records/notes.json")) {

@@ -4,14 +4,14 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { lasting } from "../support/servers/lasting.ts"
+import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { sized } from "../support/size.ts"
 import { reserved } from "./partRecords.ts"
 import { capture, captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
 import { places } from "./stores.ts"
 import { isEarly, present, released, startVersion } from "./versions.ts"
 
-const version = lasting(Effect.provide(startVersion(present), NodeServices.layer))
+const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
 const read = (folder: string, name: string) =>
   JSON.parse(readFileSync(path.join(folder, "records", `${name}.json`), "utf8"))
 
@@ -38,7 +38,7 @@ for (const [commit, folder] of released("records")) {
 // As after a deployment that is rolled back.
 for (const [commit, folder] of released("records").filter(([commit]) => !isEarly(commit))) {
   describe(`what this version leaves is understood by ${commit}`, { concurrent: true }, () => {
-    const old = lasting(Effect.provide(startVersion(folder), NodeServices.layer))
+    const old = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 
     for (const { isInstalled, scheme, store } of sized({ whole: places, sample: [] })) {
       it.live.skipIf(!isInstalled)(`on ${scheme}`, () =>

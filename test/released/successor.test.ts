@@ -5,14 +5,14 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { lasting } from "../support/servers/lasting.ts"
+import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { sized } from "../support/size.ts"
 import type { Asked } from "./orders.ts"
 import { mostTries } from "./partRecords.ts"
 import { isTried, recordStores } from "./recordStores.ts"
 import { isEarly, present, released, startVersion, type Version } from "./versions.ts"
 
-const start = (folder: string) => lasting(Effect.provide(startVersion(folder), NodeServices.layer))
+const start = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const long = 600_000
 
 const waiter = start(present)
@@ -24,7 +24,7 @@ const stores = recordStores.filter(({ scheme, server }) =>
 )
 
 for (const { scheme, store: opened } of stores) {
-  const store = lasting(opened)
+  const store = oncePerFile(opened)
 
   for (const { name, version } of holders) {
     /** The holder has taken the lock twice, and the waiter has named itself as its successor. */

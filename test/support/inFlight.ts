@@ -7,7 +7,7 @@ import type { Socket } from "node:net"
 import { AttemptWindow } from "../../src/internal/lock/attemptWindow.ts"
 import { patient } from "../backends/records/clients/locks.ts"
 import { until } from "../cli/commandLine.ts"
-import { logged } from "../repo/messages/Said.ts"
+import { logged } from "./logged.ts"
 import { relay } from "./servers/relay.ts"
 
 /** A place where requests can be stopped. `stopped` counts the operations that stand there. */

@@ -19,11 +19,11 @@ import { FetchHttpClient, type HttpClient } from "effect/http"
 import { createServer } from "node:http"
 import { afterAll } from "vitest"
 import { leaseId, namesOf } from "../../../src/backends/etcd/record.ts"
-import { taken } from "../../support/kinds.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 import {
   answer,
   ask,
@@ -100,11 +100,15 @@ describe("options of etcd", () => {
       const right = { endpoints: ["http://127.0.0.1:1"] }
       const names = ["endpoints", "auth", "namespace", "defaults"]
       const wrong = [
-        ...yield* taken<Etcd.Options, HttpClient.HttpClient>(right, Etcd.make, names),
-        ...yield* taken<Etcd.NodeOptions, never>(right, (options) => Layer.build(Etcd.layerNode(options)), [
-          ...names,
-          "tls"
-        ])
+        ...yield* wrongTypesAccepted<Etcd.Options, HttpClient.HttpClient>(right, Etcd.make, names),
+        ...yield* wrongTypesAccepted<Etcd.NodeOptions, never>(
+          right,
+          (options) => Layer.build(Etcd.layerNode(options)),
+          [
+            ...names,
+            "tls"
+          ]
+        )
       ]
       assert.deepStrictEqual(wrong, [])
     }).pipe(Effect.provide(FetchHttpClient.layer)))
@@ -678,7 +682,7 @@ describe("what is no etcd, or another one,", () => {
         const error = yield* Effect.flip(tryAcquire("a"))
         assert.strictEqual(reasonOf(error), reason, `${status} ${text}: ${error.message}`)
       }
-      const { tryAcquire } = yield* backend({ endpoints: [`http://127.0.0.1:${yield* deafPort}`] })
+      const { tryAcquire } = yield* backend({ endpoints: [`http://127.0.0.1:${yield* closedPort}`] })
       assert.strictEqual(reasonOf(yield* Effect.flip(tryAcquire("a"))), "Unreachable")
     }))
 

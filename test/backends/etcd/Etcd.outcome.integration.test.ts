@@ -4,16 +4,16 @@ import { Effect, Redacted } from "effect"
 import type { LockBackendError } from "effect-lock"
 import type * as Etcd from "effect-lock/layers/Etcd"
 import { certificate } from "../../support/servers/certificate.ts"
-import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import {
   cutsWhenAsked,
   hasNoAddress,
+  outcomeOfOneAttempt,
   refuses,
   saysNothing,
   server,
-  type Stage,
-  told
-} from "../../support/servers/stages.ts"
+  type Stage
+} from "../../support/servers/connectionFailures.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { backend } from "./etcdLocks.ts"
 
 /** An HTTP server that answers everything alike, or closes the connection instead where it is asked for `cut`. */
@@ -61,14 +61,14 @@ describe("an etcd that", { concurrent: true }, () => {
   it.live.each(stages)("%s", ([, at, expected, options]) =>
     Effect.gen(function*() {
       const { service } = yield* open(at, options)
-      assert.strictEqual(yield* told(Effect.succeed(service)), expected)
+      assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), expected)
     }))
 
   it.live.skipIf(!isInstalled("openssl"))("has a certificate that nobody signed", () =>
     Effect.gen(function*() {
       const { host, port } = yield* server(() => {}, yield* certificate)
       const { service } = yield* backend({ endpoints: [`https://${host}:${port}`] })
-      assert.strictEqual(yield* told(Effect.succeed(service)), "Unreachable, none")
+      assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), "Unreachable, none")
     }))
 
   it.live.each(silences)("%s", ([, at, expected, options, budget = 3_600_000]) =>

@@ -11,7 +11,7 @@ import { createServer } from "node:tls"
 import * as Gcs from "../../../src/layers/Gcs.ts"
 import { tcpServer } from "../../stress/fuzz/respServer.ts"
 import { certificate } from "../../support/servers/certificate.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { grantOf, open, pass, ttl, verbs } from "./gcsLocks.ts"
@@ -68,7 +68,7 @@ const unsigned = Effect.flatMap(certificate, (options) =>
 type Stage = readonly [stage: string, where: Where, told: RegExp, logged?: RegExp]
 
 const stages: ReadonlyArray<Stage> = [
-  ["refuses the connection", at(deafPort), /^Unreachable, none: .*ECONNREFUSED/],
+  ["refuses the connection", at(closedPort), /^Unreachable, none: .*ECONNREFUSED/],
   ["has no address", Effect.succeed(storage("http://nowhere.invalid")), /^Unreachable, none: .*(ENOTFOUND|EAI_AGAIN)/],
   ["speaks no TLS", serving(() => undefined, "https"), /^Unreachable, none: .*SSL/],
   ["hangs up within the handshake", at(hangingUp, "https"), /^Unreachable, none: .*ECONNRESET/],

@@ -9,7 +9,7 @@ import * as path from "node:path"
 import { placeOf } from "../../../src/backends/kubernetes/leaseNames.ts"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import { startKubeApiserver } from "../../support/servers/KubeApiserver.ts"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { breakLock, grant, inspect, refused, release, renew } from "./kubernetesLocks.ts"
 
@@ -17,7 +17,7 @@ const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends
 // The objects as they stand in the documentation.
 const [, role = "", binding = ""] = /^```yaml\n(.*?kind: Role\n.*?)---\n(.*?)^```$/ms.exec(page) ?? []
 
-const server = lasting(startKubeApiserver)
+const server = oncePerFile(startKubeApiserver)
 
 /** As an administrator. */
 const send = (method: string, place: string, body = "") =>

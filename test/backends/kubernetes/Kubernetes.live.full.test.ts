@@ -28,7 +28,7 @@ import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { hasKubeApiserver, kubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { sized } from "../../support/size.ts"
 import { grant, inspect, refused, release, renew, tryAcquire } from "./kubernetesLocks.ts"
 
@@ -77,7 +77,7 @@ await testLaws(
   { laws: quick.filter(({ id }) => /^(waiting|interruption|concurrency)/.test(id)), concurrent: true }
 )
 
-const apiServer = lasting(kubeApiserver)
+const apiServer = oncePerFile(kubeApiserver)
 const [undici, fetch] = [
   ["undici", NodeHttpClient.layerUndiciOptions({ allowH2: false })],
   ["fetch", FetchHttpClient.layer]

@@ -8,7 +8,7 @@ import { Effect, Fiber, Option, type Scope, Stream } from "effect"
 import { randomBytes } from "node:crypto"
 import { hasKubeApiserver, kubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 
 // oxlint-disable-next-line typescript/no-explicit-any -- whatever a server answers
 type Json = any
@@ -374,4 +374,4 @@ const contract = (server: Effect.Effect<Server, never, Scope.Scope>) => {
 describe("the double of an API server", () => contract(double))
 
 // Not skipped without one, but not there: no machine needs to have it.
-if (hasKubeApiserver) describe("a real API server", () => contract(lasting(kubeApiserver)))
+if (hasKubeApiserver) describe("a real API server", () => contract(oncePerFile(kubeApiserver)))

@@ -5,12 +5,12 @@ import * as Memcached from "effect-lock/layers/Memcached"
 import {
   cutsWhenAsked,
   hasNoAddress,
+  outcomeOfOneAttempt,
   refuses,
   saysNothing,
   server,
-  type Stage,
-  told
-} from "../../support/servers/stages.ts"
+  type Stage
+} from "../../support/servers/connectionFailures.ts"
 
 /** Greets as a memcached does, and leaves the rest to `answer`. */
 const greeting = (answer: (socket: Parameters<Parameters<typeof server>[0]>[0]) => void): Stage =>
@@ -46,12 +46,12 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
 describe("a memcached that", { concurrent: true }, () => {
   it.live.each(stages)("%s", ([, at, expected, patience]) =>
     Effect.gen(function*() {
-      assert.strictEqual(yield* told(Memcached.make(yield* at), patience), expected)
+      assert.strictEqual(yield* outcomeOfOneAttempt(Memcached.make(yield* at), patience), expected)
     }))
 
   it.live("does not speak TLS", () =>
     Effect.gen(function*() {
       const plain = yield* server((socket) => socket.on("data", () => socket.write("ERROR\r\n")))
-      assert.strictEqual(yield* told(Memcached.make({ ...plain, tls: true })), "Misconfigured, none")
+      assert.strictEqual(yield* outcomeOfOneAttempt(Memcached.make({ ...plain, tls: true })), "Misconfigured, none")
     }))
 })

@@ -9,12 +9,12 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { connect, createServer, type Socket } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { taken } from "../../support/kinds.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { resetConnection } from "../../support/servers/reset.ts"
 import { isInstalled, serverProcess } from "../../support/servers/ServerProcess.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
+import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 
 type Service = LockBackend["Service"]
 
@@ -841,7 +841,7 @@ describe("Memcached options", () => {
   it.effect("of the wrong kind are Misconfigured", () =>
     Effect.gen(function*() {
       const at = (options: Memcached.Options, names: ReadonlyArray<string>, takes = {}) =>
-        taken(options, Memcached.make, names, takes)
+        wrongTypesAccepted(options, Memcached.make, names, takes)
       const wrong = [
         ...yield* at({ host }, ["host", "port", "auth", "tls", "namespace", "defaults"], {
           tls: ["boolean"]

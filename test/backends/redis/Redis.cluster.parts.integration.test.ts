@@ -9,13 +9,13 @@ import { reservedFor } from "../../../src/backends/support/freePermits.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
 import { program } from "../../cli/commandLine.ts"
 import { run } from "../../support/command.ts"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { sized } from "../../support/size.ts"
 import { failureOf, granted, isInstalled, refused, tokenOf, verbsWithin } from "./redisLocks.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
-const cluster = lasting(redisCluster)
+const cluster = oncePerFile(redisCluster)
 
 const [short, long] = [Duration.minutes(10), Duration.hours(2)]
 const options = { ttl: short, operationTimeout: "1 minute" } as const

@@ -8,7 +8,7 @@ import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
 import { manners, respServer, tcpServer } from "../../stress/fuzz/respServer.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { failureOf, inTime, isInstalled, start, until, verbs } from "./redisLocks.ts"
@@ -37,7 +37,7 @@ const stages: ReadonlyArray<
     RegExp
   ]
 > = [
-  ["nobody listens", Effect.map(deafPort, (port) => urlOf({ port })), "Unreachable", /ECONNREFUSED/],
+  ["nobody listens", Effect.map(closedPort, (port) => urlOf({ port })), "Unreachable", /ECONNREFUSED/],
   ["there is no such host", Effect.succeed(`redis://${"a".repeat(63)}.invalid`), "Unreachable", /ENOTFOUND|EAI_AGAIN/],
   [
     "the server speaks no TLS",

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Layer, Option, Redacted } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
 import { sentinel } from "../../support/servers/Sentinel.ts"
 import type { ServerProcess } from "../../support/servers/ServerProcess.ts"
@@ -166,7 +166,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster", () => {
 
   it.live("names the address that its node announces, where nobody listens", () =>
     Effect.gen(function*() {
-      const announced = yield* deafPort
+      const announced = yield* closedPort
       const { call, port, says } = yield* node("--cluster-announce-port", String(announced))
       yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
       yield* says("cluster_state:ok", "CLUSTER", "INFO")

@@ -6,7 +6,7 @@ import { Cluster, Redis as Driver } from "ioredis"
 import { readFileSync } from "node:fs"
 import { tcpServer } from "../../stress/fuzz/respServer.ts"
 import { certificate, certificateFor } from "../../support/servers/certificate.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisServer, redisServerWithTls, speaksTls } from "../../support/servers/RedisServer.ts"
 import { sentinel } from "../../support/servers/Sentinel.ts"
 import { failureOf, inTime, isInstalled, until, verbs } from "./redisLocks.ts"
@@ -108,7 +108,7 @@ describe.skipIf(!installed)("why nobody tells where the locks are, is told by", 
 
     it.live(`${name}: that nobody listens there`, () =>
       Effect.gen(function*() {
-        const port = yield* deafPort
+        const port = yield* closedPort
         const words = yield* told(yield* way(port, {}))
         assert.match(words, /^Unreachable: no answer from the (node|Sentinel) .*ECONNREFUSED/)
         assert.include(words, `${host}:${port}`)
@@ -135,7 +135,7 @@ describe.skipIf(!installed)("why nobody tells where the locks are, is told by", 
 
   it.live("Sentinel: the address of a master that can't be reached", () =>
     Effect.gen(function*() {
-      const master = yield* deafPort
+      const master = yield* closedPort
       const { port } = yield* sentinel(master)
       for (const name of ["Sentinel", "Sentinel and a client of the user's"]) {
         const words = yield* told(yield* ways[name]!(port, {}))

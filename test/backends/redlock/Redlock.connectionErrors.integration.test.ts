@@ -6,12 +6,12 @@ import { manners, respServer } from "../../stress/fuzz/respServer.ts"
 import {
   cutsWhenAsked,
   hasNoAddress,
+  outcomeOfOneAttempt,
   refuses,
   saysNothing,
   server,
-  type Stage,
-  told
-} from "../../support/servers/stages.ts"
+  type Stage
+} from "../../support/servers/connectionFailures.ts"
 
 const short = Duration.millis(900)
 // A busy machine is to greet before that is over.
@@ -56,6 +56,6 @@ describe("a master that", { concurrent: true }, () => {
         maxTtl: "1 day",
         perNodeTimeout: "3 seconds"
       })
-      assert.strictEqual(yield* told(backend, patience), expected)
+      assert.strictEqual(yield* outcomeOfOneAttempt(backend, patience), expected)
     }))
 })

@@ -21,9 +21,9 @@ import { Redis } from "ioredis"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { inspect } from "node:util"
-import { taken } from "../../support/kinds.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 import {
   allFree,
   backendOn,
@@ -100,7 +100,7 @@ describe("the options of Redlock", () => {
     Effect.gen(function*() {
       const names = ["nodes", "namespace", "maxTtl", "restartGuard", "perNodeTimeout", "drift", "defaults"]
       const takes = { restartGuard: ["boolean"] } as const
-      assert.deepStrictEqual(yield* taken({ nodes }, Redlock.make, names, takes), [])
+      assert.deepStrictEqual(yield* wrongTypesAccepted({ nodes }, Redlock.make, names, takes), [])
     }))
 
   it.effect("lower the usual ttl where maxTtl is less", () =>
@@ -372,7 +372,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const secret = "canary-in-the-password"
       const locked = yield* master("--requirepass", "something else")
-      const nobody = yield* deafPort
+      const nobody = yield* closedPort
       const backend = yield* Redlock.make({
         nodes: [locked.port, nobody].map((port) => `redis://canary-user:${secret}@127.0.0.1:${port}`),
         ...patient

@@ -5,12 +5,12 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { CurrentTransformer } from "effect/sql/Statement"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { refused, until, verbs } from "../redis/redisLocks.ts"
 import { locksOn, on, postgresClient } from "./clients.ts"
 
-const server = lasting(postgresServer())
+const server = oncePerFile(postgresServer())
 
 /** A third of it is there for the connection that listens. */
 const patience = Duration.minutes(3)

@@ -13,8 +13,8 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { reasonOf } from "../../../src/backends/sql/errors.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
-import { lasting } from "../../support/servers/lasting.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -40,7 +40,7 @@ const complaint = (client: Effect.Effect<SqlClient, SqlError, Scope.Scope>) =>
     return { reason: reason._tag, message, outcome }
   })
 
-const postgres = lasting(postgresServer())
+const postgres = oncePerFile(postgresServer())
 
 const check = (cases: Readonly<Record<string, Case>>) => {
   for (const [name, { before = [], client, detail, outcome, reason }] of Object.entries(cases)) {
@@ -105,7 +105,7 @@ describe.skipIf(!hasPostgres)("what PostgreSQL says", () => {
       "nobody listens (ECONNREFUSED)": {
         reason: "Unreachable",
         detail: /no connection to the database/,
-        client: () => Effect.flatMap(deafPort, (port) => postgresClient(port)),
+        client: () => Effect.flatMap(closedPort, (port) => postgresClient(port)),
         ...none
       },
       "no TLS, for a client that wants it": {
@@ -268,7 +268,7 @@ describe.skipIf(!hasPostgres)("a user with the rights that suffice, and a client
 // Its client connects when it is made, so what a connection is refused for is the client's to say.
 for (const one of mysqls) {
   describe.skipIf(!one.isThere)(`what ${one.name} says`, () => {
-    const server = lasting(one.server)
+    const server = oncePerFile(one.server)
 
     it.live("no rights (1142): Unauthorized", () =>
       Effect.gen(function*() {

@@ -15,7 +15,7 @@ import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { released } from "../../released/versions.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
@@ -302,7 +302,7 @@ describe("after a hand-over on SQLite", () => {
 
 describe("after a hand-over on PGlite", () => {
   // It takes seconds to start.
-  const client = lasting(Effect.flatten(pgliteDatabase))
+  const client = oncePerFile(Effect.flatten(pgliteDatabase))
   everywhere(Effect.as(Effect.flatMap(client, (sql) => sql`DROP TABLE IF EXISTS effect_lock, ledger`), client))
 })
 

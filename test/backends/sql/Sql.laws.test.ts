@@ -8,7 +8,7 @@ import * as Sql from "effect-lock/layers/Sql"
 import { BackendLaws } from "effect-lock/testing"
 import { testLaws } from "effect-lock/testing/vitest"
 import type { SqlError } from "effect/sql/SqlError"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
@@ -29,7 +29,7 @@ const keeps = async (
   options: Sql.Options = {}
 ) => {
   // They share nothing but the table.
-  const open = await Effect.runPromise(lasting(database))
+  const open = await Effect.runPromise(oncePerFile(database))
   await Effect.runPromise(Effect.scoped(Effect.flatMap(open, (client) => on(client)(Sql.migrate()))))
   await testLaws(
     `${name} keeps the laws`,

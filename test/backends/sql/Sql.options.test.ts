@@ -7,7 +7,7 @@ import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { logged } from "../../repo/messages/Said.ts"
+import { logged } from "../../support/logged.ts"
 import { locksOn, on } from "./clients.ts"
 import { sqliteDatabase } from "./databases.ts"
 

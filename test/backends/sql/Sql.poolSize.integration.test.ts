@@ -10,7 +10,7 @@ import * as FromUrl from "effect-lock/fromUrl"
 import type * as Sql from "effect-lock/layers/Sql"
 import * as Reactivity from "effect/reactivity/Reactivity"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { locksOn, mysqlClient, postgresClient } from "./clients.ts"
 import { mysqls, sqliteDatabase } from "./databases.ts"
@@ -43,7 +43,7 @@ it.live("SQLite has one connection, and a client of another package as many as t
   }))
 
 describe.skipIf(!hasPostgres)("the connections of PostgreSQL", () => {
-  const server = lasting(postgresServer())
+  const server = oncePerFile(postgresServer())
 
   it.live("are those of the pool, without the one that listens", () =>
     Effect.gen(function*() {

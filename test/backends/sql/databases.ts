@@ -8,9 +8,9 @@ import type { SqlError } from "effect/sql/SqlError"
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { lasting } from "../../support/servers/lasting.ts"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { hasMysql, mysqlServer } from "../../support/servers/MysqlServer.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
 import { postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled, type ServerProcess } from "../../support/servers/ServerProcess.ts"
@@ -35,13 +35,13 @@ const fresh = (
 
 /** An empty database of PostgreSQL. */
 export const postgresDatabase = (...settings: ReadonlyArray<string>) =>
-  fresh(lasting(postgresServer(...settings)), postgresClient)
+  fresh(oncePerFile(postgresServer(...settings)), postgresClient)
 
 /** The same behind a pgbouncer, which hands out connections for a transaction at a time. */
 export const pgbouncerDatabase = (options?: PgClient.PgPoolConfig) => {
-  const server = lasting(postgresServer())
+  const server = oncePerFile(postgresServer())
   const client = (port: number, own?: PgClient.PgPoolConfig) => postgresClient(port, { ...options, ...own })
-  return fresh(server, client, lasting(Effect.flatMap(server, ({ port }) => pgbouncerServer(port))))
+  return fresh(server, client, oncePerFile(Effect.flatMap(server, ({ port }) => pgbouncerServer(port))))
 }
 
 /** A server that speaks MySQL's protocol. */
@@ -62,7 +62,7 @@ export const mysqls = sized({ whole: allMysqls, sample: [mariadb] })
 
 /** The same of one of them. */
 export const mysqlDatabase = ({ server }: Mysql, options?: MysqlClient.MysqlClientConfig) =>
-  fresh(lasting(server), (port, own) => mysqlClient(port, { ...options, ...own }))
+  fresh(oncePerFile(server), (port, own) => mysqlClient(port, { ...options, ...own }))
 
 /** The same of SQLite: a file that goes with the scope. */
 export const sqliteDatabase: Effect.Effect<Open, never, Scope.Scope> = Effect.map(

@@ -2,8 +2,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { ConfigProvider, Effect } from "effect"
 import { examine, type PlaceOption, warnOfSpelling } from "../../../src/backends/support/spelling.ts"
-import { logged } from "../../repo/messages/Said.ts"
 import { count, Draw, text, told } from "../../stress/fuzz/corpus.ts"
+import { logged } from "../../support/logged.ts"
 
 const options: ReadonlyArray<PlaceOption> = ["namespace", "objectPrefix", "keyPrefix", "directory", "table", "database"]
 

@@ -11,7 +11,7 @@ import { tmpdir } from "node:os"
 import * as path from "node:path"
 import * as tls from "node:tls"
 import { certificate, certificateFor } from "../../support/servers/certificate.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
 /** A server that looks at the certificate of whoever comes, and hangs up. */
@@ -113,7 +113,7 @@ it.live.skipIf(!isInstalled("openssl"))(
         Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-unusable-"))),
         (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
       )
-      const port = yield* deafPort
+      const port = yield* closedPort
       const told = (layer: ReturnType<typeof FromUrl.layer>) =>
         Effect.map(
           Effect.flip(Effect.provide(Lock.inspect("k"), layer)),

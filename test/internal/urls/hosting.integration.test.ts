@@ -9,15 +9,15 @@ import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { mysqlClient, on, type Open, postgresClient } from "../../backends/sql/clients.ts"
 import { certificate } from "../../support/servers/certificate.ts"
-import { lasting } from "../../support/servers/lasting.ts"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
 /** The files of a certificate that nobody has signed, for servers that run as another user. */
-const files = lasting(Effect.gen(function*() {
+const files = oncePerFile(Effect.gen(function*() {
   const folder = yield* Effect.acquireRelease(
     Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-hosting-"))),
     (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
@@ -38,14 +38,14 @@ const withTable = (root: Open, database: string, client: Open) =>
   }))
 
 // A pooler with TLS in front, as most have.
-const postgres = lasting(Effect.gen(function*() {
+const postgres = oncePerFile(Effect.gen(function*() {
   const { cert, key } = yield* files
   const { port } = yield* postgresServer()
   const tls = ["client_tls_sslmode = allow", `client_tls_cert_file = ${cert}`, `client_tls_key_file = ${key}`]
   return { port, door: (yield* pgbouncerServer(port, ...tls)).port }
 }))
 
-const mariadb = lasting(Effect.gen(function*() {
+const mariadb = oncePerFile(Effect.gen(function*() {
   const { cert, key } = yield* files
   const server = yield* mariadbServer(`--ssl-cert=${cert}`, `--ssl-key=${key}`)
   const root = yield* mysqlClient(server.port)

@@ -10,13 +10,13 @@ import * as path from "node:path"
 import { until } from "../../backends/redis/redisLocks.ts"
 import { on, postgresClient } from "../../backends/sql/clients.ts"
 import { certificate } from "../../support/servers/certificate.ts"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresProgram, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
 const psql = path.join(path.dirname(postgresProgram), "psql")
 
-const server = lasting(Effect.gen(function*() {
+const server = oncePerFile(Effect.gen(function*() {
   const { directory, port } = yield* postgresServer()
   const admin = yield* postgresClient(port)
   const { gid, uid } = statSync(directory)

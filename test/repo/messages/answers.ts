@@ -14,12 +14,12 @@ import * as Redlock from "../../../src/backends/redlock/errors.ts"
 import * as Sql from "../../../src/backends/sql/errors.ts"
 import { backendError, type BackendReason } from "../../../src/LockError.ts"
 import { problem } from "../../support/servers/GcsServer.ts"
-import { key, type Said, type Section } from "./Said.ts"
+import { type Entry, key, type Section } from "./Section.ts"
 
 type Answers<A> = ReadonlyArray<readonly [situation: string, answer: A]>
 
 const section = <A>(backend: string, answers: Answers<A>, reasonOf: (answer: A) => BackendReason): Section =>
-  answers.map(([situation, answer]): Said => [
+  answers.map(([situation, answer]): Entry => [
     situation,
     backendError(backend, "acquire", key, reasonOf(answer))
   ])

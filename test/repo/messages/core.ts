@@ -2,8 +2,9 @@
 import { Duration, Effect, Exit, Fiber, Option, Schedule, Scope, Stream } from "effect"
 import { Fence, Flight, type Lease, Lock, LockBackend, type LockOptions, Once, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { logged } from "../../support/logged.ts"
 import { backend, hold, start, steal, unreachable } from "../../support/stubBackend.ts"
-import { key, logged, metadata, type Said, type Section } from "./Said.ts"
+import { type Entry, key, metadata, type Section } from "./Section.ts"
 
 const errorOf = <A, E>(exit: Exit.Exit<A, E>) => Option.getOrThrow(Exit.findErrorOption(exit)) as { message: string }
 
@@ -25,7 +26,7 @@ export const contention: Effect.Effect<Section, never, Scope.Scope> = Effect.gen
   const ask = (options: LockOptions) => Lock.guard(work, key, options).pipe(provide)
   yield* Effect.forkChild(ask({ metadata }), start)
   yield* TestClock.adjust("5 seconds")
-  const local: ReadonlyArray<Said> = [
+  const local: ReadonlyArray<Entry> = [
     ["another caller in the same process has it, and the wait is over", yield* told(ask({ wait: "10 seconds" }))],
     ["the same, without waiting", yield* told(ask({ wait: 0 }))],
     ["the schedule has ended", yield* told(ask({ schedule: Schedule.recurs(2) }))],
@@ -195,14 +196,14 @@ export const requests: Effect.Effect<Section, never, Scope.Scope> = Effect.gen(f
   const locked = yield* Effect.forEach(wrong, ([situation, key, options]) =>
     Effect.map(
       Effect.flip(Effect.scoped(withLock(key as string, options as LockOptions)).pipe(provide)),
-      (error): Said => [situation, error]
+      (error): Entry => [situation, error]
     ))
   const noOwner = yield* Effect.flip(Lock.break(key, "").pipe(provide))
   const noList = yield* Effect.flip(Lock.guardAll(work, key).pipe(provide))
   const warned = yield* Effect.forEach(odd, ([situation, options]) =>
     Effect.map(
       logged(Effect.scoped(withLock(key, options)).pipe(provide)),
-      ({ lines }): Said => [situation, lines.join("\n")]
+      ({ lines }): Entry => [situation, lines.join("\n")]
     ))
   return [
     ...locked,
@@ -235,6 +236,6 @@ export const backends: Effect.Effect<Section, never, Scope.Scope> = Effect.gen(f
     ["it is a copy", yield* told(Lock.guard(work, key).pipe(copy))],
     ["it can't list", yield* told(Stream.runDrain(Lock.list()).pipe(provide))],
     ["it can't drain", yield* told(Lock.break(key, "batch-7").pipe(provide))],
-    ...lines.map((line): Said => ["a log line while no renewal is answered", line])
+    ...lines.map((line): Entry => ["a log line while no renewal is answered", line])
   ]
 })

@@ -12,7 +12,7 @@ import { backends, isMissing } from "../../support/everyBackend.ts"
 import { answers } from "./answers.ts"
 import * as Core from "./core.ts"
 import { options } from "./options.ts"
-import { type Section, textOf } from "./Said.ts"
+import { type Section, textOf } from "./Section.ts"
 import { held, unreachable } from "./servers.ts"
 import { stores } from "./stores.ts"
 

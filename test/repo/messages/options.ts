@@ -15,7 +15,8 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync }
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { on, sqliteClient } from "../../backends/sql/clients.ts"
-import { logged, type Said, type Section } from "./Said.ts"
+import { logged } from "../../support/logged.ts"
+import { type Entry, type Section } from "./Section.ts"
 
 type Wrong = ReadonlyArray<readonly [situation: string, options: object]>
 
@@ -23,7 +24,7 @@ type Wrong = ReadonlyArray<readonly [situation: string, options: object]>
 const told = <R>(situation: string, made: Effect.Effect<unknown, LockBackendError, R | Scope.Scope>) =>
   Effect.map(
     logged(Effect.scoped(made)),
-    ({ lines, result }): Said => [situation, Result.isFailure(result) ? result.failure : lines.join("\n")]
+    ({ lines, result }): Entry => [situation, Result.isFailure(result) ? result.failure : lines.join("\n")]
   )
 
 const refused = <Options, R>(

@@ -10,9 +10,9 @@ import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { locksOn, postgresClient } from "../../backends/sql/clients.ts"
 import type { BackendUnderTest, Service } from "../../support/everyBackend.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
-import { saysNothing } from "../../support/servers/stages.ts"
-import { asIfTimed, key, metadata, type Section } from "./Said.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
+import { saysNothing } from "../../support/servers/connectionFailures.ts"
+import { asIfTimed, key, metadata, type Section } from "./Section.ts"
 
 const on = (backend: Service) => Effect.provideService(LockBackend, backend)
 
@@ -71,5 +71,5 @@ export const unreachable = (name: string): Effect.Effect<Section, unknown, Scope
     const silent = asked((yield* saysNothing).port, 4000).pipe(
       Effect.repeat({ while: (said) => isCutOff(said) || isUnasked(said), times: 20 })
     )
-    return [["no server listens", yield* asked(yield* deafPort)], ["the server does not answer", yield* silent]]
+    return [["no server listens", yield* asked(yield* closedPort)], ["the server does not answer", yield* silent]]
   })

@@ -6,8 +6,8 @@ import * as MongoDb from "effect-lock/layers/MongoDb"
 import * as Nats from "effect-lock/layers/Nats"
 import * as S3 from "effect-lock/layers/S3"
 import { answering, backendAt, type Made, reported, table } from "../../backends/records/clients/locks.ts"
-import { deafPort } from "../../support/servers/deafPort.ts"
-import { server } from "../../support/servers/stages.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
+import { server } from "../../support/servers/connectionFailures.ts"
 import {
   awsOptions,
   azureAdmin,
@@ -18,7 +18,7 @@ import {
   nats,
   type Store
 } from "../../support/servers/stores.ts"
-import { key, type Section } from "./Said.ts"
+import { key, type Section } from "./Section.ts"
 
 // Calls the backend directly, because the core would keep retrying a busy server.
 const asked = (made: Made, millis = 60_000) =>
@@ -28,7 +28,7 @@ const asked = (made: Made, millis = 60_000) =>
 
 const section = (store: Store, cases: (deaf: number) => Readonly<Record<string, Made>>) =>
   Effect.gen(function*() {
-    const deaf = yield* deafPort
+    const deaf = yield* closedPort
     // MongoDB's driver waits for a server. On a slow machine the call ends before the driver has said why there is none.
     const absent = yield* asked(backendAt(store.url(deaf)), store === mongodb ? 1500 : 60_000).pipe(
       Effect.repeat({ until: (said) => said.includes("ECONNREFUSED"), times: 20 })

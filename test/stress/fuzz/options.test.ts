@@ -6,7 +6,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Option, Result } from "effect"
 import { InvalidLockRequest, Lock, LockDefaults, type LockOptions, withLock } from "effect-lock"
 import { optionNames, resolve } from "../../../src/LockOptions.ts"
-import { logged } from "../../repo/messages/Said.ts"
+import { logged } from "../../support/logged.ts"
 import { backend } from "../../support/stubBackend.ts"
 import {
   count,

@@ -17,7 +17,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { afterAll } from "vitest"
-import { deafPort } from "../../support/servers/deafPort.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -90,7 +90,7 @@ it("the search finds what is hidden", () => {
 
 /** Redis servers that fail in ways of their own. */
 const badRedises = Effect.gen(function*() {
-  const refused = yield* deafPort
+  const refused = yield* closedPort
   const quoting = yield* respServer((words) => `-ERR unknown command ${words.join(" ")}\r\n`)
   const rejecting = yield* respServer((words) => `-WRONGPASS invalid pair ${words.join(" ")}\r\n`)
   const late = yield* respServer((words) =>
@@ -189,7 +189,7 @@ describe.concurrent("memcached", () => {
           return bytes.length
         })
       const ports = {
-        "refused": yield* deafPort,
+        "refused": yield* closedPort,
         "an error that quotes": (yield* quoting("CLIENT_ERROR ")).port,
         "an error of the server that quotes": (yield* quoting("SERVER_ERROR ")).port,
         "an echo": (yield* quoting("")).port,
@@ -389,7 +389,7 @@ describe.concurrent("kubernetes, from a kubeconfig", () => {
         Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-kubeconfig-"))),
         (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
       )
-      const refused = `https://127.0.0.1:${yield* deafPort}`
+      const refused = `https://127.0.0.1:${yield* closedPort}`
       const exec = (command: string) =>
         `{ exec: { apiVersion: client.authentication.k8s.io/v1, command: "${command}", args: ["--token", "${secret}"], `
         + `interactiveMode: Never, env: [{ name: TOKEN, value: "${secret}" }] } }`

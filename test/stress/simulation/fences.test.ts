@@ -6,7 +6,7 @@ import { Effect, Option } from "effect"
 import * as Package from "effect-lock"
 import * as RedisFence from "effect-lock/fences/Redis"
 import { Redis } from "ioredis"
-import { lasting } from "../../support/servers/lasting.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { type Change, withChange } from "./changedSources.ts"
@@ -42,7 +42,7 @@ const inMemory = ({ Fence }: Sources): Effect.Effect<Counter> =>
     }
   })
 
-const redis = lasting(
+const redis = oncePerFile(
   Effect.flatMap(redisServer(), ({ port }) =>
     Effect.acquireRelease(
       Effect.sync(() => new Redis(port)),

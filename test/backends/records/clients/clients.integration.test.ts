@@ -8,10 +8,10 @@ import * as Nats from "effect-lock/layers/Nats"
 import * as S3 from "effect-lock/layers/S3"
 import { reasonOf as mongoReasonOf } from "../../../../src/backends/mongodb/errors.ts"
 import { onDemand, silent } from "../../../../src/backends/records/clients/requests.ts"
-import { taken } from "../../../support/kinds.ts"
-import { deafPort } from "../../../support/servers/deafPort.ts"
-import { server } from "../../../support/servers/stages.ts"
+import { closedPort } from "../../../support/servers/closedPort.ts"
+import { server } from "../../../support/servers/connectionFailures.ts"
 import { awsOptions, azureAdmin, azurite, minio, mongodb, nats, natsAdmin } from "../../../support/servers/stores.ts"
+import { wrongTypesAccepted } from "../../../support/wrongOptionTypes.ts"
 import { answering, backendAt, tried } from "./locks.ts"
 
 const budget = Duration.minutes(1)
@@ -20,27 +20,38 @@ const conditions = ["if-match", "if-none-match"]
 describe("the stores", () => {
   it.live("refuse an option of the wrong kind, whichever it is", () =>
     Effect.gen(function*() {
-      const port = yield* deafPort
+      const port = yield* closedPort
       const [options, all] = [awsOptions(port), ["client", "namespace", "connections", "defaults"]]
       const takes = { options: ["object"], acceptExpiration: ["boolean"] } as const
       const wrong = yield* Effect.all([
-        taken(
+        wrongTypesAccepted(
           { bucket: "abc", options },
           S3.make,
           [...all, "bucket", "objectPrefix", "options", "acceptExpiration", "serverSideEncryption", "kmsKeyId"],
           takes
         ),
-        taken({ table: "abc", options }, DynamoDb.make, [...all, "table", "options"], takes),
-        taken({ url: mongodb.url(port) }, MongoDb.make, [...all, "url", "options", "database", "collection"], takes),
-        taken({ bucket: "a", options: natsAdmin(port) }, Nats.make, [...all, "bucket", "domain", "options"], takes),
-        taken({ bucket: "a" }, Nats.make, ["client"]),
-        taken({ container: "abc", connectionString: azureAdmin(port) }, AzureBlob.make, [
+        wrongTypesAccepted({ table: "abc", options }, DynamoDb.make, [...all, "table", "options"], takes),
+        wrongTypesAccepted({ url: mongodb.url(port) }, MongoDb.make, [
+          ...all,
+          "url",
+          "options",
+          "database",
+          "collection"
+        ], takes),
+        wrongTypesAccepted({ bucket: "a", options: natsAdmin(port) }, Nats.make, [
+          ...all,
+          "bucket",
+          "domain",
+          "options"
+        ], takes),
+        wrongTypesAccepted({ bucket: "a" }, Nats.make, ["client"]),
+        wrongTypesAccepted({ container: "abc", connectionString: azureAdmin(port) }, AzureBlob.make, [
           ...all,
           "container",
           "objectPrefix",
           "connectionString"
         ]),
-        taken({ url: mongodb.url(port), olderThan: budget.pipe(Duration.times(1440)) }, MongoDb.prune, [
+        wrongTypesAccepted({ url: mongodb.url(port), olderThan: budget.pipe(Duration.times(1440)) }, MongoDb.prune, [
           "olderThan",
           "connections",
           "namespce"
@@ -77,7 +88,7 @@ describe("mongodb", () => {
 
   it.live("names the option of a URL that the driver refuses, unless that may be a part of a secret", () =>
     Effect.gen(function*() {
-      const url = mongodb.url(yield* deafPort)
+      const url = mongodb.url(yield* closedPort)
       const named = {
         "&namspace=a&other=b": "namspace",
         "&appName=a&maxPoolSize=s3cr3t&retryWrites=true": "maxPoolSize",

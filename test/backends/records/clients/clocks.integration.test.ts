@@ -11,7 +11,7 @@ import * as path from "node:path"
 import type { Part } from "../../../../src/internal/contract/parts.ts"
 import { startVersion } from "../../../released/versions.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
-import { lasting } from "../../../support/servers/lasting.ts"
+import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { serverClock } from "../../../support/servers/ServerClock.ts"
 import { isInstalled, programOf, serverProcess } from "../../../support/servers/ServerProcess.ts"
 import {
@@ -105,7 +105,7 @@ const proxyOf = (target: number, ahead: number) =>
 
 for (const store of [minio, azurite, dynalite].filter((store) => present.includes(store))) {
   describe(`${store.name} behind a proxy whose clock is ahead`, () => {
-    const started = lasting(store.start)
+    const started = oncePerFile(store.start)
 
     it.live("ends no lease early, and replaces a dead holder", () =>
       Effect.gen(function*() {
@@ -148,7 +148,7 @@ const command = (url: string, database: string, what: object) => Effect.promise(
 
 if (present.includes(mongodb) && isInstalled("cc")) {
   describe("mongodb behind two routers", () => {
-    const routers = lasting(Effect.gen(function*() {
+    const routers = oncePerFile(Effect.gen(function*() {
       const shard = yield* mongoServer("--configsvr")
       const members = [{ _id: 0, host: `127.0.0.1:${shard.port}` }]
       yield* command(mongoLocal(shard.port), "admin", { replSetInitiate: { _id: "locks", configsvr: true, members } })

@@ -10,7 +10,7 @@ import { MongoClient } from "mongodb"
 import { Agent } from "node:https"
 import { poolOf } from "../../../../src/backends/records/clients/aws/client.ts"
 import { assertInFlight, gateTo } from "../../../support/inFlight.ts"
-import { deafPort } from "../../../support/servers/deafPort.ts"
+import { closedPort } from "../../../support/servers/closedPort.ts"
 import {
   awsOptions,
   azurite,
@@ -29,7 +29,7 @@ const declaredBy = (made: Made) => Effect.map(made, ({ connections }) => connect
 describe("the operations at once", () => {
   it.live("on AWS are as many as an agent in the options has sockets, and 50 for a finished client", () =>
     Effect.gen(function*() {
-      const options = awsOptions(yield* deafPort)
+      const options = awsOptions(yield* closedPort)
       const withAgent = (httpsAgent: object, connections?: number) =>
         declaredBy(S3.make({ bucket: "abc", connections, options: { ...options, requestHandler: { httpsAgent } } }))
       const client = new S3Client(options)
@@ -57,7 +57,7 @@ describe("the operations at once", () => {
 
   it.live("on MongoDB are as many as the pool has connections, and never more", () =>
     Effect.gen(function*() {
-      const url = mongodb.url(yield* deafPort)
+      const url = mongodb.url(yield* closedPort)
       const client = new MongoClient(url, { maxPoolSize: 9 })
       const declared = yield* Effect.all([
         declaredBy(backendAt(`${url}&maxPoolSize=7`)),

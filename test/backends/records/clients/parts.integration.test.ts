@@ -6,7 +6,7 @@ import { Duration, Effect, Stream } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import { BackendLaws } from "effect-lock/testing"
 import { maxHolders } from "../../../../src/backends/records/parts.ts"
-import { lasting } from "../../../support/servers/lasting.ts"
+import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { nats, presentStores } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
 import { backendAt, patient } from "./locks.ts"
@@ -32,7 +32,7 @@ describe.skipIf(isWhole || !presentStores.includes(nats))("parts on nats", () =>
 
 for (const store of isWhole ? presentStores : []) {
   describe(`parts on ${store.name}`, () => {
-    const backend = Effect.flatMap(lasting(store.start), ({ port }) => backendAt(store.url(port)))
+    const backend = Effect.flatMap(oncePerFile(store.start), ({ port }) => backendAt(store.url(port)))
 
     it.live("fill a record with the most holders and metadata, and leave it free", () =>
       Effect.gen(function*() {

@@ -15,7 +15,7 @@ import { showReplay, showReport } from "../../../stress/torture/report.ts"
 import { shortRun } from "../../../stress/torture/shortRun.ts"
 import { torture } from "../../../stress/torture/torture.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
-import { lasting } from "../../../support/servers/lasting.ts"
+import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { dynalite, pageOf, presentStores, seaweedfs, secret } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
 import { backendAt, patient, tried } from "./locks.ts"
@@ -28,7 +28,7 @@ const laws = BackendLaws.all.filter(({ id }) => isWhole || sample.test(id))
 // SeaweedFS takes long to start, and MinIO tries the same layer.
 for (const store of presentStores.filter((store) => isWhole || store !== seaweedfs)) {
   describe(`${store.backend} on ${store.name}`, () => {
-    const port = Effect.map(lasting(store.start), ({ port }) => port)
+    const port = Effect.map(oncePerFile(store.start), ({ port }) => port)
     const url = Effect.map(port, (port) => store.url(port))
     const backend = (namespace?: string) => Effect.flatMap(url, (url) => backendAt(url, namespace))
 

@@ -4,7 +4,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
-import { lasting } from "../../../support/servers/lasting.ts"
+import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { relay } from "../../../support/servers/relay.ts"
 import { nats, presentStores } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
@@ -22,7 +22,7 @@ const cases = [["the lock", lock, lock], ["a read lock", lock, read], ["a permit
 const backlog = 60
 
 for (const store of presentStores.filter((each) => sized({ whole: true, sample: each === nats }))) {
-  const server = lasting(store.start)
+  const server = oncePerFile(store.start)
 
   describe(`on ${store.name}, a distant caller is served before a backlog of ${backlog} is`, () => {
     for (const [what, busy, wanted] of cases) {

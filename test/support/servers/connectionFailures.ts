@@ -3,7 +3,7 @@ import { Deferred, Duration, Effect, Logger, Option, type Scope } from "effect"
 import { LockBackend, type LockBackendError, withLock } from "effect-lock"
 import { createServer, type Socket } from "node:net"
 import { createServer as createSecureServer, type TlsOptions } from "node:tls"
-import { deafPort } from "./deafPort.ts"
+import { closedPort } from "./closedPort.ts"
 import { resetConnection } from "./reset.ts"
 
 /** Where a server is that fails so. */
@@ -35,7 +35,7 @@ export const server = (use: (socket: Socket) => void, tls?: TlsOptions): Stage =
     return { host, port: yield* Deferred.await(port) }
   })
 
-export const refuses: Stage = Effect.map(deafPort, (port) => ({ host, port }))
+export const refuses: Stage = Effect.map(closedPort, (port) => ({ host, port }))
 
 export const hasNoAddress: Stage = Effect.succeed({ host: "nowhere.invalid", port: 9999 })
 
@@ -49,7 +49,7 @@ export const cutsWhenAsked: Stage = server((socket) => socket.once("data", () =>
  * and what was logged of a release. Each request may take an hour, unless `patience` says otherwise: who waits for that
  * although nothing could be sent does not come back in time.
  */
-export const told = <E extends LockBackendError>(
+export const outcomeOfOneAttempt = <E extends LockBackendError>(
   backend: Effect.Effect<LockBackend["Service"], E, Scope.Scope>,
   patience: Duration.Duration = Duration.hours(1)
 ): Effect.Effect<string, E, Scope.Scope> =>

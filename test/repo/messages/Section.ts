@@ -1,21 +1,10 @@
 /** What is said in which situation, and how it is made comparable. */
-import { Effect, Logger } from "effect"
-import { Warned } from "../../../src/internal/contract/optionWarnings.ts"
 
 /** A situation, and the error or line of a log that tells of it. */
-export type Said = readonly [situation: string, told: { readonly message: string } | string]
+export type Entry = readonly [situation: string, told: { readonly message: string } | string]
 
 /** Everything about one thing, in the order of the file. */
-export type Section = ReadonlyArray<Said>
-
-/** What comes of an effect, and the lines that it writes into the log, as in a process that was warned of nothing yet. */
-export const logged = <A, E, R>(self: Effect.Effect<A, E, R>) =>
-  Effect.suspend(() => {
-    const lines: Array<string> = []
-    const logger = Logger.make(({ message }) => void lines.push([message].flat().map(String).join(" ")))
-    const alone = Effect.provide(self, Logger.layer([logger])).pipe(Effect.provideService(Warned, new Set<string>()))
-    return Effect.map(Effect.result(alone), (result) => ({ result, lines }))
-  })
+export type Section = ReadonlyArray<Entry>
 
 /** The lock that all messages are about, as it might be in a program. */
 export const key = "invoices/2026-11"

@@ -1,9 +1,9 @@
 import { assert, beforeAll, describe, it } from "@effect/vitest"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { declarations, type Module, published, signatures } from "./api/declarations.ts"
+import { declarations, type Module, published, signatures } from "./declarations.ts"
 
-const read = (file: string) => readFileSync(path.join(import.meta.dirname, "../..", file), "utf8")
+const read = (file: string) => readFileSync(path.join(import.meta.dirname, "../../..", file), "utf8")
 
 /** The lines of a file that are names, each under its subpath. */
 const namesOf = (text: string, name: RegExp) => {

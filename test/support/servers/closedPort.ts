@@ -13,7 +13,7 @@ interface Ends {
  * A port that refuses every connection, and that no other server can be given meanwhile: it is the near end of a connection
  * that is open.
  */
-export const deafPort: Effect.Effect<number, never, Scope.Scope> = Effect.map(
+export const closedPort: Effect.Effect<number, never, Scope.Scope> = Effect.map(
   Effect.acquireRelease(
     Effect.callback<Ends>((resume) => {
       let far: Socket | undefined

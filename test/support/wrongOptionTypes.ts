@@ -21,7 +21,7 @@ type Kind = keyof typeof kinds
  * Builds a backend with each option in turn replaced by a value of each kind, and with each of them for all options.
  * Answers what did not end as `Misconfigured`, except the kinds that an option `takes`.
  */
-export const taken = <Options extends object, R>(
+export const wrongTypesAccepted = <Options extends object, R>(
   right: Options,
   make: (options: Options) => Effect.Effect<unknown, LockBackendError, Scope.Scope | R>,
   names: ReadonlyArray<string>,

@@ -3,7 +3,7 @@ import { Effect, Exit, Scope } from "effect"
 import { afterAll } from "vitest"
 
 /** Starts when a test of the file first needs it, and ends with the file. */
-export const lasting = <A, E>(self: Effect.Effect<A, E, Scope.Scope>): Effect.Effect<A> => {
+export const oncePerFile = <A, E>(self: Effect.Effect<A, E, Scope.Scope>): Effect.Effect<A> => {
   const scope = Scope.makeUnsafe()
   afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
   let started: Promise<A> | undefined

@@ -9,7 +9,7 @@ import * as path from "node:path"
 import { dialectOf } from "../../src/backends/sql/client.ts"
 import * as Schema from "../../src/backends/sql/schema.ts"
 import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
-import { lasting } from "../support/servers/lasting.ts"
+import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { redisCluster } from "../support/servers/RedisCluster.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { type ServerUrl, urls } from "../support/servers/urls.ts"
@@ -41,7 +41,7 @@ interface Place {
 
 const placeOf = (place: Omit<ServerUrl, "backend">): Place => ({
   ...place,
-  url: lasting(place.url),
+  url: oncePerFile(place.url),
   ttl: place.scheme === "gs" ? 10_000 : 6000
 })
 
@@ -118,10 +118,10 @@ describe("beside each other", { concurrent: true }, () => {
       const shared = isEarly(commit) ? [] : [...sharing, ...stores]
 
       // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
-      const versions = lasting(Effect.tap(startBoth(commit, folder), loadDrivers([...places, ...shared])))
+      const versions = oncePerFile(Effect.tap(startBoth(commit, folder), loadDrivers([...places, ...shared])))
 
       /** Processes of both have taken locks everywhere, and were killed. */
-      const killed = lasting(Effect.gen(function*() {
+      const killed = oncePerFile(Effect.gen(function*() {
         const victims = yield* startBoth(commit, folder)
         const all = [
           ...places.map((place) => ({ place, part: undefined })),
