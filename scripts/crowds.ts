@@ -10,11 +10,11 @@ import { Cause, Effect, Exit } from "effect"
 import { isEarly, released } from "../test/released/versions.ts"
 import { scenarios, whole } from "../test/stress/crowds/counts.ts"
 import { showReport } from "../test/stress/crowds/report.ts"
-import { grounds, trial } from "../test/stress/crowds/trial.ts"
+import { testbeds, trial } from "../test/stress/crowds/trial.ts"
 import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
-const known = grounds.map(({ name }) => name)
+const known = testbeds.map(({ name }) => name)
 const commits = released("effect-lock.tgz").map(([commit]) => commit).filter((commit) => !isEarly(commit))
 
 const main = async (): Promise<number> => {
@@ -34,21 +34,21 @@ const main = async (): Promise<number> => {
   ].filter((problem) => problem !== false)
   for (const problem of problems) console.error(problem)
   if (problems.length > 0) return 2
-  const chosen = grounds.filter(({ name }) => backends.includes(name))
+  const chosen = testbeds.filter(({ name }) => backends.includes(name))
   const missing = chosen.filter(({ program }) => !isInstalled(program))
   for (const { name, program } of missing) console.log(`${name} is left out: ${program} is not installed`)
-  const played = chosen.filter((ground) => !missing.includes(ground))
+  const played = chosen.filter((testbed) => !missing.includes(testbed))
   if (played.length === 0) return 2
 
   // Whoever interrupts it leaves no server and no worker behind.
   const stop = new AbortController()
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort())
   const exit = await Effect.runPromiseExit(
-    Effect.forEach(played, (ground) =>
+    Effect.forEach(played, (testbed) =>
       trial({
-        ...{ ground, size: whole, together: false, released: values.released, distance: Number(values.distance) },
+        ...{ testbed, size: whole, together: false, released: values.released, distance: Number(values.distance) },
         scenarios: scenarios.filter((name) => wanted.includes(name)),
-        onVerdict: ({ counted, what }) => console.log(`${ground.name}, ${what}: ${counted}`)
+        onVerdict: ({ counted, what }) => console.log(`${testbed.name}, ${what}: ${counted}`)
       })),
     { signal: stop.signal }
   )

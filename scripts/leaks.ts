@@ -4,18 +4,18 @@
 //   npm run leaks -- --scale 0.1                  a tenth of everything
 //   npm run leaks -- --backend redis,etcd         only these
 import { Effect } from "effect"
-import { grounds } from "../test/stress/leaks/ground.ts"
 import { manyLeases, outage } from "../test/stress/leaks/load.ts"
 import { measure } from "../test/stress/leaks/measure.ts"
+import { testbeds } from "../test/stress/leaks/testbeds.ts"
 import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
 const main = async (): Promise<number> => {
   const values = flagsOf(import.meta.filename, { backend: { type: "string" }, scale: { type: "string" } })
-  const names = values.backend?.split(",") ?? grounds.map(({ name }) => name)
+  const names = values.backend?.split(",") ?? testbeds.map(({ name }) => name)
   const scale = Number(values.scale ?? 1)
-  if (!(scale > 0 && scale <= 10) || names.some((name) => grounds.every((ground) => ground.name !== name))) {
-    console.error(`--scale is a number above 0, --backend some of: ${grounds.map(({ name }) => name).join(", ")}`)
+  if (!(scale > 0 && scale <= 10) || names.some((name) => testbeds.every((testbed) => testbed.name !== name))) {
+    console.error(`--scale is a number above 0, --backend some of: ${testbeds.map(({ name }) => name).join(", ")}`)
     return 2
   }
   const wrong: Array<string> = []
@@ -24,14 +24,14 @@ const main = async (): Promise<number> => {
     if (!isWell) wrong.push(text)
   }
   const many = (count: number) => Math.max(Math.round(count * scale), 100)
-  const chosen = grounds.filter(({ name }) => names.includes(name))
+  const chosen = testbeds.filter(({ name }) => names.includes(name))
   const there = chosen.filter(({ program }) => program === undefined || isInstalled(program))
   for (const { name, program } of chosen) {
-    if (there.every((ground) => ground.name !== name)) console.log(`${name} is left out: ${program} is not installed`)
+    if (there.every((testbed) => testbed.name !== name)) console.log(`${name} is left out: ${program} is not installed`)
   }
 
-  for (const ground of there) {
-    const cycles = many(1_000_000 / ground.weight)
+  for (const testbed of there) {
+    const cycles = many(1_000_000 / testbed.weight)
     const amounts = {
       cycles,
       interrupted: many(10_000),
@@ -41,18 +41,18 @@ const main = async (): Promise<number> => {
       // apart, and after many it is measured again.
       allowed: scale < 1 ? Math.max(1, 300_000 / cycles) : 1
     }
-    const found = await Effect.runPromise(Effect.scoped(measure(ground, amounts)))
+    const found = await Effect.runPromise(Effect.scoped(measure(testbed, amounts)))
     const { bytesPerCycle, callsPerAcquisition, cyclesPerSecond, left } = found
     judge(
       bytesPerCycle <= amounts.allowed,
-      `${ground.name}: ${bytesPerCycle.toFixed(2)} bytes of heap per cycle, over ${cycles} cycles `
+      `${testbed.name}: ${bytesPerCycle.toFixed(2)} bytes of heap per cycle, over ${cycles} cycles `
         + `(${Math.round(cyclesPerSecond)} a second)`
     )
     judge(
       callsPerAcquisition <= 6,
-      `${ground.name}: ${callsPerAcquisition.toFixed(2)} calls per acquisition, ${amounts.waiters} waiters on one key`
+      `${testbed.name}: ${callsPerAcquisition.toFixed(2)} calls per acquisition, ${amounts.waiters} waiters on one key`
     )
-    judge(left.length === 0, `${ground.name}: ${left.length === 0 ? "nothing is left" : left.join("; ")}`)
+    judge(left.length === 0, `${testbed.name}: ${left.length === 0 ? "nothing is left" : left.join("; ")}`)
   }
 
   if (names.includes("memory")) {
@@ -67,13 +67,13 @@ const main = async (): Promise<number> => {
     judge(bytesLeft <= 100, `${leases} leases given back: ${Math.round(bytesLeft)} bytes left of each`)
   }
 
-  for (const ground of there) {
-    if (ground.program === undefined) continue
-    const found = await Effect.runPromise(Effect.scoped(outage(ground, many(10_000), 10_000)))
+  for (const testbed of there) {
+    if (testbed.program === undefined) continue
+    const found = await Effect.runPromise(Effect.scoped(outage(testbed, many(10_000), 10_000)))
     const { allAfter, bytesPerWaiter, callsPerSecond, failed, firstAfter, waiters } = found
     judge(
       callsPerSecond <= 50 && bytesPerWaiter <= 100 && failed === 0,
-      `${ground.name} down, ${waiters} waiters: ${callsPerSecond.toFixed(1)} calls a second, `
+      `${testbed.name} down, ${waiters} waiters: ${callsPerSecond.toFixed(1)} calls a second, `
         + `${Math.round(bytesPerWaiter)} bytes more per waiter, ${failed} failed; served again ${
           Math.round(firstAfter)
         } `

@@ -9,8 +9,8 @@
 //   npm run sim -- --seed 279 --mix clocks        one history, in words
 //       [--processes 3] [--rounds 3]
 import { availableParallelism } from "node:os"
-import { type Failed, Histories, type Piece } from "../test/stress/simulation/histories.ts"
-import { historyOf, reportOf, worlds } from "../test/stress/simulation/worlds.ts"
+import { type Failed, type Piece, ProcessPool } from "../test/stress/simulation/processPool.ts"
+import { historyOf, reportOf, simulations } from "../test/stress/simulation/simulations.ts"
 import { flagsOf } from "./flags.ts"
 
 interface Work {
@@ -47,7 +47,7 @@ const explore = async (seconds: number, cores: number, work: Work): Promise<Fail
   let next = work.from
   const passed = new Map<number, number>()
   const told = () => `${done} histories, ${Math.round(done / elapsed())} a second, ${Math.round(elapsed())} s`
-  const histories = new Histories(cores)
+  const histories = new ProcessPool(cores)
   const progress = setInterval(() => console.log(told()), 5000)
   try {
     return await histories.run(piecesOf(work, () => elapsed() >= seconds), (each, { from }) => {
@@ -74,13 +74,13 @@ const main = async () => {
     cores: { type: "string" }
   })
   const { mix: asked, ...numbers } = values
-  const mixes = Object.keys(worlds).filter((name) =>
+  const mixes = Object.keys(simulations).filter((name) =>
     asked === undefined || name === asked || name.startsWith(`${asked}/`)
   )
   const wrong = Object.values(numbers).find((each) => each !== undefined && !/^\d{1,9}$/.test(each))
   if (mixes.length === 0 || wrong !== undefined) {
     console.error(
-      wrong === undefined ? `--mix is one of: ${Object.keys(worlds).join(", ")}` : `${wrong} is not a whole number`
+      wrong === undefined ? `--mix is one of: ${Object.keys(simulations).join(", ")}` : `${wrong} is not a whole number`
     )
     return 2
   }

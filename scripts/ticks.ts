@@ -11,7 +11,7 @@
 import { Cause, Effect, Exit } from "effect"
 import { aimed, faults, showReport } from "../test/stress/ticks/report.ts"
 import { trial } from "../test/stress/ticks/trial.ts"
-import { furtherGrounds, grounds } from "../test/stress/torture/arenas.ts"
+import { furtherTestbeds, testbeds } from "../test/stress/torture/testbeds.ts"
 import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "./flags.ts"
 
@@ -36,10 +36,10 @@ const main = async (): Promise<number> => {
     console.error(`--backend is some of: ${known.join(", ")}; --fault of: ${faults.join(", ")}`)
     return 2
   }
-  const chosen = [...grounds, ...furtherGrounds].filter(({ name }) => names.includes(name))
+  const chosen = [...testbeds, ...furtherTestbeds].filter(({ name }) => names.includes(name))
   const missing = chosen.filter(({ program }) => program !== undefined && !isInstalled(program))
   for (const { name, program } of missing) console.log(`${name} is left out: ${program} is not installed`)
-  const played = chosen.filter((ground) => !missing.includes(ground))
+  const played = chosen.filter((testbed) => !missing.includes(testbed))
   if (played.length === 0) return 2
 
   const { jobs, seed } = values
@@ -51,9 +51,9 @@ const main = async (): Promise<number> => {
   const stop = new AbortController()
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort())
   const exit = await Effect.runPromiseExit(
-    Effect.forEach(played, (ground) =>
+    Effect.forEach(played, (testbed) =>
       Effect.scoped(trial({
-        ground,
+        testbed,
         seed,
         every: 6,
         jobs: Number(jobs),
@@ -61,8 +61,11 @@ const main = async (): Promise<number> => {
           Array.from({ length: aimed.includes(fault) ? Math.ceil(rounds / 3) : rounds }, () => fault)
         ),
         onProgress: ({ again, left }) =>
-          progress.set(ground.name, `${ground.name}: ${left} rounds left${again === 0 ? "" : `, ${again} done again`}`),
-        onWrong: (what) => console.log(`${ground.name}: ${what}`)
+          progress.set(
+            testbed.name,
+            `${testbed.name}: ${left} rounds left${again === 0 ? "" : `, ${again} done again`}`
+          ),
+        onWrong: (what) => console.log(`${testbed.name}: ${what}`)
       })), { concurrency: "unbounded" }),
     { signal: stop.signal }
   )

@@ -12,10 +12,10 @@
 //       [--workers 3] [--keys 4]
 import { Effect } from "effect"
 import { isEarly, released } from "../test/released/versions.ts"
-import { furtherGrounds, type Ground, grounds, separateGrounds } from "../test/stress/torture/arenas.ts"
 import { flaws } from "../test/stress/torture/messages.ts"
 import { showProgress, showReplay, showReport } from "../test/stress/torture/report.ts"
 import { shortRun } from "../test/stress/torture/shortRun.ts"
+import { furtherTestbeds, separateTestbeds, type Testbed, testbeds } from "../test/stress/torture/testbeds.ts"
 import { type Progress, torture } from "../test/stress/torture/torture.ts"
 import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { stores } from "../test/support/servers/stores.ts"
@@ -51,14 +51,14 @@ const main = async (): Promise<number> => {
     console.error(refusal)
     return 2
   }
-  const suits = ({ freesPartsIn, name }: Ground) =>
+  const suits = ({ freesPartsIn, name }: Testbed) =>
     permits === undefined
     || freesPartsIn !== undefined &&
       (beside === undefined || !isEarly(beside) || stores.every((store) => store.name !== name))
-  const usual = (values.short === true ? grounds : [...grounds, ...furtherGrounds]).filter(suits)
+  const usual = (values.short === true ? testbeds : [...testbeds, ...furtherTestbeds]).filter(suits)
   const names = values.backend?.split(",") ?? usual.map(({ name }) => name)
-  const all = [...grounds, ...furtherGrounds, ...separateGrounds].filter(suits)
-  const unknown = names.find((name) => all.every((ground) => ground.name !== name))
+  const all = [...testbeds, ...furtherTestbeds, ...separateTestbeds].filter(suits)
+  const unknown = names.find((name) => all.every((testbed) => testbed.name !== name))
   if (wrong !== undefined || unknown !== undefined) {
     const known = all.map(({ name }) => name).join(", ")
     console.error(unknown === undefined ? `${wrong} is not a whole number above 0` : `--backend is some of: ${known}`)
@@ -67,7 +67,7 @@ const main = async (): Promise<number> => {
   const chosen = all.filter(({ name }) => names.includes(name))
   const missing = chosen.filter(({ program }) => program !== undefined && !isInstalled(program))
   for (const { name, program } of missing) console.log(`${name} is left out: ${program} is not installed`)
-  const fought = chosen.filter((ground) => !missing.includes(ground))
+  const fought = chosen.filter((testbed) => !missing.includes(testbed))
   if (fought.length === 0) return 2
 
   const seed = values.seed ?? String(Math.floor(Math.random() * 1e9))
@@ -81,17 +81,17 @@ const main = async (): Promise<number> => {
     else console.log(line)
   }, isTerminal ? 1000 : 10_000)
 
-  const reports = await Effect.runPromise(Effect.forEach(fought, (ground) =>
+  const reports = await Effect.runPromise(Effect.forEach(fought, (testbed) =>
     Effect.scoped(Effect.gen(function*() {
       const report = yield* torture({
         ...shortRun,
-        ...{ ground, seed, permits, flaw, beside },
+        ...{ testbed, seed, permits, flaw, beside },
         millis: seconds * 1000,
         workers: Number(values.workers ?? 3),
         keys: Number(values.keys ?? (values.short === true ? shortRun.keys : 4)),
-        onProgress: (each) => progress.set(ground.name, each)
+        onProgress: (each) => progress.set(testbed.name, each)
       })
-      progress.delete(ground.name)
+      progress.delete(testbed.name)
       return report
     })), { concurrency: permits === undefined ? "unbounded" : 1 }))
   clearInterval(live)

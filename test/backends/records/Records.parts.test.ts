@@ -11,7 +11,7 @@ import * as State from "../../../src/backends/records/state.ts"
 import { recordsIn } from "../../../src/backends/records/textStore.ts"
 import { reservedFor } from "../../../src/backends/support/freePermits.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
-import { knowingNoParts, stranger } from "../../stress/simulation/recordsBefore.ts"
+import { knowingNoParts, stranger } from "../../stress/simulation/records/versionWithoutParts.ts"
 import { sized } from "../../support/size.ts"
 import { MemoryRecords } from "./memoryRecords.ts"
 

@@ -7,7 +7,7 @@ import { Duration, Effect, Fiber, Logger, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
-import { manners, respServer, tcpServer } from "../../stress/fuzz/respServer.ts"
+import { handshakeReply, respServer, tcpServer } from "../../stress/fuzz/respServer.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
@@ -100,7 +100,7 @@ const stages: ReadonlyArray<
       respServer((words) =>
         /^eval/i.test(words[0] ?? "")
           ? "-LOADING Redis is loading the dataset in memory\r\n"
-          : manners(words).replace("loading:0", "loading:1")
+          : handshakeReply(words).replace("loading:0", "loading:1")
       ),
       urlOf
     ),

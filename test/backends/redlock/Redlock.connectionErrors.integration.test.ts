@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as Redlock from "effect-lock/layers/Redlock"
-import { manners, respServer } from "../../stress/fuzz/respServer.ts"
+import { handshakeReply, respServer } from "../../stress/fuzz/respServer.ts"
 import {
   cutsWhenAsked,
   hasNoAddress,
@@ -20,7 +20,7 @@ const longer = Duration.millis(2500)
 /** Greets as a Redis does, and answers scripts so; `undefined` hangs up. */
 const greeting = (answer: string | undefined): Stage =>
   Effect.map(
-    respServer((words) => words[0]?.startsWith("eval") === true ? answer : manners(words)),
+    respServer((words) => words[0]?.startsWith("eval") === true ? answer : handshakeReply(words)),
     ({ port }) => ({ host: "127.0.0.1", port })
   )
 

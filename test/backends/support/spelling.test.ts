@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { ConfigProvider, Effect } from "effect"
 import { examine, type PlaceOption, warnOfSpelling } from "../../../src/backends/support/spelling.ts"
-import { count, Draw, text, told } from "../../stress/fuzz/corpus.ts"
+import { count, Draw, sampleLabel, text } from "../../stress/fuzz/corpus.ts"
 import { logged } from "../../support/logged.ts"
 
 const options: ReadonlyArray<PlaceOption> = ["namespace", "objectPrefix", "keyPrefix", "directory", "table", "database"]
@@ -122,7 +122,7 @@ describe("a warning", () => {
     )))
 })
 
-describe(`any text (${told})`, () => {
+describe(`any text (${sampleLabel})`, () => {
   it("that is suggested gets no warning itself", () => {
     const draw = new Draw(901)
     let suggested = 0

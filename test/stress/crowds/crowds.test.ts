@@ -5,28 +5,30 @@ import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
 import { sample, scenarios } from "./counts.ts"
 import { showReport } from "./report.ts"
-import { type Ground, grounds, trial } from "./trial.ts"
+import { type Testbed, testbeds, trial } from "./trial.ts"
 
 // On PostgreSQL the distance and two connections make the queue. On Redis and NATS only the processor does, so there the
 // default timeout would test the speed of this machine.
-const patient = (ground: Ground): Ground =>
-  ground.name === "postgresql" ? ground : {
-    ...ground,
-    start: Effect.map(ground.start, ({ port, url }) => ({ port, url: `${url}?ttl=3m&operationTimeout=1m` }))
+const patient = (testbed: Testbed): Testbed =>
+  testbed.name === "postgresql" ? testbed : {
+    ...testbed,
+    start: Effect.map(testbed.start, ({ port, url }) => ({ port, url: `${url}?ttl=3m&operationTimeout=1m` }))
   }
 
 // The machine that stands by takes long to see that the jobs have run.
 const short = scenarios.filter((name) => name !== "jobs")
 
 describe.concurrent("crowds on a server that is 20 ms away", () => {
-  for (const ground of grounds.filter(({ name }) => name !== "minio").map(patient)) {
-    it.live.skipIf(!isInstalled(ground.program))(
-      `nothing collapses and nobody starves on ${ground.name}`,
+  for (const testbed of testbeds.filter(({ name }) => name !== "minio").map(patient)) {
+    it.live.skipIf(!isInstalled(testbed.program))(
+      `nothing collapses and nobody starves on ${testbed.name}`,
       () =>
         Effect.gen(function*() {
           // Only the waiting differs on a Cluster.
-          const scenarios = ground.name === "redis-cluster" ? sized({ whole: short, sample: ["busy" as const] }) : short
-          const report = yield* trial({ ground, scenarios, distance: 20, size: sample, together: true })
+          const scenarios = testbed.name === "redis-cluster"
+            ? sized({ whole: short, sample: ["busy" as const] })
+            : short
+          const report = yield* trial({ testbed, scenarios, distance: 20, size: sample, together: true })
           assert.deepStrictEqual(report.verdicts.flatMap(({ broken }) => broken), [], showReport(report))
         })
     )

@@ -1,9 +1,9 @@
 /** Crowds on a healthy server. Each scenario counts; `judge.ts` says what the counts must be. */
 import { Array, Deferred, Effect, Fiber, Schedule, type Scope } from "effect"
 import { Job, Lock, Permits } from "effect-lock"
-import { busy } from "./busy.ts"
 import type { Counts, Scenario, Setup } from "./counts.ts"
 import { countRoundTrips, holdLock, machine, Tally } from "./machine.ts"
+import { busy } from "./starvation.ts"
 
 export type Play = (setup: Setup) => Effect.Effect<ReadonlyArray<Counts>, unknown, Scope.Scope>
 

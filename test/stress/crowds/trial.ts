@@ -9,11 +9,11 @@ import { postgresProgram, postgresServer } from "../../support/servers/PostgresS
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
 import { relay } from "../../support/servers/relay.ts"
 import { minio, nats, type Store } from "../../support/servers/stores.ts"
-import { releasedCopy } from "../torture/copies.ts"
+import { releasedCopy } from "../torture/packageCopies.ts"
 import type { Played, Setup } from "./counts.ts"
 import { judge, type Server, type Verdict } from "./judge.ts"
 
-export interface Ground extends Server {
+export interface Testbed extends Server {
   readonly name: string
   readonly program: string
   readonly start: Effect.Effect<Pick<Setup, "port" | "url">, never, Scope.Scope>
@@ -21,13 +21,13 @@ export interface Ground extends Server {
   readonly announce?: (server: number, relay: number) => Effect.Effect<unknown>
 }
 
-const ofStore = ({ name, program, start, url }: Store): Ground => ({
+const ofStore = ({ name, program, start, url }: Store): Testbed => ({
   ...{ name, program, isPipelined: false },
   start: Effect.map(start, ({ port }) => ({ port, url: url(port) }))
 })
 
 /** Each with the layer of its URL and no option. */
-export const grounds: ReadonlyArray<Ground> = [
+export const testbeds: ReadonlyArray<Testbed> = [
   {
     ...{ name: "redis", program: "redis-server", isPipelined: true },
     start: Effect.map(redisServer(), ({ port, url }) => ({ port, url }))
@@ -60,7 +60,7 @@ export const grounds: ReadonlyArray<Ground> = [
 ]
 
 export interface Options extends Omit<Setup, "port" | "url"> {
-  readonly ground: Ground
+  readonly testbed: Testbed
   /** Milliseconds of a round trip. */
   readonly distance: number
   /** A commit of `test/released` that plays instead of this version. */
@@ -69,19 +69,19 @@ export interface Options extends Omit<Setup, "port" | "url"> {
 }
 
 export interface Report {
-  readonly ground: string
+  readonly testbed: string
   /** Milliseconds, as the relay and the worker have measured them. They are shown, not judged. */
   readonly roundTrip: number
   readonly standstill: number
   readonly verdicts: ReadonlyArray<Verdict>
 }
 
-export const trial = ({ distance, ground, onVerdict, released, ...rest }: Options): Effect.Effect<Report> =>
+export const trial = ({ distance, testbed, onVerdict, released, ...rest }: Options): Effect.Effect<Report> =>
   Effect.scoped(Effect.gen(function*() {
-    const server = yield* ground.start
+    const server = yield* testbed.start
     // In this process, which is idle: a crowd in the worker does not make the way longer.
     const { port, roundTrip } = yield* relay(server.port, { distance })
-    yield* ground.announce?.(server.port, port) ?? Effect.void
+    yield* testbed.announce?.(server.port, port) ?? Effect.void
     const setup: Setup = { ...rest, port, url: server.url.replace(`127.0.0.1:${server.port}`, `127.0.0.1:${port}`) }
     const folder = released === undefined
       ? import.meta.dirname
@@ -95,7 +95,7 @@ export const trial = ({ distance, ground, onVerdict, released, ...rest }: Option
         onLine: (line) => {
           const played: Played = JSON.parse(line)
           standstill = played.standstill
-          for (const verdict of judge(played, ground)) {
+          for (const verdict of judge(played, testbed)) {
             verdicts.push(verdict)
             onVerdict?.(verdict)
           }
@@ -103,6 +103,6 @@ export const trial = ({ distance, ground, onVerdict, released, ...rest }: Option
       }
     )
     yield* worker.ended
-    if (worker.exit() !== 0) return yield* Effect.die(`the worker on ${ground.name} ended with ${worker.exit()}`)
-    return { ground: ground.name, roundTrip: roundTrip(), standstill, verdicts }
+    if (worker.exit() !== 0) return yield* Effect.die(`the worker on ${testbed.name} ended with ${worker.exit()}`)
+    return { testbed: testbed.name, roundTrip: roundTrip(), standstill, verdicts }
   }))

@@ -16,7 +16,7 @@ export const count = Number(process.env["EFFECT_LOCK_HOSTILE"] ?? sized({ whole:
 export const seed = Number(process.env["EFFECT_LOCK_HOSTILE_SEED"] ?? 20_261)
 
 /** For the names of tests. */
-export const told = `${count} inputs, seed ${seed}`
+export const sampleLabel = `${count} inputs, seed ${seed}`
 
 /** Draws the same numbers for the same seed (mulberry32). */
 export class Draw {
@@ -174,14 +174,14 @@ export const values: ReadonlyArray<unknown> = [
 const names: ReadonlyArray<string> = ["__proto__", "constructor", "prototype", "toString", "v", "key", "x"]
 
 /** A copy of a JSON value with something wrong somewhere in it. */
-export const spoilt = (draw: Draw, value: unknown): unknown => {
+export const corrupted = (draw: Draw, value: unknown): unknown => {
   if (typeof value !== "object" || value === null || draw.chance(0.15)) return draw.of(values)
   if (Array.isArray(value)) {
     if (value.length === 0 || draw.chance(0.2)) return [...value, draw.of(values)]
     const at = draw.below(value.length)
     return draw.chance(0.2)
       ? value.filter((_, index) => index !== at)
-      : value.map((each: unknown, index) => index === at ? spoilt(draw, each) : each)
+      : value.map((each: unknown, index) => index === at ? corrupted(draw, each) : each)
   }
   const entries = Object.entries(value)
   if (entries.length === 0 || draw.chance(0.15)) {
@@ -190,7 +190,7 @@ export const spoilt = (draw: Draw, value: unknown): unknown => {
   const at = draw.below(entries.length)
   return draw.chance(0.2)
     ? Object.fromEntries(entries.filter((_, index) => index !== at))
-    : Object.fromEntries(entries.map(([name, each], index) => [name, index === at ? spoilt(draw, each) : each]))
+    : Object.fromEntries(entries.map(([name, each], index) => [name, index === at ? corrupted(draw, each) : each]))
 }
 
 /** A text with something wrong in it: cut off, a character changed, something in between, twice. */
@@ -213,10 +213,10 @@ export const garbled = (draw: Draw, whole: string): string => {
   }
 }
 
-/** JSON of a value, spoilt as a value, as a text, or not at all. */
-export const spoiltJson = (draw: Draw, value: unknown): string => {
+/** JSON of a value, corrupted as a value, as a text, or not at all. */
+export const corruptedJson = (draw: Draw, value: unknown): string => {
   let bad = value
-  for (let times = draw.below(3); times > 0; times--) bad = spoilt(draw, bad)
+  for (let times = draw.below(3); times > 0; times--) bad = corrupted(draw, bad)
   const json = JSON.stringify(bad) ?? "undefined"
   return draw.chance(0.2) ? garbled(draw, json) : json
 }

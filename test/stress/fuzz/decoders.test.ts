@@ -29,7 +29,10 @@ import { isPart } from "../../../src/internal/contract/parts.ts"
 import { statusOf } from "../../../src/internal/lock/status.ts"
 import type { BackendReason } from "../../../src/LockError.ts"
 import { Status } from "../../../src/Status.ts"
+import { assertHolder } from "./assertions.ts"
 import {
+  corrupted,
+  corruptedJson,
   count,
   Draw,
   garbled,
@@ -37,13 +40,10 @@ import {
   key,
   metadata,
   namespace,
-  spoilt,
-  spoiltJson,
+  sampleLabel,
   text,
-  told,
   values
 } from "./corpus.ts"
-import { assertHolder } from "./judged.ts"
 
 const draws = (salt: number, see: (draw: Draw) => void, most = count): void => {
   const draw = new Draw(salt)
@@ -62,7 +62,7 @@ const assertReason = (reason: BackendReason): void => {
   }
 }
 
-describe(`file (${told})`, () => {
+describe(`file (${sampleLabel})`, () => {
   const record = (draw: Draw): fileRecord.FileRecord => ({
     v: 1,
     namespace: namespace(draw),
@@ -88,7 +88,7 @@ describe(`file (${told})`, () => {
 
   it("anything else is Damaged, another version, or a whole record; and each of them can be shown", () =>
     draws(21, (draw) => {
-      const found = fileRecord.decode(spoiltJson(draw, record(draw)))
+      const found = fileRecord.decode(corruptedJson(draw, record(draw)))
       assertHolder(fileRecord.holderOf(found, "0000000000000001", Option.none()))
     }, count / 5))
 
@@ -109,7 +109,7 @@ describe(`file (${told})`, () => {
     }))
 })
 
-describe(`redis (${told})`, () => {
+describe(`redis (${sampleLabel})`, () => {
   it("a record is read as it was written", () =>
     draws(30, (draw) => {
       const owner = text(draw)
@@ -140,7 +140,7 @@ describe(`redis (${told})`, () => {
   it("anything else is no holder, or a whole one", () =>
     draws(31, (draw) => {
       const whole = `1|${text(draw)}|${String(draw.of(values))}|${String(draw.of(values))}|h|${
-        spoiltJson(draw, metadata(draw))
+        corruptedJson(draw, metadata(draw))
       }`
       const given = draw.chance(0.2) ? draw.of(values) : draw.chance(0.5) ? garbled(draw, whole) : whole
       const holder = redisRecord.holderOf(given, draw.of(values))
@@ -314,7 +314,7 @@ describe("redis and redlock, a SCAN", () => {
     ))
 })
 
-describe(`redlock (${told})`, () => {
+describe(`redlock (${sampleLabel})`, () => {
   const node = (answer: () => unknown) => {
     return redlockNode.make(client(answer), "")
   }
@@ -337,7 +337,7 @@ describe(`redlock (${told})`, () => {
     const one = node(() => answer)
     const take = { key: "k", ownerId: "o", attempt: 1, fence: 7, ttl: 1000, metadata: {}, mode: "propose" } as const
     for (let left = count / 10; left > 0; left--) {
-      answer = draw.chance(0.8) ? spoilt(draw, good(draw)) : good(draw)
+      answer = draw.chance(0.8) ? corrupted(draw, good(draw)) : good(draw)
       const verbs = [
         one.take(take, 10),
         one.renew({ key: "k", ownerId: "o", fence: "7", ttl: 1000 }, 10),
@@ -378,7 +378,7 @@ describe(`redlock (${told})`, () => {
   })
 })
 
-describe(`etcd (${told})`, () => {
+describe(`etcd (${sampleLabel})`, () => {
   const decodeKeyValue = Schema.decodeUnknownOption(Schema.fromJsonString(etcdRecord.KeyValue))
   const base64 = (whole: string) => Buffer.from(whole).toString("base64")
 
@@ -393,9 +393,9 @@ describe(`etcd (${told})`, () => {
 
   it("anything else is Misconfigured, another version, or a whole record", () =>
     draws(51, (draw) => {
-      const value = spoiltJson(draw, { v: 1, ownerId: text(draw), since: 5, metadata: metadata(draw) })
+      const value = corruptedJson(draw, { v: 1, ownerId: text(draw), since: 5, metadata: metadata(draw) })
       const kv = decodeKeyValue(
-        spoiltJson(draw, { key: base64("k"), value: base64(value), create_revision: "7", lease: "9" })
+        corruptedJson(draw, { key: base64("k"), value: base64(value), create_revision: "7", lease: "9" })
       )
       if (Option.isNone(kv)) return
       same(typeof etcdRecord.keyOf(kv.value), "string", "key")
@@ -406,7 +406,7 @@ describe(`etcd (${told})`, () => {
 
   it("whatever an answer says becomes a reason that can be shown", () =>
     draws(52, (draw) => {
-      const body = spoiltJson(draw, {
+      const body = corruptedJson(draw, {
         code: draw.below(18),
         message: text(draw),
         error: { message: text(draw), code: 5 }
@@ -415,7 +415,7 @@ describe(`etcd (${told})`, () => {
     }, count / 10))
 })
 
-describe(`memcached (${told})`, () => {
+describe(`memcached (${sampleLabel})`, () => {
   const record = (draw: Draw): memcachedRecord.MemcachedRecord => ({
     v: 1,
     namespace: namespace(draw),
@@ -442,7 +442,7 @@ describe(`memcached (${told})`, () => {
 
   it("anything else is none, or a whole one", () =>
     draws(61, (draw) => {
-      const decoded = memcachedRecord.decodeRecord(spoiltJson(draw, record(draw)))
+      const decoded = memcachedRecord.decodeRecord(corruptedJson(draw, record(draw)))
       if (Option.isSome(decoded)) assertHolder(memcachedRecord.holderOf(decoded.value, Option.none()))
       memcachedRecord.decodeHandle(garbled(draw, "s.1 5 9 g.1 o {}"), "o")
     }, count / 5))
@@ -474,7 +474,7 @@ describe(`memcached (${told})`, () => {
     }))
 })
 
-describe(`kubernetes (${told})`, () => {
+describe(`kubernetes (${sampleLabel})`, () => {
   const note = kubernetesLease.annotation
   const lease = (draw: Draw) => ({
     metadata: {
@@ -490,9 +490,9 @@ describe(`kubernetes (${told})`, () => {
         [note.renewal]: "1",
         [note.fencingToken]: String(draw.of(values)),
         [note.serverTime]: draw.of(["2026-01-01T00:00:00.000000Z", String(draw.of(values))]),
-        [note.metadata]: spoiltJson(draw, metadata(draw)),
+        [note.metadata]: corruptedJson(draw, metadata(draw)),
         [note.draining]: draw.of(["g", "x"]),
-        [note.dead]: spoiltJson(draw, { x: "2026-01-01T00:00:00Z" })
+        [note.dead]: corruptedJson(draw, { x: "2026-01-01T00:00:00Z" })
       }
     },
     spec: {
@@ -506,7 +506,7 @@ describe(`kubernetes (${told})`, () => {
 
   it("an object is read whole or not at all, and whatever it says can be shown", () =>
     draws(70, (draw) => {
-      const decoded = kubernetesLease.decode(spoiltJson(draw, lease(draw)))
+      const decoded = kubernetesLease.decode(corruptedJson(draw, lease(draw)))
       if (Option.isNone(decoded)) return
       const found = decoded.value
       kubernetesLease.isOf(found, { name: "n", namespace: "", key: "k" })
@@ -524,14 +524,14 @@ describe(`kubernetes (${told})`, () => {
   it("a list is read whole or not at all", () =>
     draws(71, (draw) => {
       const page = { metadata: { continue: text(draw) }, items: [lease(draw), lease(draw)] }
-      const decoded = kubernetesLease.decodeList(spoiltJson(draw, page))
+      const decoded = kubernetesLease.decodeList(corruptedJson(draw, page))
       if (Option.isSome(decoded)) { for (const each of decoded.value.items) kubernetesLease.tokenOf(each) }
     }, count / 10))
 
   it("whatever an answer says becomes a reason that can be shown, without the token", () =>
     draws(72, (draw) => {
       const message = `${text(draw)} canary-token ${text(draw)}`
-      const body = spoiltJson(draw, { kind: "Status", message, reason: text(draw) })
+      const body = corruptedJson(draw, { kind: "Status", message, reason: text(draw) })
       const reason = kubernetesFailure.reasonOf(
         { status: 200 + draw.below(400), headers: {} as never, body },
         { verb: "get", kubernetesNamespace: "default", secret: "canary-token" }
@@ -541,7 +541,7 @@ describe(`kubernetes (${told})`, () => {
     }, count / 10))
 })
 
-describe(`gcs (${told})`, () => {
+describe(`gcs (${sampleLabel})`, () => {
   const decodeResource = Schema.decodeUnknownOption(Schema.fromJsonString(gcsRecord.Resource))
   const record = (draw: Draw): gcsRecord.LockRecord => ({
     state: draw.of(["held", "draining", "free"]),
@@ -593,7 +593,7 @@ describe(`gcs (${told})`, () => {
 
   it("anything else is no lock, or a whole one", () =>
     draws(81, (draw) => {
-      const decoded = decodeResource(spoiltJson(draw, resource(draw, record(draw))))
+      const decoded = decodeResource(corruptedJson(draw, resource(draw, record(draw))))
       const object = Option.isSome(decoded) ? gcsRecord.decode(decoded.value) : undefined
       if (object === undefined) return
       same(gcsRecord.tokenOf(object) >= 0n && gcsRecord.nextFence(object) > object.generation, true, "tokens")
@@ -609,7 +609,7 @@ describe(`gcs (${told})`, () => {
 
   it("whatever an answer says becomes a reason that can be shown", () =>
     draws(83, (draw) => {
-      const body = spoiltJson(draw, {
+      const body = corruptedJson(draw, {
         error: { errors: [{ reason: text(draw) }], details: [{ reason: "rateLimitExceeded" }] }
       })
       const headers = {

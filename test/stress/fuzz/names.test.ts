@@ -11,7 +11,7 @@ import type { RedisClient } from "../../../src/backends/redis/client.ts"
 import * as redisKeys from "../../../src/backends/redis/keys.ts"
 import * as redlockNode from "../../../src/backends/redlock/redisNode.ts"
 import * as encodedName from "../../../src/internal/contract/encodedName.ts"
-import { count, Draw, hostileKeys, key, namespace, nearPairs, type Pair, text, told } from "./corpus.ts"
+import { count, Draw, hostileKeys, key, namespace, nearPairs, type Pair, sampleLabel, text } from "./corpus.ts"
 
 const utf8 = new TextEncoder()
 const bytesOf = (name: string): number => utf8.encode(name).length
@@ -56,7 +56,7 @@ class Registry {
   }
 }
 
-describe(`names (${told})`, () => {
+describe(`names (${sampleLabel})`, () => {
   it("encoded names are plain, injective also where case is folded, keep prefixes, and decode to what they were", () => {
     const draw = new Draw(1)
     const seen = new Registry()

@@ -9,6 +9,7 @@ import { optionNames, resolve } from "../../../src/LockOptions.ts"
 import { logged } from "../../support/logged.ts"
 import { backend } from "../../support/stubBackend.ts"
 import {
+  corrupted,
   count,
   Draw,
   hostileKeys,
@@ -16,9 +17,8 @@ import {
   isPolluted,
   metadata,
   numbers,
-  spoilt,
+  sampleLabel,
   text,
-  told,
   values
 } from "./corpus.ts"
 
@@ -84,14 +84,14 @@ describe("options", () => {
       }))
   }
 
-  it(`mixtures of them are refused or are sound together (${told})`, () => {
+  it(`mixtures of them are refused or are sound together (${sampleLabel})`, () => {
     const draw = new Draw(90)
     const pick = () =>
       draw.chance(0.5) ? draw.of(numbers) : draw.of([1, 50, 100, 250, 300, 999, 1000, 5000, 30_000, false])
     for (let left = count; left > 0; left--) {
       const options: Record<string, unknown> = {}
       for (let some = 1 + draw.below(4); some > 0; some--) options[draw.of(names)] = pick()
-      if (draw.chance(0.3)) options["metadata"] = draw.chance(0.5) ? metadata(draw) : spoilt(draw, metadata(draw))
+      if (draw.chance(0.3)) options["metadata"] = draw.chance(0.5) ? metadata(draw) : corrupted(draw, metadata(draw))
       const half = Object.fromEntries(Object.entries(options).slice(1))
       const resolved = resolve(
         { minTtl: 100, granularity: 0 },

@@ -15,7 +15,6 @@ import { HttpClient, HttpClientError, HttpClientResponse } from "effect/http"
 import { leaseId, namesOf, valueOf } from "../../../src/backends/etcd/record.ts"
 import { placeOf } from "../../../src/backends/kubernetes/leaseNames.ts"
 import { sized } from "../../support/size.ts"
-import { type BadAnswer, badAnswers, Draw, isPolluted, spoiltJson, values } from "./corpus.ts"
 import {
   askAll,
   assertAllFailed,
@@ -25,8 +24,9 @@ import {
   shortBudget,
   typedFailure,
   type Verdict
-} from "./judged.ts"
-import { manners, respServer, tcpServer } from "./respServer.ts"
+} from "./assertions.ts"
+import { type BadAnswer, badAnswers, corruptedJson, Draw, isPolluted, values } from "./corpus.ts"
+import { handshakeReply, respServer, tcpServer } from "./respServer.ts"
 
 type Service = LockBackend["Service"]
 
@@ -116,7 +116,7 @@ const overHttp: ReadonlyArray<HttpBackend> = [
           responses: [{ response_range: { kvs: [kv] } }, { response_range: {} }]
         }
       }
-      return ({ path }, draw) => ({ status: 200, body: spoiltJson(draw, replies[path]) })
+      return ({ path }, draw) => ({ status: 200, body: corruptedJson(draw, replies[path]) })
     })
   },
   {
@@ -127,7 +127,7 @@ const overHttp: ReadonlyArray<HttpBackend> = [
     conclusive: [200, 204, 404, 412],
     almost: Effect.succeed((_asked, draw) => ({
       status: 200,
-      body: spoiltJson(draw, {
+      body: corruptedJson(draw, {
         name: "n-/l-k",
         generation: "5",
         metageneration: "2",
@@ -145,7 +145,7 @@ const overHttp: ReadonlyArray<HttpBackend> = [
     conclusive: [409],
     almost: Effect.map(placeOf("", key), (place) => (_asked, draw) => ({
       status: 200,
-      body: spoiltJson(draw, {
+      body: corruptedJson(draw, {
         apiVersion: "coordination.k8s.io/v1",
         kind: "Lease",
         metadata: {
@@ -472,7 +472,7 @@ const isWhole = (reply: string | Uint8Array | undefined): boolean =>
 
 const redis = (reply: string | Uint8Array | undefined, what: string) =>
   Effect.scoped(Effect.gen(function*() {
-    const { port } = yield* respServer((words) => /^eval(sha)?$/i.test(words[0] ?? "") ? reply : manners(words))
+    const { port } = yield* respServer((words) => /^eval(sha)?$/i.test(words[0] ?? "") ? reply : handshakeReply(words))
     const service = yield* Effect.orDie(Redis.make({ url: `redis://127.0.0.1:${port}` }))
     return yield* askAll(service, "7", what, isWhole(reply) ? undefined : shortBudget)
   }))
@@ -481,7 +481,7 @@ const redlock = (reply: string | Uint8Array | undefined, what: string) =>
   Effect.scoped(Effect.gen(function*() {
     const ports = yield* Effect.forEach(
       ["a", "b", "c"],
-      (id) => respServer((words) => /^eval(sha)?$/i.test(words[0] ?? "") ? reply : manners(words, id))
+      (id) => respServer((words) => /^eval(sha)?$/i.test(words[0] ?? "") ? reply : handshakeReply(words, id))
     )
     const nodes = ports.map(({ port }) => `redis://127.0.0.1:${port}`)
     const service = yield* Effect.orDie(Redlock.make({ nodes, restartGuard: false, perNodeTimeout: "3 seconds" }))

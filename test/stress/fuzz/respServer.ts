@@ -81,7 +81,7 @@ export const respServer = (
   })
 
 /** What a server answers to a client that connects; `id` tells it from other servers. */
-export const manners = ([name = ""]: ReadonlyArray<string>, id = "a"): string => {
+export const handshakeReply = ([name = ""]: ReadonlyArray<string>, id = "a"): string => {
   const info = `# Server\r\nredis_version:7.0.15\r\nrun_id:${id}\r\nuptime_in_seconds:100000\r\nloading:0\r\n`
     + "role:master\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n"
   switch (name.toUpperCase()) {

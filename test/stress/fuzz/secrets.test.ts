@@ -3,7 +3,7 @@
  * nothing that a program could show shows one, not even where a server quotes what it was sent.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Effect, Exit, Layer, Redacted, Schema, type Scope, Stream } from "effect"
+import { Context, Effect, Exit, Layer, Redacted, type Scope, Stream } from "effect"
 import { Lock, LockBackend, type LockBackendError, withLock } from "effect-lock"
 import * as Etcd from "effect-lock/layers/Etcd"
 import * as Gcs from "effect-lock/layers/Gcs"
@@ -21,20 +21,14 @@ import { closedPort } from "../../support/servers/closedPort.ts"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { assertDiscreet, listenToConsole, overheard, spellings, traces } from "./canaries.ts"
-import { manners, respServer, tcpServer } from "./respServer.ts"
+import { handshakeReply, respServer, tcpServer } from "./respServer.ts"
+import { assertNoSecret, captureConsole, captureOutput, spellings, traces } from "./secretSearch.ts"
 
 const user = "user"
 const secret = "cAnArY-0f-A-SeCrEt"
 const secrets = spellings(secret, user)
 
-afterAll(listenToConsole())
-
-it("looking for secrets in an error changes nothing of its class", () => {
-  class Fresh extends Schema.TaggedError<Fresh>("test/Fresh")("Fresh", { detail: Schema.String }) {}
-  assert.include(traces(new Fresh({ detail: secret }), secrets), "it.detail")
-  assert.instanceOf(Schema.decodeUnknownSync(Fresh)({ _tag: "Fresh", detail: "x" }), Fresh)
-})
+afterAll(captureConsole())
 
 type Make = Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope>
 
@@ -66,10 +60,10 @@ const provoke = (cases: Readonly<Record<string, Make>>) =>
   Effect.gen(function*() {
     const said = yield* Effect.forEach(
       Object.entries(cases),
-      ([what, make]) => overheard(what, Effect.scoped(use(make))),
+      ([what, make]) => captureOutput(what, Effect.scoped(use(make))),
       { concurrency: "unbounded" }
     )
-    for (const each of said) assertDiscreet(each, secrets)
+    for (const each of said) assertNoSecret(each, secrets)
   })
 
 it("the search finds what is hidden", () => {
@@ -94,7 +88,9 @@ const badRedises = Effect.gen(function*() {
   const quoting = yield* respServer((words) => `-ERR unknown command ${words.join(" ")}\r\n`)
   const rejecting = yield* respServer((words) => `-WRONGPASS invalid pair ${words.join(" ")}\r\n`)
   const late = yield* respServer((words) =>
-    /^eval/i.test(words[0] ?? "") ? `-ERR Error running script: ${words.join(" ")} ${secret}\r\n` : manners(words)
+    /^eval/i.test(words[0] ?? "")
+      ? `-ERR Error running script: ${words.join(" ")} ${secret}\r\n`
+      : handshakeReply(words)
   )
   const garbage = yield* respServer((words) => `HTTP/1.1 400 Bad Request\r\n\r\n${words.join(" ")}`)
   const reset = yield* respServer(() => undefined)

@@ -3,9 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
-import { grounds } from "./ground.ts"
 import { manyLeases, outage } from "./load.ts"
-import { measure, slopeOf } from "./measure.ts"
+import { measure } from "./measure.ts"
+import { testbeds } from "./testbeds.ts"
 
 // The whole of it counts single bytes. So few cycles tell what is counted, leases, keys, connections, to the last one; of
 // the heap, in which code is still being compiled, only what keeps some kilobytes of each cycle.
@@ -15,17 +15,17 @@ const leases = sized({ whole: 10_000, sample: 3000 })
 const waiters = sized({ whole: 5000, sample: 1000 })
 
 describe("leaks", () => {
-  for (const ground of sized({
-    whole: grounds,
-    sample: grounds.filter(({ name }) => !/^((memory|sqlite)-parts|redlock|etcd|memcached)$/.test(name))
+  for (const testbed of sized({
+    whole: testbeds,
+    sample: testbeds.filter(({ name }) => !/^((memory|sqlite)-parts|redlock|etcd|memcached)$/.test(name))
   })) {
-    it.live.skipIf(ground.program !== undefined && !isInstalled(ground.program))(
-      `${ground.name}: cycles, interruptions, failures and a crowd leave everything as it was`,
+    it.live.skipIf(testbed.program !== undefined && !isInstalled(testbed.program))(
+      `${testbed.name}: cycles, interruptions, failures and a crowd leave everything as it was`,
       () =>
         Effect.gen(function*() {
           // A commit of etcd is a flush of the disk.
-          const cycles = ground.name === "etcd" ? 100 : amounts.cycles
-          const { bytesPerCycle, callsPerAcquisition, left } = yield* measure(ground, {
+          const cycles = testbed.name === "etcd" ? 100 : amounts.cycles
+          const { bytesPerCycle, callsPerAcquisition, left } = yield* measure(testbed, {
             ...amounts,
             cycles,
             allowed: mostBytes / cycles
@@ -54,17 +54,11 @@ describe("leaks", () => {
     } waiters ask a few times a second, and all are served when it is back`,
     () =>
       Effect.gen(function*() {
-        const redis = grounds.find(({ name }) => name === "redis")!
+        const redis = testbeds.find(({ name }) => name === "redis")!
         const { bytesPerWaiter, callsPerSecond, failed } = yield* outage(redis, waiters, 1500)
         assert.isAtMost(callsPerSecond, 50)
         assert.strictEqual(failed, 0)
         assert.isAtMost(bytesPerWaiter, 200)
       })
   )
-
-  it("the slope is that of the line, whatever one point says", () => {
-    const line: ReadonlyArray<readonly [number, number]> = [[0, 5], [1, 7], [2, 9], [3, 11], [4, 13], [5, 15]]
-    assert.strictEqual(slopeOf(line), 2)
-    assert.strictEqual(slopeOf(line.with(2, [2, 1e6])), 2)
-  })
 })

@@ -3,8 +3,8 @@ import { Effect, Exit, Fiber, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { monitorEventLoopDelay } from "node:perf_hooks"
-import type { Ground, Service } from "./ground.ts"
 import { heap, loadOf } from "./measure.ts"
+import type { Service, Testbed } from "./testbeds.ts"
 
 export interface ManyLeases {
   readonly leases: number
@@ -66,7 +66,7 @@ export const manyLeases = (count: number, millis: number): Effect.Effect<ManyLea
   }))
 
 export interface Outage {
-  readonly ground: string
+  readonly testbed: string
   readonly waiters: number
   readonly callsPerSecond: number
   /** Bytes that each waiter took more at the end of the outage than at its beginning. */
@@ -78,9 +78,9 @@ export interface Outage {
 }
 
 /** With `count` waiters on one key, the server is gone for `millis`, and comes back. */
-export const outage = (ground: Ground, count: number, millis: number): Effect.Effect<Outage, never, Scope.Scope> =>
+export const outage = (testbed: Testbed, count: number, millis: number): Effect.Effect<Outage, never, Scope.Scope> =>
   Effect.gen(function*() {
-    const place = yield* ground.open
+    const place = yield* testbed.open
     let calls = 0
     const inner: Service = yield* Effect.orDie(place.make)
     const { tryAcquire } = inner
@@ -98,7 +98,7 @@ export const outage = (ground: Ground, count: number, millis: number): Effect.Ef
     let served = 0
     let failed = 0
     let firstAt = 0
-    const { take } = loadOf(ground)
+    const { take } = loadOf(testbed)
     const waiter = (nth: number) =>
       on(Effect.scoped(take("k", nth, { ttl: "5 seconds", outageBudget: "5 minutes" }))).pipe(
         Effect.match({
@@ -123,7 +123,7 @@ export const outage = (ground: Ground, count: number, millis: number): Effect.Ef
     const backAt = performance.now()
     for (const fiber of fibers) yield* Fiber.join(fiber)
     return {
-      ground: ground.name,
+      testbed: testbed.name,
       waiters: count,
       callsPerSecond,
       bytesPerWaiter: (after - before) / count,

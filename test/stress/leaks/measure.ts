@@ -3,7 +3,7 @@ import { Effect, Exit, Fiber, Scope } from "effect"
 import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
-import type { Ground, Place, Service, Traces } from "./ground.ts"
+import type { Place, Service, Testbed, Traces } from "./testbeds.ts"
 
 export interface Amounts {
   /** Acquire and release. */
@@ -17,7 +17,7 @@ export interface Amounts {
 }
 
 export interface Finding {
-  readonly ground: string
+  readonly testbed: string
   readonly cycles: number
   readonly cyclesPerSecond: number
   /** Of the heap, after a collection. */
@@ -118,7 +118,7 @@ const parts: Load = {
   standing: ["lanes 0", "crowd"]
 }
 
-export const loadOf = ({ ofParts = false }: Ground): Load => ofParts ? parts : locks
+export const loadOf = ({ ofParts = false }: Testbed): Load => ofParts ? parts : locks
 
 const cycles = ({ keyOf, take }: Load, count: number) =>
   Effect.forEach(
@@ -131,7 +131,7 @@ const cycles = ({ keyOf, take }: Load, count: number) =>
   )
 
 /** The slope of a line through the points: the median of all pairs', which one odd collection does not move. */
-export const slopeOf = (points: ReadonlyArray<readonly [number, number]>): number => {
+const slopeOf = (points: ReadonlyArray<readonly [number, number]>): number => {
   const slopes = points.flatMap(([x, y], index) => points.slice(index + 1).map(([x2, y2]) => (y2 - y) / (x2 - x)))
   return slopes.sort((a, b) => a - b)[Math.floor(slopes.length / 2)] ?? 0
 }
@@ -196,9 +196,9 @@ const counting = (
   )
 }
 
-export const measure = (ground: Ground, amounts: Amounts): Effect.Effect<Finding, never, Scope.Scope> =>
+export const measure = (testbed: Testbed, amounts: Amounts): Effect.Effect<Finding, never, Scope.Scope> =>
   Effect.gen(function*() {
-    const place = yield* ground.open
+    const place = yield* testbed.open
     const scope = yield* Scope.make()
     const atFirst = { ...(yield* place.traces), ...handles() }
     const inner = yield* Effect.orDie(Scope.provide(place.make, scope))
@@ -208,7 +208,7 @@ export const measure = (ground: Ground, amounts: Amounts): Effect.Effect<Finding
     const on = <A, E>(self: Effect.Effect<A, E, LockBackend>) =>
       Effect.orDie(Effect.provideService(self, LockBackend, service))
 
-    const load = loadOf(ground)
+    const load = loadOf(testbed)
     yield* on(Scope.provide(Effect.forEach(load.standing, (key) => load.take(key, 1, { ttl: "1 hour" })), scope))
 
     // Until everything is compiled, connected and stored that is needed once.
@@ -245,7 +245,7 @@ export const measure = (ground: Ground, amounts: Amounts): Effect.Effect<Finding
     )
     left.push(...(yield* settled(atFirst, closed, "when it is closed")))
     return {
-      ground: ground.name,
+      testbed: testbed.name,
       cycles: amounts.cycles,
       cyclesPerSecond: amounts.cycles / seconds,
       bytesPerCycle,

@@ -6,11 +6,11 @@ import type * as File from "effect-lock/layers/File"
 import type { Simulation } from "effect-lock/testing"
 import { everyNth } from "../../support/size.ts"
 import { changedText, type Load, withChange } from "./changedSources.ts"
-import { fileModel } from "./fileModel.ts"
+import { fileModel } from "./file/model.ts"
 import { type Mutant, mutants } from "./mutants.ts"
-import { redisMixes } from "./redisMixes.ts"
-import type * as RedisModel from "./redisModel.ts"
-import { worlds } from "./worlds.ts"
+import { redisMixes } from "./redis/mixes.ts"
+import type * as RedisModel from "./redis/model.ts"
+import { simulations } from "./simulations.ts"
 
 /** Each mutant is noticed within so many seeds of its mix; the real code passes ten times as many, or for files as many. */
 const mostSeeds = 1000
@@ -18,10 +18,10 @@ const mostSeeds = 1000
 /** The model of a mix, made of the copy. */
 const modelOf = async (name: Mutant["mix"], load: Load): Promise<Simulation.Options["model"]> => {
   if (name in redisMixes) {
-    const { redisModel } = await load<typeof RedisModel>("test/stress/simulation/redisModel.ts")
-    return redisModel(redisMixes[name as keyof typeof redisMixes].weather)
+    const { redisModel } = await load<typeof RedisModel>("test/stress/simulation/redis/model.ts")
+    return redisModel(redisMixes[name as keyof typeof redisMixes].redisFaults)
   }
-  return worlds[name]!.model && fileModel((await load<typeof File>("src/layers/File.ts")).make)
+  return simulations[name]!.model && fileModel((await load<typeof File>("src/layers/File.ts")).make)
 }
 
 Error.stackTraceLimit = 3
@@ -35,7 +35,7 @@ describe("simulation", () => {
     it(`notices, under ${mutant.mix}, that ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const { simulate } = await load<typeof Simulation>("src/testing/simulation/Simulation.ts")
-        const { mix } = worlds[mutant.mix]!
+        const { mix } = simulations[mutant.mix]!
         const { hold, processes = 2 } = mutant
         const options = { processes, rounds: 1, hold, model: await modelOf(mutant.mix, load) }
         for (let seed = 0; seed < mostSeeds; seed++) {

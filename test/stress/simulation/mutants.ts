@@ -4,8 +4,8 @@
  */
 import type { Simulation } from "effect-lock/testing"
 import type { Change } from "./changedSources.ts"
-import type { fileMixes } from "./fileModel.ts"
-import type { redisMixes } from "./redisMixes.ts"
+import type { fileMixes } from "./file/model.ts"
+import type { redisMixes } from "./redis/mixes.ts"
 
 export interface Mutant extends Change {
   readonly name: string

@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { type Fault, type Hit, isRound, isTakenOver, type Note, outcomeOf } from "./judge.ts"
+import { type Fault, type Hit, type Note, outcomeOf } from "./judge.ts"
 import type { Event } from "./messages.ts"
 
 const tick = 6000
@@ -91,34 +91,5 @@ describe("a tick at which all machines are replaced", () => {
   it("is not caught up if a later one has come", () => {
     assert.match(wrong(byNew, replaced("down", tick + period + 1)).join(), /x catches up on it, though a later tick/)
     assert.deepStrictEqual(wrong(well, replaced("down", tick + period + 1)), [])
-  })
-})
-
-describe("a round", () => {
-  const isOne = (notes: ReadonlyArray<Note>, hit: Hit) => isRound(outcomeOf(tick, notes, [hit]), hit)
-
-  it("counts if the hit came while the job was run, by whom it was meant for", () => {
-    assert.isTrue(isOne(well, hit(50, "a")))
-    assert.isFalse(isOne(well, hit(102, "a")))
-    assert.isFalse(isOne(well, hit(50, "b")))
-    assert.isTrue(isOne(well, hit(50, "b", "stop-bystander")))
-    assert.isFalse(isOne(well, hit(50, "a", "stop-bystander")))
-    assert.isFalse(isOne(well, hit(50, "a", "kill-once-done")))
-    assert.isTrue(isOne(well.slice(0, 2), hit(101, "a", "kill-once-done")))
-  })
-
-  it("with all machines down counts if the tick was run afterwards", () => {
-    assert.isTrue(isOne(well, hit(-50, "all", "down")))
-    assert.isFalse(isOne(well, hit(50, "all", "down")))
-  })
-
-  it("does not count if nobody has done the job", () => {
-    assert.isFalse(isOne(well.slice(0, 1), hit(50, "a")))
-  })
-
-  it("is a takeover if another machine has begun after the hit", () => {
-    const outcome = outcomeOf(tick, [...well.slice(0, 1), begins(900, "b")], [])
-    assert.isTrue(isTakenOver(outcome, hit(50, "a")))
-    assert.isFalse(isTakenOver(outcome, hit(950, "a")))
   })
 })

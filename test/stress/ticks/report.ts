@@ -18,7 +18,7 @@ export const aimed: ReadonlyArray<Fault> = ["kill-once-done", "kill-before-late"
 
 export const faults = Object.keys(names) as ReadonlyArray<Fault>
 
-export const showReport = ({ again, ground, outcomes, rounds, wrong }: Report): string => {
+export const showReport = ({ again, testbed, outcomes, rounds, wrong }: Report): string => {
   const done = outcomes.filter(({ done }) => done > 0).length
   const lines = faults.flatMap((fault) => {
     const of = rounds.filter((round) => round.fault === fault)
@@ -30,7 +30,7 @@ export const showReport = ({ again, ground, outcomes, rounds, wrong }: Report): 
     ]
   })
   return [
-    `${ground.name}: ${done} of ${outcomes.length} ticks done, ${outcomes.length - done} missed`,
+    `${testbed.name}: ${done} of ${outcomes.length} ticks done, ${outcomes.length - done} missed`,
     ...lines,
     `  done again, because the machine was too slow: ${again.length}`,
     ...again.map((why) => `    ${why}`),

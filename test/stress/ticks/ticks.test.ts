@@ -2,19 +2,19 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { grounds } from "../torture/arenas.ts"
+import { testbeds } from "../torture/testbeds.ts"
 import { showReport } from "./report.ts"
 import { trial } from "./trial.ts"
 
 // Another one each day, and the same on the day that it failed.
 const seed = process.env["EFFECT_LOCK_TICKS_SEED"] ?? new Date().toISOString().slice(0, 10)
-const redis = grounds.find(({ name }) => name === "redis")!
+const redis = testbeds.find(({ name }) => name === "redis")!
 
 describe.skipIf(!isInstalled("redis-server"))("a job by the calendar", () => {
   it.live("is done at each tick, whatever happens to whoever runs it or stands by", () =>
     Effect.gen(function*() {
       const faults = ["kill", "terminate", "stop", "stop-bystander", "deploy", "down"] as const
-      const report = yield* trial({ ground: redis, seed, faults, jobs: 2, every: 3 })
+      const report = yield* trial({ testbed: redis, seed, faults, jobs: 2, every: 3 })
       process.stdout.write(`${showReport(report)}\n`)
       assert.deepStrictEqual(report.wrong, [], `seed ${seed}\n${showReport(report)}`)
     }), 600_000)

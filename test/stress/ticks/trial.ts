@@ -2,9 +2,9 @@
 import { Effect, type Scope } from "effect"
 import * as path from "node:path"
 import { hostTime } from "../../../src/cli/drill/time.ts"
-import type { Ground } from "../torture/arenas.ts"
-import { type Crew, crew as makeCrew } from "../torture/crew.ts"
 import { randomOf } from "../torture/plan.ts"
+import type { Testbed } from "../torture/testbeds.ts"
+import { type WorkerPool, workerPool } from "../torture/workerPool.ts"
 import {
   type Fault,
   type Hit,
@@ -18,7 +18,7 @@ import {
 import type { MachineSetup, Order } from "./messages.ts"
 
 export interface Options {
-  readonly ground: Ground
+  readonly testbed: Testbed
   readonly seed: string
   /** A round each, in an order that the seed decides. */
   readonly faults: ReadonlyArray<Fault>
@@ -37,7 +37,7 @@ export interface Round {
 }
 
 export interface Report {
-  readonly ground: Ground
+  readonly testbed: Testbed
   readonly rounds: ReadonlyArray<Round>
   /** Rounds that a machine was too slow for, and that were done again: why. */
   readonly again: ReadonlyArray<string>
@@ -54,9 +54,9 @@ const mostInVain = 30
 
 export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scope> =>
   Effect.gen(function*() {
-    const { every, faults, ground, jobs, onProgress, onWrong = () => {}, seed } = options
-    const { direct: backend } = yield* ground.open(0)
-    const random = randomOf(`${seed} ${ground.name}`)
+    const { every, faults, testbed, jobs, onProgress, onWrong = () => {}, seed } = options
+    const { direct: backend } = yield* testbed.open(0)
+    const random = randomOf(`${seed} ${testbed.name}`)
     const order = faults.map((fault) => ({ fault, place: random() })).sort((a, b) => a.place - b.place)
     let [left, again] = [order.length, 0]
     const reports = yield* Effect.forEach(
@@ -64,7 +64,7 @@ export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scop
       (job) =>
         Effect.scoped(play({
           setup: { backend, key: `job ${job}`, every, lasts: 200 * every },
-          random: randomOf(`${seed} ${ground.name} ${job}`),
+          random: randomOf(`${seed} ${testbed.name} ${job}`),
           faults: order.filter((_, nth) => nth % jobs === job).map(({ fault }) => fault),
           onRound: (counts) => {
             if (counts) left--
@@ -76,7 +76,7 @@ export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scop
       { concurrency: "unbounded" }
     )
     return {
-      ground,
+      testbed,
       rounds: reports.flatMap(({ rounds }) => rounds),
       again: reports.flatMap(({ again }) => again),
       outcomes: reports.flatMap(({ outcomes }) => outcomes),
@@ -97,7 +97,7 @@ type Begun = Extract<Note, { readonly tag: "begins" }>
 /** One job: a round begins with a run, and is over when the next tick's begins. */
 const play = (
   { faults, onRound, onWrong, random, setup }: Play
-): Effect.Effect<Omit<Report, "ground">, never, Scope.Scope> =>
+): Effect.Effect<Omit<Report, "testbed">, never, Scope.Scope> =>
   Effect.gen(function*() {
     const notes: Array<Note> = []
     const hits: Array<Hit> = []
@@ -106,7 +106,7 @@ const play = (
     const wrong: Array<string> = []
     const fleet: Fleet = { machines: [0, 1, 2], spares: [3, 4, 5], catchesUp: false }
     const left = [...faults]
-    const crew = yield* makeCrew<Order>(
+    const pool = yield* workerPool<Order>(
       () => worker,
       (machine): MachineSetup =>
         fleet.spares.includes(machine)
@@ -114,14 +114,14 @@ const play = (
           : { ...setup, catchesUp: fleet.catchesUp },
       (line, life) => notes.push({ ...JSON.parse(line), life })
     )
-    for (const each of fleet.machines) crew.start(each)
+    for (const each of fleet.machines) pool.start(each)
 
     const isThere = (tick: number) => (machine: number) =>
-      notes.some((note) => note.tag === "ready" && note.life === crew.nameOf(machine) && note.wall < tick)
+      notes.some((note) => note.tag === "ready" && note.life === pool.nameOf(machine) && note.wall < tick)
     const next = Effect.fnUntraced(function*(after: number) {
       if (needsSpares(left[0])) {
-        for (const each of fleet.spares) crew.start(each)
-        if (!(yield* allTell("loaded", fleet.spares.map(crew.nameOf), notes))) return undefined
+        for (const each of fleet.spares) pool.start(each)
+        if (!(yield* allTell("loaded", fleet.spares.map(pool.nameOf), notes))) return undefined
       }
       const since = hostTime()
       return yield* found(() =>
@@ -145,7 +145,7 @@ const play = (
     while (run !== undefined && left.length > 0 && inVain < mostInVain) {
       const fault = left.shift()!
       const from = run.tick
-      const hit = yield* strike(fault, run, { crew, fleet, hits, notes, random, setup })
+      const hit = yield* inject(fault, run, { pool, fleet, hits, notes, random, setup })
       const tick = hit?.tick ?? from
       run = yield* next(tick)
       const outcome = outcomeOf(tick, notes, hits)
@@ -169,7 +169,7 @@ const play = (
 
     const outcomes = outcomesOf(first?.tick ?? 0, run?.tick ?? 0)
     wrong.push(...outcomes.filter(({ wrong }) => wrong.length > 0).map(show))
-    return { rounds, again, outcomes, wrong: [...wrong, ...crew.complaints()] }
+    return { rounds, again, outcomes, wrong: [...wrong, ...pool.complaints()] }
   })
 
 /** The workers that have the job, and those that will replace them. */
@@ -181,48 +181,48 @@ interface Fleet {
 
 const needsSpares = (fault: Fault | undefined): boolean => fault === "deploy" || fault === "down"
 
-interface Scene extends Pick<Play, "random" | "setup"> {
-  readonly crew: Crew<Order>
+interface Stage extends Pick<Play, "random" | "setup"> {
+  readonly pool: WorkerPool<Order>
   readonly fleet: Fleet
   readonly hits: Array<Hit>
   readonly notes: ReadonlyArray<Note>
 }
 
 /** Does to a machine what can happen to it, and undoes it; nothing if the moment for it does not come. */
-const strike = (
+const inject = (
   fault: Fault,
   { life, tick }: Begun,
-  { crew, fleet, hits, notes, random, setup: { every, lasts } }: Scene
+  { pool, fleet, hits, notes, random, setup: { every, lasts } }: Stage
 ): Effect.Effect<Hit | undefined> =>
   Effect.gen(function*() {
     const { machines, spares } = fleet
     const period = 1000 * every
     const [moment, size] = [random() * lasts, random()]
-    const machineOf = (life: string) => machines.find((each) => crew.nameOf(each) === life)!
+    const machineOf = (life: string) => machines.find((each) => pool.nameOf(each) === life)!
     const runner = machineOf(life)
     const bystander = machines.filter((each) => each !== runner)[size < 0.5 ? 0 : 1]!
     const note = (machine: number, of = tick): Hit => {
-      const hit = { fault, tick: of, life: crew.nameOf(machine), at: hostTime(), until: Infinity }
+      const hit = { fault, tick: of, life: pool.nameOf(machine), at: hostTime(), until: Infinity }
       hits.push(hit)
       return hit
     }
     const stop = Effect.fnUntraced(function*<A>(machine: number, meanwhile: Effect.Effect<A>) {
       const hit = note(machine)
-      crew.pause(machine)
+      pool.pause(machine)
       const found = yield* meanwhile
-      crew.resume(machine)
+      pool.resume(machine)
       hit.until = hostTime()
       return { found, hit }
     })
     const end = Effect.fnUntraced(function*(machine: number, of = tick) {
       const hit = note(machine, of)
-      yield* fault === "terminate" ? crew.terminate(machine) : crew.kill(machine)
-      crew.start(machine)
+      yield* fault === "terminate" ? pool.terminate(machine) : pool.kill(machine)
+      pool.start(machine)
       return hit
     })
     const told = <A extends Note>(is: (note: Note) => note is A) => found(() => notes.slice(-20).find(is), 3000 * every)
     const replaced = (hit: Hit, until: number): Hit => {
-      const replacement: Replacement = { from: tick, until, lives: spares.map(crew.nameOf), period }
+      const replacement: Replacement = { from: tick, until, lives: spares.map(pool.nameOf), period }
       hits.push({ ...hit, replacement })
       Object.assign(fleet, { machines: spares, spares: machines, catchesUp: fault === "down" })
       return hit
@@ -241,7 +241,7 @@ const strike = (
         yield* Effect.sleep(moment)
         return (yield* stop(bystander, Effect.sleep(1200 * every * random()))).hit
       case "kill-once-done": {
-        crew.send(runner, { tag: "linger", millis: 400 })
+        pool.send(runner, { tag: "linger", millis: 400 })
         const done = yield* told((note): note is Note & { readonly tag: "done" } =>
           note.tag === "done" && note.tick === tick && note.life === life
         )
@@ -258,7 +258,7 @@ const strike = (
       }
       // If the runner is not the last to end, another old machine may take over, and is then interrupted too.
       case "deploy": {
-        for (const each of machines) crew.send(each, { tag: "hold" })
+        for (const each of machines) pool.send(each, { tag: "hold" })
         yield* Effect.sleep(moment / 2)
         const order = machines.filter((each) => each !== runner).toSpliced(
           size < 0.5 ? 2 : size < 0.75 ? 1 : 0,
@@ -267,24 +267,24 @@ const strike = (
         )
         const ended: Array<Hit> = []
         for (const [nth, old] of order.entries()) {
-          crew.send(spares[nth]!, { tag: "start" })
-          yield* allTell("ready", [crew.nameOf(spares[nth]!)], notes)
+          pool.send(spares[nth]!, { tag: "start" })
+          yield* allTell("ready", [pool.nameOf(spares[nth]!)], notes)
           yield* Effect.sleep(random() * lasts / 4)
           ended.push(note(old))
-          yield* crew.terminate(old)
+          yield* pool.terminate(old)
         }
         return replaced(ended[order.indexOf(runner)]!, Date.now())
       }
       case "down": {
         yield* told((note): note is Note & { readonly tag: "ended" } => note.tag === "ended" && note.tick >= tick)
         for (const each of machines) note(each)
-        yield* Effect.forEach(machines, size < 0.5 ? crew.kill : crew.terminate, { concurrency: "unbounded" })
+        yield* Effect.forEach(machines, size < 0.5 ? pool.kill : pool.terminate, { concurrency: "unbounded" })
         // The lease of a machine that was killed at a bad moment has expired by then.
         const missed = (Math.ceil((Date.now() + 1000) / period) + (random() < 0.25 ? 1 : 0)) * period
         yield* Effect.sleep(missed + 50 + random() * period / 2 - Date.now())
         const hit = { fault, tick: missed, life: "all", at: hostTime(), until: Infinity }
         const until = Date.now()
-        for (const each of spares) crew.send(each, { tag: "start" })
+        for (const each of spares) pool.send(each, { tag: "start" })
         return replaced(hit, until)
       }
     }

@@ -1,5 +1,5 @@
 /** What workers of the torture are told: when they start, and on their standard input. */
-import type { Lane } from "./works.ts"
+import type { Lane } from "./workloads.ts"
 
 /** What the nemesis tells a worker, on its standard input. */
 export type Order =

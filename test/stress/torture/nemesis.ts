@@ -2,28 +2,28 @@
 import { Effect } from "effect"
 import { hostTime } from "../../../src/cli/drill/time.ts"
 import type { Faults, Relay } from "../../support/servers/relay.ts"
-import type { Arena, ServerFault } from "./arenas.ts"
-import type { Crew } from "./crew.ts"
-import type { Stroke } from "./plan.ts"
+import type { PlannedFault } from "./plan.ts"
+import type { Environment, ServerFault } from "./testbeds.ts"
+import type { WorkerPool } from "./workerPool.ts"
 
-/** Every stroke at its time; those that come late because the machine is busy are not left out. */
-export const strike = (
-  strokes: ReadonlyArray<Stroke>,
-  arena: Arena,
-  crew: Crew,
+/** Every planned at its time; those that come late because the machine is busy are not left out. */
+export const inject = (
+  plannedFaults: ReadonlyArray<PlannedFault>,
+  environment: Environment,
+  pool: WorkerPool,
   ttl: number,
-  onStroke: (stroke: Stroke) => void
+  onFault: (planned: PlannedFault) => void
 ): Effect.Effect<void> => {
   const startedAt = hostTime()
   return Effect.forEach(
-    strokes,
-    (stroke) =>
+    plannedFaults,
+    (planned) =>
       Effect.gen(function*() {
-        yield* Effect.sleep(Math.max(startedAt + stroke.at - hostTime(), 0))
-        const { begin, end } = faultOf(stroke, arena, crew, ttl)
-        onStroke(stroke)
+        yield* Effect.sleep(Math.max(startedAt + planned.at - hostTime(), 0))
+        const { begin, end } = faultOf(planned, environment, pool, ttl)
+        onFault(planned)
         yield* begin
-        yield* Effect.sleep(stroke.lasts)
+        yield* Effect.sleep(planned.lasts)
         yield* end
       }),
     { concurrency: "unbounded", discard: true }
@@ -31,22 +31,22 @@ export const strike = (
 }
 
 /** Everything as it should be. */
-export const heal = (arena: Arena, crew: Crew, workers: number): Effect.Effect<void> =>
+export const heal = (environment: Environment, pool: WorkerPool, workers: number): Effect.Effect<void> =>
   Effect.sync(() => {
-    for (const link of arena.links.flat()) {
+    for (const link of environment.links.flat()) {
       link.heal("reset")
       link.accept()
     }
     for (let worker = 0; worker < workers; worker++) {
-      crew.resume(worker)
-      crew.send(worker, { tag: "skew", millis: 0 })
-      crew.send(worker, { tag: "disk", failing: 0 })
+      pool.resume(worker)
+      pool.send(worker, { tag: "skew", millis: 0 })
+      pool.send(worker, { tag: "disk", failing: 0 })
     }
   })
 
-const faultOf = (stroke: Stroke, arena: Arena, crew: Crew, ttl: number): ServerFault => {
-  const { fault, server, size, worker } = stroke
-  const links = arena.links[worker] ?? []
+const faultOf = (planned: PlannedFault, environment: Environment, pool: WorkerPool, ttl: number): ServerFault => {
+  const { fault, server, size, worker } = planned
+  const links = environment.links[worker] ?? []
   // One connection of a worker is bad, or all of them.
   const affected = size > 0.5 ? links : links.slice(server, server + 1)
   const all = (action: (link: Relay) => void) => Effect.sync(() => affected.forEach(action))
@@ -57,23 +57,23 @@ const faultOf = (stroke: Stroke, arena: Arena, crew: Crew, ttl: number): ServerF
   const once = (begin: Effect.Effect<void>): ServerFault => ({ begin, end: Effect.void })
   switch (fault) {
     case "kill":
-      return { begin: crew.kill(worker), end: Effect.sync(() => crew.start(worker)) }
+      return { begin: pool.kill(worker), end: Effect.sync(() => pool.start(worker)) }
     case "terminate":
-      return { begin: crew.terminate(worker), end: Effect.sync(() => crew.start(worker)) }
+      return { begin: pool.terminate(worker), end: Effect.sync(() => pool.start(worker)) }
     case "pause":
       return {
-        begin: Effect.sync(() => crew.pause(worker)),
-        end: Effect.sync(() => crew.resume(worker))
+        begin: Effect.sync(() => pool.pause(worker)),
+        end: Effect.sync(() => pool.resume(worker))
       }
     case "clock": {
       // From a tenth of a ttl to ten of them, forwards or backwards.
       const by = ttl * 10 ** (4 * Math.abs(size - 0.5) - 1) * Math.sign(size - 0.5)
-      return once(Effect.sync(() => crew.send(worker, { tag: "skew", millis: by })))
+      return once(Effect.sync(() => pool.send(worker, { tag: "skew", millis: by })))
     }
     case "disk errors":
       return {
-        begin: Effect.sync(() => crew.send(worker, { tag: "disk", failing: size })),
-        end: Effect.sync(() => crew.send(worker, { tag: "disk", failing: 0 }))
+        begin: Effect.sync(() => pool.send(worker, { tag: "disk", failing: size })),
+        end: Effect.sync(() => pool.send(worker, { tag: "disk", failing: 0 }))
       }
     case "latency":
       return bad({ latency: 5 + size * 150 })
@@ -95,6 +95,6 @@ const faultOf = (stroke: Stroke, arena: Arena, crew: Crew, ttl: number): ServerF
         end: all((link) => link.accept())
       }
     default:
-      return arena.fault(fault, server, size)
+      return environment.fault(fault, server, size)
   }
 }

@@ -5,12 +5,12 @@ import { type Lease, LockBackend, Permits } from "effect-lock"
 import type { History } from "../../../src/cli/drill/history.ts"
 import { hostTime, until } from "../../../src/cli/drill/time.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
-import type { Arena, Ground } from "./arenas.ts"
-import { type Crew, slack } from "./crew.ts"
+import { nameOf, spansOf, type Violation } from "./judge.ts"
 import type { Choice } from "./plan.ts"
-import { nameOf, spansOf, type Violation } from "./witness.ts"
+import type { Environment, Testbed } from "./testbeds.ts"
 import { backendOf } from "./workerBackend.ts"
-import type { Lane } from "./works.ts"
+import { slack, type WorkerPool } from "./workerPool.ts"
+import type { Lane } from "./workloads.ts"
 
 const key = "parts"
 
@@ -29,8 +29,8 @@ const partsOf = (limit: number): ReadonlyArray<Part | null> => {
 }
 
 /** The lanes of a worker: as many as there are permits, so that the workers together want more. */
-export const lanesOf = (limit: number, isHasty: boolean): ReadonlyArray<Lane> =>
-  Array.from({ length: limit }, () => ({ work: "parts", keys: [key], parts: partsOf(limit), isHasty }))
+export const lanesOf = (limit: number, isImpatient: boolean): ReadonlyArray<Lane> =>
+  Array.from({ length: limit }, () => ({ work: "parts", keys: [key], parts: partsOf(limit), isImpatient }))
 
 /** The lanes of a version that knows no parts. */
 export const writing: ReadonlyArray<Lane> = [{ work: "parts", keys: [key], parts: [null] }]
@@ -53,10 +53,10 @@ export interface Returns {
 
 export const untried: Returns = { afterRest: undefined, afterKill: undefined, violations: [] }
 
-interface Scene {
-  readonly ground: Ground
-  readonly arena: Arena
-  readonly crew: Crew
+interface Run {
+  readonly testbed: Testbed
+  readonly environment: Environment
+  readonly pool: WorkerPool
   readonly everybody: ReadonlyArray<number>
   readonly takesAll: (worker: number) => boolean
   readonly limit: number
@@ -74,9 +74,9 @@ const underWay = 2000
  *
  * The harness holds and renews one permit all the time. A lock that is free in between would forget a wrong count.
  */
-export const count = (scene: Scene): Effect.Effect<Returns> =>
+export const count = (scene: Run): Effect.Effect<Returns> =>
   Effect.gen(function*() {
-    const { arena, crew, everybody, history, takesAll, limit, stopped } = scene
+    const { environment, pool, everybody, history, takesAll, limit, stopped } = scene
     // Where there is no queue, the caller that asks most often wins.
     const schedule = Schedule.spaced("50 millis")
     const permits = Permits.make(key, limit, { ttl: "1 minute", schedule, wait: slack, outageBudget: slack })
@@ -86,24 +86,24 @@ export const count = (scene: Scene): Effect.Effect<Returns> =>
     }
     const violations: Array<Violation> = []
 
-    for (const each of everybody) crew.send(each, { tag: "lanes", lanes: [] })
-    yield* until(() => everybody.every((each) => stopped.has(crew.nameOf(each))), slack)
+    for (const each of everybody) pool.send(each, { tag: "lanes", lanes: [] })
+    yield* until(() => everybody.every((each) => stopped.has(pool.nameOf(each))), slack)
     const afterRest = yield* untilFree(scene, own.value)
     if (afterRest === undefined) violations.push({ rule: "P2", what: "permits stay taken that no caller holds" })
 
     const keeping: Lane = { work: "kept parts", keys: [key], parts: [{ permits: 1, limit }] }
     const lanes = Array.from({ length: limit }, () => keeping)
-    for (const each of everybody) if (!takesAll(each)) crew.send(each, { tag: "lanes", lanes })
+    for (const each of everybody) if (!takesAll(each)) pool.send(each, { tag: "lanes", lanes })
     const areTaken = () => spansOf(history()).filter(({ to }) => to > hostTime()).length >= limit - 1
     yield* until(areTaken, slack)
-    yield* Effect.forEach(everybody, crew.kill, { concurrency: "unbounded" })
-    for (const link of arena.links.flat()) link.reset()
+    yield* Effect.forEach(everybody, pool.kill, { concurrency: "unbounded" })
+    for (const link of environment.links.flat()) link.reset()
     const afterKill = yield* untilFree(scene, own.value)
     if (afterKill === undefined) violations.push({ rule: "P3", what: "permits of killed holders outlast their ttl" })
     return { afterRest, afterKill, violations }
   }).pipe(
     Effect.scoped,
-    Effect.provideServiceEffect(LockBackend, Effect.orDie(backendOf(scene.arena.direct))),
+    Effect.provideServiceEffect(LockBackend, Effect.orDie(backendOf(scene.environment.direct))),
     Effect.scoped,
     Effect.provide(NodeServices.layer)
   )
@@ -112,9 +112,9 @@ export const count = (scene: Scene): Effect.Effect<Returns> =>
  * Milliseconds until the harness gets all permits but its own. Only a refusal of a try that was sent after the time is over
  * ends this with `undefined`, so a slow machine does not.
  */
-const untilFree = ({ ground, limit }: Scene, own: Lease): Effect.Effect<number | undefined, never, LockBackend> =>
+const untilFree = ({ testbed, limit }: Run, own: Lease): Effect.Effect<number | undefined, never, LockBackend> =>
   Effect.gen(function*() {
-    const others = Permits.make(key, limit, { ttl: ground.ttl }).withPermitsIfAvailable(limit - 1)(
+    const others = Permits.make(key, limit, { ttl: testbed.ttl }).withPermitsIfAvailable(limit - 1)(
       Effect.sync(hostTime)
     )
     const startedAt = hostTime()
@@ -126,7 +126,7 @@ const untilFree = ({ ground, limit }: Scene, own: Lease): Effect.Effect<number |
       if (Exit.isSuccess(answer)) {
         if (Option.isSome(answer.value)) return answer.value.value - startedAt
         if (sentAt > dueAt) break
-        dueAt = Math.min(dueAt, hostTime() + ground.freesPartsIn! + underWay)
+        dueAt = Math.min(dueAt, hostTime() + testbed.freesPartsIn! + underWay)
       }
       yield* Effect.ignore(own.renew)
       yield* Effect.sleep("100 millis")

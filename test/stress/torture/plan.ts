@@ -20,8 +20,8 @@ export type CommonFault =
   | "disk errors"
 
 /** One fault: what, when, to whom, for how long. Times in milliseconds from the beginning. */
-export interface Stroke {
-  /** A `CommonFault`, or one that the arena names. */
+export interface PlannedFault {
+  /** A `CommonFault`, or one that the environment names. */
   readonly fault: string
   readonly at: number
   readonly lasts: number
@@ -31,7 +31,7 @@ export interface Stroke {
   readonly size: number
 }
 
-/** A fault that an arena can suffer. */
+/** A fault that an environment can suffer. */
 export interface Choice {
   readonly fault: string
   readonly weight: number
@@ -53,12 +53,12 @@ export interface PlanOptions {
   readonly every: readonly [number, number]
 }
 
-export const plan = ({ choices, every, millis, seed, servers, workers }: PlanOptions): ReadonlyArray<Stroke> => {
+export const plan = ({ choices, every, millis, seed, servers, workers }: PlanOptions): ReadonlyArray<PlannedFault> => {
   const random = randomOf(seed)
   const between = ([from, to]: readonly [number, number]) => Math.round(from + random() * (to - from))
   const total = choices.reduce((sum, { weight }) => sum + weight, 0)
   const busyUntil = new Map<string, number>()
-  const strokes: Array<Stroke> = []
+  const plannedFaults: Array<PlannedFault> = []
   // The workers have a moment to begin.
   for (let at = between(every); at < millis; at += between(every)) {
     let left = random() * total
@@ -72,15 +72,15 @@ export const plan = ({ choices, every, millis, seed, servers, workers }: PlanOpt
     const target = { worker: `worker ${worker}`, link: `link ${worker} ${server}`, server: "server" }[choice.target]
     if ((busyUntil.get(target) ?? 0) > at) continue
     busyUntil.set(target, at + lasts + (choice.peace ?? settling))
-    strokes.push({ fault: choice.fault, at, lasts, worker, server, size })
+    plannedFaults.push({ fault: choice.fault, at, lasts, worker, server, size })
   }
-  return strokes
+  return plannedFaults
 }
 
 /** As a line each. */
-export const showPlan = (strokes: ReadonlyArray<Stroke>): string => strokes.map(showStroke).join("\n")
+export const showPlan = (plannedFaults: ReadonlyArray<PlannedFault>): string => plannedFaults.map(showFault).join("\n")
 
-export const showStroke = ({ at, fault, lasts, server, size, worker }: Stroke): string =>
+export const showFault = ({ at, fault, lasts, server, size, worker }: PlannedFault): string =>
   `${(at / 1000).toFixed(2)} s: ${fault}, ${lasts} ms, worker ${worker}, server ${server}, size ${size.toFixed(2)}`
 
 const settling = 300

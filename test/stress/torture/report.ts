@@ -3,13 +3,13 @@ import { showPlan } from "./plan.ts"
 import type { Progress, Report } from "./torture.ts"
 
 export const showProgress = (all: ReadonlyArray<Progress>): string =>
-  all.map(({ counts, faults, ground, phase }) => {
+  all.map(({ counts, faults, testbed, phase }) => {
     const losses = sum(counts.losses.values())
-    return `${ground}: ${phase}, ${counts.acquisitions} acq, ${counts.writes} wr, ${losses} lost, ${faults} faults`
+    return `${testbed}: ${phase}, ${counts.acquisitions} acq, ${counts.writes} wr, ${losses} lost, ${faults} faults`
   }).join(" | ")
 
 export const showReport = (report: Report): string => {
-  const { counts, faults, ground, processes, parts, recoveries, rules, violations } = report
+  const { counts, faults, testbed, processes, parts, recoveries, rules, violations } = report
   const told = counts.early.toSorted((a, b) => a - b)
   const inTime = told.filter((early) => early >= 0)
   const late = told.filter((early) => early < 0)
@@ -41,11 +41,11 @@ export const showReport = (report: Report): string => {
     ["stalls", `${counts.stalls.length}, the longest ${Math.max(0, ...counts.stalls)} ms`],
     ["acquired again", `${Math.round(Math.max(0, ...recovery))} ms after the last fault at the latest`],
     ...(parts === undefined ? [] : showParts(parts, report)),
-    ...(ground.remark === undefined ? [] : [["judged", ground.remark] as const]),
+    ...(testbed.remark === undefined ? [] : [["judged", testbed.remark] as const]),
     ["verdict", violations.length === 0 ? `${rules.join(", ")} hold` : `${violations.length} VIOLATIONS`]
   ]
   return [
-    `${ground.name} (ttl ${ground.ttl} ms)`,
+    `${testbed.name} (ttl ${testbed.ttl} ms)`,
     ...lines.map(([name, text]) => `  ${name.padEnd(16)}${text}`),
     ...violations.slice(0, 10).map(({ rule, what }) => `  ${rule}  ${what}`),
     ...(violations.length > 10 ? [`  and ${violations.length - 10} more`] : [])
@@ -54,10 +54,10 @@ export const showReport = (report: Report): string => {
 
 const showParts = (
   { afterKill, afterRest, full, heldBeside, holds, most }: NonNullable<Report["parts"]>,
-  { ground, strokes }: Report
+  { testbed, plannedFaults }: Report
 ): ReadonlyArray<readonly [string, string]> => {
   const after = (millis: number | undefined) => millis === undefined ? "not seen" : `${Math.round(millis)} ms`
-  const beyond = strokes.filter(({ fault, lasts }) => fault === "pause" && lasts > ground.ttl).length
+  const beyond = plannedFaults.filter(({ fault, lasts }) => fault === "pause" && lasts > testbed.ttl).length
   return [
     ["holds", `${list(holds)}${heldBeside === undefined ? "" : `; ${heldBeside} by the released version`}`],
     ["together", `${most} holders at most; several of them filled the limit ${full} times`],
@@ -67,11 +67,11 @@ const showParts = (
 }
 
 /** What it takes to look at it again; `more` are the other flags of the run. */
-export const showReplay = ({ ground, parts, seed, strokes }: Report, seconds: number, more = ""): string =>
+export const showReplay = ({ testbed, parts, seed, plannedFaults }: Report, seconds: number, more = ""): string =>
   [
-    `what was done to ${ground.name}:`,
-    showPlan(strokes),
-    `again: npm run torture -- --backend ${ground.name} --seed ${seed} --seconds ${seconds}`
+    `what was done to ${testbed.name}:`,
+    showPlan(plannedFaults),
+    `again: npm run torture -- --backend ${testbed.name} --seed ${seed} --seconds ${seconds}`
     + `${parts === undefined ? "" : ` --permits ${parts.limit}`}${more}`
   ].join("\n")
 

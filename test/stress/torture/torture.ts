@@ -10,19 +10,19 @@ import { judgeAftermath } from "../../../src/cli/drill/checker.ts"
 import { type CounterServer, counterServer, type Counts } from "../../../src/cli/drill/counterServer.ts"
 import { hostTime, until } from "../../../src/cli/drill/time.ts"
 import { isEarly } from "../../released/versions.ts"
-import type { Arena, Ground } from "./arenas.ts"
-import { releasedWorker } from "./copies.ts"
-import { type Crew, crew as makeCrew, slack } from "./crew.ts"
+import { judge, type Rule, type Usage, usageOf, type Violation } from "./judge.ts"
 import type { Flaw, WorkerSetup } from "./messages.ts"
-import { heal, strike } from "./nemesis.ts"
+import { heal, inject } from "./nemesis.ts"
+import { releasedWorker } from "./packageCopies.ts"
 import * as Parts from "./parts.ts"
-import { plan, type Stroke } from "./plan.ts"
-import { judge, type Rule, type Sight, sightOf, type Violation } from "./witness.ts"
+import { plan, type PlannedFault } from "./plan.ts"
+import type { Environment, Testbed } from "./testbeds.ts"
 import { backendOf } from "./workerBackend.ts"
-import type { Lane } from "./works.ts"
+import { slack, type WorkerPool, workerPool } from "./workerPool.ts"
+import type { Lane } from "./workloads.ts"
 
 export interface Options {
-  readonly ground: Ground
+  readonly testbed: Testbed
   readonly seed: string
   /** Milliseconds of faults; getting ready before, and healing after, come on top. */
   readonly millis: number
@@ -43,17 +43,17 @@ export interface Options {
 }
 
 export interface Progress {
-  readonly ground: string
+  readonly testbed: string
   readonly phase: "getting ready" | "under fire" | "healing" | "counting permits" | "going home"
   readonly counts: Counts
   readonly faults: number
 }
 
 export interface Report {
-  readonly ground: Ground
+  readonly testbed: Testbed
   readonly seed: string
   readonly counts: Counts
-  readonly strokes: ReadonlyArray<Stroke>
+  readonly plannedFaults: ReadonlyArray<PlannedFault>
   readonly faults: ReadonlyMap<string, number>
   readonly recoveries: ReadonlyMap<string, number | undefined>
   readonly violations: ReadonlyArray<Violation>
@@ -62,7 +62,7 @@ export interface Report {
   readonly rules: ReadonlyArray<Rule>
   /** Of a run with `permits`. */
   readonly parts:
-    | (Sight & Parts.Returns & { readonly limit: number; readonly heldBeside: number | undefined })
+    | (Usage & Parts.Returns & { readonly limit: number; readonly heldBeside: number | undefined })
     | undefined
 }
 
@@ -70,40 +70,40 @@ const worker = path.join(import.meta.dirname, "worker.ts")
 
 export const torture = (options: Options): Effect.Effect<Report, never, Scope.Scope> =>
   Effect.gen(function*() {
-    const { beside, flaw, ground, millis, permits, seed } = options
+    const { beside, flaw, testbed, millis, permits, seed } = options
     const workers = options.workers + (beside === undefined ? 0 : 1)
     const isBeside = (worker: number) => worker === options.workers
     const takesAll = (worker: number) =>
-      beside !== undefined && (isEarly(beside) || ground.hasNoPartsIn === beside) && isBeside(worker)
-    const rules: ReadonlyArray<Rule> = permits === undefined ? ground.rules : [...ground.rules, "P1", "P2", "P3"]
+      beside !== undefined && (isEarly(beside) || testbed.hasNoPartsIn === beside) && isBeside(worker)
+    const rules: ReadonlyArray<Rule> = permits === undefined ? testbed.rules : [...testbed.rules, "P1", "P2", "P3"]
     const plain = Array.from({ length: options.keys }, (_, index): Lane => ({ work: "lock", keys: [`key ${index}`] }))
-    const lanes = permits === undefined ? ground.lanes ?? plain : Parts.lanesOf(permits, true)
+    const lanes = permits === undefined ? testbed.lanes ?? plain : Parts.lanesOf(permits, true)
     const keys = [...new Set(lanes.flatMap(({ keys }) => keys))]
     const counter = yield* counterServer
-    const arena = yield* ground.open(workers)
+    const environment = yield* testbed.open(workers)
     const stopped = new Set<string>()
     const older = beside === undefined ? undefined : yield* releasedWorker(beside)
-    const crew = yield* makeCrew(
+    const pool = yield* workerPool(
       (index) => (isBeside(index) ? older : options.worker) ?? worker,
       (worker, name): WorkerSetup => ({
         name,
         socket: counter.socket,
         seed: `${seed} ${name}`,
         lanes: takesAll(worker) ? Parts.writing : lanes,
-        ttl: ground.ttl,
-        backend: arena.setupFor(worker),
+        ttl: testbed.ttl,
+        backend: environment.setupFor(worker),
         flaw
       }),
       (lanes, name) => lanes === "0" && stopped.add(name)
     )
-    const historySoFar = () => counter.history({ kills: crew.kills, dataLosses: arena.dataLosses })
+    const historySoFar = () => counter.history({ kills: pool.kills, dataLosses: environment.dataLosses })
     const everybody = Array.from({ length: workers }, (_, index) => index)
-    const strokes = plan({
-      seed: `${seed} ${ground.name}`,
+    const plannedFaults = plan({
+      seed: `${seed} ${testbed.name}`,
       millis,
       workers,
-      servers: arena.servers,
-      choices: permits === undefined ? ground.choices : ground.choices.map(Parts.weighed),
+      servers: environment.servers,
+      choices: permits === undefined ? testbed.choices : testbed.choices.map(Parts.weighed),
       every: options.every
     })
 
@@ -111,7 +111,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     const faults = new Map<string, number>()
     const tell = Effect.sync(() =>
       options.onProgress?.({
-        ground: ground.name,
+        testbed: testbed.name,
         phase,
         counts: counter.counts,
         faults: [...faults.values()].reduce((sum, n) => sum + n, 0)
@@ -120,23 +120,23 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     yield* Effect.forkScoped(Effect.repeat(tell, Schedule.spaced("1 second")))
 
     const startAll = Effect.suspend(() => {
-      for (const each of everybody) crew.start(each)
-      return until(() => everybody.every((each) => counter.connected.has(crew.nameOf(each))), slack)
+      for (const each of everybody) pool.start(each)
+      return until(() => everybody.every((each) => counter.connected.has(pool.nameOf(each))), slack)
     })
     yield* startAll
     phase = "under fire"
-    const onStroke = ({ fault }: Stroke) => faults.set(fault, (faults.get(fault) ?? 0) + 1)
-    const nemesis = yield* Effect.forkChild(strike(strokes, arena, crew, ground.ttl, onStroke))
+    const onFault = ({ fault }: PlannedFault) => faults.set(fault, (faults.get(fault) ?? 0) + 1)
+    const nemesis = yield* Effect.forkChild(inject(plannedFaults, environment, pool, testbed.ttl, onFault))
     const isCaught = () => options.untilCaught !== undefined && judge(historySoFar(), [options.untilCaught]).length > 0
     yield* until(isCaught, millis)
     yield* isCaught() ? Fiber.interrupt(nemesis) : Fiber.join(nemesis)
 
     phase = "healing"
-    yield* heal(arena, crew, workers)
+    yield* heal(environment, pool, workers)
     // From now on callers are patient, so each size of a part has to get its turn.
     if (permits !== undefined) {
       const order = { tag: "lanes", lanes: Parts.lanesOf(permits, false) } as const
-      for (const each of everybody) if (!takesAll(each)) crew.send(each, order)
+      for (const each of everybody) if (!takesAll(each)) pool.send(each, order)
     }
     const healedAt = hostTime()
     const recovered = (key: string) => {
@@ -145,7 +145,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     }
     // What was caught need not go on.
     const awaited = options.untilCaught !== undefined ? [] : permits === undefined ? keys : Parts.namesOf(permits)
-    yield* until(() => awaited.every((key) => recovered(key) !== undefined), ground.ttl + 2000 + slack)
+    yield* until(() => awaited.every((key) => recovered(key) !== undefined), testbed.ttl + 2000 + slack)
     const recoveries = new Map(awaited.map((key) => [key, recovered(key)]))
 
     // A run without a write counts as failed, and on a busy machine the first write may come only now.
@@ -155,7 +155,16 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     if (permits !== undefined && options.untilCaught === undefined) {
       phase = "counting permits"
       const history = historySoFar
-      returns = yield* Parts.count({ ground, arena, crew, everybody, takesAll, limit: permits, stopped, history })
+      returns = yield* Parts.count({
+        testbed,
+        environment,
+        pool,
+        everybody,
+        takesAll,
+        limit: permits,
+        stopped,
+        history
+      })
       // The new processes work on what the dead ones have left.
       const diedAt = hostTime()
       yield* startAll
@@ -163,61 +172,63 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     }
 
     phase = "going home"
-    const residue = options.untilCaught !== undefined ? [] : yield* goHome(ground, workers, keys, counter, crew, arena)
+    const residue = options.untilCaught !== undefined
+      ? []
+      : yield* shutDown(testbed, workers, keys, counter, pool, environment)
     const history = historySoFar()
-    yield* Effect.forEach(everybody, crew.kill, { concurrency: "unbounded" })
-    const aftermath = { recoveries, residue, complaints: crew.complaints() }
+    yield* Effect.forEach(everybody, pool.kill, { concurrency: "unbounded" })
+    const aftermath = { recoveries, residue, complaints: pool.complaints() }
     const violations = [...judge(history, rules), ...returns.violations, ...judgeAftermath(aftermath)]
     const heldBeside = beside === undefined
       ? undefined
       : history.holds.filter(({ worker }) => worker.startsWith(`worker ${options.workers}.`)).length
     return {
-      ground,
+      testbed,
       seed,
       counts: counter.counts,
-      strokes,
+      plannedFaults,
       faults,
       recoveries,
       violations,
-      processes: crew.started(),
+      processes: pool.started(),
       rules,
-      parts: permits === undefined ? undefined : { ...sightOf(history), ...returns, limit: permits, heldBeside }
+      parts: permits === undefined ? undefined : { ...usageOf(history), ...returns, limit: permits, heldBeside }
     }
   })
 
 /** Workers close everything and end; what is left of them and on the servers, in words. */
-const goHome = (
-  ground: Ground,
+const shutDown = (
+  testbed: Testbed,
   workers: number,
   keys: ReadonlyArray<string>,
   counter: CounterServer,
-  crew: Crew,
-  arena: Arena
+  pool: WorkerPool,
+  environment: Environment
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
     const residue: Array<string> = []
     const everybody = Array.from({ length: workers }, (_, index) => index)
-    for (const each of everybody) crew.send(each, { tag: "finish" })
-    yield* until(() => everybody.every(crew.hasEnded), slack)
+    for (const each of everybody) pool.send(each, { tag: "finish" })
+    yield* until(() => everybody.every(pool.hasEnded), slack)
     for (const each of everybody) {
-      const name = crew.nameOf(each)
+      const name = pool.nameOf(each)
       const left = counter.finished.get(name)
       if (left === undefined) residue.push(`${name} did not close its backend within ${slack} ms`)
-      else if (!crew.hasEnded(each)) residue.push(`${name} closed everything and did not end`)
+      else if (!pool.hasEnded(each)) residue.push(`${name} closed everything and did not end`)
       residue.push(...(left ?? []).map((what) => `${name}: ${what}`))
     }
-    const held = yield* whatIsHeld(arena, keys, ground.ttl + slack)
-    return [...residue, ...held, ...(yield* arena.residue)]
+    const held = yield* whatIsHeld(environment, keys, testbed.ttl + slack)
+    return [...residue, ...held, ...(yield* environment.residue)]
   })
 
 /** Keys that are still held when every lease has had the time to end. */
 const whatIsHeld = (
-  arena: Arena,
+  environment: Environment,
   keys: ReadonlyArray<string>,
   patience: number
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.scoped(Effect.gen(function*() {
-    const backend = yield* Effect.orDie(backendOf(arena.direct))
+    const backend = yield* Effect.orDie(backendOf(environment.direct))
     const giveUpAt = hostTime() + patience
     for (;;) {
       const looks = yield* Effect.forEach(keys, (key) =>

@@ -26,7 +26,7 @@ import { hostTime } from "../../../src/cli/drill/time.ts"
 import type { Order, WorkerSetup } from "./messages.ts"
 import { backendOf, flawed } from "./workerBackend.ts"
 import { failingDisk, openHandles, settableClock, watchStalls } from "./workerFaults.ts"
-import { type Lane, run, type Terms } from "./works.ts"
+import { type Lane, run, type Terms } from "./workloads.ts"
 
 const setup: WorkerSetup = JSON.parse(process.argv[2] ?? "")
 const { flaw, name, seed, ttl } = setup

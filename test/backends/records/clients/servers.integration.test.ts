@@ -10,9 +10,9 @@ import * as path from "node:path"
 import { effectLock, run, start, until } from "../../../cli/commandLine.ts"
 import { blocksOf } from "../../../repo/documentation/CodeBlock.ts"
 import { needsStore } from "../../../repo/documentation/pages.ts"
-import { groundOf } from "../../../stress/torture/arenas.ts"
 import { showReplay, showReport } from "../../../stress/torture/report.ts"
 import { shortRun } from "../../../stress/torture/shortRun.ts"
+import { testbedOf } from "../../../stress/torture/testbeds.ts"
 import { torture } from "../../../stress/torture/torture.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
@@ -140,7 +140,7 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
     it.live("keeps five processes apart under kills, stops and cut connections", () =>
       Effect.gen(function*() {
         const seed = process.env["EFFECT_LOCK_TORTURE_SEED"] ?? new Date().toISOString().slice(0, 10)
-        const report = yield* torture({ ...shortRun, ground: groundOf(store), seed, workers: 5, millis: 60_000 })
+        const report = yield* torture({ ...shortRun, testbed: testbedOf(store), seed, workers: 5, millis: 60_000 })
         process.stdout.write(`${showReport(report)}\n`)
         assert.isTrue(report.violations.length === 0 && report.counts.writes > 0, showReplay(report, 60))
       }), 900_000)

@@ -22,7 +22,7 @@ export interface Work {
 }
 
 /** What all machines of a history have in common. */
-export interface Site {
+export interface Shared {
   readonly seed: number
   readonly history: History
   readonly connect: Connect
@@ -34,17 +34,17 @@ const cron = Schedule.cron("*/10 * * * *", "UTC")
 export class Machine {
   readonly life: Life
   readonly process: Process
-  private readonly site: Site
+  private readonly shared: Shared
   private readonly version: Version
   private readonly fiber: Fiber.Fiber<unknown, unknown>
   /** What a right clock shows at the true time 0. */
   private readonly zero: number
 
-  constructor(site: Site, version: Version, isOld: boolean, ahead: number) {
-    const { history: { defects, machines, mix, world }, seed } = site
+  constructor(shared: Shared, version: Version, isOld: boolean, ahead: number) {
+    const { history: { defects, machines, mix, world }, seed } = shared
     const id = machines.length
     const name = `${isOld ? "old" : "new"}${id}`
-    this.site = site
+    this.shared = shared
     this.version = version
     this.life = {
       ...{ name, isOld, ahead, startedAt: world.now, awakeSince: world.now },
@@ -67,7 +67,7 @@ export class Machine {
     const options = { atMostFor: "1 hour", ...mix.catchesUp && !isOld ? { catchUp } : {} } as const
     const job = Job.schedule(this.work, "k", cron, options)
     this.fiber = Effect.runForkWith(context)(
-      Effect.scoped(Effect.provideServiceEffect(job, LockBackend, site.connect(version, this.life)))
+      Effect.scoped(Effect.provideServiceEffect(job, LockBackend, shared.connect(version, this.life)))
     )
     this.fiber.addObserver((exit) => {
       if (Exit.isSuccess(exit) || !Cause.hasInterruptsOnly(exit.cause)) defects.push(`the job of ${name} has ended`)
@@ -76,13 +76,13 @@ export class Machine {
 
   /** As in a deployment. */
   stop(): void {
-    const { process, site: { history: { world } } } = this
+    const { process, shared: { history: { world } } } = this
     this.end("stops")
     world.after(0, () => this.fiber.interruptUnsafe(), process)
   }
 
   crash(): void {
-    const { life, process, site: { history } } = this
+    const { life, process, shared: { history } } = this
     this.end("crashes")
     history.hit(life)
     for (const run of history.runs) if (run.machine === life) history.end(run, "crashed")
@@ -92,7 +92,7 @@ export class Machine {
 
   /** If it is `asleep`, its monotonic clock stops too. */
   freeze(millis: number, asleep: boolean): void {
-    const { life, site: { history } } = this
+    const { life, shared: { history } } = this
     history.world.note(`${life.name} ${asleep ? "sleeps" : "freezes"} for`, millis)
     history.hit(life)
     life.awakeSince = Infinity
@@ -104,14 +104,14 @@ export class Machine {
   }
 
   private end(how: string): void {
-    this.site.history.world.note(`${this.life.name} ${how}`)
+    this.shared.history.world.note(`${this.life.name} ${how}`)
     this.life.isUp = false
     this.life.awakeSince = Infinity
   }
 
   private get work() {
     return Effect.gen({ self: this }, function*() {
-      const { life, site: { history, workOf }, version: { core: { Job } } } = this
+      const { life, shared: { history, workOf }, version: { core: { Job } } } = this
       const { duration, now } = yield* Schedule.CurrentMetadata
       const tick = Math.round((now + Duration.toMillis(duration) - this.zero) / interval)
       const run: Run = { tick, machine: life, begunAt: history.world.now }
@@ -130,7 +130,7 @@ export class Machine {
   }
 
   private onLine(line: string): void {
-    const { life, site: { history } } = this
+    const { life, shared: { history } } = this
     history.world.note(`${life.name} logs: ${line.slice(0, 160)}`)
     const [, verb, at] = /(misses|gives up) its tick of (\S+Z)/.exec(line) ?? []
     if (at === undefined) return

@@ -6,9 +6,9 @@ import * as path from "node:path"
 import { Process } from "../../../../src/testing/simulation/Process.ts"
 import { type Chance, chance, World } from "../../../../src/testing/simulation/World.ts"
 import { History, interval, type Mix, second, skew, type Version } from "./history.ts"
-import { Machine, type Site, type Work } from "./machine.ts"
+import { judge, leftAlone, type Violation } from "./judge.ts"
+import { Machine, type Shared, type Work } from "./machine.ts"
 import { type Backend, serverOf } from "./server.ts"
-import { judge, leftAlone, type Violation } from "./witness.ts"
 
 /** A third of them has machines of the released version. */
 export const jobMixes: Readonly<Record<string, Mix>> = {
@@ -67,7 +67,7 @@ class Director {
   readonly violations: Array<Violation> = []
   private readonly history: History
   private readonly present: Version
-  private readonly site: Site
+  private readonly shared: Shared
   private readonly chance: Chance
   /** How likely it is that a chosen machine is harmed. */
   private readonly trouble: number
@@ -87,13 +87,13 @@ class Director {
     }))
     const { clock } = new Process(world, -1, seed, 1)
     const connect = serverOf(history, backends[seed % backends.length]!, clock, chance(seed, 4))
-    this.site = { seed, history, connect, workOf: (tick) => works[tick]! }
+    this.shared = { seed, history, connect, workOf: (tick) => works[tick]! }
     this.trouble = this.pick([0.2, 0.5, 1])!
     this.upgradeAt = mix.isMixed ? interval * (1 + 2 * this.chance()) : 0
   }
 
   begin(): void {
-    for (let count = 2 + this.site.seed % 3; count > 0; count--) this.start()
+    for (let count = 2 + this.shared.seed % 3; count > 0; count--) this.start()
     this.plan(0)
   }
 
@@ -134,7 +134,7 @@ class Director {
   private start(): void {
     const isOld = this.history.world.now < this.upgradeAt
     const ahead = Math.round((2 * this.chance() - 1) * skew)
-    this.machines.push(new Machine(this.site, isOld ? released() : this.present, isOld, ahead))
+    this.machines.push(new Machine(this.shared, isOld ? released() : this.present, isOld, ahead))
   }
 
   private harm(machine: Machine): void {

@@ -1,0 +1,78 @@
+/**
+ * The rules of a fence must detect code that is wrong on purpose.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { type Change, withChange } from "../changedSources.ts"
+import { type Counter, inMemory, inRedis, rules, type Sources } from "./rules.ts"
+
+interface Mutant extends Change {
+  readonly name: string
+  readonly breaks: keyof typeof rules
+}
+
+const token = "internal/fence/token.ts"
+const longer = "#token > #seen[1] or (#token == #seen[1] and token > seen[1])"
+
+const testbeds: ReadonlyArray<
+  readonly [name: string, testbed: (sources: Sources) => Effect.Effect<Counter>, mutants: ReadonlyArray<Mutant>]
+> = [
+  ["in memory", inMemory, [
+    {
+      name: "the token is shown after the read, with the write",
+      file: "Fence.ts",
+      find: "    yield* check\n",
+      replace: "",
+      breaks: "an update is never lost"
+    },
+    {
+      name: "an equal token is a later one",
+      file: token,
+      find: "token.value > seen.value",
+      replace: "token.value >= seen.value",
+      breaks: "of two holders with one number one passes, again and again"
+    },
+    {
+      name: "a token has no owner",
+      file: token,
+      find: "&& token.ownerId === seen.ownerId",
+      replace: "",
+      breaks: "of two holders with one number one passes, again and again"
+    }
+  ]],
+  ["in Redis", inRedis, [
+    {
+      name: "tokens are compared as numbers",
+      file: "fences/Redis.ts",
+      find: longer,
+      replace: "tonumber(token) >= tonumber(seen[1])",
+      breaks: "tokens have more digits than a floating-point number"
+    },
+    {
+      name: "tokens are compared as words",
+      file: "fences/Redis.ts",
+      find: longer,
+      replace: "token > seen[1]",
+      breaks: "a longer token is a larger one"
+    }
+  ]]
+]
+
+for (const [where, testbed, mutants] of testbeds) {
+  describe.skipIf(testbed === inRedis && !isInstalled("redis-server"))(`a fence ${where}`, () => {
+    const holds = (sources: Sources, rule: keyof typeof rules) =>
+      Effect.runPromise(Effect.flatMap(testbed(sources), rules[rule]))
+
+    for (const mutant of mutants) {
+      it(`notices that ${mutant.name}`, () =>
+        withChange(mutant, async (load) => {
+          const wrong: Sources = {
+            Fence: await load("src/Fence.ts"),
+            RedisFence: await load("src/fences/Redis.ts")
+          }
+          assert.isFalse(await holds(wrong, mutant.breaks))
+        }))
+    }
+  })
+}

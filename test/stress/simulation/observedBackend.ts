@@ -1,0 +1,55 @@
+/**
+ * A production backend in a simulated process, with what it answers and what goes wrong noted: for the oracles, which judge
+ * what callers are told.
+ */
+import { Duration, Effect } from "effect"
+import type { LockBackend } from "effect-lock"
+import type { Simulation } from "effect-lock/testing"
+import type { Process } from "../../../src/testing/simulation/Process.ts"
+
+/** The same backend, observed. */
+export const observed = (
+  service: LockBackend["Service"],
+  { oracles, world }: Simulation.Surroundings,
+  process: Process
+): LockBackend["Service"] => {
+  const { release, renew, tryAcquire } = service
+  const during = <A, E>(budget: Duration.Duration, key: string | undefined, verb: Effect.Effect<A, E>) =>
+    Effect.suspend(() => {
+      process.open++
+      let over = false
+      const trouble = () => {
+        process.troubles++
+        if (key !== undefined) process.isOut.add(key)
+      }
+      world.after(Duration.toMillis(budget) - 0.01, () => over || trouble())
+      return Effect.onExit(verb, (exit) =>
+        Effect.sync(() => {
+          over = true
+          process.open--
+          if (exit._tag === "Failure") trouble()
+        }))
+    })
+  return Object.assign(service, {
+    tryAcquire: (request: Parameters<typeof tryAcquire>[0]) =>
+      Effect.suspend(() => {
+        const { budget, key, ownerId } = request
+        const askedAt = world.now
+        return Effect.map(during(budget, key, tryAcquire(request)), (reply) => {
+          world.note(`${ownerId} hears ${reply._tag}`)
+          // A grant may be worth nothing before anybody has it: if the process stood still, or its clock was set.
+          if (reply._tag === "Held") process.isOut.delete(key)
+          else process.isOut.add(key)
+          process.knowsAsOf.set(key, askedAt)
+          return reply
+        })
+      }),
+    renew: (request: Parameters<typeof renew>[0]) =>
+      Effect.map(during(request.budget, undefined, renew(request)), (reply) => {
+        world.note(`${request.ownerId} hears ${reply._tag}`)
+        if (reply._tag === "Lost") oracles.onTold(request.ownerId)
+        return reply
+      }),
+    release: (request: Parameters<typeof release>[0]) => during(request.budget, undefined, release(request))
+  })
+}

@@ -1,0 +1,23 @@
+/**
+ * One process of `processPool.ts`.
+ */
+import type { Done, Piece } from "./processPool.ts"
+import { historyOf } from "./simulations.ts"
+
+// Errors are made by the thousand, and nobody looks at where.
+Error.stackTraceLimit = 0
+
+const simulate = ({ from, name, processes, rounds, to }: Piece): Done => {
+  const total = { histories: 0, acquired: 0, trustedWrites: 0, lost: 0 }
+  for (let seed = from; seed < to; seed++) {
+    const { counts, violations } = historyOf(name, seed, { processes, rounds })
+    total.histories++
+    for (const each of ["acquired", "trustedWrites", "lost"] as const) total[each] += counts[each]
+    if (violations.length > 0) return { ...total, failed: seed }
+  }
+  return { ...total, failed: undefined }
+}
+
+process.on("message", (piece: Piece) => process.send!(simulate(piece)))
+// Whoever asked is gone.
+process.on("disconnect", () => process.exit())

@@ -1,0 +1,339 @@
+/**
+ * Ways to get the protocol over versioned records wrong: each of its rules broken once, and what notices that.
+ */
+import type { Change } from "../changedSources.ts"
+import type { StoreTraits } from "./model.ts"
+
+export type RecordsMutant =
+  & Change
+  & { readonly name: string }
+  & ({ readonly law: string } | { readonly mix: string; readonly traits?: StoreTraits; readonly withParts?: boolean })
+
+type OfParts = Change & {
+  readonly name: string
+  readonly law?: string
+  readonly mix?: string
+  readonly traits?: StoreTraits
+}
+
+const ofParts = (mutants: ReadonlyArray<OfParts>): ReadonlyArray<RecordsMutant> =>
+  mutants.map((mutant) => ({
+    mix: "records/healthy",
+    ...mutant,
+    file: `backends/records/${mutant.file}`,
+    withParts: true
+  }))
+
+export const recordsMutants: ReadonlyArray<RecordsMutant> = [
+  {
+    name: "a write replaces whatever is there",
+    file: "backends/records/call.ts",
+    find: "ask(call, call.locks.store.write(call.name, record, version))",
+    replace:
+      "Effect.flatMap(readRecord(call), (now) => ask(call, call.locks.store.write(call.name, record, now?.version)))",
+    mix: "records/clocks"
+  },
+  {
+    name: "a renewal keeps the old mark",
+    file: "backends/records/record.ts",
+    find: "  ...marked(record),\n  ...successorIn(record),\n  ttl: Math.max(",
+    replace: "  ...record,\n  ttl: Math.max(",
+    mix: "records/takeover",
+    traits: { tellsAge: false, hashes: false }
+  },
+  {
+    name: "a caller that finds its own owner id is granted without a write",
+    file: "backends/records/acquireAndRenew.ts",
+    find: "const next = isOurs",
+    replace: "if (isOurs) return acquired(found!)\nconst next = isOurs",
+    mix: "records/replays"
+  },
+  {
+    name: "a caller gives up an unanswered attempt without a write",
+    file: "backends/records/release.ts",
+    find: "(!unanswered || record.dead.includes(ownerId))",
+    replace: "true",
+    mix: "records/unanswered"
+  },
+  {
+    name: "an observer compares owner ids instead of marks",
+    file: "backends/records/ages.ts",
+    find: "version: lease.mark,",
+    replace: "version: lease.ownerId,",
+    mix: "records/takeover",
+    traits: { tellsAge: false, hashes: false }
+  },
+  {
+    name: "ages are a quarter of a ttl too high",
+    file: "backends/records/ages.ts",
+    find: "writtenAt)) + age)",
+    replace: "writtenAt)) + age + lease.ttl / 4)",
+    mix: "records/clocks",
+    withParts: true,
+    traits: { tellsAge: true, hashes: false }
+  },
+  {
+    name: "a negative age counts as a positive one",
+    file: "backends/records/ages.ts",
+    find: "writtenAt)) + age)",
+    replace: "writtenAt)) + Math.abs(age))",
+    mix: "records/takeover",
+    traits: { tellsAge: true, hashes: false, isSetBack: true }
+  },
+  {
+    name: "grants are numbered by a clock alone",
+    file: "backends/records/record.ts",
+    find: "next > clock ? next : clock",
+    replace: "clock > 0n ? clock : next",
+    mix: "records/clocks"
+  },
+  {
+    name: "a renewal knows its grant by the owner id alone",
+    file: "backends/records/acquireAndRenew.ts",
+    find: "seen.record.number !== grant.record.number || ",
+    replace: "",
+    law: "renewal/stale-handle"
+  },
+  {
+    name: "a draining lock is renewed",
+    file: "backends/records/acquireAndRenew.ts",
+    find: " || seen.record.state === \"draining\"",
+    replace: "",
+    law: "break/drain"
+  },
+  {
+    name: "another's write makes a holder older",
+    file: "backends/records/ages.ts",
+    find: "idle: Math.floor(silent)",
+    replace: "idle: Math.floor(2 * silent + 300)",
+    mix: "records/unanswered",
+    traits: { tellsAge: true, hashes: false }
+  },
+  {
+    name: "a renewal shortens a lease",
+    file: "backends/records/record.ts",
+    find: "Math.max(record.ttl, wholeMillis(ttl))",
+    replace: "Math.ceil(wholeMillis(ttl) / 2)",
+    mix: "records/clocks"
+  },
+  {
+    name: "a release forgets the number",
+    file: "backends/records/record.ts",
+    find: "  ...marked(record),\n  state: \"free\",",
+    replace: "  ...marked(record),\n  number: 0n,\n  state: \"free\",",
+    law: "fencing/over-releases"
+  },
+  {
+    name: "any held record counts as the caller's own write",
+    file: "backends/records/record.ts",
+    find: "found.mark === sent.mark && ",
+    replace: "",
+    mix: "records/messages"
+  },
+  {
+    name: "a new grant drops unknown fields",
+    file: "backends/records/record.ts",
+    find: "...marked(last)",
+    replace: "...marked(unused(last))",
+    law: "store/keeps-unknown-fields"
+  },
+  {
+    name: "an age ends a lease without a check, as in the release before",
+    file: "backends/records/ages.ts",
+    find: "checked?.age))",
+    replace: "age))",
+    mix: "records/healthy",
+    traits: { tellsAge: true, hashes: false, offsets: "one" }
+  },
+  {
+    name: "a check compares two ages, although reads are answered by several clocks",
+    file: "backends/records/ages.ts",
+    find: "writtenAt === undefined || clock.writtenAt === undefined",
+    replace: "true",
+    mix: "records/healthy",
+    traits: { tellsAge: true, hashes: false, tellsTime: true, offsets: "one for each read" }
+  },
+  {
+    name: "a check forgets that the clock is coarse",
+    file: "backends/records/ages.ts",
+    find: "writtenAt - store.clockResolution",
+    replace: "writtenAt",
+    mix: "records/healthy",
+    withParts: true,
+    traits: { tellsAge: true, hashes: false, tellsTime: true, tick: 500, offsets: "one for each read" }
+  },
+  {
+    name: "a successor's write replaces whatever is there",
+    file: "backends/records/acquireAndRenew.ts",
+    find: "ask(call, call.locks.store.write(call.name, record, seen.version))",
+    replace:
+      "Effect.flatMap(readRecord(call), (now) => ask(call, call.locks.store.write(call.name, record, now?.version)))",
+    mix: "records/messages",
+    withParts: true
+  },
+  {
+    name: "a successor that gives up releases the holder's lock",
+    file: "backends/records/release.ts",
+    find: "Successor.withdrawn(yield* kept(call, seen), ownerId)",
+    replace: "Record.freed(record, now)",
+    mix: "records/healthy",
+    withParts: true
+  },
+  ...ofParts([
+    {
+      name: "a successor that gives up its wait for a part releases the holder's lock",
+      file: "parts.ts",
+      find: "Successor.withdrawn(record, ownerId)",
+      replace: "replaced(view, ownerId)"
+    },
+    {
+      name: "a reservation takes the place of the holders",
+      file: "waiting.ts",
+      find: "[...holding, ",
+      replace: "["
+    },
+    {
+      name: "a caller that has the reservation of all of the lock does not see parts",
+      file: "parts.ts",
+      find: "!isHeld && !givesWay(",
+      replace: "(!isHeld || Record.reservationOf(view.record)?.ownerId === request.ownerId) && !givesWay("
+    },
+    {
+      name: "a successor gets its reservation while the holder lives",
+      file: "partExpiry.ts",
+      find: "return { record, left, leftOf, now }",
+      replace: "return { record, left: Successor.of(record) ? 0 : left, leftOf, now }"
+    },
+    {
+      name: "an age ends a part without a check, as in the release before",
+      file: "ages.ts",
+      find: "checked?.age))",
+      replace: "age))",
+      traits: { tellsAge: true, hashes: false, offsets: "one" }
+    },
+    {
+      name: "each write adds an age to the parts without a check, as in the release before",
+      file: "partExpiry.ts",
+      find: "passedOn(seen, part, silence.certain)",
+      replace: "passedOn(seen, part, part.idle + Math.max(seen.age ?? 0, 0))",
+      traits: { tellsAge: true, hashes: false, offsets: "one" }
+    },
+    {
+      name: "a write drops the time of a holder's last write",
+      file: "ages.ts",
+      find: "if (writtenAt === undefined) return kept",
+      replace: "return kept",
+      traits: { tellsAge: true, hashes: false, tellsTime: true, offsets: "one" }
+    },
+    {
+      name: "a write drops the age of a store that does not report times",
+      file: "ages.ts",
+      find: "losesAge && willWrite()",
+      replace: "false",
+      traits: { tellsAge: true, hashes: false }
+    },
+    {
+      name: "a caller that finds its own part is granted without a write",
+      file: "parts.ts",
+      find: "next: Record.sharing({ ...record, number }",
+      replace: "next: isReplay ? undefined : Record.sharing({ ...record, number }",
+      mix: "records/replays"
+    },
+    {
+      name: "a part does not see the holder of all of the lock",
+      file: "parts.ts",
+      find: "if (left > 0) return",
+      replace: "if (false) return"
+    },
+    {
+      name: "a caller that wants all of the lock does not see parts",
+      file: "acquireAndRenew.ts",
+      find: " || byParts !== undefined",
+      replace: ""
+    },
+    {
+      name: "only the limit of the caller that asks counts",
+      file: "parts.ts",
+      find: "fits(tallyOf(others.filter(Record.isHolding)),",
+      replace: "fits({ ...tallyOf(others.filter(Record.isHolding)), least: Infinity },"
+    },
+    {
+      name: "a renewal of a part keeps the old mark",
+      file: "record.ts",
+      find: "[\"stamped\"]),\n  mark: freshMark(),",
+      replace: "[\"stamped\"]),"
+    },
+    {
+      name: "a renewal of a part keeps its silence",
+      file: "record.ts",
+      find: "wholeMillis(ttl)),\n  idle: 0",
+      replace: "wholeMillis(ttl))"
+    },
+    {
+      name: "a shared record ends with its shortest part",
+      file: "record.ts",
+      find: "Math.max(longest, part.ttl - part.idle), 1)",
+      replace: "Math.min(longest, part.ttl - part.idle), Infinity)"
+    },
+    {
+      name: "what was observed is added to the store's age",
+      file: "ages.ts",
+      find: "Math.max(observed, silentByAge(seen, lease, checked?.age))",
+      replace: "observed + silentByAge(seen, lease, checked?.age)"
+    },
+    {
+      name: "the age of a record that was set back counts for its parts",
+      file: "ages.ts",
+      find: "writtenAt)) + age)",
+      replace: "writtenAt)) + Math.abs(age))",
+      traits: { tellsAge: true, hashes: false, isSetBack: true }
+    },
+    {
+      name: "the parts of an earlier sharing count",
+      file: "record.ts",
+      find: "boolean => record.ownerId === shared",
+      replace: "boolean => record.parts !== undefined",
+      mix: "records/operators"
+    },
+    {
+      name: "operations that share a write do not see each other's parts",
+      file: "writeBatch.ts",
+      find: "next === undefined ? view : { ...view, record: next }",
+      replace: "view"
+    },
+    {
+      name: "an operation that shares a write has its answer before the write is applied",
+      file: "writeBatch.ts",
+      find: "if (operation !== first) operation.call.mayHaveChanged = true",
+      replace: "if (operation !== first) settle(operation, answered(decided.get(operation)!.answer, version))"
+    },
+    {
+      name: "a caller gives up an unanswered attempt for a part without a write",
+      file: "parts.ts",
+      find: "(!unanswered || record.dead.includes(ownerId))",
+      replace: "true",
+      mix: "records/unanswered"
+    },
+    {
+      name: "a write makes dead parts young again",
+      file: "partExpiry.ts",
+      find: "silence.certain >= part.ttl",
+      replace: "(seen.checked?.age ?? 0) >= part.ttl",
+      mix: "records/everything"
+    },
+    {
+      name: "a part is renewed while it drains",
+      file: "parts.ts",
+      find: "own?.state !== \"held\"",
+      replace: "!own",
+      law: "parts/drain-one"
+    },
+    {
+      name: "a part is released with the handle of another grant",
+      file: "parts.ts",
+      find: "handle.value === own.number",
+      replace: "true",
+      law: "parts/release-one"
+    }
+  ])
+]

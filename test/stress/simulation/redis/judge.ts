@@ -1,0 +1,188 @@
+/**
+ * What is so of the locks on the modelled servers, read off their keys whenever a script has run; and what the oracles
+ * are told of it.
+ */
+import * as Keys from "../../../../src/backends/redis/keys.ts"
+import type { Surroundings } from "../../../../src/testing/simulation/Model.ts"
+import type { Process } from "../../../../src/testing/simulation/Process.ts"
+import type { Grant, Truth } from "../../../../src/testing/simulation/Truth.ts"
+import type { RedisPair } from "./server.ts"
+import { names, type Testbed } from "./testbed.ts"
+
+/**
+ * How long nobody has use of a lock that somebody waits for, in milliseconds: while nothing goes wrong, and after something
+ * did, when the waiters of a process may have to poll; that they do, too, where the lock was left closed for a while.
+ */
+const mostUntilCalled = 100
+const mostUntilPolled = 2300
+
+/** What the master has at a lock's key. */
+interface Found extends Grant {
+  /** As the scripts have it; `closed` if it is nobody's, and nobody gets it. */
+  readonly state: "h" | "w" | "d" | "closed"
+}
+
+/** One lock. */
+class Record implements Truth {
+  readonly grants: Array<Grant> = []
+  readonly key: string
+  /** The grant that the master has, or had last. */
+  latest: Grant | undefined
+  /** Whether somebody has come for it. */
+  isClaimed = false
+  /** Until when a release left it closed, if nobody has had it since. */
+  closedUntil = 0
+  /** Since when nobody has had use of it. */
+  idleSince = Infinity
+  private readonly pair: RedisPair
+
+  constructor(key: string, pair: RedisPair) {
+    this.key = key
+    this.pair = pair
+  }
+
+  /** By the master's own clock. */
+  find(): Found | undefined {
+    const { master } = this.pair
+    const entry = master.look().find(names.keysOf(this.key).record)
+    if (entry === undefined) return undefined
+    const [, closed, owner = "", fence, state] = /^1\|(closed:)?([^|]*)\|(\d+)\|\d+\|([hwd])\|/.exec(
+      String(entry.value)
+    )!
+    return {
+      ownerId: Keys.unescapeOwner(owner),
+      fence: Number(fence),
+      expiresAt: entry.expiresAt,
+      from: 0,
+      until: (entry.expiresAt + 1 - master.ahead) / master.rate,
+      state: closed === undefined ? state as Found["state"] : "closed"
+    }
+  }
+
+  holder(): Found | undefined {
+    const found = this.find()
+    return found?.state === "closed" ? undefined : found
+  }
+
+  waits(owner: string): boolean {
+    const members = this.pair.master.look().set(names.keysOf(this.key).queue).keys()
+    return [...members].some((member) => member.split("|")[2] === owner)
+  }
+}
+
+/** Who was refused and waits, and how things stood then. */
+interface Waiter {
+  readonly key: string
+  readonly process: Process
+  readonly since: number
+  readonly active: number
+}
+
+/** All locks. */
+export class Records {
+  private readonly of: Surroundings
+  private readonly testbed: Testbed
+  private readonly records = new Map<string, Record>()
+  /** Owner ids whose release the master has seen, and that it has no place for any more. */
+  readonly released = new Set<string>()
+  /** Who was refused and waits: for which lock, and since when. */
+  readonly waiting = new Map<string, Waiter>()
+  /** Until when who was overruled had been promised his lease. */
+  private readonly promised = new Map<string, number>()
+
+  constructor(of: Surroundings, testbed: Testbed) {
+    this.of = of
+    this.testbed = testbed
+  }
+
+  readonly truthOf = (key: string): Record => {
+    let record = this.records.get(key)
+    if (record === undefined) {
+      const { counter, pair } = this.testbed
+      record = new Record(key, pair)
+      this.records.set(key, record)
+      if (counter !== undefined) pair.master.run("SET", names.keysOf(key).fence, counter)
+    }
+    return record
+  }
+
+  /** A script has run on the master. */
+  settle(record: Record): void {
+    const { oracles, world } = this.of
+    const { latest } = record
+    const found = record.find()
+    const isSame = found !== undefined && latest?.ownerId === found.ownerId && latest.fence === found.fence
+    // Who was given it and did not come has cost one window; the next one's is another.
+    if (latest !== undefined && !isSame) {
+      record.isClaimed = false
+      record.idleSince = Math.min(latest.until, world.now)
+    }
+    if (found?.state === "h" && !record.isClaimed) {
+      this.judge(record)
+      record.isClaimed = true
+      record.closedUntil = 0
+    }
+    if (isSame) {
+      latest!.until = found.until
+      return
+    }
+    if (latest !== undefined) latest.until = Math.min(latest.until, world.now)
+    record.latest = found && { ...found, from: world.now }
+    if (record.latest === undefined) return
+    const { fence, ownerId } = record.latest
+    // Whoever is given it has a window to come, also after those who waited had to poll.
+    if (found?.state === "w") {
+      this.judge(record)
+      record.idleSince = world.now
+    }
+    if (world.now < record.closedUntil) {
+      oracles.violated("order", `${ownerId} got ${record.key}, which was closed until ${record.closedUntil} ms`)
+    }
+    record.grants.push(record.latest)
+    world.note(`${this.testbed.pair.master.name} gives ${record.key} to ${ownerId}`, fence % 1e9)
+    oracles.onGrant(record.key, ownerId, fence)
+    if (this.released.has(ownerId)) oracles.violated("revenant", `${ownerId} was released and has the lock again`)
+  }
+
+  /** The lock is in use again: whoever waited for it could have had it long ago, unless he stood still. */
+  private judge({ closedUntil, idleSince, key }: Record): void {
+    const { faults, oracles, world } = this.of
+    const { hasStrayed, troubledUntil } = this.testbed
+    const isCalm = closedUntil === 0 && !hasStrayed && faults.happened.every(({ kind }) => kind === "interrupt")
+    const most = isCalm ? mostUntilCalled : mostUntilPolled
+    const idle = world.now - Math.max(idleSince, troubledUntil)
+    if (idle < most) return
+    for (const [ownerId, { active, key: wanted, process, since }] of this.waiting) {
+      const paused = world.now - since - (process.active - active)
+      if (wanted !== key || since > idleSince || process.dead || process.paused || idle - paused < most) continue
+      oracles.violated("liveness", `${ownerId} waited for ${key}, which nobody had use of for ${idle} ms`)
+    }
+  }
+
+  /**
+   * Something happens to the servers: whose lease ends earlier by it than was promised may trust it until he is told.
+   * `loses`: whom a server has seen released it may not know any more.
+   */
+  disturb(loses: boolean, run: () => void): void {
+    const { oracles, world } = this.of
+    if (loses) this.released.clear()
+    const before = [...this.records.values()].map((record) => [record, record.find()] as const)
+    run()
+    for (const [record, held] of before) {
+      record.closedUntil = Math.min(record.closedUntil, world.now)
+      const found = record.find()
+      const isSame = found?.ownerId === held?.ownerId && found?.fence === held?.fence
+      if (held !== undefined && (!isSame || found!.until < held.until - 2)) {
+        const until = Math.max(held.until, this.promised.get(held.ownerId) ?? 0)
+        this.promised.set(held.ownerId, until)
+        world.note(`${held.ownerId} is overruled`, until)
+        oracles.onOverruled("server", held.ownerId, until)
+      }
+      if (isSame) continue
+      if (record.latest !== undefined) record.latest.until = Math.min(record.latest.until, world.now)
+      // One that was over, and is there again.
+      record.latest = record.grants.find(({ fence, ownerId }) => ownerId === found?.ownerId && fence === found.fence)
+      if (record.latest !== undefined) record.latest.until = found!.until
+    }
+  }
+}

@@ -1,0 +1,78 @@
+/**
+ * The Redis backend itself, its scripts included, on a modelled master and its replica.
+ */
+import { Effect } from "effect"
+import * as Scripts from "../../../../src/backends/redis/scripts.ts"
+import type { LockBackend } from "../../../../src/LockBackend.ts"
+import type { Model, Surroundings } from "../../../../src/testing/simulation/Model.ts"
+import type { Process } from "../../../../src/testing/simulation/Process.ts"
+import type { RedisFaults } from "./faults.ts"
+import { Records } from "./judge.ts"
+import { type ScriptTexts, Testbed } from "./testbed.ts"
+
+/** The model. */
+export const redisModel = (redisFaults: RedisFaults, texts: ScriptTexts = {}) => (of: Surroundings): Model => {
+  const { oracles, world } = of
+  const testbed: Testbed = new Testbed(of, redisFaults, texts, ({ args, key, run, script }) => {
+    const record = records.truthOf(key)
+    const [owner = "", which = "", member] = args
+    const before = record.holder()
+    const waited = record.waits(owner)
+    const answer = run()
+    if (script === Scripts.breakLock && before !== undefined) {
+      if (Number(answer) > 1) oracles.onOverruled("operator", before.ownerId, before.until)
+      // A lock that drains is refused to everybody, also to the one who has it and was not told yet.
+      else if (answer === 1) record.grants.push({ ...before, ownerId: "operator", from: world.now })
+    }
+    // Asked again, it answers the same.
+    if (script === Scripts.close && answer === 1 && before !== undefined) {
+      record.closedUntil = world.now + (Number(args[2]) - 1) / testbed.pair.master.rate
+    }
+    if (script === Scripts.breakLock) record.closedUntil = Math.min(record.closedUntil, world.now)
+    const after = record.holder()
+    if (after?.state === "w" && after.fence !== before?.fence) testbed.events.onGiven()
+    // Whose place in the queue outlives its release is called once more, and declines.
+    const isOver = script === Scripts.close
+      ? answer === 1
+      : script === Scripts.release && !which.endsWith("w") && (member !== "" || !waited)
+    if (isOver) records.released.add(owner)
+    records.settle(record)
+    return answer
+  })
+  const records = new Records(of, testbed)
+  return {
+    truthOf: records.truthOf,
+    mostUntilFree: testbed.mostUntilFree,
+    restart: (forgets, millis) => {
+      const inject = testbed.faultOf(forgets, millis)
+      if (inject !== undefined) records.disturb(forgets, inject)
+    },
+    open: (process) => Effect.map(testbed.open(process), (service) => listening(service, of, process, records))
+  }
+}
+
+/** Whoever waits is known. */
+const listening = (
+  service: LockBackend["Service"],
+  { world }: Surroundings,
+  process: Process,
+  { waiting }: Records
+) => {
+  const { release, tryAcquire } = service
+  return Object.assign(service, {
+    tryAcquire: (request: Parameters<typeof tryAcquire>[0]) =>
+      Effect.map(tryAcquire(request), (reply) => {
+        const { key, ownerId, willWait } = request
+        if (reply._tag === "Acquired") waiting.delete(ownerId)
+        else if (willWait && !waiting.has(ownerId)) {
+          waiting.set(ownerId, { key, process, since: world.now, active: process.active })
+        }
+        return reply
+      }),
+    release: (request: Parameters<typeof release>[0]) =>
+      Effect.suspend(() => {
+        waiting.delete(request.ownerId)
+        return release(request)
+      })
+  })
+}

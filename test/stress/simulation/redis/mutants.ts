@@ -1,0 +1,34 @@
+/**
+ * The histories in which mutants of the Redis scripts fail. The mutants themselves are in `scriptMutants.ts`.
+ */
+import { Simulation } from "effect-lock/testing"
+import { redisMixes } from "./mixes.ts"
+import { redisModel } from "./model.ts"
+import type { ScriptTexts } from "./testbed.ts"
+
+/** A mutant by its name, and the history that shows it. */
+export interface Shown {
+  readonly name: string
+  readonly mix: keyof typeof redisMixes
+  /** So many processes make so many calls. */
+  readonly size: number
+  readonly seed: number
+}
+
+// That a renewal keeps the counter alive, the test of the scripts shows alone: it matters after two days with one lease.
+export const shown: ReadonlyArray<Shown> = [
+  { name: "a release does not store the token it gave", mix: "redis/windows", size: 2, seed: 8 },
+  { name: "tokens are minted from the clock alone", mix: "redis/windows", size: 2, seed: 0 },
+  { name: "the usual release mints from the clock alone", mix: "redis/windows", size: 2, seed: 8 },
+  { name: "the counter keeps the first token of a grant only", mix: "redis/healthy", size: 3, seed: 38 },
+  { name: "the usual release grants a token of the last holder's", mix: "redis/healthy", size: 3, seed: 0 },
+  { name: "a closed lock is open at once", mix: "redis/healthy", size: 2, seed: 21 },
+  { name: "the dead may queue", mix: "redis/inboxes", size: 2, seed: 50 },
+  { name: "who is given the lock is not told", mix: "redis/healthy", size: 2, seed: 2 }
+]
+
+export const historyOf = ({ mix: name, size }: Shown, seed: number, texts?: ScriptTexts): Simulation.Outcome => {
+  const { mix, redisFaults } = redisMixes[name]
+  const rounds = size === 2 ? 1 : size
+  return Simulation.simulate(seed, mix, { processes: size, rounds, model: redisModel(redisFaults, texts) })
+}

@@ -1,0 +1,277 @@
+/**
+ * The judge of a lock with parts. It knows what the master has after each script, and what each caller trusts and waits for.
+ */
+import * as PartScripts from "../../../../../src/backends/redis/partScripts.ts"
+import { confirmEvery, confirmPlace, lapsingMark, silentFor } from "../../../../../src/backends/redis/placeScripts.ts"
+import * as Scripts from "../../../../../src/backends/redis/scripts.ts"
+import { isSamePart, type Part } from "../../../../../src/internal/contract/parts.ts"
+import type { HeldLease } from "../../../../../src/internal/lock/heldLease.ts"
+import * as Lease from "../../../../../src/Lease.ts"
+import type { Surroundings } from "../../../../../src/testing/simulation/Model.ts"
+import type { Process } from "../../../../../src/testing/simulation/Process.ts"
+import type { Grant, Truth } from "../../../../../src/testing/simulation/Truth.ts"
+import type { RedisFaults } from "../faults.ts"
+import { type Reply, ReplyError } from "../lua.ts"
+import { type Arrival, names, scriptNames, type ScriptTexts, Testbed } from "../testbed.ts"
+import { Places } from "./queuePlaces.ts"
+import { rules } from "./scriptRules.ts"
+import { fits, type Held, type State, stateOf, type Waiting, words } from "./state.ts"
+
+/** The one lock of a history. */
+export const key = "lock"
+
+/**
+ * For how many milliseconds nobody may be let in although every waiting caller has room, while nothing goes wrong. The plain
+ * script lets nobody in when a caller leaves the queue: then those behind it come at their next poll.
+ */
+const mostUntilCalled = 300
+const mostUntilPolled = 2300
+
+/** For how long deserters may stand before a waiter: it doubts them at a confirmation, and removes them at a later one. */
+const mostUntilLapsed = 2 * (silentFor + confirmEvery) + mostUntilCalled
+
+/** A caller's lease, and the part that the caller has asked for. */
+interface Use {
+  readonly process: Process
+  readonly lease: HeldLease
+  readonly part: Part
+}
+
+/** The judge of one history. */
+export class Judge implements Truth {
+  readonly testbed: Testbed
+  readonly grants: Array<Grant> = []
+  /** The most callers that trusted a lease at one moment. */
+  mostTrusted = 0
+  /** The owner ids of callers that join the queue and are not heard of again. */
+  readonly deserters = new Set<string>()
+  private readonly places = new Places()
+  /** Since when a deserter has been first, with a waiter of this version behind it. */
+  private desertedSince = Infinity
+  private readonly of: Surroundings
+  private state: State = { millis: 0, holders: [], queue: [], flaw: undefined }
+  /** Every grant, by owner id and token. */
+  private readonly known = new Map<string, Grant>()
+  private readonly messages: Array<string> = []
+  /** Owner ids whose release the master has seen, and that it has no place for any more. */
+  private readonly released = new Set<string>()
+  /** Owner ids whose lease ended earlier than was promised, and until when they may not know it. */
+  private readonly overruled = new Map<string, number>()
+  private readonly uses = new Set<Use>()
+  /** The calls that have no lease yet. */
+  private readonly waiting = new Map<string, Part>()
+  private lastToken = 0
+  private isReordered = false
+  /** Since when every waiting caller has had room; and when a caller last left the queue by the plain script. */
+  private roomSince = Infinity
+  private blindAt = -Infinity
+
+  constructor(of: Surroundings, redisFaults: RedisFaults, texts: ScriptTexts) {
+    this.of = of
+    this.testbed = new Testbed(of, redisFaults, texts, (arrival) => this.run(arrival))
+    const { counter, pair: { master, replica } } = this.testbed
+    if (counter !== undefined) master.run("SET", names.keysOf(key).fence, counter)
+    for (const server of [master, replica]) server.onPublish = (message) => this.messages.push(message)
+  }
+
+  readonly holder = (): Held | undefined => this.holders[0]
+
+  private get holders(): ReadonlyArray<Held> {
+    return this.state.holders.filter(({ until }) => until > this.of.world.now)
+  }
+
+  // ---------------------------------------------------------------------------
+  // the server
+  // ---------------------------------------------------------------------------
+
+  private run({ args, run, script }: Arrival): Reply {
+    const { testbed: { events, life, pair: { master } }, messages, of: { oracles, world }, state: before } = this
+    const [ownerId = "", which = "", member = ""] = args
+    const name = scriptNames.get(script)
+    messages.length = 0
+    const answer = this.answerOf(run, name)
+    const after = stateOf(master, key)
+    const granted = this.note(after)
+    const step = {
+      script,
+      args,
+      before,
+      after,
+      answer,
+      granted,
+      messages,
+      lastToken: this.lastToken,
+      window: Math.min(life, Scripts.reservedFor),
+      isHeard: this.isHeard,
+      mayLapse: (waiting: Waiting) => this.places.mayLapse(waiting, after.millis),
+      isDead: master.data.entries.has(names.tombstone(key, ownerId)),
+      isReordered: this.isReordered
+    }
+    for (const [oracle, rule] of rules) {
+      const wrong = rule(step)
+      if (wrong) oracles.violated(oracle, `${name} of ${ownerId}: ${wrong}`)
+    }
+    this.places.note(after, script === confirmPlace ? ownerId : undefined)
+    if (messages.length > 0) events.onGiven()
+    const mine = before.holders.find((held) => held.ownerId === ownerId)
+    if ((script === Scripts.breakLock || script === PartScripts.breakPart) && mine !== undefined) {
+      if (Number(answer) > 1) this.overrule(mine)
+      // A lease that drains is refused to its own holder too.
+      else if (answer === 1) this.grants.push({ ...mine, ownerId: "operator", from: world.now })
+    }
+    if (script === Scripts.release || script === PartScripts.releasePart) {
+      const waited = before.queue.some((each) => each.ownerId === ownerId)
+      // A caller whose place in the queue outlives its release is called once more, and declines.
+      if (!which.endsWith("w") && (member !== "" || !waited)) this.released.add(ownerId)
+      if (waited && script === Scripts.release) this.blindAt = world.now
+    }
+    this.lookAtRoom(granted.length > 0)
+    this.lookAtTrust()
+    return answer
+  }
+
+  // No script has a reason to fail on the master.
+  private answerOf(run: () => Reply, name: string | undefined): Reply {
+    try {
+      return run()
+    } catch (error) {
+      if (error instanceof ReplyError) this.of.oracles.violated("error", `${name} failed: ${error.message}`)
+      throw error
+    }
+  }
+
+  private readonly isHeard = ({ inbox }: Waiting): boolean =>
+    this.testbed.pair.master.listenersTo(names.channels + inbox).length > 0
+
+  /** So it is from now on. Answers the grants that are new. */
+  private note(state: State): ReadonlyArray<Held> {
+    const { oracles, world } = this.of
+    for (const { fence, ownerId } of this.state.holders) {
+      const grant = this.known.get(`${ownerId} ${fence}`)!
+      grant.until = Math.min(grant.until, world.now)
+    }
+    this.state = state
+    const granted: Array<Held> = []
+    for (const held of state.holders.toSorted((a, b) => a.fence - b.fence)) {
+      const { fence, isPart, ownerId, until } = held
+      const known = this.known.get(`${ownerId} ${fence}`)
+      if (known !== undefined) {
+        known.until = until
+        continue
+      }
+      const grant = { ...held, from: world.now }
+      this.known.set(`${ownerId} ${fence}`, grant)
+      this.grants.push(grant)
+      granted.push(held)
+      this.lastToken = fence
+      world.note(`${this.testbed.pair.master.name} gives ${held.permits} of ${held.limit} to ${ownerId}`, fence % 1e9)
+      oracles.onGrant(key, ownerId, fence)
+      if (!isPart) oracles.onGrant(key, ownerId, fence + Scripts.block)
+      if (this.released.has(ownerId)) oracles.violated("revenant", `${ownerId} was released and holds it again`)
+    }
+    return granted
+  }
+
+  /** The mix says `restart` or `forget`. A holder whose lease ends early by it may trust the lease for as long as was promised. */
+  readonly restart = (forgets: boolean, millis: number): void => {
+    const inject = this.testbed.faultOf(forgets, millis)
+    if (inject === undefined) return
+    const { holders, testbed: { pair } } = this
+    const { ahead } = pair.master
+    inject()
+    this.isReordered ||= pair.master.ahead < ahead
+    if (forgets) {
+      this.released.clear()
+      this.lastToken = 0
+    }
+    pair.master.look()
+    this.note(stateOf(pair.master, key))
+    if (forgets) this.places.forget(this.state)
+    for (const held of holders) {
+      const now = this.state.holders.find(({ fence, ownerId }) => ownerId === held.ownerId && fence === held.fence)
+      if (now !== undefined && now.until >= held.until - 2) continue
+      if (forgets) this.overrule(held)
+      else this.of.oracles.violated("trust", `${words([held])} is lost, although no write is`)
+    }
+  }
+
+  private overrule({ ownerId, until }: Held): void {
+    this.of.world.note(`${ownerId} is overruled`, until)
+    this.overruled.set(ownerId, Math.max(until, this.overruled.get(ownerId) ?? 0))
+  }
+
+  // ---------------------------------------------------------------------------
+  // the callers
+  // ---------------------------------------------------------------------------
+
+  /** A call begins. */
+  onCall(name: string, part: Part): void {
+    this.waiting.set(name, part)
+    this.lookAtRoom(false)
+  }
+
+  /** A call has its lease, or has ended. */
+  onWaited(name: string): void {
+    if (this.waiting.delete(name)) this.lookAtRoom(true)
+  }
+
+  /** The lease is looked at from now until it has ended, whatever its caller does. */
+  onLease(use: Use): void {
+    this.uses.add(use)
+  }
+
+  /** A caller acts under its lease. */
+  onAct(lease: HeldLease): void {
+    const { counts } = this.of.oracles
+    if (this.lookAtTrust().includes(lease)) counts.trustedWrites++
+    else counts.otherWrites++
+  }
+
+  /** Each lease that is trusted is one that the master has, of the part that was asked for, and no two callers trust the same. */
+  private lookAtTrust(): ReadonlyArray<HeldLease> {
+    const { holders, of: { oracles, world } } = this
+    const trusted: Array<HeldLease> = []
+    for (const use of this.uses) {
+      const { lease, part, process } = use
+      const { grant: { renewal }, ownerId } = lease
+      if (process.dead || lease.hasEnded) this.uses.delete(use)
+      if (process.dead || lease.hasEnded || process.paused) continue
+      if (world.now <= (this.overruled.get(ownerId) ?? -1) || renewal.remaining(Lease.stamp(process.clock)) <= 0) {
+        continue
+      }
+      const held = holders.find((each) => each.ownerId === ownerId && each.fence === Number(renewal.handle))
+      if (held === undefined || !isSamePart(held, part)) {
+        const what = `${part.permits} of ${part.limit}, token ${renewal.handle}`
+        oracles.violated("trust", `${lease.callId} trusts ${what} as ${ownerId}, and the server has ${words(holders)}`)
+      }
+      if (trusted.some((other) => other.ownerId === ownerId)) {
+        oracles.violated("trust", `${lease.callId} and another caller both trust the grant of ${ownerId}`)
+      }
+      trusted.push(lease)
+    }
+    this.mostTrusted = Math.max(this.mostTrusted, trusted.length)
+    return trusted
+  }
+
+  /** While nothing goes wrong, somebody is let in soon if every waiting caller has room. */
+  private lookAtRoom(hasMoved: boolean): void {
+    const { faults, oracles, world: { now } } = this.of
+    if (this.testbed.hasStrayed || faults.happened.some(({ kind }) => kind !== "interrupt")) return
+    const { deserters, state: { queue } } = this
+    const isDeserted = deserters.has(queue[0]?.ownerId ?? "")
+    const isHeldBack = queue.some(({ inbox, ownerId }) => inbox.endsWith(lapsingMark) && !deserters.has(ownerId))
+    if (now - this.desertedSince > mostUntilLapsed) {
+      oracles.violated("liveness", `deserters have held a waiter back for ${now - this.desertedSince} ms`)
+    }
+    this.desertedSince = isDeserted && isHeldBack ? Math.min(this.desertedSince, now) : Infinity
+    const idle = now - this.roomSince
+    if (idle > (now - this.blindAt < mostUntilPolled ? mostUntilPolled : mostUntilCalled)) {
+      oracles.violated("liveness", `every waiting caller had room for ${idle} ms, and nobody was let in`)
+    }
+    const holders = this.holders.filter(({ state }) => state !== "w")
+    const isCalled = this.holders.some(({ ownerId }) => deserters.has(ownerId))
+    const hasRoom = !isDeserted && !isCalled && this.waiting.size > 0 &&
+      [...this.waiting.values()].every((part) => fits(part, holders))
+    this.roomSince = !hasRoom ? Infinity : hasMoved ? now : Math.min(this.roomSince, now)
+  }
+}

@@ -1,0 +1,237 @@
+/**
+ * Ways to write the scripts of parts wrong, each with the history that shows it.
+ */
+import * as PartScripts from "../../../../../src/backends/redis/partScripts.ts"
+import * as PlaceScripts from "../../../../../src/backends/redis/placeScripts.ts"
+import type { redisMixes } from "../mixes.ts"
+import type { ScriptTexts } from "../testbed.ts"
+
+/** One change, in every script of parts that has the place. */
+export interface PartMutant {
+  readonly name: string
+  readonly changes: ReadonlyArray<readonly [find: string, replace: string]>
+  /** Of three processes in two rounds. */
+  readonly shownBy: readonly [mix: keyof typeof redisMixes, seed: number]
+}
+
+const heard = `redis.call("PUBSUB", "NUMSUB", channels .. inbox)[2] > 0`
+const claim = `put(owner, fence, mine.since, "h", metadata, math.max(ttl, redis.call("PTTL", mine.key)))`
+const keep = `keep(channels .. inbox, owner, ttl, metadata, permits ~= nil)`
+const serveAsker = `serve(channels, mayTake and owner, take)`
+
+export const mutants: ReadonlyArray<PartMutant> = [
+  {
+    name: "what was kept whole stays whole",
+    changes: [[
+      `  fence, alone = mine.fence, nil`,
+      `  if alone then
+    write(KEYS[1], owner, mine.fence, mine.since, "h", metadata, ttl)
+    return {1, mine.fence, 1, 0}
+  end
+  fence = mine.fence`
+    ]],
+    shownBy: ["redis/healthy", 4]
+  },
+  {
+    name: "a part does not see the holder of all of the lock",
+    changes: [[`if alone then return false end`, ``]],
+    shownBy: ["redis/healthy", 4]
+  },
+  {
+    name: "each counts for one",
+    changes: [[`if used + permits > known`, `if used + 1 > known`], [`return used + permits <=`, `return used + 1 <=`]],
+    shownBy: ["redis/healthy", 0]
+  },
+  {
+    name: "only the asker's limit counts",
+    changes: [[`if used + permits > known then return false end`, ``]],
+    shownBy: ["redis/healthy", 2]
+  },
+  {
+    name: "only the holders' limits count",
+    changes: [[`return used + permits <= limit`, `return true`]],
+    shownBy: ["redis/healthy", 2]
+  },
+  {
+    name: "a replay takes once more",
+    changes: [[`member) == 1 then count(fieldsOf(member)) end`, `member) >= 0 then count(fieldsOf(member)) end`]],
+    shownBy: ["redis/healthy", 0]
+  },
+  {
+    name: "a replay does not set the ttl again",
+    changes: [[claim, claim.replace("math.max(ttl, ", `math.max(claimed == 1 and ttl or 1, `)]],
+    shownBy: ["redis/network", 4]
+  },
+  {
+    name: "a second release gives back once more",
+    changes: [[
+      `local released = 0`,
+      `local released = 0
+if since and not mine and which ~= "" then
+  count(-1, (next(sums)))
+  save()
+end`
+    ]],
+    shownBy: ["redis/network", 0]
+  },
+  {
+    name: "a part that has ended is never given back",
+    changes: [[`if tonumber(front[2]) >= now then return true end`, `do return true end`]],
+    shownBy: ["redis/rates", 4]
+  },
+  {
+    name: "a renewal does not lengthen the record",
+    changes: [[`redis.call("PEXPIRE", KEYS[1], text(ttl + 1))`, ``]],
+    shownBy: ["redis/healthy", 0]
+  },
+  {
+    name: "the record lives as long as the shortest part",
+    changes: [[`set, "-1", "-1", "WITHSCORES"`, `set, "0", "0", "WITHSCORES"`]],
+    shownBy: ["redis/healthy", 0]
+  },
+  {
+    name: "a renewal does not move the end of its part",
+    changes: [[`redis.call("ZADD", set, text(now + ttl), memberOf(owner, mine.metadata))`, ``]],
+    shownBy: ["redis/healthy", 0]
+  },
+  {
+    name: "a dead owner id is let in",
+    changes: [[`not mine and redis.call("EXISTS", KEYS[4]) == 0`, `not mine`]],
+    shownBy: ["redis/network", 4]
+  },
+  {
+    name: "tokens are minted from the clock alone",
+    changes: [[`if past and tonumber(past) >= fence then fence = tonumber(past) + 1 end`, ``]],
+    shownBy: ["redis/healthy", 7]
+  },
+  {
+    name: "the parts of an earlier record count",
+    changes: [[`since = since or fence`, `since = since or "0"`]],
+    shownBy: ["redis/rates", 0]
+  },
+  {
+    name: "a part that drains is renewed",
+    changes: [[` or mine.state == "d" or `, ` or `]],
+    shownBy: ["redis/processes", 5]
+  },
+  {
+    name: "a caller that leaves the queue lets nobody in",
+    changes: [[`  released = 1\nend\nserve(channels)`, `  released = 1\n  serve(channels)\nend`]],
+    shownBy: ["redis/healthy", 4]
+  },
+  {
+    name: "a newcomer takes what is free before those who wait",
+    changes: [[`not fence and not first and fits`, `not fence and fits`]],
+    shownBy: ["redis/healthy", 0]
+  },
+  {
+    name: "a caller that needs little passes one that needs much",
+    changes: [[
+      `    if not first then return end\n`,
+      `    if not first then return end
+    local wanted, known = string.match(first, "^[^|]*|%d+|[^|]*|(%d+) of (%d+) ")
+    if not fits(tonumber(wanted or 1), tonumber(known or 1)) then
+      first = redis.call("ZRANGE", KEYS[3], "1", "1")[1] or first
+    end
+`
+    ]],
+    shownBy: ["redis/healthy", 2]
+  },
+  {
+    name: "letting in ends with the first",
+    changes: [[keep, `${keep}\n      return`]],
+    shownBy: ["redis/healthy", 7]
+  },
+  {
+    name: "the claim that makes a part of all of the lock lets nobody in",
+    changes: [[serveAsker, `if not (mine and mine.key == KEYS[1]) then ${serveAsker} end`]],
+    shownBy: ["redis/healthy", 5]
+  },
+  {
+    name: "letting in ends with the asker",
+    changes: [[`      take()\n`, `      take()\n      return\n`]],
+    shownBy: ["redis/rates", 25]
+  },
+  {
+    name: "the window is half of what released versions trust",
+    changes: [[`math.min(tonumber(ttl), 2000)`, `math.min(tonumber(ttl), 1000)`]],
+    shownBy: ["redis/healthy", 2]
+  },
+  {
+    name: "the record tells the token of the first part, not the last",
+    changes: [[`"%shared", last, since`, `"%shared", since, since`]],
+    shownBy: ["redis/healthy", 0]
+  },
+  {
+    name: "a grant is written only if somebody has heard of it",
+    changes: [
+      [heard, `true`],
+      [`  redis.call("PUBLISH", channel, `, `  local _ = (`],
+      [
+        `  if isPart then\n`,
+        `  local message = owner .. "|" .. fence .. (isPart and "p|" or "|") .. KEYS[1]
+  if redis.call("PUBLISH", channel, message) == 0 then return end
+  if isPart then
+`
+      ]
+    ],
+    shownBy: ["redis/inboxes", 0]
+  },
+  {
+    name: "every waiting caller is believed to listen",
+    changes: [[heard, `true`]],
+    shownBy: ["redis/inboxes", 0]
+  },
+  {
+    name: "all of the lock comes with one token only",
+    changes: [[`mint(isPart and 0 or 63)`, `mint(0)`]],
+    shownBy: ["redis/healthy", 22]
+  },
+  {
+    name: "a part that is declined stays",
+    changes: [[` or which == mine.fence .. mine.state`, ``]],
+    shownBy: ["redis/rates", 72]
+  },
+  {
+    name: "no place lapses",
+    changes: [[`if not waiter or waiter == asker then break end`, `do break end`]],
+    shownBy: ["redis/healthy", 9]
+  },
+  {
+    name: "silent places lapse one after the other",
+    changes: [[`rank = rank + 1`, `break`]],
+    shownBy: ["redis/healthy", 19]
+  },
+  {
+    name: "a confirmation is not written",
+    changes: [[`redis.call("SET", KEYS[3] .. ":" .. asker,`, `string.format("%s", KEYS[3] .. ":" .. asker,`]],
+    shownBy: ["redis/healthy", 9]
+  },
+  {
+    name: "a place lapses in one step",
+    changes: [[`if (state == "d" and silence >= 2500) or`, `if silence >= 2500 or`]],
+    shownBy: ["redis/healthy", 9]
+  },
+  {
+    name: "the places of released versions lapse",
+    changes: [[`"^[^|]*%+|%d+|`, `"^[^|]*|%d+|`]],
+    shownBy: ["redis/healthy", 149]
+  },
+  {
+    name: "a late confirmation makes a place",
+    changes: [[`if not arrival then return`, `if not arrival then redis.call("ZADD", KEYS[3], "1", member) return`]],
+    shownBy: ["redis/network", 29]
+  }
+]
+
+/** The texts with the changes. */
+export const changed = ({ changes, name }: PartMutant): ScriptTexts => {
+  const texts = Object.entries({ ...PartScripts, ...PlaceScripts }).flatMap(([name, each]) =>
+    typeof each === "object" ? [[name, each.source] as const] : []
+  )
+  const missing = changes.find(([find]) => !texts.some(([, text]) => text.includes(find)))
+  if (missing !== undefined) throw new Error(`${name}: no script has ${missing[0]}`)
+  return Object.fromEntries(
+    texts.map(([name, text]) => [name, changes.reduce((text, [find, by]) => text.replaceAll(find, () => by), text)])
+  )
+}

@@ -1,0 +1,125 @@
+/**
+ * Histories of one lock that callers take whole, to read, and in permits. The core, the inbox and the scripts are the shipped
+ * ones; the servers, the network and the clocks are those of the other simulation of Redis.
+ *
+ * In a quarter of the histories every other process knows no parts, as a released version: it asks for all of the lock, and
+ * runs only the plain scripts. In every tenth history, callers desert their places in the queue.
+ */
+import { Effect } from "effect"
+import { confirmPlace, lapsingMark } from "../../../../../src/backends/redis/placeScripts.ts"
+import { scriptsFor } from "../../../../../src/backends/redis/scriptCalls.ts"
+import { eventsOf } from "../../../../../src/testing/simulation/Events.ts"
+import { Faults } from "../../../../../src/testing/simulation/Faults.ts"
+import { Oracles } from "../../../../../src/testing/simulation/Invariants.ts"
+import type { Model, Surroundings } from "../../../../../src/testing/simulation/Model.ts"
+import { Network } from "../../../../../src/testing/simulation/Network.ts"
+import { Process } from "../../../../../src/testing/simulation/Process.ts"
+import { instanceOf, ProcessBackend } from "../../../../../src/testing/simulation/ProcessBackend.ts"
+import { Runs } from "../../../../../src/testing/simulation/RunInvariants.ts"
+import type { Options, Outcome } from "../../../../../src/testing/simulation/Simulation.ts"
+import { chance, World } from "../../../../../src/testing/simulation/World.ts"
+import type { ModelClient } from "../client.ts"
+import type { RedisMix } from "../mixes.ts"
+import type { ScriptTexts } from "../testbed.ts"
+import { caller, deserters, freshCall, type Habits } from "./callers.ts"
+import { Judge, key } from "./judge.ts"
+
+const mostSteps = 400_000
+
+/** One history. `mostTrusted` is the most callers that trusted a lease at one moment. */
+export const simulate = (
+  seed: number,
+  { mix, redisFaults }: RedisMix,
+  options: Pick<Options, "processes" | "rounds" | "faults" | "keepHistory"> & { readonly texts?: ScriptTexts } = {}
+): Outcome & { readonly mostTrusted: number } => {
+  const { processes = 3, rounds = 3, texts = {} } = options
+  const rates = chance(seed, 9)
+  const rate = () => 1 + Math.cbrt(2 * rates() - 1) * (mix.rate ?? 0)
+  const world = new World(seed, { disorder: mix.disorder ?? 0.02, keepHistory: options.keepHistory === true })
+  const faults = new Faults(seed, mix, options.faults)
+  const oracles: Oracles = new Oracles(world, () => judge)
+  const [network, runs] = [new Network(world, faults, seed), new Runs(world, oracles)]
+  const of: Surroundings = { world, faults, oracles, runs, network, mix, seed, rate }
+  const judge = new Judge(of, redisFaults, texts)
+  const { callers, habitsOf, isOld, limit } = crowdOf(seed, processes)
+  const model: Model = {
+    truthOf: () => judge,
+    restart: judge.restart,
+    open: (process) => judge.testbed.open(process, isOld(process.id) ? withoutParts : undefined)
+  }
+  const placeOf = (id: number) => new ProcessBackend(of, model, new Process(world, id, seed, rate()), [key], undefined)
+
+  const places = Array.from({ length: processes }, (_, id) => placeOf(id))
+  world.plan(eventsOf(world, faults, model, places, placeOf(processes)))
+  const calling = places.map((place, id) =>
+    Array.from({ length: callers }, (_, index) => place.start(caller(place, judge, habitsOf(id), index, rounds)))
+  )
+  if (seed % 10 === 9) calling[0]!.push(places[0]!.start(deserters(places[0]!, judge, limit)))
+  if (!world.run(mostSteps)) oracles.violated("rest", `the simulation did not come to rest within ${mostSteps} steps`)
+  for (const { backends, process } of places.filter(({ process }) => !process.dead)) {
+    const when = `at the end in process ${process.id}`
+    if (calling[process.id]!.some((fiber) => fiber.pollUnsafe() === undefined)) {
+      oracles.violated("rest", `a caller was left ${when}`)
+    }
+    if (process.open > 0) oracles.violated("rest", `${process.open} requests were open ${when}`)
+    for (const backend of backends) oracles.onRest("rest", instanceOf(backend), undefined, when)
+    oracles.onCensus(process, () => true, "at the end")
+  }
+  if (faults.happened.every(({ kind }) => kind === "interrupt")) oracles.onNobody(key, () => true, "at the end")
+
+  faults.heal()
+  world.plan([])
+  const healed = world.now
+  const fresh = placeOf(processes + 1)
+  let acquired = Infinity
+  fresh.start(freshCall(fresh, chance(seed, 33)() < 0.5 ? undefined : limit, () => acquired = world.now))
+  world.run(mostSteps)
+  // The leases of dead holders, then the longest pause between two tries, then the try.
+  if (acquired - healed > judge.testbed.mostUntilFree + 2100) {
+    oracles.violated("liveness", `a fresh client had all of it ${acquired - healed} ms after everything had healed`)
+  }
+  // Together they hide a sleep from both clocks, and no client can notice.
+  const isHidden = ["suspend", "backward"].every((kind) => faults.happened.some((fault) => fault.kind === kind))
+  return {
+    seed,
+    violations: oracles.violations.filter(({ oracle }) => !isHidden || oracle === "order"),
+    faults: faults.happened,
+    counts: oracles.counts,
+    messages: places.map(({ process }) => process.sent),
+    hash: world.hash,
+    steps: world.steps,
+    millis: world.now,
+    history: world.history ?? [],
+    mostTrusted: judge.mostTrusted
+  }
+}
+
+/** Who calls in the history of a seed. In three of ten, the processes disagree about the limit. */
+const crowdOf = (seed: number, processes: number) => {
+  const next = chance(seed, 30)
+  const callers = 1 + Math.floor(next() * 4)
+  const limit = 2 + Math.floor(next() * 4)
+  const [disagree, isBeside, kind] = [next() < 0.3, next() < 0.25, next()]
+  const usual = kind < 0.2 ? { all: 0, read: 0 } : kind < 0.4 ? { all: 0.3, read: 0.7 } : { all: 0.3, read: 0.25 }
+  const isOld = (id: number) => isBeside && id < processes && id % 2 === 1
+  const habitsOf = (id: number): Habits =>
+    isOld(id) ? { all: 1, read: 0, limit } : { ...usual, limit: disagree && id % 2 === 0 ? limit + 2 : limit }
+  return { callers, limit, isOld, habitsOf }
+}
+
+const [plain, ofParts] = [scriptsFor(false), scriptsFor(true)]
+
+/**
+ * A waiting caller of a released version leaves the queue by the plain script, also while parts are held. It does not confirm
+ * its place, and its inbox has no mark.
+ */
+const withoutParts = (client: ModelClient): ModelClient => {
+  const [run, subscribe] = [client.run.bind(client), client.subscribe.bind(client)]
+  const unmarked = (text: string) => text.replace(lapsingMark, "")
+  client.run = (script, keys, args, ...rest) =>
+    script === confirmPlace
+      ? Effect.never
+      : run(script === ofParts.release ? plain.release : script, keys, args.map(unmarked), ...rest)
+  client.subscribe = (channel, ...rest) => subscribe(unmarked(channel), ...rest)
+  return client
+}

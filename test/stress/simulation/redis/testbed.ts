@@ -1,0 +1,147 @@
+/**
+ * What every history of the Redis backend stands on: a master with its replica, a client for each process, and the redisFaults.
+ */
+import { Context, Duration, Effect, identity, Scope } from "effect"
+import { implementation } from "../../../../src/backends/redis/backend.ts"
+import type { RedisScript } from "../../../../src/backends/redis/client.ts"
+import * as Keys from "../../../../src/backends/redis/keys.ts"
+import * as Operations from "../../../../src/backends/redis/operations.ts"
+import * as PartScripts from "../../../../src/backends/redis/partScripts.ts"
+import * as PlaceScripts from "../../../../src/backends/redis/placeScripts.ts"
+import * as Scripts from "../../../../src/backends/redis/scripts.ts"
+import { ServerCheck } from "../../../../src/backends/redis/serverCheck.ts"
+import { build } from "../../../../src/backends/support/layerOptions.ts"
+import type { LockBackend } from "../../../../src/LockBackend.ts"
+import type { BackendReason, LockBackendError } from "../../../../src/LockError.ts"
+import { ttl } from "../../../../src/testing/simulation/Faults.ts"
+import type { Surroundings } from "../../../../src/testing/simulation/Model.ts"
+import type { Process } from "../../../../src/testing/simulation/Process.ts"
+import { type Chance, chance } from "../../../../src/testing/simulation/World.ts"
+import { observed } from "../observedBackend.ts"
+import { ModelClient } from "./client.ts"
+import { Events, type RedisFaults } from "./faults.ts"
+import type { Reply } from "./lua.ts"
+import type { ClientNetwork } from "./network.ts"
+import { RedisPair } from "./server.ts"
+
+/** How keys are called. */
+export const names = Keys.make("", "")
+
+/** Texts that stand in for those of the scripts that are called so. */
+export type ScriptTexts = Readonly<Record<string, string>>
+
+/** Every script of the backend, and what it is called. */
+export const scriptNames: ReadonlyMap<RedisScript, string> = new Map(
+  Object.entries({ ...Scripts, ...PartScripts, ...PlaceScripts }).flatMap(([name, script]) =>
+    typeof script === "object" ? [[script, name] as const] : []
+  )
+)
+
+/** A script that has reached the master. `run` runs it. */
+export interface Arrival {
+  readonly script: RedisScript
+  readonly key: string
+  readonly args: ReadonlyArray<string>
+  readonly run: () => Reply
+}
+
+const epoch = 1_700_000_000_000
+
+/** The testbed of one history. */
+export class Testbed {
+  readonly pair: RedisPair
+  readonly events: Events
+  /** How long leases last, if callers ask for less: longer than what a waiter is given at first, or as long. */
+  readonly life: number
+  /** The last token of each lock, if the server's clock was a month ahead once: only the counter knows. */
+  readonly counter: string | undefined
+  /** Whether a connection for messages has stood on the replica. */
+  hasStrayed = false
+  /** Until when something went wrong with a connection or a server. */
+  troubledUntil = 0
+  private readonly of: Surroundings
+  private readonly redisFaults: RedisFaults
+  private readonly network: ClientNetwork
+  private readonly clients = new Map<Process, ModelClient>()
+  private readonly isResending: boolean
+  private readonly straying: Chance
+
+  /** `judged` runs each script that reaches the master. */
+  constructor(of: Surroundings, redisFaults: RedisFaults, texts: ScriptTexts, judged: (arrival: Arrival) => Reply) {
+    const { seed, world } = of
+    const drawn = chance(seed, 20)
+    const time = { now: () => world.now, after: (millis: number, run: () => void) => void world.after(millis, run) }
+    const pair = new RedisPair(time, drawn() < 0.8 ? 1 + drawn() * 5 : drawn() * 1500)
+    const rate = of.rate()
+    for (const server of [pair.master, pair.replica]) Object.assign(server, { rate, ahead: epoch })
+    this.of = of
+    this.redisFaults = redisFaults
+    this.pair = pair
+    this.isResending = drawn() < (redisFaults.resending ?? 0)
+    this.life = drawn() < 0.5 ? 3 * ttl : ttl
+    this.counter = redisFaults.forget === undefined && drawn() < 0.3 ? `${epoch + 30 * 86_400_000}000` : undefined
+    this.straying = chance(seed, 23)
+    this.events = new Events(of, pair, this.clients, this.trouble)
+    this.network = {
+      of,
+      pair,
+      onFault: ({ by }) => this.trouble(by + 300),
+      nameOf: (script) => scriptNames.get(script)!,
+      evaluate: (server, script, keys, args) => {
+        const text = texts[scriptNames.get(script)!] ?? script.source
+        const run = () => server.run("EVAL", text, String(keys.length), ...keys, ...args)
+        pair.follow()
+        return server === pair.master ? judged({ script, key: names.keyOf(keys[0]!)!, args, run }) : run()
+      }
+    }
+  }
+
+  /** How long the lock of a dead holder may be taken, in milliseconds. */
+  get mostUntilFree(): number {
+    return 1.05 * (this.life + 3 * Math.min(this.life, Scripts.reservedFor))
+  }
+
+  /** What the redisFaults does to the servers when the mix says `restart` or `forget`, if anything. */
+  faultOf(forgets: boolean, millis: number): (() => void) | undefined {
+    const possible = (forgets ? this.redisFaults.forget : this.redisFaults.restart) ?? []
+    const place = millis / 600 * possible.length
+    const event = possible[Math.floor(place)]
+    this.trouble(1500)
+    return event && (() => this.events.inject(event, place % 1))
+  }
+
+  /** The backend of one process; `through` stands between it and its client. */
+  open(
+    process: Process,
+    through: (client: ModelClient) => ModelClient = identity
+  ): Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope> {
+    return Effect.gen({ self: this }, function*() {
+      // Who comes last finds everything healed.
+      if (this.of.world.now > 0 && !this.clients.has(process)) this.events.heal()
+      const client = through(new ModelClient(this.network, process, this.isResending, this.strays))
+      this.clients.set(process, client)
+      yield* client.close
+      const context = Context.add(process.context, Scope.Scope, yield* Effect.scope)
+      const locks = Operations.make(client, names, new ServerCheck(client, false), context)
+      const service = yield* build(backend, Effect.succeed(locks), (locks) => implementation(locks, {}))
+      const { renew, tryAcquire } = observed(service, this.of, process)
+      const lasting = Duration.millis(this.life)
+      return Object.assign(service, {
+        tryAcquire: (request: Parameters<typeof tryAcquire>[0]) => tryAcquire({ ...request, ttl: lasting }),
+        renew: (request: Parameters<typeof renew>[0]) => renew({ ...request, ttl: lasting })
+      })
+    })
+  }
+
+  private readonly strays = (): boolean => {
+    const isStray = this.straying() < (this.redisFaults.strays ?? 0)
+    this.hasStrayed ||= isStray
+    return isStray
+  }
+
+  private readonly trouble = (millis: number): void => {
+    this.troubledUntil = Math.max(this.troubledUntil, this.of.world.now + millis)
+  }
+}
+
+const backend = { name: "redis", reasonOf: identity<BackendReason> }

@@ -1,0 +1,27 @@
+/**
+ * The simulation of Redlock must detect code that is wrong on purpose.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { everyNth } from "../../../support/size.ts"
+import { withChange } from "../changedSources.ts"
+import { mixes } from "./mixes.ts"
+import { mutants } from "./mutants.ts"
+import type * as Simulate from "./simulate.ts"
+
+/** Each mutant must fail within this many seeds of its mix. */
+const mostSeeds = 120
+
+Error.stackTraceLimit = 3
+
+describe("mutants of Redlock", () => {
+  for (const mutant of everyNth(4, mutants)) {
+    it(`notices, under ${mutant.mix}, that ${mutant.name}`, () =>
+      withChange(mutant, async (load) => {
+        const { simulate } = await load<typeof Simulate>("test/stress/simulation/redlock/simulate.ts")
+        for (let seed = 0; seed < mostSeeds; seed++) {
+          if (simulate(seed, mixes[mutant.mix]).violations.length > 0) return
+        }
+        assert.fail(`${mostSeeds} seeds of ${mutant.mix} passed although ${mutant.name}`)
+      }))
+  }
+})

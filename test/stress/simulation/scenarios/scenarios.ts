@@ -1,0 +1,128 @@
+/**
+ * Short scenarios for the features that are built on locks. Each comes with a mutant that must fail it.
+ */
+import { Effect, type Fiber, Option, type Scope } from "effect"
+import type * as Package from "effect-lock"
+import type * as Memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
+import { start } from "../../../support/stubBackend.ts"
+import type { Change } from "../changedSources.ts"
+
+export type Sources = typeof Package & { readonly Memory: typeof Memory }
+
+/** Processes that share a store, each of whose attempts takes a moment, and how many attempts there were. */
+const processes = ({ LockBackend, Memory }: Sources, count: number) =>
+  Effect.gen(function*() {
+    const store = Memory.makeStoreUnsafe()
+    const sent = { attempts: 0 }
+    const all = yield* Effect.forEach(Array.from({ length: count }), () =>
+      Effect.gen(function*() {
+        const real = yield* Memory.make({ store })
+        const backend = yield* LockBackend.make({
+          ...real,
+          tryAcquire: (request) =>
+            Effect.suspend(() => {
+              sent.attempts++
+              return Effect.tap(real.tryAcquire(request), () => Effect.repeat(Effect.yieldNow, { times: 5 }))
+            })
+        })
+        return Effect.provideService(LockBackend, backend)
+      }))
+    return { all, sent }
+  })
+
+/** Whether these have ended after a minute, which passes in small steps: leases are renewed meanwhile. */
+const ended = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
+  Effect.map(
+    Effect.repeat(TestClock.adjust("1 second"), { times: 60 }),
+    () => fibers.every((fiber) => fiber.pollUnsafe() !== undefined)
+  )
+
+interface Scenario extends Change {
+  readonly wrong: string
+  /** Whether all went well. */
+  readonly play: (sources: Sources) => Effect.Effect<boolean, unknown, Scope.Scope>
+}
+
+export const scenarios: Readonly<Record<string, Scenario>> = {
+  "the work of a leader that loses another lock ends the campaign": {
+    wrong: "a leader stands again whatever its work has lost",
+    file: "internal/leader/election.ts",
+    find: "reason.error instanceof LockLost && reason.error.ownerId === term.ownerId",
+    replace: "reason.error instanceof LockLost",
+    play: (sources) =>
+      Effect.gen(function*() {
+        const { Leader, Lock } = sources
+        const { all: [on] } = yield* processes(sources, 1)
+        const work = Lock.guard(Effect.never, "inner", { ttl: "9 seconds" })
+        const running = yield* Effect.forkChild(on!(Leader.run("k", () => work)), start)
+        yield* Effect.repeat(TestClock.adjust("100 millis"), { times: 30 })
+        const [holder] = yield* on!(Lock.inspect("inner"))
+        yield* on!(Lock.break("inner", holder!.ownerId, { now: true }))
+        return yield* ended([running])
+      })
+  },
+  "a value is computed by one process": {
+    wrong: "a flight does not look again when it has the lock",
+    file: "Flight.ts",
+    find: "lease.guard(Effect.flatMap(lookUp(key), (found) =>",
+    replace: "lease.guard(Effect.flatMap(Effect.succeed(Option.none<A>()), (found) =>",
+    play: (sources) =>
+      Effect.gen(function*() {
+        const { all } = yield* processes(sources, 2)
+        const cache = new Map<string, number>()
+        let computed = 0
+        const callers = yield* Effect.forEach(all, (on) =>
+          Effect.flatMap(
+            on(sources.Flight.make({
+              read: (key) => Effect.sync(() => Option.fromUndefinedOr(cache.get(key))),
+              compute: () => Effect.delay(Effect.sync(() => ++computed), "1 second"),
+              write: (key, value) => Effect.sync(() => cache.set(key, value))
+            })),
+            (flight) => Effect.forkChild(flight.get("k"), start)
+          ))
+        return (yield* ended(callers)) && computed === 1
+      })
+  },
+  "who needs the same locks never waits in a circle": {
+    wrong: "several locks are taken in the order in which they are named",
+    file: "internal/lock/manyKeys.ts",
+    find: "[...names].sort((a, b) => a < b ? -1 : 1)",
+    replace: "[...names]",
+    play: (sources) =>
+      Effect.gen(function*() {
+        const { all: [a, b] } = yield* processes(sources, 2)
+        const { guardAll } = sources.Lock
+        return yield* ended([
+          yield* Effect.forkChild(a!(guardAll(Effect.void, ["x", "y"])), start),
+          yield* Effect.forkChild(b!(guardAll(Effect.void, ["y", "x"])), start)
+        ])
+      })
+  },
+  "who waits for itself is told": {
+    wrong: "nobody is told that it waits for itself",
+    file: "internal/lock/request.ts",
+    find: "const queue = options.wait === Infinity ?",
+    replace: "const queue = options.wait <= 0 ?",
+    play: (sources) =>
+      Effect.gen(function*() {
+        const { all: [on] } = yield* processes(sources, 1)
+        const { guard } = sources.Lock
+        return yield* ended([yield* Effect.forkChild(on!(guard(guard(Effect.void, "k"), "k")), start)])
+      })
+  },
+  "of one process one asks at a time": {
+    wrong: "the turn passes on as soon as the lock is granted",
+    file: "internal/lock/grant.ts",
+    find: "    queue.begin(this, turn, now)\n",
+    replace: "    queue.begin(this, turn, now)\n    queue.leave(turn)\n",
+    play: (sources) =>
+      Effect.gen(function*() {
+        const { all: [on], sent } = yield* processes(sources, 1)
+        yield* Effect.forkChild(on!(sources.Lock.guard(Effect.never, "k")), start)
+        yield* Effect.forkChild(on!(sources.Lock.guard(Effect.never, "k")), start)
+        yield* ended([])
+        return sent.attempts === 1
+      })
+  }
+}

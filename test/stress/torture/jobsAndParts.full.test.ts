@@ -1,0 +1,54 @@
+/** The long torture runs of jobs and parts on Redis, with controls that the judge must fail. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { showReplay, showReport } from "./report.ts"
+import { seed, shortRun } from "./shortRun.ts"
+import { forgottenJobs, furtherTestbeds, testbeds } from "./testbeds.ts"
+import { torture } from "./torture.ts"
+
+describe.skipIf(!isInstalled("redis-server"))("torture of jobs", { timeout: 600_000 }, () => {
+  it.live("a job that runs again because the process that ran it has gone is caught", () =>
+    Effect.gen(function*() {
+      const run = { ...shortRun, millis: 120_000, every: [400, 700], untilCaught: "R8" } as const
+      const report = yield* torture({ ...run, testbed: forgottenJobs, seed })
+      assert.isNotEmpty(report.violations.filter(({ rule }) => rule === "R8"), showReport(report))
+    }))
+})
+
+describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: true, timeout: 600_000 }, () => {
+  const run = { ...shortRun, testbed: testbeds.find(({ name }) => name === "redis")!, seed, permits: 4 }
+
+  for (const beside of ["6233748", "ec0fc1f"]) {
+    it.live(`redis keeps to the limit under fire, with ${beside} beside it`, () =>
+      Effect.gen(function*() {
+        const report = yield* torture({ ...run, beside })
+        const { parts, violations } = report
+        process.stdout.write(`${showReport(report)}\n`)
+        const replay = showReplay(report, run.millis / 1000, ` --beside ${beside}`)
+        assert.isTrue(violations.length === 0 && parts!.heldBeside! > 0, `${showReport(report)}\n${replay}`)
+      }))
+  }
+
+  it.live("a Cluster keeps to the limit while slots move and masters are killed, with ec0fc1f beside it", () =>
+    Effect.gen(function*() {
+      const testbed = furtherTestbeds.find(({ name }) => name === "redis-cluster")!
+      const report = yield* torture({ ...run, testbed, millis: 60_000, beside: "ec0fc1f" })
+      process.stdout.write(`${showReport(report)}\n`)
+      assert.isEmpty(report.violations, `${showReport(report)}\n${showReplay(report, 60, " --beside ec0fc1f")}`)
+    }))
+
+  it.live("a backend that gives one permit too many is caught", () =>
+    Effect.gen(function*() {
+      // Without faults and with a long ttl, holders meet on a busy machine too.
+      const testbed = { ...run.testbed, ttl: 5000, choices: [] }
+      const report = yield* torture({ ...run, testbed, millis: 120_000, flaw: "generous", untilCaught: "P1" })
+      assert.isNotEmpty(report.violations.filter(({ rule }) => rule === "P1"), showReport(report))
+    }))
+
+  it.live("a backend that keeps the permits of dead holders beyond their ttl is caught", () =>
+    Effect.gen(function*() {
+      const report = yield* torture({ ...run, millis: 1, flaw: "lasting" })
+      assert.isNotEmpty(report.violations.filter(({ rule }) => rule === "P3"), showReport(report))
+    }))
+})

@@ -1,0 +1,117 @@
+/**
+ * Judges a history in which several may hold parts of one lock. Pure.
+ *
+ * Each size of part has a counter of its own. The rules of `checker.ts` judge those who had all of a lock, and three
+ * more rules judge parts:
+ *
+ * - P1: at no moment are more permits trusted than the least limit of those who trust them. All of a lock is one of one.
+ * - P2: processes that live on and hold nothing keep no permit (`parts.ts`).
+ * - P3: the permits of killed holders are back after their ttl (`parts.ts`).
+ */
+import * as Checker from "../../../src/cli/drill/checker.ts"
+import type { History, Hold } from "../../../src/cli/drill/history.ts"
+import { inWords, isReading, type Part, whole } from "../../../src/internal/contract/parts.ts"
+
+export type Rule = Checker.Rule | "P1" | "P2" | "P3"
+
+export interface Violation {
+  readonly rule: Rule
+  readonly what: string
+}
+
+/** The name of a part's counter. */
+export const nameOf = (key: string, { limit, permits }: Part): string => `${key}: ${permits} of ${limit}`
+
+const parse = (name: string): { readonly key: string; readonly part: Part } => {
+  const [, key, permits, limit] = /^(.*): (\d+) of (\d+)$/.exec(name) ?? []
+  return key === undefined
+    ? { key: name, part: whole }
+    : { key, part: { permits: Number(permits), limit: Number(limit) } }
+}
+
+/** From when until when a holder trusted what it had. */
+export interface Span {
+  readonly hold: Hold
+  readonly key: string
+  readonly part: Part
+  readonly from: number
+  readonly to: number
+}
+
+/** A claim of trust ends early when its holder told so, was killed, or had its clock set. */
+export const spansOf = ({ calls, holds, kills, clockChanges }: History): ReadonlyArray<Span> => {
+  const claimsOf = Map.groupBy(calls, ({ hold }) => hold)
+  const changesOf = Map.groupBy(clockChanges, ({ worker }) => worker)
+  return holds.flatMap((hold) => {
+    const { deadline, endedAt = Infinity, grantedAt: from, id, worker } = hold
+    const claimed = (claimsOf.get(id) ?? [{ at: from, deadline }]).reduce((latest, { at, deadline }) => {
+      const change = changesOf.get(worker)?.find((change) => change.at >= at)
+      // A call without trust has its own moment as its deadline.
+      return deadline > at ? Math.max(latest, Math.min(deadline, change?.at ?? Infinity)) : latest
+    }, from)
+    const to = Math.min(claimed, endedAt, kills.get(worker) ?? Infinity)
+    return to > from ? [{ hold, ...parse(hold.key), from, to }] : []
+  })
+}
+
+/** Those who trusted one lock at the moment at which the last of them began to. */
+interface Crowd {
+  readonly spans: ReadonlyArray<Span>
+  readonly permits: number
+  readonly least: number
+}
+
+const crowdsOf = (history: History): ReadonlyArray<Crowd> =>
+  [...Map.groupBy(spansOf(history), ({ key }) => key).values()].flatMap((ofKey) => {
+    let spans: ReadonlyArray<Span> = []
+    return ofKey.sort((a, b) => a.from - b.from).map((next) => {
+      spans = [...spans.filter(({ to }) => to > next.from), next]
+      const permits = spans.reduce((sum, { part }) => sum + part.permits, 0)
+      return { spans, permits, least: Math.min(...spans.map(({ part }) => part.limit)) }
+    })
+  })
+
+const show = ({ from, hold, part, to }: Span): string =>
+  `${hold.id} trusts ${part === whole ? "all" : inWords(part)} from ${from.toFixed(1)} to ${to.toFixed(1)} ms`
+
+const tooMany = (history: History): ReadonlyArray<Violation> =>
+  crowdsOf(history).filter(({ least, permits }) => permits > least).map(({ least, permits, spans }) => ({
+    rule: "P1",
+    what: `${permits} of ${least} at once: ${spans.map(show).join("; ")}`
+  }))
+
+/** What is wrong with a history, by these rules. */
+export const judge = (history: History, by: ReadonlyArray<Rule>): ReadonlyArray<Violation> => {
+  const isWhole = (name: string) => parse(name).part === whole
+  const ofWholes: History = {
+    ...history,
+    calls: history.calls.filter(({ key }) => isWhole(key)),
+    holds: history.holds.filter(({ key }) => isWhole(key)),
+    counters: new Map([...history.counters].filter(([key]) => isWhole(key)))
+  }
+  const plain = by.filter((rule): rule is Checker.Rule => rule.startsWith("R"))
+  return [...Checker.judge(ofWholes, plain), ...(by.includes("P1") ? tooMany(history) : [])]
+}
+
+/** How much a run has put the limit to the test. */
+export interface Usage {
+  /** How many holds of each kind were trusted. */
+  readonly holds: ReadonlyMap<string, number>
+  /** The most holders at one moment. */
+  readonly most: number
+  /** How often a holder joined others and took the last permit. */
+  readonly full: number
+}
+
+export const usageOf = (history: History): Usage => {
+  const crowds = crowdsOf(history)
+  const kinds = Map.groupBy(
+    spansOf(history),
+    ({ part }) => part === whole ? "of all" : isReading(part) ? "of readers" : "of permits"
+  )
+  return {
+    holds: new Map([...kinds].map(([kind, spans]) => [kind, spans.length])),
+    most: crowds.reduce((most, { spans }) => Math.max(most, spans.length), 0),
+    full: crowds.filter(({ least, permits, spans }) => spans.length > 1 && permits === least).length
+  }
+}
