@@ -73,7 +73,9 @@ describe("a service that takes the ETag in If-Match", () => {
             ["k", "other"],
             (key) => old.tryAcquire({ ...claim("old", key), ...times })
           )
-          const held = yield* Stream.runCollect(old.listAllNamespaces!())
+          // The released version calls this internal operation `everywhere`.
+          const listAll: NonNullable<typeof old.listAllNamespaces> = Reflect.get(old, "everywhere")
+          const held = yield* Stream.runCollect(listAll())
           return [...replies.map(({ _tag }) => _tag), ...held.map(({ key }) => key)]
         })))
       })
