@@ -83,7 +83,7 @@ let names = 0
 const fresh = () => `k${++names}`
 
 describe.skipIf(!installed)("a user of etcd", () => {
-  it.live("with readwrite on the prefix of the namespace can do everything that locks need", () =>
+  it.live("a user with readwrite on the namespace's prefix can run every operation", () =>
     Effect.gen(function*() {
       const { inspect, paths, release, renew, service, tryAcquire } = yield* as("locks")
       const key = fresh()
@@ -105,7 +105,7 @@ describe.skipIf(!installed)("a user of etcd", () => {
     }))
 
   for (const user of ["reader", "writer", "half", "other", "nobody"]) {
-    it.live(`with the role "${user}" is Unauthorized to take a lock, and takes none`, () =>
+    it.live(`a user with the role "${user}" gets Unauthorized, and takes no lock`, () =>
       Effect.gen(function*() {
         const key = fresh()
         const { tryAcquire } = yield* as(user)
@@ -115,7 +115,7 @@ describe.skipIf(!installed)("a user of etcd", () => {
       }))
   }
 
-  it.live("that may only read sees the holder, and can neither break nor release its lock", () =>
+  it.live("a read-only user sees the holder, and can neither break nor release its lock", () =>
     Effect.gen(function*() {
       const key = fresh()
       const { release, tryAcquire } = yield* as("locks")
@@ -127,7 +127,7 @@ describe.skipIf(!installed)("a user of etcd", () => {
       assert.strictEqual(yield* release("a", handle, { key }), "Released")
     }))
 
-  it.live("that may not even read is Unauthorized to look, to list and to wait", () =>
+  it.live("a user without read access gets Unauthorized from inspect, list and awaitTurn", () =>
     Effect.gen(function*() {
       const { inspect, service } = yield* as("other")
       yield* unauthorized(inspect())
@@ -135,7 +135,7 @@ describe.skipIf(!installed)("a user of etcd", () => {
       yield* unauthorized(service.awaitTurn!({ key: "k", ownerId: "a" }))
     }))
 
-  it.live("with a wrong password, unknown, or not given at all, is Unauthorized", () =>
+  it.live("a wrong password, an unknown user and no user cause Unauthorized", () =>
     Effect.gen(function*() {
       for (const auth of [authOf("locks", "canary-wrong"), authOf("unknown")]) {
         const { tryAcquire } = yield* backend({ endpoints, auth })
@@ -147,7 +147,7 @@ describe.skipIf(!installed)("a user of etcd", () => {
       assert.match(yield* unauthorized(tryAcquire("a")), /pass auth/)
     }))
 
-  it.live("given to an etcd without authentication is Misconfigured", () =>
+  it.live("the option auth causes Misconfigured on an etcd without authentication", () =>
     Effect.gen(function*() {
       const open = yield* etcdServer()
       const { tryAcquire } = yield* backend({ endpoints: [open.url], auth: authOf("locks") })
@@ -158,11 +158,11 @@ describe.skipIf(!installed)("a user of etcd", () => {
 })
 
 describe.skipIf(!installed)("a login to etcd", () => {
-  // A new password, though it is the old one, ends all logins of the user.
+  // Setting the password, even to the same value, ends all logins of the user.
   const endLogins = (user: string) =>
     Effect.flatMap(rootToken, (token) => ask(url, "auth/user/changepw", { name: user, password }, token))
 
-  it.live("that has ended is made anew, within the request that finds it so", () =>
+  it.live("the layer logs in again within the request that finds its login expired", () =>
     Effect.gen(function*() {
       const key = fresh()
       const { release, renew, sent, tryAcquire } = yield* as("locks")
@@ -177,7 +177,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       assert.deepStrictEqual(sent(), ["lease/revoke", "auth/authenticate", "lease/revoke"])
     }))
 
-  it.live("that has worked is retried while its password is replaced, and while new tokens are refused", () =>
+  it.live("a login that worked before is retryable while its password is replaced or new tokens are refused", () =>
     Effect.gen(function*() {
       const key = fresh()
       const change = (to: string) =>
@@ -203,7 +203,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       assert.isTrue(yield* isRetried)
     }))
 
-  it.live("is shared by requests at the same time, and made anew once for all of them", () =>
+  it.live("concurrent requests share one login, also when it is repeated", () =>
     Effect.gen(function*() {
       const keys = Array.from({ length: 8 }, fresh)
       const { sent, tryAcquire } = yield* as("locks")
@@ -216,7 +216,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       assert.lengthOf(sent().filter((path) => path === "auth/authenticate"), 1)
     }))
 
-  it.live("that has ended does not end the waiting for a lock", () =>
+  it.live("a waiter whose login has expired is still woken", () =>
     Effect.gen(function*() {
       const key = fresh()
       const a = yield* as("locks")
@@ -229,7 +229,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.live("that ends between the look and the watch of a waiter is made anew, and the watch with it", () =>
+  it.live("a waiter whose login expires between its read and its watch logs in and watches again", () =>
     Effect.gen(function*() {
       const key = fresh()
       const a = yield* as("locks")
@@ -248,7 +248,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.live("ends with the member that gave it, which is no reason to lose a lease", () =>
+  it.live("a holder keeps its lease when a restart of the member ends its login", () =>
     Effect.gen(function*() {
       const key = fresh()
       const { renew, tryAcquire } = yield* as("locks")
@@ -258,7 +258,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       assert.strictEqual((yield* renew("a", handle, { key }))._tag, "Renewed")
     }))
 
-  it.live("never shows its password or token: not in errors, logs and spans", () =>
+  it.live("errors, logs and spans never show the password or the token", () =>
     Effect.gen(function*() {
       const said: Array<string> = []
       const secrets = [password]
@@ -351,7 +351,7 @@ describe.skipIf(!installed || !openssl)(`etcd behind TLS${openssl ? "" : " (open
     }
   )
 
-  it.live("is reached by layerNode with a private authority and a client certificate, and not without either", () =>
+  it.live("layerNode connects with a private CA and a client certificate, and fails without either", () =>
     Effect.gen(function*() {
       const files = yield* certificates
       const { url } = yield* etcdServerWithTls(files)
@@ -383,7 +383,7 @@ describe.skipIf(!installed || !openssl)(`etcd behind TLS${openssl ? "" : " (open
         assert.match(error.value.message, complaint)
         assert.notInclude(inspect(error.value, { depth: 8 }), "PRIVATE KEY")
       }
-      // With authentication too, where the certificate may not name anybody.
+      // With authentication, the client certificate must have no CommonName.
       const { client } = yield* NodeClient.make(() => files.client)
       const name = "root"
       for (
@@ -404,7 +404,7 @@ describe.skipIf(!installed || !openssl)(`etcd behind TLS${openssl ? "" : " (open
       assert.isTrue(Exit.isSuccess(nameless), String(nameless))
     }))
 
-  it.live("layerNode needs no TLS: it is an HTTP client of its own", () =>
+  it.live("layerNode also works without TLS", () =>
     Effect.gen(function*() {
       const open = yield* etcdServer()
       const layer = Etcd.layerNode({ endpoints: [open.url] })

@@ -33,7 +33,7 @@ const byRole: Effect.Effect<ReadonlyArray<EtcdServer>> = Effect.gen(function*() 
   return leader._tag === "Some" ? [leader.value, ...members.filter((each) => each !== leader.value)] : []
 })
 
-const allWell = eventually(
+const allHealthy = eventually(
   "three healthy members",
   Effect.forEach(
     members,
@@ -49,14 +49,14 @@ const allWell = eventually(
   60_000
 )
 
-// The ttl is what a busy machine can elect a leader in, with something to spare.
+// Long enough for a busy machine to elect a leader.
 const ttl = "8 seconds"
 
 const faults: ReadonlyArray<
   readonly [
     name: string,
-    strike: (member: EtcdServer) => Effect.Effect<void>,
-    mend: (member: EtcdServer) => Effect.Effect<void>
+    injectFault: (member: EtcdServer) => Effect.Effect<void>,
+    recover: (member: EtcdServer) => Effect.Effect<void>
   ]
 > = [
   ["killed", ({ kill }) => kill, ({ start }) => start],
@@ -64,15 +64,15 @@ const faults: ReadonlyArray<
 ]
 
 describe.skipIf(!installed)("a cluster of etcd", () => {
-  for (const [what, strike, mend] of faults) {
+  for (const [what, injectFault, recover] of faults) {
     // A follower that was killed is just a connection that is refused.
     for (const role of what === "killed" ? ["leader"] : sized({ whole: ["leader", "follower"], sample: ["leader"] })) {
-      it.live(`keeps a lease while a ${role} is ${what} that the holder talks to, and gives the lock to the next`, () =>
+      it.live(`a holder keeps its lease while its member, a ${role}, is ${what}, and the waiter gets the lock next`, () =>
         Effect.gen(function*() {
           const [leader, follower, other] = yield* byRole
           assert(leader !== undefined && follower !== undefined && other !== undefined)
           const victim = role === "leader" ? leader : follower
-          // The one that is struck comes first, so it is the one that is asked.
+          // The member that fails comes first, so the holder uses it.
           const endpoints = [victim, ...members.filter((each) => each !== victim)].map(({ url }) => url)
           const holder = yield* backend({ endpoints, namespace: `${what}-${role}` })
           const next = yield* backend({ endpoints: [...endpoints].reverse(), namespace: `${what}-${role}` })
@@ -85,7 +85,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
             withLock("k", { ttl, outageBudget: "60 seconds" }).pipe(Effect.provideService(LockBackend, next.service)),
             { startImmediately: true }
           )
-          yield* strike(victim)
+          yield* injectFault(victim)
           yield* Effect.gen(function*() {
             // Longer than the ttl.
             for (let half = 0; half < 20; half++) {
@@ -98,13 +98,13 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
             const nextLease = yield* Fiber.join(waiter)
             assert.isTrue(nextLease.fencingToken._tag === "Some" && lease.fencingToken._tag === "Some")
             yield* nextLease.guard(Effect.void)
-          }).pipe(Effect.ensuring(mend(victim)))
-          yield* allWell
+          }).pipe(Effect.ensuring(recover(victim)))
+          yield* allHealthy
         }))
     }
   }
 
-  it.live("is not believed where a leader that was stopped goes on, and keeps a lease alive that is not its to keep", () =>
+  it.live("a renewal does not trust the keep-alive of a stopped leader that resumes after it was replaced", () =>
     Effect.gen(function*() {
       const [leader, follower, other] = yield* byRole
       assert(leader !== undefined && follower !== undefined && other !== undefined)
@@ -135,11 +135,11 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
         const { TTL } = yield* ask(follower.url, "lease/timetolive", { ID: key?.lease })
         assert.isAbove(Number(TTL), 26)
       }).pipe(Effect.ensuring(leader.signal("SIGCONT")))
-      yield* allWell
+      yield* allHealthy
       yield* holder.release("a", handle)
     }))
 
-  it.live("gives nothing without a majority, and goes on when it is back", () =>
+  it.live("operations fail with a retryable error without a majority, and work again when it is back", () =>
     Effect.gen(function*() {
       const [leader, follower, other] = yield* byRole
       assert(leader !== undefined && follower !== undefined && other !== undefined)
@@ -156,7 +156,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
           assert.isTrue(error.isRetryable)
         }
       }).pipe(Effect.ensuring(Effect.andThen(other.signal("SIGCONT"), follower.start)))
-      yield* allWell
+      yield* allHealthy
       assert.strictEqual(holderOf(yield* b.tryAcquire("c")), "a")
       assert.strictEqual((yield* a.renew("a", handle))._tag, "Renewed")
       yield* b.release("b", undefined, { unanswered: true })

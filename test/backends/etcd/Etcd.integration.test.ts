@@ -51,7 +51,7 @@ const now = { startImmediately: true } as const
 const reasonOf = (error: LockBackendError) => error.reason._tag
 
 /** An HTTP server that answers everything alike. */
-const stranger = (status: number, text: string) =>
+const fixedAnswerServer = (status: number, text: string) =>
   Effect.acquireRelease(
     Effect.callback<{ readonly url: string; readonly close: () => void }>((resume) => {
       const http = createServer((_, response) => response.writeHead(status).end(text)).listen(0, "127.0.0.1", () => {
@@ -73,7 +73,7 @@ describe("options of etcd", () => {
     ["no endpoints", { endpoints: [] }, /endpoints must be client URLs/],
     ["no URL", { endpoints: ["http://a:2379", "b:2379"] }, /endpoints\[1\] must be a URL with http or https/],
     ["another scheme", { endpoints: ["etcd://a"] }, /endpoints\[0\] must be a URL/],
-    ["a list in one text", { endpoints: ["http://a,http://b"] }, /endpoints\[0\] has several URLs: split/],
+    ["a list in one string", { endpoints: ["http://a,http://b"] }, /endpoints\[0\] has several URLs: split/],
     ["a query", { endpoints: ["http://a:2379/?x=1"] }, /endpoints\[0\] must be a URL/],
     ["credentials in a URL", { endpoints: ["http://root:canary@a:2379"] }, /contains credentials: pass auth/],
     ["no user", { endpoints, auth: { ...auth, user: "" } }, /auth must be/],
@@ -86,7 +86,7 @@ describe("options of etcd", () => {
     message as RegExp
   ])
   for (const [name, options, message] of wrong) {
-    it.effect(`${name} is Misconfigured before anything is sent`, () =>
+    it.effect(`the layer refuses ${name} with Misconfigured before it sends anything`, () =>
       Effect.gen(function*() {
         const error = yield* Effect.flip(backend(options as Etcd.Options))
         assert.strictEqual(reasonOf(error), "Misconfigured")
@@ -95,7 +95,7 @@ describe("options of etcd", () => {
       }))
   }
 
-  it.effect("those of the wrong kind are Misconfigured", () =>
+  it.effect("the layer refuses options of the wrong type with Misconfigured", () =>
     Effect.gen(function*() {
       const right = { endpoints: ["http://127.0.0.1:1"] }
       const names = ["endpoints", "auth", "namespace", "defaults"]
@@ -122,7 +122,7 @@ describe("options of etcd", () => {
 })
 
 describe.skipIf(!installed)("etcd", () => {
-  it.live("is taken from configuration, through any HttpClient", () =>
+  it.live("layerConfig reads the options from configuration, and works with any HttpClient", () =>
     Effect.gen(function*() {
       const layer = Etcd.layerConfig({
         endpoints: Config.Array(Schema.String, "ETCD_ENDPOINTS"),
@@ -137,7 +137,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(held.map(({ key }) => key), ["effect-lock/from-config/locks/k"])
     }))
 
-  it.live("needs these requests: two to acquire, two to renew, one to release, one to be refused again", () =>
+  it.live("an acquisition and a renewal take two requests, a release and a repeated refusal take one", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -161,7 +161,7 @@ describe.skipIf(!installed)("etcd", () => {
       yield* b.release("b", second.handle)
     }))
 
-  it.live("who waits longer than its lease lives makes another, never the same again", () =>
+  it.live("a waiter whose etcd lease has expired gets a lease with a new id", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -180,7 +180,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(b.sent(), ["lease/keepalive", "kv/range", "lease/revoke"])
     }))
 
-  it.live("a lease that was there before is no proof of its ttl: what is granted has at least what was asked for", () =>
+  it.live("a grant lasts the requested ttl even if a shorter etcd lease with its id exists", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const lease = leaseId(namesOf(namespace), "k", "a")
@@ -193,7 +193,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.strictEqual(yield* a.release("a", handle), "Released")
     }))
 
-  it.live("if its lease is refused an acquisition fails, and has taken nothing", () =>
+  it.live("an acquisition fails and takes nothing if etcd refuses the lease", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const busy = JSON.stringify({ code: 8, message: "etcdserver: too many requests" })
@@ -206,7 +206,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(yield* keysUnder(url, `effect-lock/${namespace}/`), [])
     }))
 
-  it.live("a refused caller that won't wait leaves no lease; one that will has its own until it gives up", () =>
+  it.live("a refused caller that does not wait leaves no etcd lease, and a waiter keeps one until it gives up", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -225,7 +225,7 @@ describe.skipIf(!installed)("etcd", () => {
       yield* a.release("a", handle)
     }))
 
-  it.live("the fencing tokens are those of the revision that created the key, and the key hangs on the holder's lease", () =>
+  it.live("the fencing token comes from the key's create revision, and the key is attached to the holder's lease", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -239,7 +239,7 @@ describe.skipIf(!installed)("etcd", () => {
       yield* a.release("a", grant.handle)
     }))
 
-  it.live("a renewal for a longer ttl moves the lock to a longer lease, which its release finds", () =>
+  it.live("a renewal with a longer ttl moves the lock to a longer lease, and the release still frees it", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -254,7 +254,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(yield* keysUnder(url, `effect-lock/${namespace}/`), [])
     }))
 
-  it.live("a lock that was given back to stay closed says who closed it, on a lease that nobody prolongs", () =>
+  it.live("a lock in its cooldown names its last holder, and has a lease that nobody renews", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -269,14 +269,14 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual([holder?.ownerId, holder?.fencingToken], ["closed:a", fencingToken])
       const lease = { ID: key?.lease }
       assert.strictEqual((yield* ask(url, "lease/timetolive", lease)).grantedTTL, "600")
-      // Asked again, because the answer was lost.
+      // The release is repeated, as after a lost answer.
       a.sent()
       assert.strictEqual(yield* close, "Released")
       assert.notInclude(a.sent(), "lease/keepalive")
       assert.strictEqual((yield* a.renew("a", handle))._tag, "Lost")
     }))
 
-  it.live("break ends the lease of the holder, whose work is interrupted with Gone", () =>
+  it.live("break ends the holder's lease, and its work is interrupted with Gone", () =>
     Effect.gen(function*() {
       const { service } = yield* backend({ endpoints, namespace: fresh() })
       const other = yield* backend({ endpoints, namespace: `t${names}` })
@@ -294,10 +294,10 @@ describe.skipIf(!installed)("etcd", () => {
       assert.strictEqual(reasonOf(draining), "Misconfigured")
     }))
 
-  it.live("more locks than fit on a page are listed once each", () =>
+  it.live("list returns each lock once when there are more than fit on a page", () =>
     Effect.gen(function*() {
       const { service, tryAcquire } = yield* backend({ endpoints, namespace: fresh() })
-      // A page ends between a key and one that goes on where it ends.
+      // A page ends between a key and a longer key that starts with it.
       const keys = ["job/"]
       for (let index = 100; index < 400; index++) keys.push(`job/${index}`, `job/${index}!`)
       yield* Effect.forEach(keys, (key) => tryAcquire(`owner-${key}`, { key }), { concurrency: 16, discard: true })
@@ -307,7 +307,7 @@ describe.skipIf(!installed)("etcd", () => {
     }))
 })
 
-describe.skipIf(!installed)("what is at a lock's key, in etcd,", () => {
+describe.skipIf(!installed)("foreign values at a lock's key", () => {
   const put = (namespace: string, value: string, lease?: string) =>
     ask(url, "kv/put", {
       key: base64(`effect-lock/${namespace}/locks/k`),
@@ -318,13 +318,13 @@ describe.skipIf(!installed)("what is at a lock's key, in etcd,", () => {
 
   for (
     const [name, value, leased] of [
-      ["no JSON", "hello", true],
-      ["no record", "{\"a\":1}", true],
+      ["a value that is not JSON", "hello", true],
+      ["JSON that is not a record", "{\"a\":1}", true],
       ["a record without a lease", "{\"v\":1,\"ownerId\":\"x\",\"since\":1,\"metadata\":{}}", false],
-      ["nothing at all", "", true]
+      ["an empty value", "", true]
     ] as const
   ) {
-    it.live(`if it is ${name}, is Misconfigured to whoever wants the lock, and stays`, () =>
+    it.live(`${name} causes Misconfigured, and is not overwritten`, () =>
       Effect.gen(function*() {
         const namespace = fresh()
         const { inspect, tryAcquire } = yield* backend({ endpoints, namespace })
@@ -338,7 +338,7 @@ describe.skipIf(!installed)("what is at a lock's key, in etcd,", () => {
       }))
   }
 
-  it.live("if it is no lock, is left out of the list of those that are", () =>
+  it.live("list omits a value that is not a lock", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const { service, tryAcquire } = yield* backend({ endpoints, namespace })
@@ -348,7 +348,7 @@ describe.skipIf(!installed)("what is at a lock's key, in etcd,", () => {
       assert.deepStrictEqual(listed.map(({ key }) => key), ["a", "z"])
     }))
 
-  it.live("if it is of another version, is held until its lease ends, and an operator can break it", () =>
+  it.live("a record of another version is held until its lease expires, and an operator can break it", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const { inspect, service, tryAcquire } = yield* backend({ endpoints, namespace })
@@ -364,7 +364,7 @@ describe.skipIf(!installed)("what is at a lock's key, in etcd,", () => {
 })
 
 describe.skipIf(!installed)("a request to etcd without an answer", () => {
-  it.live("is bounded; the same owner id is recognised when the network is whole again", () =>
+  it.live("an unanswered attempt times out, and the same owner id gets the lock when the network is back", () =>
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const namespace = fresh()
@@ -379,7 +379,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.deepStrictEqual([key?.revision, more.length], [grant.handle, 0])
     }))
 
-  it.live("moves on to the next endpoint within the call, and stays there", () =>
+  it.live("an unanswered request moves to the next endpoint within the call, and later ones stay there", () =>
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const members = [`http://127.0.0.1:${proxy.port}`, url]
@@ -392,7 +392,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.strictEqual(proxy.sent(), sent)
     }))
 
-  it.live("on a connection that broke is sent again; refused everywhere, it fails at once", () =>
+  it.live("a request on a broken connection is sent again, and fails at once if every endpoint refuses", () =>
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const a = yield* backend({ endpoints: [`http://127.0.0.1:${proxy.port}`], namespace: fresh() })
@@ -404,12 +404,12 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       a.sent()
       const error = yield* Effect.flip(a.renew("a", handle))
       assert.strictEqual(reasonOf(error), "Unreachable")
-      // Whether the request meets the end of the old connection or already the closed port is the machine's choice.
+      // The request may find the old connection reset or the port already closed.
       assert.match(error.message, /ECONNREFUSED|ECONNRESET/)
       assert.lengthOf(a.sent(), 2)
     }))
 
-  it.live("that another attempt has made up for leaves a tombstone at the release, so it can't arrive later", () =>
+  it.live("the release leaves a tombstone after an unanswered attempt, so that it can't take the lock later", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       let lost: Effect.Effect<unknown> = Effect.void
@@ -432,7 +432,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.isAbove(Number(TTL), 60)
     }))
 
-  it.live("leaves no tombstone where every attempt was answered", () =>
+  it.live("the release leaves no tombstone if every attempt was answered", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -441,7 +441,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.deepStrictEqual(yield* keysUnder(url, `effect-lock/${namespace}/`), [])
     }))
 
-  it.live("leaves a tombstone also where the caller is refused and won't come again", () =>
+  it.live("a refused caller that does not wait leaves a tombstone after an unanswered attempt", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -460,7 +460,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       )
     }))
 
-  it.live("reports a release or a break as done if its first answer was lost", () =>
+  it.live("a release or a break is reported as done if its first answer was lost", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       let revocations = 0
@@ -486,7 +486,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.strictEqual(yield* a.service.break!({ key: "k", ownerId: "broken", now: true, budget }), "Broken")
     }))
 
-  it.live("does not turn a refusal into a failure, if it is the clean-up that stays without an answer", () =>
+  it.live("a refusal stays a refusal if only the clean-up gets no answer", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -500,7 +500,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
 })
 
 describe.skipIf(!installed)("a renewal in etcd", () => {
-  it.live("is asked again if the leader that kept the lease alive is not the one that proves the lock", () =>
+  it.live("a renewal is repeated if the keep-alive and the read of the key come from different leaders", () =>
     Effect.gen(function*() {
       let stale = 1
       const a = yield* backend(
@@ -522,7 +522,7 @@ describe.skipIf(!installed)("a renewal in etcd", () => {
       assert.strictEqual(reasonOf(yield* Effect.flip(a.renew("a", handle))), "Unreachable")
     }))
 
-  it.live("is not believed without the proof: a lock whose key is gone is Gone, though its lease lives", () =>
+  it.live("a renewal returns Lost if the key is gone, although the etcd lease is alive", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -535,7 +535,7 @@ describe.skipIf(!installed)("a renewal in etcd", () => {
     }))
 })
 
-describe.skipIf(!installed)("whoever waits for a lock in etcd", () => {
+describe.skipIf(!installed)("a waiter on etcd", () => {
   const watching = (intercept: (watches: number) => Effect.Effect<unknown>) =>
     Effect.gen(function*() {
       const namespace = fresh()
@@ -558,7 +558,7 @@ describe.skipIf(!installed)("whoever waits for a lock in etcd", () => {
       }
     })
 
-  it.live("is woken though the revisions it watches from were compacted away", () =>
+  it.live("a waiter is woken although the revisions that it watches from were compacted", () =>
     Effect.gen(function*() {
       const compact = Effect.gen(function*() {
         for (let round = 0; round < 3; round++) yield* ask(url, "kv/put", { key: base64("noise"), value: "" })
@@ -571,7 +571,7 @@ describe.skipIf(!installed)("whoever waits for a lock in etcd", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.live("is woken by a release between its look and its watch", () =>
+  it.live("a waiter is woken by a release between its read and its watch", () =>
     Effect.gen(function*() {
       let release: Effect.Effect<unknown> = Effect.void
       const ready = Effect.suspend(() => release)
@@ -586,7 +586,7 @@ describe.skipIf(!installed)("whoever waits for a lock in etcd", () => {
       yield* b.service.awaitTurn!({ key: "k", ownerId: "b" })
     }))
 
-  it.live("is told when its watch breaks, and leaves no connection when it is interrupted or woken", () =>
+  it.live("awaitTurn fails when its watch breaks, and leaves no connection when it is interrupted or woken", () =>
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const namespace = fresh()
@@ -623,7 +623,7 @@ describe.skipIf(!installed)("whoever waits for a lock in etcd", () => {
 })
 
 describe.skipIf(!installed)("callers of etcd that are interrupted", () => {
-  it.live("anywhere in an acquisition leave no lock, and no lease but tombstones'", () =>
+  it.live("interrupting an acquisition at any point leaves no lock, and no lease except those of tombstones", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const { service } = yield* backend({ endpoints, namespace })
@@ -656,8 +656,8 @@ describe.skipIf(!installed)("callers of etcd that are interrupted", () => {
     }))
 })
 
-describe("what is no etcd, or another one,", () => {
-  it.live("is Misconfigured if it has no gateway, Unreachable if it is down, Protocol if it talks differently", () =>
+describe("a server that is not the expected etcd", () => {
+  it.live("a server without a gateway is Misconfigured, one that is down Unreachable, and unknown answers Protocol", () =>
     Effect.gen(function*() {
       const cases = [
         [404, "404 page not found", "Misconfigured"],
@@ -677,7 +677,7 @@ describe("what is no etcd, or another one,", () => {
         [501, "{\"code\":12,\"message\":\"unknown service\"}", "Misconfigured"]
       ] as const
       for (const [status, text, reason] of cases) {
-        const { url } = yield* stranger(status, text)
+        const { url } = yield* fixedAnswerServer(status, text)
         const { tryAcquire } = yield* backend({ endpoints: [url] })
         const error = yield* Effect.flip(tryAcquire("a"))
         assert.strictEqual(reasonOf(error), reason, `${status} ${text}: ${error.message}`)
@@ -687,7 +687,7 @@ describe("what is no etcd, or another one,", () => {
     }))
 
   it.live.skipIf(!installed)(
-    "is Misconfigured if it answers in the place of the cluster asked before",
+    "a member of another cluster among the endpoints causes Misconfigured",
     () =>
       Effect.gen(function*() {
         const other = yield* etcdServer()

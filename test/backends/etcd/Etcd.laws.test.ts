@@ -24,7 +24,7 @@ if (installed) {
       first: yield* make(),
       second: yield* make(),
       withNamespace: make,
-      // Whole seconds, rounded up: it lives for six.
+      // etcd rounds up to whole seconds, so the lease lasts six.
       ttl: Duration.millis(5001),
       expirySlack: Duration.seconds(3),
       contenders: 12,

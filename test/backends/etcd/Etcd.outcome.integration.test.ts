@@ -1,4 +1,4 @@
-/** What went wrong on the way to etcd, and whether anything can have been taken: at each stage of a connection. */
+/** The reason and the outcome of the error when a connection to etcd fails, at each of its stages. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Redacted } from "effect"
 import type { LockBackendError } from "effect-lock"
@@ -38,43 +38,52 @@ type Expected = readonly [stage: string, at: Stage, expected: string, options?: 
 const open = (at: Stage, options: Partial<Etcd.Options> = {}) =>
   Effect.flatMap(at, ({ host, port }) => backend({ endpoints: [`http://${host}:${port}`], ...options }))
 
-/** Nothing can have been taken, so nothing is released: each of them may take an hour, and would. */
+/** Nothing can have been taken, so no release is sent. One that was sent would hang for an hour. */
 const stages: ReadonlyArray<Expected> = [
   ["refuses the connection", refuses, "Unreachable, none"],
   ["has no address", hasNoAddress, "Unreachable, none"],
   ["cuts the login", cutsWhenAsked, "Unreachable, none", login],
   ["refuses the login", answering(400, error(3, "authentication failed")), "Unauthorized, none", login],
-  ["wants a login", answering(400, error(3, "user name is empty")), "Unauthorized, none"],
-  ["allows nothing", answering(403, error(7, "permission denied")), "Unauthorized, none"],
-  ["is behind something that allows nothing", answering(403, "<html>"), "Unauthorized, none"],
+  ["requires a login", answering(400, error(3, "user name is empty")), "Unauthorized, none"],
+  ["denies every request", answering(403, error(7, "permission denied")), "Unauthorized, none"],
+  ["is behind a proxy that denies every request", answering(403, "<html>"), "Unauthorized, none"],
   ["has no gateway", answering(404, "404 page not found"), "Misconfigured, none"],
   ["is full", answering(429, error(8, "mvcc: database space exceeded")), "Misconfigured, none"]
 ]
 
 const silences: ReadonlyArray<Expected> = [
   ["does not answer the login", saysNothing, "Unreachable, none", login, 600],
-  ["says nothing when it is asked for a lock", saysNothing, "TimedOut, unknown", {}, 600],
+  ["does not answer a request for a lock", saysNothing, "TimedOut, unknown", {}, 600],
   ["cuts the connection when it is asked for a lock", answering(200, granted, "kv/txn"), "Unreachable, unknown"]
 ]
 
-describe("an etcd that", { concurrent: true }, () => {
-  it.live.each(stages)("%s", ([, at, expected, options]) =>
-    Effect.gen(function*() {
-      const { service } = yield* open(at, options)
-      assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), expected)
-    }))
+describe("failed connections to etcd", { concurrent: true }, () => {
+  it.live.each(stages)(
+    "the error has the right reason and outcome if etcd %s",
+    ([, at, expected, options]) =>
+      Effect.gen(function*() {
+        const { service } = yield* open(at, options)
+        assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), expected)
+      })
+  )
 
-  it.live.skipIf(!isInstalled("openssl"))("has a certificate that nobody signed", () =>
-    Effect.gen(function*() {
-      const { host, port } = yield* server(() => {}, yield* certificate)
-      const { service } = yield* backend({ endpoints: [`https://${host}:${port}`] })
-      assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), "Unreachable, none")
-    }))
+  it.live.skipIf(!isInstalled("openssl"))(
+    "the error is Unreachable with the outcome none if etcd's certificate is not trusted",
+    () =>
+      Effect.gen(function*() {
+        const { host, port } = yield* server(() => {}, yield* certificate)
+        const { service } = yield* backend({ endpoints: [`https://${host}:${port}`] })
+        assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), "Unreachable, none")
+      })
+  )
 
-  it.live.each(silences)("%s", ([, at, expected, options, budget = 3_600_000]) =>
-    Effect.gen(function*() {
-      const { tryAcquire } = yield* open(at, options)
-      const { outcome, reason }: LockBackendError = yield* Effect.flip(tryAcquire("a", { budget }))
-      assert.strictEqual(`${reason._tag}, ${outcome}`, expected)
-    }))
+  it.live.each(silences)(
+    "the error has the right reason and outcome if etcd %s",
+    ([, at, expected, options, budget = 3_600_000]) =>
+      Effect.gen(function*() {
+        const { tryAcquire } = yield* open(at, options)
+        const { outcome, reason }: LockBackendError = yield* Effect.flip(tryAcquire("a", { budget }))
+        assert.strictEqual(`${reason._tag}, ${outcome}`, expected)
+      })
+  )
 })

@@ -1,4 +1,4 @@
-/** An etcd that is set back to an earlier state, or killed, under a program that goes on. */
+/** An etcd that is restored from an earlier state, or killed, while a program keeps running. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Option } from "effect"
 import { BackendLaws } from "effect-lock/testing"
@@ -7,7 +7,7 @@ import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { ask, backend, base64, grantOf, keysUnder, leases } from "./etcdLocks.ts"
 
 describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older state", () => {
-  it.live("gives no fencing token twice: locks are Misconfigured until its revision has passed what was known", () =>
+  it.live("no fencing token repeats: attempts fail with Misconfigured until the revision passes the highest known", () =>
     Effect.gen(function*() {
       const server = yield* etcdServer()
       const endpoints = [server.url]
@@ -26,12 +26,12 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
       const error = yield* Effect.flip(a.tryAcquire("b"))
       assert.strictEqual(error.reason._tag, "Misconfigured")
       assert.match(error.message, /restored from an older state.*--bump-revision/)
-      // Its transaction was applied, so it has to be given back.
+      // Its transaction was applied, so it needs a release.
       assert.strictEqual(error.outcome, "unknown")
       assert.strictEqual(yield* a.release("b", undefined, { unanswered: true }), "Released")
       assert.deepStrictEqual(yield* keysUnder(server.url, "effect-lock/test/locks/k"), [])
 
-      // What it still knows goes on, what it has forgotten is told at once.
+      // A lease that the snapshot has can be renewed. A later one is lost at once.
       assert.strictEqual((yield* a.renew("early", early.handle, { key: "early" }))._tag, "Renewed")
       const lost = yield* a.renew("late", late.handle, { key: "late" })
       assert.deepStrictEqual(lost, { _tag: "Lost", reason: "Gone" })
@@ -41,7 +41,7 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
       assert.isAbove(Number(Option.getOrThrow(fencingToken)), Number(known))
     }))
 
-  it.live("lets a forgotten holder neither renew nor release a new grant with the same revision", () =>
+  it.live("a forgotten holder can neither renew nor release a new grant with the same revision", () =>
     Effect.gen(function*() {
       const server = yield* etcdServer()
       const restore = yield* keepEtcd(server)
@@ -72,12 +72,13 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
 })
 
 describe.skipIf(!isInstalled("etcd"))("etcd that is killed while a lock is asked for", () => {
-  it.live("comes back without the lock, if it was not taken before", () =>
+  it.live("etcd restarts without the lock if only the lease had been created", () =>
     Effect.gen(function*() {
       // Everything is written to the disk at once, so that what is there does not depend on when it is killed.
       const server = yield* etcdServer("--backend-batch-limit", "1")
       const [tried, leased] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
-      // The lease is made when a transaction has been refused for want of it, if there is one so early; later ones stay away.
+      // The lease is created after any early transaction has been refused for lack of it. Later transactions are never
+      // sent.
       const a = yield* backend({ endpoints: [server.url] }, (path, _body, send) =>
         path === "lease/grant"
           ? Effect.andThen(Effect.timeoutOption(tried.await, 300), Effect.ensuring(send, leased.open))

@@ -1,4 +1,4 @@
-/** Etcd backends with what a test wants to see and change, and etcd's own view, asked directly. */
+/** Etcd backends whose requests a test can see and change, and helpers that query etcd directly. */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert } from "@effect/vitest"
 import { Context, Duration, Effect, Layer, Option } from "effect"
@@ -36,11 +36,11 @@ export type Intercept = (
 const bodyOf = (request: HttpClientRequest.HttpClientRequest): object =>
   request.body._tag === "Uint8Array" ? JSON.parse(new TextDecoder().decode(request.body.body)) : {}
 
-/** The text in the place of an answer. */
+/** A response with this text. */
 export const answer = (text: string, status = 200) =>
   HttpClientResponse.fromWeb(HttpClientRequest.get("http://fake"), new Response(text, { status }))
 
-/** A backend on a client of its own; `paths` are those of its requests so far. */
+/** A backend with a separate client. `paths` lists its requests so far. */
 export const backend = (
   options: Partial<Etcd.Options> & Pick<Etcd.Options, "endpoints">,
   intercept: Intercept = (_path, _body, send) => send
@@ -125,7 +125,7 @@ export const ask = (url: string, path: string, body: object, token?: string): Ef
     }).then((response): Promise<Json> => response.json() as Promise<Json>)
   )
 
-/** What etcd has under `prefix`: names, with the lease each is attached to. */
+/** The keys under `prefix`, each with the lease that it is attached to. */
 export const keysUnder = (url: string, prefix: string, token?: string) =>
   Effect.map(
     ask(url, "kv/range", { key: base64(prefix), range_end: base64(`${prefix}\xff`) }, token),
@@ -142,7 +142,7 @@ export const keysUnder = (url: string, prefix: string, token?: string) =>
 export const leases = (url: string): Effect.Effect<ReadonlyArray<string>> =>
   Effect.map(ask(url, "lease/leases", {}), (answer) => (answer.leases ?? []).map(({ ID }) => ID))
 
-/** Asks until it is so, for at most `millis`. */
+/** Repeats `self` until `isSo` accepts its result, for at most `millis`. */
 export const eventually = <A>(
   what: string,
   self: Effect.Effect<A>,

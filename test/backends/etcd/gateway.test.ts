@@ -1,5 +1,5 @@
 /**
- * Attempts, endpoints and watches in time, on members that the test plays itself.
+ * Attempts, endpoints and watches in virtual time, on members that the test simulates.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Schema } from "effect"
@@ -40,7 +40,7 @@ const ask = (gateway: Gateway.Gateway, millis: number) =>
   )
 
 describe("a request to a cluster", () => {
-  it.effect("asks each member for a third of the budget, at most a second, and is over with the budget", () =>
+  it.effect("a request waits for each member a third of the budget, at most a second, and ends with the budget", () =>
     Effect.gen(function*() {
       for (
         const [budget, attempts] of [
@@ -57,7 +57,7 @@ describe("a request to a cluster", () => {
       }
     }))
 
-  it.effect("stays with the member that answered, also for what comes later", () =>
+  it.effect("later requests go to the member that answered", () =>
     Effect.gen(function*() {
       const { gateway, sent } = seen((member) => Effect.succeed(member === "b" ? well.clone() : "hangs"))
       const fiber = yield* Effect.forkChild(ask(gateway, 3000), now)
@@ -67,7 +67,7 @@ describe("a request to a cluster", () => {
       assert.deepStrictEqual(sent.map(([, member]) => member), ["a", "b", "b"])
     }))
 
-  it.effect("goes round once, and one further, if all say that they can't now; and not at all if one says no", () =>
+  it.effect("a request tries each member and one more if all are unavailable, and only one if it is denied", () =>
     Effect.gen(function*() {
       const busy = seen(() => Effect.succeed(json({ code: 14, message: "etcdserver: no leader" }, 503)))
       assert.strictEqual((yield* Effect.flip(ask(busy.gateway, 3000)))._tag, "EtcdStatus")
@@ -77,9 +77,9 @@ describe("a request to a cluster", () => {
       assert.lengthOf(no.sent, 1)
     }))
 
-  it.effect("goes on from a member that has no vote yet, which has changed nothing", () =>
+  it.effect("a request moves on from a learner, whose refusal has changed nothing", () =>
     Effect.gen(function*() {
-      // As etcd says it up to 3.5, and from 3.6 on.
+      // The codes of etcd up to 3.5, and from 3.6 on.
       for (const [code, status] of [[14, 503], [9, 400]] as const) {
         const learner = () => json({ code, message: "etcdserver: rpc not supported for learner" }, status)
         const { gateway, sent } = seen((member) => Effect.sync(() => member === "a" ? learner() : well.clone()))
@@ -99,7 +99,7 @@ describe("a request to a cluster", () => {
       }
     }))
 
-  it.effect("keeps the path of an endpoint that has one", () =>
+  it.effect("a request keeps the path of its endpoint", () =>
     Effect.gen(function*() {
       const { gateway, sent } = seen(() => Effect.succeed(well.clone()), ["http://a/etcd"])
       yield* ask(gateway, 3000)
@@ -115,7 +115,7 @@ describe("the revision of a cluster", () => {
     return { gateway, limits: Gateway.limitsOf(Duration.seconds(3)) }
   }
 
-  it.effect("is behind with a member that lags, where it answers for itself: that is no older state", () =>
+  it.effect("the lower revision in a lagging member's lease answers is not treated as a restore", () =>
     Effect.gen(function*() {
       const { gateway, limits } = cluster({
         "kv/txn": () => at("11", { succeeded: true }),
@@ -129,7 +129,7 @@ describe("the revision of a cluster", () => {
       assert.strictEqual(gateway.revision, 11n)
     }))
 
-  it.effect("that a transaction tells is never below what was known, nor the same if it wrote", () =>
+  it.effect("a transaction's revision below the known one, or equal to it after a write, causes Misconfigured", () =>
     Effect.gen(function*() {
       const refused = { responses: [{ response_range: {} }, { response_range: {} }] }
       for (
@@ -164,7 +164,7 @@ describe("a watch", () => {
       })
     )
 
-  // Answers come by the event loop, not by the clock.
+  // Answers arrive through the event loop, not the test clock.
   const watching = (sent: ReadonlyArray<readonly [number, string, string]>, times: number) =>
     TestClock.withLive(
       eventually(
@@ -174,7 +174,7 @@ describe("a watch", () => {
       )
     )
 
-  it.effect("that says nothing for a minute is made anew, after another look", () =>
+  it.effect("a watch that is silent for a minute ends, and the waiter reads the key again", () =>
     Effect.gen(function*() {
       let looks = 0
       const { gateway, sent } = seen((_, path) =>
@@ -190,7 +190,7 @@ describe("a watch", () => {
       assert.deepStrictEqual(sent.map(([, , path]) => path), ["/v3/kv/range", "/v3/watch", "/v3/kv/range"])
     }))
 
-  it.effect("that a member does not open within a second fails, and the next is made at another member", () =>
+  it.effect("a watch that a member does not open within a second fails, and the next one uses another member", () =>
     Effect.gen(function*() {
       const { gateway, sent } = seen((_, path) => Effect.sync(() => path === "/v3/watch" ? "hangs" : json(held)))
       for (const [index, member] of ["a", "b"].entries()) {

@@ -5,7 +5,7 @@ import { endOfPrefix, leaseId, namesOf, read, valueOf } from "../../../src/backe
 const text = (base64: string): string => Buffer.from(base64, "base64").toString()
 
 describe("the names of a lock in etcd", () => {
-  it("keep namespaces and kinds apart", () => {
+  it("key prefixes keep namespaces, locks and tombstones apart", () => {
     assert.deepStrictEqual(namesOf("billing"), {
       namespace: "billing",
       locks: "effect-lock/billing/locks/",
@@ -16,13 +16,13 @@ describe("the names of a lock in etcd", () => {
     assert.strictEqual(namesOf("Ä").locks, "effect-lock/%C3%84/locks/")
   })
 
-  it("are those that other versions know: the id of a lease is part of the format", () => {
+  it("lease ids stay the same as in other versions, because they are part of the format", () => {
     const names = namesOf("billing")
     assert.strictEqual(leaseId(names, "k", "owner"), "4989103483102876088")
     assert.strictEqual(leaseId(names, "k", "owner", "tombstone"), "8714794936743412485")
   })
 
-  it("give each namespace, key, owner id and purpose a lease of its own, positive and of 63 bits", () => {
+  it("each namespace, key, owner id and purpose has a distinct, positive 63-bit lease id", () => {
     const ids = new Set<string>()
     const parts = ["a", "b", "ab", ""]
     for (const namespace of parts) {
@@ -39,7 +39,7 @@ describe("the names of a lock in etcd", () => {
     assert.strictEqual(ids.size, parts.length ** 4)
   })
 
-  it("end a range right after everything that has the prefix", () => {
+  it("endOfPrefix ends a range right after the keys that have the prefix", () => {
     for (const prefix of ["a", "effect-lock/a/", "é", "日本", "\u{10ffff}"]) {
       const end = Buffer.from(endOfPrefix(prefix), "base64")
       assert.isTrue(Buffer.compare(Buffer.from(`${prefix}\u{10ffff}`), end) < 0, prefix)
@@ -51,7 +51,7 @@ describe("the names of a lock in etcd", () => {
 })
 
 describe("the value of a lock in etcd", () => {
-  it.effect("is JSON with a version, and read as it was written", () =>
+  it.effect("the value is JSON with a version, and is read as it was written", () =>
     Effect.gen(function*() {
       const record = { ownerId: "o", since: 1_700_000_000_000, metadata: { job: "Zürich\n", ["__proto__"]: "x" } }
       const value = valueOf(record)

@@ -1,4 +1,4 @@
-/** `blocking: true`: the same protocol, with synchronous calls that leave the process its other work. */
+/** `blocking: true`: the same protocol with synchronous calls, which must not starve the rest of the process. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, ManagedRuntime, Option } from "effect"
@@ -14,7 +14,7 @@ import { testLaws } from "../../../src/testing/vitest.ts"
 import { sized } from "../../support/size.ts"
 import { disk, freshDirectory, intercepted, open } from "./diskLocks.ts"
 
-/** The object that the layer calls, whose functions can be watched. */
+/** The object that the layer calls, so that tests can spy on its functions. */
 const fs = process.getBuiltinModule("node:fs")
 
 const patient = { ttl: "10 minutes", operationTimeout: "2 minutes" } as const
@@ -27,7 +27,7 @@ const spied = (name: "linkSync" | "fsync") =>
   Effect.acquireRelease(Effect.sync(() => vi.spyOn(fs, name)), (spy) => Effect.sync(() => spy.mockRestore()))
 
 describe("the blocking calls", () => {
-  /** What the protocol makes of the same calls, by `FileSystem` and by the blocking ones. */
+  /** Runs `use` once with the calls of `FileSystem` and once with the blocking ones. */
   const bothWays = <A>(use: (calls: Calls, directory: string) => Effect.Effect<A, unknown>) =>
     Effect.gen(function*() {
       const [usual, directory] = [yield* disk, yield* freshDirectory]
@@ -40,7 +40,7 @@ describe("the blocking calls", () => {
       return [yield* inFresh(usual), yield* inFresh(yield* BlockingCalls.make(usual))] as const
     })
 
-  it.live("read the same mtime, content and modes", () =>
+  it.live("the blocking calls read the same mtime, content and modes as FileSystem", () =>
     Effect.gen(function*() {
       const [usual, blocking] = yield* bothWays((calls, directory) =>
         Effect.scoped(Effect.gen(function*() {
@@ -61,7 +61,7 @@ describe("the blocking calls", () => {
       assert.deepStrictEqual(blocking, usual)
     }))
 
-  it.live("fail for the same reasons, in the same words", () =>
+  it.live("the blocking calls fail with the same reasons and messages as FileSystem", () =>
     Effect.gen(function*() {
       const [usual, blocking] = yield* bothWays((calls, directory) =>
         Effect.gen(function*() {
@@ -90,7 +90,7 @@ describe("the blocking calls", () => {
 })
 
 describe("a blocking layer", () => {
-  it.live("takes, renews and releases without the FileSystem service, and leaves no file behind or open", () =>
+  it.live("the layer acquires, renews and releases without FileSystem, and leaves no file behind or open", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const used: Array<string> = []
@@ -114,7 +114,7 @@ describe("a blocking layer", () => {
       assert.strictEqual(closes[1].mock.calls.length, closes[0].mock.calls.length)
     }))
 
-  it.live("is what blocking=true in a URL opens, and not the default", () =>
+  it.live("blocking=true in a URL selects the blocking calls, and the default does not", () =>
     Effect.gen(function*() {
       const [directory, links] = [yield* freshDirectory, yield* spied("linkSync")]
       const twice = Effect.repeat(Lock.guard(Effect.void, "k", patient), { times: 1 })
@@ -124,7 +124,7 @@ describe("a blocking layer", () => {
       assert.isNotEmpty(links.mock.calls)
     }))
 
-  it.live("flushes as much for a durable grant, and not on the program's thread", () =>
+  it.live("a durable grant flushes three times, off the main thread", () =>
     Effect.gen(function*() {
       const [directory, flushes] = [yield* freshDirectory, yield* spied("fsync")]
       const { release, tryAcquire } = yield* open(directory, { blocking: true, durable: true })
@@ -138,7 +138,7 @@ describe("a blocking layer", () => {
 
   // A lock is two listings or more. Every eighth waits for a turn, and 32 operations run at once.
   for (const [callers, rounds, allowed] of [[1, 30, 8], [100, 4, 8 * 32]] as const) {
-    it.live(`lets the event loop turn while ${callers} promises lock in a loop`, () =>
+    it.live(`the event loop keeps running while ${callers} promises lock in a loop`, () =>
       Effect.gen(function*() {
         const directory = yield* freshDirectory
         const runtime = yield* Effect.acquireRelease(
@@ -162,7 +162,7 @@ describe("a blocking layer", () => {
       }))
   }
 
-  it.live("runs timers and renewals beside a caller that loops and one that waits, and interrupts both", () =>
+  it.live("timers and renewals run beside a looping caller and a waiter, and both can be interrupted", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const other = yield* open(directory)

@@ -23,7 +23,7 @@ const age = (path: string) =>
 const prune = (options: File.PruneOptions) => Effect.provide(File.prune(options), NodeServices.layer)
 
 describe("prune", () => {
-  it.live("removes the locks that nobody has and nobody took for long, and nothing else", () =>
+  it.live("prune removes only the locks that are not held and were not taken for olderThan", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const locks = `${directory}/n-`
@@ -51,7 +51,7 @@ describe("prune", () => {
       }
     }))
 
-  it.live("leaves a lock free that it can't remove", () =>
+  it.live("a lock that prune fails to remove stays free", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const { release, tryAcquire } = yield* open(directory)
@@ -68,7 +68,7 @@ describe("prune", () => {
       tokenOf(yield* tryAcquire("b"))
     }))
 
-  it.live("refuses options that are wrong before it makes anything", () =>
+  it.live("prune refuses invalid options before it creates anything", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const wrong: ReadonlyArray<readonly [unknown, RegExp]> = [

@@ -61,8 +61,8 @@ const openFiles = (): ReadonlyArray<string> =>
     }
   })
 
-/** The record of the present grant of `k`, and what can be done to it behind the backend's back. */
-const tip = (directory: string) =>
+/** The record of the current grant of `k`, with functions that change it directly on disk. */
+const currentRecord = (directory: string) =>
   Effect.gen(function*() {
     const fs = yield* disk
     const lock = `${directory}/n-/l-k`
@@ -83,7 +83,7 @@ const tip = (directory: string) =>
     }
   })
 
-/** What was seen of the lock `k`, and how to make it older by so many milliseconds. */
+/** The stored observations of the lock `k`, each with a function that sets its age in milliseconds. */
 const observations = (directory: string) =>
   Effect.gen(function*() {
     const fs = yield* disk
@@ -102,12 +102,12 @@ const observations = (directory: string) =>
 
 const change = (directory: string, by: Partial<Record<keyof FileRecord, unknown>>) =>
   Effect.gen(function*() {
-    const { record, rewrite } = yield* tip(directory)
+    const { record, rewrite } = yield* currentRecord(directory)
     yield* rewrite(JSON.stringify({ ...yield* record, ...by }))
   })
 
-describe("a lease that ends by itself", () => {
-  it.effect("is taken over when its ttl has passed since the last renewal, with a larger token", () =>
+describe("an expiring lease", () => {
+  it.effect("a caller takes over one ttl after the last renewal, and gets a larger token", () =>
     Effect.gen(function*() {
       const { renew, tryAcquire } = yield* open(yield* start)
       const first = grantOf(yield* tryAcquire("a"))
@@ -128,13 +128,13 @@ describe("a lease that ends by itself", () => {
     [
       "was renewed in the future",
       (directory) =>
-        Effect.flatMap(tip(directory), ({ mtime, touch }) => Effect.flatMap(mtime, (at) => touch(at + hour)))
+        Effect.flatMap(currentRecord(directory), ({ mtime, touch }) => Effect.flatMap(mtime, (at) => touch(at + hour)))
     ],
     ["was made before the last boot", (directory) => change(directory, { bootId: "another" })],
-    ["does not say when it was made", (directory) => change(directory, { bootId: "" })]
+    ["has no boot id", (directory) => change(directory, { bootId: "" })]
   ]
   for (const [name, make] of unchanged) {
-    it.effect(`is taken over only when it was seen unchanged for its ttl and a margin, if it ${name}`, () =>
+    it.effect(`a lease that ${name} is taken over only after it was observed for its ttl and a margin`, () =>
       Effect.gen(function*() {
         const directory = yield* start
         const { tryAcquire } = yield* open(directory)
@@ -145,7 +145,7 @@ describe("a lease that ends by itself", () => {
         assert.strictEqual(holderOf(yield* patient.tryAcquire("b")), "a")
         yield* TestClock.adjust(1050)
         assert.strictEqual(holderOf(yield* patient.tryAcquire("b")), "a")
-        // Whoever looks for the first time has to be patient too.
+        // A process that reads the lease for the first time must observe it for as long.
         const late = yield* open(directory)
         assert.strictEqual(holderOf(yield* late.tryAcquire("c")), "a")
         yield* TestClock.adjust(1)
@@ -155,7 +155,7 @@ describe("a lease that ends by itself", () => {
   }
 
   for (const bootId of ["another", ""]) {
-    it.effect(`is taken over by the second of processes that look once each, if its boot id is "${bootId}"`, () =>
+    it.effect(`a process that tries once takes over by an earlier process's observation (boot id "${bootId}")`, () =>
       Effect.gen(function*() {
         const directory = yield* start
         // The observation ages on the real clock, so the ttl is long.
@@ -165,7 +165,7 @@ describe("a lease that ends by itself", () => {
         assert.strictEqual(holderOf(yield* look("b")), "a")
         const seen = yield* observations(directory)
         assert.lengthOf(seen, 1)
-        // As if a ttl and the margin had passed since: a file system's clock can't be turned.
+        // As if a ttl and the margin had passed: a test can't move the file system's clock.
         yield* TestClock.adjust(45_000)
         yield* seen[0]!.age(22_000)
         assert.strictEqual(holderOf(yield* look("c")), "a")
@@ -178,7 +178,7 @@ describe("a lease that ends by itself", () => {
       }))
   }
 
-  it.effect("is not taken over because a clock was set forward between two looks within one boot", () =>
+  it.effect("a clock that is set forward between two attempts within one boot causes no takeover", () =>
     Effect.gen(function*() {
       const directory = yield* start
       yield* (yield* open(directory)).tryAcquire("a")
@@ -190,7 +190,7 @@ describe("a lease that ends by itself", () => {
       assert.strictEqual(holderOf(yield* look("c")), "a")
     }))
 
-  it.effect("is not taken over by what was seen before its renewal, which removes that", () =>
+  it.effect("a renewal invalidates and removes the earlier observation", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const holder = yield* open(directory)
@@ -210,7 +210,7 @@ describe("a lease that ends by itself", () => {
       assert.lengthOf(yield* observations(directory), 0)
     }))
 
-  it.effect("is seen anew if what was seen can't be read, or is in the future", () =>
+  it.effect("an observation that is unreadable or in the future starts again", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const fs = yield* disk
@@ -231,7 +231,7 @@ describe("a lease that ends by itself", () => {
       grantOf(yield* look("e"))
     }))
 
-  it.effect("is watched by a process that may write nothing beside it", () =>
+  it.effect("a process that may not store its observation keeps it in memory, and takes over", () =>
     Effect.gen(function*() {
       const directory = yield* start
       yield* (yield* open(directory)).tryAcquire("a")
@@ -249,7 +249,7 @@ describe("a lease that ends by itself", () => {
       grantOf(yield* tryAcquire("b"))
     }))
 
-  it.effect("leaves nothing beside itself for who only looks", () =>
+  it.effect("inspect and list store no observation", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { inspect, service, tryAcquire } = yield* open(directory)
@@ -258,18 +258,18 @@ describe("a lease that ends by itself", () => {
       yield* inspect()
       yield* Stream.runDrain(service.list!(""))
       assert.deepStrictEqual(yield* observations(directory), [])
-      // And whoever has looked so is not taken for one who has noted it.
+      // The next attempt still stores one.
       yield* TestClock.adjust(500)
       yield* tryAcquire("b")
       assert.lengthOf(yield* observations(directory), 1)
     }))
 
-  it.effect("is seen to be renewed, also if a clock that was set back makes it the moment of the last renewal", () =>
+  it.effect("a renewal always moves the mtime, also if the clock shows the time of the last renewal", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { renew, tryAcquire } = yield* open(directory)
       const { handle } = grantOf(yield* tryAcquire("a"))
-      const { mtime } = yield* tip(directory)
+      const { mtime } = yield* currentRecord(directory)
       for (let before = yield* mtime, round = 0; round < 3; round++) {
         assert.strictEqual((yield* renew("a", handle))._tag, "Renewed")
         const after = yield* mtime
@@ -278,13 +278,13 @@ describe("a lease that ends by itself", () => {
       }
     }))
 
-  it.effect("is not taken over by patience while it is renewed", () =>
+  it.effect("a lease that is renewed is not taken over by observation", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { tryAcquire } = yield* open(directory)
       yield* tryAcquire("a")
       yield* change(directory, { bootId: "another" })
-      const { mtime, touch } = yield* tip(directory)
+      const { mtime, touch } = yield* currentRecord(directory)
       for (let round = 0; round < 5; round++) {
         yield* touch((yield* mtime) + 900)
         assert.strictEqual(holderOf(yield* tryAcquire("b")), "a")
@@ -293,8 +293,8 @@ describe("a lease that ends by itself", () => {
     }))
 })
 
-describe("a lease of a process", () => {
-  it.effect("that is dead is taken over long before its ttl", () =>
+describe("the holder's process", () => {
+  it.effect("a dead process's lease is taken over long before its ttl", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { inspect, tryAcquire } = yield* open(directory)
@@ -306,7 +306,7 @@ describe("a lease of a process", () => {
     }))
 
   for (const by of [{ bootId: "another" }, { host: "another" }, { pidNs: "another" }, { startTime: "" }]) {
-    it.effect(`that can't be compared (${Object.keys(by)}) is not called dead`, () =>
+    it.effect(`a process that can't be compared (${Object.keys(by)}) is not treated as dead`, () =>
       Effect.gen(function*() {
         const directory = yield* start
         const { tryAcquire } = yield* open(directory)
@@ -316,13 +316,13 @@ describe("a lease of a process", () => {
       }))
   }
 
-  it.effect("whose successor died before it could make sure is held, as long as it is not over itself", () =>
+  it.effect("a lease stays held until it expires if a caller died during its takeover", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { inspect, tryAcquire } = yield* open(directory)
       const { handle } = grantOf(yield* tryAcquire("a"))
-      const { path, record } = yield* tip(directory)
-      // What a taker leaves that judged the lease over, linked, and died.
+      const { path, record } = yield* currentRecord(directory)
+      // The record of a caller that judged the lease expired, linked its record, and died.
       const next = `${path.slice(0, -4)}${Number(path.slice(-4)) + 1}`
       yield* (yield* disk).writeFileString(next, JSON.stringify({ ...yield* record, ownerId: "b", startTime: "1" }))
       assert.strictEqual(holderOf(yield* tryAcquire("c")), "a")
@@ -334,12 +334,12 @@ describe("a lease of a process", () => {
 })
 
 describe("a record that can't be read", () => {
-  it.effect("cut short: is held for a minute of being unchanged, then taken over, and the grant says so", () =>
+  it.effect("a truncated record is taken over after a minute unchanged, and the grant is marked as degraded", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { breakLock, inspect, tryAcquire } = yield* open(directory)
       const first = grantOf(yield* tryAcquire("a"))
-      const { path, rewrite } = yield* tip(directory)
+      const { path, rewrite } = yield* currentRecord(directory)
       yield* rewrite((yield* (yield* disk).readFileString(path)).slice(0, 40))
       assert.match(holderOf(yield* tryAcquire("b")) ?? "", /^damaged:\d{16}$/)
       yield* TestClock.adjust(59_999)
@@ -353,12 +353,12 @@ describe("a record that can't be read", () => {
       assert.isTrue(tokenOf(second) > tokenOf(first))
     }))
 
-  it.effect("is held for the ttl of whoever asks, if that is longer than a minute", () =>
+  it.effect("a damaged record is held for the caller's ttl, if that is longer than a minute", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { tryAcquire } = yield* open(directory)
       yield* tryAcquire("a")
-      yield* (yield* tip(directory)).rewrite("")
+      yield* (yield* currentRecord(directory)).rewrite("")
       yield* tryAcquire("b", { ttl: 90_000 })
       yield* TestClock.adjust(89_999)
       assert.strictEqual((yield* tryAcquire("b", { ttl: 90_000 }))._tag, "Held")
@@ -366,7 +366,7 @@ describe("a record that can't be read", () => {
       grantOf(yield* tryAcquire("b", { ttl: 90_000 }))
     }))
 
-  it.effect("of another version: is never taken over, but free when released, and can be broken", () =>
+  it.effect("a record of another version is never taken over, but is free when released, and can be broken", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { breakLock, inspect, tryAcquire } = yield* open(directory)
@@ -378,7 +378,7 @@ describe("a record that can't be read", () => {
       }
       const [holder] = yield* inspect()
       assert.deepStrictEqual(holder?.remaining, Option.none())
-      const { mtime, touch } = yield* tip(directory)
+      const { mtime, touch } = yield* currentRecord(directory)
       const at = yield* mtime
       yield* touch(0)
       assert.deepStrictEqual(yield* inspect(), [])
@@ -387,7 +387,7 @@ describe("a record that can't be read", () => {
       grantOf(yield* tryAcquire("b"))
     }))
 
-  it.effect("of another key: is a Protocol error that names the file, and nothing is taken", () =>
+  it.effect("a record of another key causes a Protocol error that names the file", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { inspect, tryAcquire } = yield* open(directory)
@@ -404,35 +404,35 @@ describe("a record that can't be read", () => {
       }
     }))
 
-  it.effect("of a megabyte: is damaged, and not read to its end", () =>
+  it.effect("a record of a megabyte counts as damaged", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { tryAcquire } = yield* open(directory)
       yield* tryAcquire("a")
-      const { record, rewrite } = yield* tip(directory)
+      const { record, rewrite } = yield* currentRecord(directory)
       yield* rewrite(JSON.stringify({ ...yield* record, metadata: { much: "x".repeat(1_000_000) } }))
       assert.match(holderOf(yield* tryAcquire("b")) ?? "", /^damaged:/)
     }))
 })
 
 describe("operators", () => {
-  it.effect("a drain leaves the lock its present expiry: a refused renewal does not move it", () =>
+  it.effect("a draining lease keeps its expiry, and a refused renewal does not move it", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { breakLock, renew, tryAcquire } = yield* open(directory)
       const { handle } = grantOf(yield* tryAcquire("a"))
-      const before = yield* (yield* tip(directory)).mtime
+      const before = yield* (yield* currentRecord(directory)).mtime
       assert.strictEqual(yield* breakLock("a", false), "Draining")
       assert.strictEqual(yield* breakLock("a", false), "Draining")
       yield* TestClock.adjust(500)
       assert.deepStrictEqual(yield* renew("a", handle), { _tag: "Lost", reason: "Gone" })
       assert.strictEqual(holderOf(yield* tryAcquire("a")), "a")
-      assert.strictEqual(yield* (yield* tip(directory)).mtime, before)
+      assert.strictEqual(yield* (yield* currentRecord(directory)).mtime, before)
       yield* TestClock.adjust(500)
       grantOf(yield* tryAcquire("b"))
     }))
 
-  it.effect("a break is forgotten with the grant it was meant for", () =>
+  it.effect("a break applies only to its grant, and its marker is removed afterwards", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { breakLock, release, renew, tryAcquire } = yield* open(directory)
@@ -449,7 +449,7 @@ describe("operators", () => {
       assert.deepStrictEqual(names.map((name) => name[0]), ["g"])
     }))
 
-  it.effect("a renewal for longer than the record says is kept for as long as it was granted", () =>
+  it.effect("a renewal with a longer ttl than the record's lasts as long as it was granted", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { renew, tryAcquire } = yield* open(directory)
@@ -466,7 +466,7 @@ describe("operators", () => {
       grantOf(yield* tryAcquire("b"))
     }))
 
-  it.effect("list names held keys, also those that only their hash stands for", () =>
+  it.effect("list returns the held keys, also those stored under a hash", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { release, service, tryAcquire } = yield* open(directory)
@@ -483,7 +483,7 @@ describe("operators", () => {
 })
 
 describe("a list", () => {
-  it.effect("has every lock, whatever else lies beside them", () =>
+  it.effect("list returns every lock, whatever other files are in the directory", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const fs = yield* disk
@@ -499,7 +499,7 @@ describe("a list", () => {
       assert.strictEqual((yield* Effect.flip(inspect("m"))).reason._tag, "Protocol")
     }))
 
-  it.effect("fails if a lock can't be read just now: it would look free", () =>
+  it.effect("list fails if a lock can't be read, because the lock would look free", () =>
     Effect.gen(function*() {
       const fault = failing((method, path) => method === "readDirectory" && path.endsWith("/l-k"), failure("EMFILE"))
       const { service, tryAcquire } = yield* open(yield* start, fault)
@@ -511,7 +511,7 @@ describe("a list", () => {
 })
 
 describe("fencing tokens", () => {
-  it.effect("grow over release, expiry, death, break, and the deletion of the directory", () =>
+  it.effect("tokens grow across release, expiry, death, break, and the deletion of the directory", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { breakLock, release, renew, tryAcquire } = yield* open(directory)
@@ -545,35 +545,35 @@ describe("fencing tokens", () => {
       }
     }))
 
-  it.effect("grow over a deletion of the directory that is seen half way, if they are durable", () =>
+  it.effect("durable tokens grow when only the newest record of a lock is deleted", () =>
     Effect.gen(function*() {
       const directory = yield* start
       let older = ""
       const isReached = yield* Deferred.make<void>()
-      const goOn = yield* Deferred.make<void>()
+      const resume = yield* Deferred.make<void>()
       const fs = intercepted((method, path) =>
         method === "remove" && path === older
-          ? Effect.andThen(Deferred.succeed(isReached, undefined), Deferred.await(goOn))
+          ? Effect.andThen(Deferred.succeed(isReached, undefined), Deferred.await(resume))
           : undefined
       )
       const { release, tryAcquire } = yield* open(directory, { durable: true, fs })
       const { handle } = grantOf(yield* tryAcquire("a"))
       yield* release("a", handle)
-      older = (yield* tip(directory)).path
-      // Nobody is told of a grant while there is an older record, which would be the present one without it.
+      older = (yield* currentRecord(directory)).path
+      // The grant waits until the older record is removed: it would become the current one if the newer were deleted.
       const taking = yield* Effect.forkChild(tryAcquire("b"), now)
       yield* Deferred.await(isReached)
       for (let turn = 0; turn < 100; turn++) yield* Effect.yieldNow
       const answer = taking.pollUnsafe()
-      yield* Deferred.succeed(goOn, undefined)
+      yield* Deferred.succeed(resume, undefined)
       assert.isUndefined(answer)
       const taken = tokenOf(yield* Fiber.join(taking))
-      yield* (yield* disk).remove((yield* tip(directory)).path)
+      yield* (yield* disk).remove((yield* currentRecord(directory)).path)
       yield* TestClock.adjust(1)
       assert.isTrue(tokenOf(yield* tryAcquire("c")) > taken)
     }))
 
-  it.effect("an old handle does not open what was made after the directory was deleted", () =>
+  it.effect("an old handle does not renew or release a lock that was taken after the directory was deleted", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { inspect, release, renew, tryAcquire } = yield* open(directory)
@@ -586,7 +586,7 @@ describe("fencing tokens", () => {
       assert.strictEqual((yield* inspect())[0]?.ownerId, "b")
     }))
 
-  it.effect("are strict only if every grant is flushed: the record, its name, and its directory's name", () =>
+  it.effect("tokens are strict only with durable, which flushes the record, its name and its directory's name", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const synced: Array<string> = []
@@ -617,8 +617,8 @@ describe("fencing tokens", () => {
     }))
 })
 
-describe("an owner id whose life is over", () => {
-  it.effect("takes nothing with the attempt that was in flight when it was released", () =>
+describe("an owner id that was released", () => {
+  it.effect("an attempt that is in flight when its owner id is released takes nothing", () =>
     Effect.gen(function*() {
       for (const stuckAt of ["link", "rename", "utimes", "writeFileString"] as const) {
         const directory = yield* freshDirectory
@@ -627,11 +627,11 @@ describe("an owner id whose life is over", () => {
           yield* before.release("0", grantOf(yield* before.tryAcquire("0")).handle)
         }
         const reached = yield* Deferred.make<void>()
-        const goOn = yield* Deferred.make<void>()
+        const resume = yield* Deferred.make<void>()
         let armed = false
         const fs = intercepted((method) =>
           armed && method === stuckAt
-            ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(goOn))
+            ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(resume))
             : undefined
         )
         const { inspect, release, tryAcquire } = yield* open(directory, { fs })
@@ -640,7 +640,7 @@ describe("an owner id whose life is over", () => {
         yield* Deferred.await(reached)
         const releasing = yield* Effect.forkChild(release("a"), now)
         armed = false
-        yield* Deferred.succeed(goOn, undefined)
+        yield* Deferred.succeed(resume, undefined)
         yield* Fiber.join(releasing)
         assert.strictEqual((yield* Fiber.join(attempt))._tag, "Held", stuckAt)
         assert.deepStrictEqual(yield* inspect(), [], stuckAt)
@@ -649,15 +649,15 @@ describe("an owner id whose life is over", () => {
       }
     }).pipe((test) => Effect.andThen(present, test)))
 
-  it.effect("leaves nothing behind when its renewal lands late", () =>
+  it.effect("a renewal that lands after the release leaves no holder", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const reached = yield* Deferred.make<void>()
-      const goOn = yield* Deferred.make<void>()
+      const resume = yield* Deferred.make<void>()
       let armed = false
       const fs = intercepted((method) =>
         armed && method === "utimes"
-          ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(goOn))
+          ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(resume))
           : undefined
       )
       const { inspect, release, renew, tryAcquire } = yield* open(directory, { fs })
@@ -667,7 +667,7 @@ describe("an owner id whose life is over", () => {
       yield* Deferred.await(reached)
       const releasing = yield* Effect.forkChild(release("a", handle), now)
       armed = false
-      yield* Deferred.succeed(goOn, undefined)
+      yield* Deferred.succeed(resume, undefined)
       yield* Fiber.join(releasing)
       assert.deepStrictEqual(yield* Fiber.join(renewal), { _tag: "Lost", reason: "Gone" })
       assert.deepStrictEqual(yield* inspect(), [])
@@ -675,7 +675,7 @@ describe("an owner id whose life is over", () => {
 })
 
 describe("an attempt that is interrupted", () => {
-  it.live("leaves nothing locked, wherever the interruption comes", () =>
+  it.live("interrupting an attempt at any point leaves nothing locked", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const { inspect, release, tryAcquire } = yield* open(directory)
@@ -691,7 +691,7 @@ describe("an attempt that is interrupted", () => {
           yield* Fiber.interrupt(attempt)
           const exit = yield* Fiber.await(attempt)
           if (exit._tag === "Failure") interrupted++
-          // In the one step between its end and its caller's next, the answer counts as given: the caller releases.
+          // An attempt that has just ended counts as answered, so the caller releases.
           yield* release(ownerId)
           assert.deepStrictEqual(yield* inspect(), [], ownerId)
         }
@@ -699,16 +699,16 @@ describe("an attempt that is interrupted", () => {
       assert.isAbove(interrupted, 50)
     }))
 
-  it.effect("gives back what it took without being told to", () =>
+  it.effect("an interrupted attempt releases what it took, without a call of release", () =>
     Effect.gen(function*() {
       const directory = yield* start
       for (const stuckAt of ["link", "rename", "readDirectory", "stat", "utimes", "remove"] as const) {
         const reached = yield* Deferred.make<void>()
-        const goOn = yield* Deferred.make<void>()
+        const resume = yield* Deferred.make<void>()
         let armed = false
         const fs = intercepted((method) =>
           armed && method === stuckAt
-            ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(goOn))
+            ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(resume))
             : undefined
         )
         const { inspect, tryAcquire } = yield* open(directory, { fs })
@@ -716,12 +716,12 @@ describe("an attempt that is interrupted", () => {
         armed = true
         const attempt = yield* Effect.forkChild(tryAcquire("a", { key, ttl: hour }), now)
         if (stuckAt === "link" || stuckAt === "stat") {
-          // Not reached where the lock never was; the first round makes it.
+          // A new lock does not reach these calls; the first round creates the lock.
           yield* Effect.raceFirst(Deferred.await(reached), Fiber.await(attempt))
         } else yield* Deferred.await(reached)
         const interrupting = yield* Effect.forkChild(Fiber.interrupt(attempt), now)
         armed = false
-        yield* Deferred.succeed(goOn, undefined)
+        yield* Deferred.succeed(resume, undefined)
         yield* Fiber.join(interrupting)
         if ((yield* Fiber.await(attempt))._tag === "Failure") assert.deepStrictEqual(yield* inspect(key), [], stuckAt)
         else yield* (yield* open(directory)).breakLock("a", true)
@@ -730,14 +730,14 @@ describe("an attempt that is interrupted", () => {
 })
 
 describe("an owner id that asks again while it holds", () => {
-  it.effect("loses nothing when the second asking is interrupted", () =>
+  it.effect("the holder keeps its lease when its repeated attempt is interrupted", () =>
     Effect.gen(function*() {
       const reached = yield* Deferred.make<void>()
-      const goOn = yield* Deferred.make<void>()
+      const resume = yield* Deferred.make<void>()
       let armed = false
       const fs = intercepted((method) =>
         armed && method === "utimes"
-          ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(goOn))
+          ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(resume))
           : undefined
       )
       const { renew, tryAcquire } = yield* open(yield* start, { fs })
@@ -747,17 +747,17 @@ describe("an owner id that asks again while it holds", () => {
       yield* Deferred.await(reached)
       const interrupting = yield* Effect.forkChild(Fiber.interrupt(again), now)
       armed = false
-      yield* Deferred.succeed(goOn, undefined)
+      yield* Deferred.succeed(resume, undefined)
       yield* Fiber.join(interrupting)
       assert.strictEqual((yield* renew("a", handle))._tag, "Renewed")
     }))
 
-  it.effect("is refused when the clock was set back since, and loses nothing by it", () =>
+  it.effect("a repeated attempt is refused after the clock was set back, and the holder keeps its lease", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { renew, tryAcquire } = yield* open(directory)
       const { handle } = grantOf(yield* tryAcquire("a"))
-      const { mtime, touch } = yield* tip(directory)
+      const { mtime, touch } = yield* currentRecord(directory)
       yield* touch((yield* mtime) + hour)
       assert.strictEqual(holderOf(yield* tryAcquire("a")), "a")
       assert.strictEqual((yield* renew("a", handle))._tag, "Renewed")
@@ -765,7 +765,7 @@ describe("an owner id that asks again while it holds", () => {
     }))
 })
 
-// What an attempt does on disk, step by step, with a stale lease to take over.
+// Two backends, and an expired lease to take over.
 const withStaleLease = (options: Options = {}) =>
   Effect.gen(function*() {
     const directory = yield* start
@@ -782,7 +782,7 @@ const withStaleLease = (options: Options = {}) =>
 
 describe("a machine or process that dies between two steps", () => {
   for (const found of ["nothing", "a stale lease"] as const) {
-    it.effect(`finding ${found}: the lock is free again within the ttl, and nobody has it twice`, () =>
+    it.effect(`after a crash in an attempt that finds ${found}, the lock is free within the ttl and never held twice`, () =>
       Effect.gen(function*() {
         let steps = 0
         for (let survives = 0, died = true; died; survives++) {
@@ -811,7 +811,7 @@ describe("a machine or process that dies between two steps", () => {
       }))
   }
 
-  it.effect("while it renews or releases: the lease ends by its ttl, or has", () =>
+  it.effect("after a crash in a renewal or release, the lock is free within the ttl", () =>
     Effect.gen(function*() {
       for (const verb of ["renew", "release"] as const) {
         for (let survives = 0, died = true; died; survives++) {
@@ -854,7 +854,7 @@ describe("a file system that fails", () => {
     ["EIO", "Unknown", "Unreachable"]
   ] as const
   for (const [code, tag, reason] of codes) {
-    it.effect(`with ${code} at any step: every verb says ${reason}, and nothing stays locked`, () =>
+    it.effect(`${code} at any step fails every operation with ${reason}, and nothing stays locked`, () =>
       Effect.gen(function*() {
         for (const step of steps) {
           const fault = failing((method) => method === step, failure(code, tag))
@@ -866,12 +866,12 @@ describe("a file system that fails", () => {
           assert.strictEqual(error.reason._tag, reason, step)
           assert.strictEqual(error.operation, "acquire")
           assert.strictEqual(error.key, key)
-          // Only what others see of a lock can have changed it.
+          // Only a call whose effect other processes can see may have changed the lock.
           const mayBeApplied = step === "link" || step === "rename" || step === "utimes"
           assert.strictEqual(error.outcome, mayBeApplied ? "unknown" : "none", step)
           assert.isAbove(fault.state.failed, 0)
           grantOf(yield* healthy.tryAcquire("b", { key }))
-          // The same owner id may ask again when it is mended.
+          // The same owner id may ask again when the file system works again.
           fault.state.on = false
           assert.strictEqual(holderOf(yield* victim.tryAcquire("a", { key })), "b")
         }
@@ -897,7 +897,7 @@ describe("a file system that fails", () => {
       }))
   }
 
-  it.effect("only in removing: leaves garbage, which the next acquisitions collect", () =>
+  it.effect("failed removals leave old records, which a later acquisition removes", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const fault = failing((method, path) => method === "remove" && path.includes("/n-/"), failure("EIO"))
@@ -912,7 +912,7 @@ describe("a file system that fails", () => {
       assert.lengthOf(yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1), 1)
     }))
 
-  it.effect("that lost the records of a lock but not its directory is refused, with the directory's name", () =>
+  it.effect("a lock directory with entries but no record is refused, and the error names it", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { tryAcquire } = yield* open(directory)
@@ -925,8 +925,8 @@ describe("a file system that fails", () => {
       grantOf(yield* tryAcquire("a"))
     }))
 
-  // Its taker could not be sure of the record and took it away again, while somebody noted what he saw of it.
-  it.effect("in which a lock has no record, but somebody saw one, gives the lock all the same", () =>
+  // A caller withdrew a record that it could not confirm, while another process stored an observation of it.
+  it.effect("a caller gets a lock whose directory has an observation but no record", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const { tryAcquire } = yield* open(directory)
@@ -946,7 +946,7 @@ describe("a file system that fails", () => {
 })
 
 describe("the layer", () => {
-  it.live("holds locks for withLock, and shows its fencing token on disk", () =>
+  it.live("withLock holds a lock, and the record's name matches its fencing token", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const program = Effect.gen(function*() {
@@ -959,7 +959,7 @@ describe("the layer", () => {
       yield* program.pipe(Effect.scoped, Effect.provide(File.layer({ directory })))
     }).pipe(Effect.provide(NodeServices.layer)))
 
-  it.live("leaves no file under way when it closes, and of a lock its present record", () =>
+  it.live("a closed layer leaves no temporary file, and only the current record of a lock", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const late = intercepted((method) => method === "remove" ? Effect.sleep(20) : undefined)
@@ -974,7 +974,7 @@ describe("the layer", () => {
       assert.lengthOf(yield* fs.readDirectory(`${directory}/n-/l-k`), 1)
     }))
 
-  it.effect("closes although the disk stands still and removes nothing any more", () =>
+  it.effect("the layer closes after five seconds if removals hang", () =>
     Effect.gen(function*() {
       const directory = yield* start
       let hangs = false
@@ -991,29 +991,29 @@ describe("the layer", () => {
       yield* Fiber.join(closing)
     }))
 
-  it.effect("closes the files of a verb that was on its way to the disk when the layer closed", () =>
+  it.effect("an operation that is in flight when the layer closes still closes its files", () =>
     Effect.gen(function*() {
       const directory = yield* start
       const others = yield* open(directory)
       yield* others.release("a", grantOf(yield* others.tryAcquire("a")).handle)
-      const standsStill = yield* Deferred.make<void>()
-      const goesOn = yield* Deferred.make<void>()
-      const halt = Effect.andThen(Deferred.succeed(standsStill, undefined), Deferred.await(goesOn))
+      const reached = yield* Deferred.make<void>()
+      const resume = yield* Deferred.make<void>()
+      const halt = Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(resume))
       let isOpen = false
       const fs = intercepted((method) => isOpen && method === "link" ? halt : undefined)
       const scope = yield* Scope.make()
       const { tryAcquire } = yield* Scope.provide(open(directory, { fs }), scope)
       isOpen = true
       const trying = yield* Effect.forkChild(tryAcquire("b"), now)
-      yield* Deferred.await(standsStill)
+      yield* Deferred.await(reached)
       yield* Scope.close(scope, Exit.void)
-      yield* Deferred.succeed(goesOn, undefined)
+      yield* Deferred.succeed(resume, undefined)
       grantOf(yield* Fiber.join(trying))
       assert.deepStrictEqual(openFiles().filter((path) => path.startsWith(directory)), [])
       assert.deepStrictEqual(yield* (yield* disk).readDirectory(`${directory}/tmp`), [])
     }))
 
-  it.live("tries a lock that it alone took lately without looking at it first", () =>
+  it.live("the layer skips the first listing for a lock that only it has taken recently", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const steps: Array<string> = []
@@ -1033,7 +1033,7 @@ describe("the layer", () => {
       yield* ours.release("b", handle)
       const { handle: taken } = grantOf(yield* others.tryAcquire("c"))
       steps.length = 0
-      // Somebody was quicker: it tried once, and from then on looks first, until it has had the lock twice in a row.
+      // Another process was faster. From now on the layer lists first, until it has had the lock twice in a row.
       assert.strictEqual(holderOf(yield* ours.tryAcquire("d")), "c")
       assert.deepStrictEqual(withoutRemoval(steps), ["link", "readDirectory", "stat", "open"])
       steps.length = 0
@@ -1046,7 +1046,7 @@ describe("the layer", () => {
       assert.deepStrictEqual(withoutRemoval(steps), ["readDirectory", "stat", "link", "readDirectory"])
     }))
 
-  it.live("takes its options from configuration", () =>
+  it.live("layerConfig reads the options from configuration", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const layer = File.layerConfig({

@@ -1,5 +1,6 @@
 /**
- * The chain of generations under every order of steps of the processes that compete for it; see `modelWorld.ts`.
+ * Explores the orders in which competing processes can take their steps on the chain of generations; see
+ * `modelWorld.ts`.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, type FileSystem, Option, PlatformError } from "effect"
@@ -10,7 +11,7 @@ import { directory, ttl, Violation, World } from "./modelWorld.ts"
 
 const enough = 2 * ttl + 200
 
-/** When all is over and every lease has ended, whoever asks gets the lock, with a larger token, and little is left. */
+/** After every lease has expired, a new caller gets the lock with a larger token, and only one record is left. */
 const staysUsable = (world: World) => () => {
   for (const trust of [...world.trusts.values()]) if (!world.dead.has(trust.process)) world.trusts.delete(trust.process)
   const late = world.process("Z")
@@ -50,12 +51,12 @@ const scenario =
     }
   }
 
-type Bend = (fs: FileSystem.FileSystem) => FileSystem.FileSystem
-const straight: Bend = (fs) => fs
+type Alteration = (fs: FileSystem.FileSystem) => FileSystem.FileSystem
+const unaltered: Alteration = (fs) => fs
 
 /** A process that has the lock; its lease ends in `left` milliseconds. */
-const holder = (world: World, name: string, left: number, bend: Bend = straight, bootId?: string) => {
-  const process = world.process(name, bend, bootId)
+const holder = (world: World, name: string, left: number, alter: Alteration = unaltered, bootId?: string) => {
+  const process = world.process(name, alter, bootId)
   world.start(name, process.acquire)
   world.settle(name)
   assert(world.trusts.has(name), world.log.join("\n"))
@@ -63,8 +64,8 @@ const holder = (world: World, name: string, left: number, bend: Bend = straight,
   return process
 }
 
-/** A process that takes the lock again without looking first. */
-const regular = (world: World, name: string) => {
+/** A process that takes the lock again without listing first. */
+const recentHolder = (world: World, name: string) => {
   const process = world.process(name)
   for (const verb of [process.acquire, process.release, process.acquire, process.release]) {
     world.start(name, verb)
@@ -86,7 +87,7 @@ const takers = (world: World, ...names: ReadonlyArray<string>) => {
   for (const name of names) world.start(name, world.process(name).acquire)
 }
 
-/** Every order of so few switches, of which there are more than `least`; a sample has those of one switch less. */
+/** Every order with at most that many switches; there must be more than `least`. A sample allows one switch less. */
 const ordersOf = (make: () => Scenario, switches: number, least = 0) => {
   const runs = everyOrder(make, sized({ whole: switches, sample: switches - 1 }))
   assert.isAbove(runs, sized({ whole: least, sample: 3 }))
@@ -96,20 +97,20 @@ const ordersOf = (make: () => Scenario, switches: number, least = 0) => {
 const someOrders = (make: () => Scenario, runs: number, seed: number) =>
   randomOrders(make, sized({ whole: runs, sample: Math.ceil(runs / 100) }), seed)
 
-/** A taker, and another process that takes and gives back the same lock several times meanwhile. */
-const oldListing = (bend: Bend) =>
+/** A caller, and another process that takes and releases the same lock several times meanwhile. */
+const oldListing = (alter: Alteration) =>
   scenario((world) => {
     const first = holder(world, "H", ttl)
     world.start("H", first.release)
     world.settle("H")
-    world.start("A", world.process("A", bend).acquire)
+    world.start("A", world.process("A", alter).acquire)
     const other = world.process("B")
     const round = Effect.andThen(other.acquire, other.release)
     world.start("B", round.pipe(Effect.andThen(round), Effect.andThen(round), Effect.andThen(other.acquire)))
   })
 
-/** A listing that takes its time: what is added or removed meanwhile is not in it. */
-const torn: Bend = (fs) => ({
+/** A slow listing, which omits the entries that are added or removed meanwhile. */
+const torn: Alteration = (fs) => ({
   ...fs,
   readDirectory: (path) =>
     Effect.flatMap(
@@ -118,26 +119,29 @@ const torn: Bend = (fs) => ({
     )
 })
 
-/** One who asks again at the moment its unknown lease expires and then renews, and a taker, while the clock is set back. */
-const clockSetBack = (bend: Bend) =>
+/**
+ * A holder repeats its unanswered attempt as its lease expires and then renews. Another caller competes, and the clock
+ * is set back.
+ */
+const clockSetBack = (alter: Alteration) =>
   scenario((world) => {
     const { acquire, renew } = unanswered(world, "H", 1)
     world.start("H", Effect.andThen(acquire, renew))
-    world.start("A", world.process("A", bend).acquire)
+    world.start("A", world.process("A", alter).acquire)
     return [pass(2), setWall(-500)]
   })
 
 /** A holder whose times can't be compared with those of the others. */
-const stranger = (world: World, left = ttl) => holder(world, "H", left, straight, "another")
+const holderOfOtherBoot = (world: World, left = ttl) => holder(world, "H", left, unaltered, "another")
 
-/** Processes that look once each, one after another. */
-const lookers = (world: World, names: string, bend: Bend = straight) =>
-  [...names].map((name) => world.process(name, bend)).reduce<Effect.Effect<unknown, unknown>>(
+/** Processes that try once each, one after another. */
+const oneShotCallers = (world: World, names: string, alter: Alteration = unaltered) =>
+  [...names].map((name) => world.process(name, alter)).reduce<Effect.Effect<unknown, unknown>>(
     (before, { acquire }) => Effect.andThen(before, acquire),
     Effect.void
   )
 
-/** The clocks of this machine are set forward, not those of whoever has the lock. */
+/** This machine's clocks are set forward, but not the holder's. */
 const setForwardHere = (by: number): Event => {
   const { happen, ...event } = setWall(by)
   return {
@@ -151,26 +155,26 @@ const setForwardHere = (by: number): Event => {
   }
 }
 
-/** A stranger who renews, and processes that look once each. */
-const seenByMany = (bend: Bend) =>
+/** A holder of another boot that renews, and processes that try once each. */
+const seenByMany = (alter: Alteration) =>
   scenario((world) => {
-    const { renew } = stranger(world)
+    const { renew } = holderOfOtherBoot(world)
     world.start("H", Effect.andThen(renew, renew))
-    world.start("A", lookers(world, "ABC", bend))
-    world.start("D", lookers(world, "DE", bend))
+    world.start("A", oneShotCallers(world, "ABC", alter))
+    world.start("D", oneShotCallers(world, "DE", alter))
     return [pass(500), pass(ttl - 380)]
   })
 
-/** The same, without renewals, while the clock is set forward between looks. */
-const seenAcrossStep = (bend: Bend) =>
+/** The same without renewals, while the clock is set forward between attempts. */
+const seenAcrossStep = (alter: Alteration) =>
   scenario((world) => {
-    stranger(world)
-    world.start("A", lookers(world, "ABC", bend))
+    holderOfOtherBoot(world)
+    world.start("A", oneShotCallers(world, "ABC", alter))
     return [setForwardHere(2 * ttl), pass(ttl / 2)]
   })
 
-/** One fresh process looks; a ttl later another gets the lock. */
-const isTakenByTheSecondLook = (world: World) => {
+/** One new process observes the lease; a ttl later another one gets the lock. */
+const isTakenAtSecondAttempt = (world: World) => {
   if (world.trusting.length > 0) return
   for (const name of ["X", "Y"]) {
     const { acquire } = world.process(name)
@@ -179,11 +183,11 @@ const isTakenByTheSecondLook = (world: World) => {
     if (world.trusts.has(name)) return
     world.pass(ttl + 51)
   }
-  throw new Violation(`the second look did not get the lock: ${world.names()}`)
+  throw new Violation(`the second attempt did not get the lock: ${world.names()}`)
 }
 
 /** A disk that fails once a name was linked: the next listing, and the removal that follows it. */
-const failing: Bend = (fs) => {
+const failing: Alteration = (fs) => {
   let linked = false
   let failures = 2
   const fail = <A>(self: Effect.Effect<A, PlatformError.PlatformError>) =>
@@ -206,15 +210,15 @@ const broken = PlatformError.systemError({
   cause: { code: "EIO" }
 })
 
-describe("at most one process trusts the lock, in every order of", () => {
-  it("two who take a lock that never was", () => {
+describe("mutual exclusion in every order of steps", () => {
+  it("exactly one of two callers gets a new lock", () => {
     assert.isAbove(
       everyOrder(scenario((world) => takers(world, "A", "B"), (world) => assert.strictEqual(world.trusts.size, 1))),
       10
     )
   })
 
-  it("two who take a released lock, and a third who reads an old directory", () => {
+  it("at most one of three callers gets a released lock", () => {
     const make = scenario((world) => {
       const first = holder(world, "H", ttl)
       world.start("H", first.release)
@@ -225,12 +229,12 @@ describe("at most one process trusts the lock, in every order of", () => {
     someOrders(make, 3000, 1)
   })
 
-  it("a taker that sleeps on an old listing, while another takes and releases again and again", () => {
-    ordersOf(oldListing(straight), 2, 50)
-    someOrders(oldListing(straight), 2000, 7)
+  it("a caller with an old listing is safe while another process keeps taking and releasing", () => {
+    ordersOf(oldListing(unaltered), 2, 50)
+    someOrders(oldListing(unaltered), 2000, 7)
   })
 
-  it("a taker and a holder whose listings take their time, while another takes and releases again and again", () => {
+  it("callers and a holder with slow listings never hold the lock together", () => {
     ordersOf(oldListing(torn), 2, 50)
     someOrders(oldListing(torn), 2000, 12)
     const make = scenario((world) => {
@@ -243,10 +247,10 @@ describe("at most one process trusts the lock, in every order of", () => {
     someOrders(make, 3000, 13)
   })
 
-  it("two who released, and take again without looking first, while others take and release", () => {
+  it("two callers that skip the first listing are safe while others take and release", () => {
     const make = scenario((world) => {
       for (const name of ["A", "B"]) {
-        const { acquire, release } = regular(world, name)
+        const { acquire, release } = recentHolder(world, name)
         world.start(name, Effect.andThen(acquire, Effect.andThen(release, acquire)))
       }
       world.start("C", Effect.andThen(world.process("C").acquire, world.process("C").release))
@@ -255,9 +259,9 @@ describe("at most one process trusts the lock, in every order of", () => {
     someOrders(make, 3000, 11)
   })
 
-  it("one who takes again without looking first, while the directory is deleted and the clock set back", () => {
+  it("a caller that skips the first listing is safe after the directory is deleted and the clock set back", () => {
     const make = scenario((world) => {
-      const { acquire } = regular(world, "A")
+      const { acquire } = recentHolder(world, "A")
       world.disk.directories.delete(directory)
       world.pass(-5)
       world.tokens.clear()
@@ -267,7 +271,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     ordersOf(make, 3, 50)
   })
 
-  it("two who take a released lock where the kernel's time is a ttl and more behind the clock", () => {
+  it("exactly one of two callers gets a released lock if the kernel's time lags by more than a ttl", () => {
     const make = scenario((world) => {
       const first = holder(world, "H", ttl)
       world.start("H", first.release)
@@ -278,7 +282,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     ordersOf(make, 4, 500)
   })
 
-  it("two who take over an expired lease", () => {
+  it("exactly one of two callers takes over an expired lease", () => {
     const make = scenario((world) => {
       holder(world, "H", 0)
       takers(world, "A", "B")
@@ -286,7 +290,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     ordersOf(make, 4, 500)
   })
 
-  it("two who take over from a dead process long before its ttl", () => {
+  it("exactly one of two callers takes over from a dead process long before its ttl", () => {
     const make = scenario((world) => {
       holder(world, "H", ttl)
       world.dead.add("H")
@@ -296,7 +300,7 @@ describe("at most one process trusts the lock, in every order of", () => {
   })
 
   for (const left of [0, 1, 3]) {
-    it(`a taker, and a holder who renews ${left} ms before its lease ends`, () => {
+    it(`a caller never overlaps a holder that renews ${left} ms before its lease expires`, () => {
       const make = scenario((world) => {
         world.start("H", holder(world, "H", left).renew)
         takers(world, "A")
@@ -306,7 +310,7 @@ describe("at most one process trusts the lock, in every order of", () => {
       someOrders(make, 2000, 8)
     })
 
-    it(`a taker, and one who asks again ${left} ms before its unknown lease ends`, () => {
+    it(`a caller never overlaps an unanswered attempt that is repeated ${left} ms before its lease expires`, () => {
       const make = scenario((world) => {
         world.start("H", unanswered(world, "H", left).acquire)
         takers(world, "A")
@@ -317,7 +321,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     })
   }
 
-  it("a taker who dies between any two steps, one who asks again, and the next taker", () => {
+  it("a caller that dies between any two steps does not let a repeated attempt and the next caller overlap", () => {
     const make = scenario((world) => {
       world.start("H", unanswered(world, "H", 1).acquire)
       takers(world, "A", "B")
@@ -327,11 +331,11 @@ describe("at most one process trusts the lock, in every order of", () => {
     someOrders(make, 5000, 2)
   })
 
-  it("a holder who renews and then releases, an operator who breaks it, and two takers", () => {
+  it("at most one process holds the lock while an operator breaks it and two callers compete", () => {
     for (const now of [true, false]) {
       const make = scenario((world) => {
         const process = holder(world, "H", 2)
-        // A break with `now` may overlap the holder that it breaks: from then on only the others count.
+        // After a break with `now`, the broken holder may overlap the next one: only the others count.
         if (now) world.trusts.delete("H")
         else world.start("H", Effect.andThen(process.renew, process.release))
         world.start("O", world.process("O").breakLock(process.ownerId, now))
@@ -343,7 +347,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     }
   })
 
-  it("a wall clock that is set back, a holder who renews, and takers who watch", () => {
+  it("observers never overlap a holder that renews after the wall clock was set back", () => {
     const make = scenario((world) => {
       const process = holder(world, "H", ttl)
       world.wall -= 10_000
@@ -361,17 +365,17 @@ describe("at most one process trusts the lock, in every order of", () => {
     someOrders(make, 3000, 4)
   })
 
-  it("a wall clock that is set back by as much as has passed since the last renewal, and takers who watch", () => {
+  it("observers notice a renewal when the wall clock was set back to the time of the previous one", () => {
     const make = scenario((world) => {
       const since = ttl / 2
-      const { renew } = stranger(world, ttl - since)
+      const { renew } = holderOfOtherBoot(world, ttl - since)
       world.wall -= 2 * since
       const watchers = ["A", "B"].map((name) => world.process(name))
       for (const { acquire, name } of watchers) {
         world.start(name, acquire)
         world.settle(name)
       }
-      // By the clock that was set, it is the moment of the last renewal again.
+      // The clock that was set back now shows the time of the last renewal.
       world.pass(since)
       world.start("H", renew)
       world.settle("H")
@@ -381,7 +385,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     ordersOf(make, 2)
   })
 
-  it("a holder, and a look that began while the wall clock was ahead", () => {
+  it("an attempt that began while the wall clock was ahead does not take over a live lease", () => {
     const world = new World()
     holder(world, "H", ttl)
     world.wall += 2 * ttl
@@ -392,12 +396,12 @@ describe("at most one process trusts the lock, in every order of", () => {
     assert.deepStrictEqual(world.trusting, ["H"])
   })
 
-  it("a wall clock that is set back while one asks again and another takes over", () => {
-    ordersOf(clockSetBack(straight), 3)
-    someOrders(clockSetBack(straight), 3000, 5)
+  it("a repeated attempt and a takeover never overlap when the wall clock is set back", () => {
+    ordersOf(clockSetBack(unaltered), 3)
+    someOrders(clockSetBack(unaltered), 3000, 5)
   })
 
-  it("a wall clock that is set back while one asks again, and a taker whose disk fails between two tries", () => {
+  it("a repeated attempt and a caller whose disk fails never overlap when the wall clock is set back", () => {
     const make = scenario((world) => {
       world.start("H", unanswered(world, "H", 1).acquire)
       const { acquire } = world.process("A", failing)
@@ -409,7 +413,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     someOrders(make, 3000, 10)
   })
 
-  it("a wall clock that is set at any moment, one who asks again, and takers of whom one dies", () => {
+  it("at most one process holds the lock when the wall clock is set back and a caller dies at any moment", () => {
     for (const by of [-500, -2 * ttl]) {
       someOrders(
         scenario((world) => {
@@ -423,7 +427,7 @@ describe("at most one process trusts the lock, in every order of", () => {
     }
   })
 
-  it("a lock directory that is deleted under its holder, who renews, and takers", () => {
+  it("at most one process holds the lock after its directory is deleted under a renewing holder", () => {
     const make = scenario((world) => {
       world.start("H", holder(world, "H", ttl).renew)
       takers(world, "A", "B")
@@ -431,7 +435,7 @@ describe("at most one process trusts the lock, in every order of", () => {
       return [{
         name: "the directory is deleted",
         isPossible: () => !deleted,
-        // Who deletes it takes the lock away from whoever has it, as who breaks it does.
+        // Deleting the directory takes the lock from its holder, as a break does.
         happen: () => {
           deleted = true
           world.disk.directories.delete(directory)
@@ -445,10 +449,10 @@ describe("at most one process trusts the lock, in every order of", () => {
   })
 })
 
-describe("at most one process trusts a lock that is pruned, in every order of", () => {
-  it("its removal, one who takes it without looking first and renews, and one who looks", () => {
+describe("mutual exclusion during prune, in every order of steps", () => {
+  it("prune is safe beside a caller that skips the first listing and renews, and another caller", () => {
     const make = scenario((world) => {
-      const { acquire, release, renew } = regular(world, "A")
+      const { acquire, release, renew } = recentHolder(world, "A")
       world.pass(5)
       world.start("P", world.process("P").prune)
       world.start("A", Effect.andThen(acquire, Effect.andThen(renew, Effect.andThen(release, acquire))))
@@ -459,7 +463,7 @@ describe("at most one process trusts a lock that is pruned, in every order of", 
     someOrders(make, 5000, 31)
   })
 
-  it("two removals, and two who take it over from one who died", () => {
+  it("two prunes are safe beside two callers that take over an expired lease", () => {
     const make = scenario((world) => {
       holder(world, "H", 0)
       world.pass(5)
@@ -471,7 +475,7 @@ describe("at most one process trusts a lock that is pruned, in every order of", 
     someOrders(make, 5000, 32)
   })
 
-  it("its removal, and a holder who renews and keeps it", () => {
+  it("a holder that renews keeps its lock during prune", () => {
     const make = scenario((world) => {
       const { renew } = holder(world, "H", ttl - 5)
       world.start("H", Effect.andThen(renew, renew))
@@ -481,13 +485,13 @@ describe("at most one process trusts a lock that is pruned, in every order of", 
   })
 })
 
-/** A holder with so much left that closes its lock for longer than its ttl, is dead once that is done, and two takers. */
-const closing = (left: number, bend: Bend = straight) =>
+/** A holder with `left` milliseconds starts a cooldown longer than its ttl and then dies. Two callers compete. */
+const closing = (left: number, alter: Alteration = unaltered) =>
   scenario((world) => {
-    const process = holder(world, "H", left, bend)
+    const process = holder(world, "H", left, alter)
     world.start("H", process.close(1.5 * ttl))
     for (const name of ["A", "B"]) {
-      const { acquire } = world.process(name, bend)
+      const { acquire } = world.process(name, alter)
       world.start(name, Effect.andThen(acquire, acquire))
     }
     const dies: Event = {
@@ -498,18 +502,18 @@ const closing = (left: number, bend: Bend = straight) =>
     return [dies, pass(2), pass(ttl)]
   })
 
-describe("nobody trusts a lock that was closed, in every order of", () => {
+describe("cooldowns in every order of steps", () => {
   for (const left of [ttl, 1]) {
-    it(`its last holder, who closed it ${left} ms before its lease ended and died since, and two takers`, () => {
+    it(`no caller gets the lock during a cooldown that a now dead holder began ${left} ms before its expiry`, () => {
       ordersOf(closing(left), 2, 50)
       someOrders(closing(left), 5000, 41)
       someOrders(closing(left, torn), 3000, 42)
     })
   }
 
-  it("a looker before and one after it opens: that is by the clock, whichever boot it was closed in", () => {
+  it("a cooldown ends by the wall clock, whichever boot began it", () => {
     const make = scenario((world) => {
-      world.start("H", stranger(world).close(ttl))
+      world.start("H", holderOfOtherBoot(world).close(ttl))
       world.settle("H")
       world.start("A", world.process("A").acquire)
       return [pass(ttl - 1)]
@@ -523,7 +527,7 @@ describe("nobody trusts a lock that was closed, in every order of", () => {
     ordersOf(make, 2)
   })
 
-  it("one who dies while closing it, an operator who breaks it, and two takers", () => {
+  it("a cooldown is safe when its holder dies while starting it, an operator breaks it, and two callers compete", () => {
     const make = scenario((world) => {
       const process = holder(world, "H", 5)
       world.start("H", Effect.andThen(process.close(ttl), process.release))
@@ -536,54 +540,54 @@ describe("nobody trusts a lock that was closed, in every order of", () => {
   })
 })
 
-describe("at most one process trusts the lock of a holder that can't be compared, in every order of", () => {
-  it("its renewals, and processes that look once each", () => {
-    ordersOf(seenByMany(straight), 2)
-    someOrders(seenByMany(straight), 2000, 21)
+describe("a holder whose times can't be compared, in every order of steps", () => {
+  it("processes that try once never overlap a holder that renews", () => {
+    ordersOf(seenByMany(unaltered), 2)
+    someOrders(seenByMany(unaltered), 2000, 21)
   })
 
-  it("looks, and a clock that is set forward between them", () => {
-    ordersOf(seenAcrossStep(straight), 3)
-    someOrders(seenAcrossStep(straight), 1500, 22)
+  it("a clock that is set forward between attempts causes no early takeover", () => {
+    ordersOf(seenAcrossStep(unaltered), 3)
+    someOrders(seenAcrossStep(unaltered), 1500, 22)
   })
 
-  it("looks of processes that die, after which the second look gets the lock of one who is dead", () => {
+  it("the second attempt takes over from a dead holder, although earlier observers died", () => {
     const make = scenario((world) => {
-      stranger(world, 0)
+      holderOfOtherBoot(world, 0)
       world.trusts.delete("H")
-      world.start("A", lookers(world, "AB"))
-      world.start("C", lookers(world, "CD"))
+      world.start("A", oneShotCallers(world, "AB"))
+      world.start("C", oneShotCallers(world, "CD"))
       return [pass(ttl / 2), pass(ttl), death("A"), death("C")]
-    }, isTakenByTheSecondLook)
+    }, isTakenAtSecondAttempt)
     ordersOf(make, 2)
     someOrders(make, 2000, 23)
   })
 
-  it("looks while the clock is set back, after which the second look gets the lock of one who is dead", () => {
+  it("the second attempt takes over from a dead holder, although the clock was set back", () => {
     const make = scenario((world) => {
-      stranger(world, 0)
+      holderOfOtherBoot(world, 0)
       world.trusts.delete("H")
-      world.start("A", lookers(world, "AB"))
-      world.start("C", lookers(world, "CD"))
+      world.start("A", oneShotCallers(world, "AB"))
+      world.start("C", oneShotCallers(world, "CD"))
       return [pass(ttl / 2), setWall(-3 * ttl), pass(ttl), death("A")]
     }, (world) => {
-      // Who looks first after the step finds out.
+      // The first attempt after the step detects it.
       world.start("W", world.process("W").acquire)
       world.settle("W")
       world.pass(ttl + 51)
       world.trusts.delete("W")
-      isTakenByTheSecondLook(world)
+      isTakenAtSecondAttempt(world)
     })
     ordersOf(make, 2)
     someOrders(make, 1500, 24)
   })
 
-  it("looks at a record in the future, and its renewal", () => {
+  it("observers of a record in the future never overlap its renewing holder", () => {
     const make = scenario((world) => {
       const { renew } = holder(world, "H", ttl)
       world.wall -= 10_000
-      world.start("A", lookers(world, "AB"))
-      world.start("C", lookers(world, "CD"))
+      world.start("A", oneShotCallers(world, "AB"))
+      world.start("C", oneShotCallers(world, "CD"))
       world.start("H", renew)
       return [pass(ttl - 100), pass(151), death("A")]
     })
@@ -591,34 +595,34 @@ describe("at most one process trusts the lock of a holder that can't be compared
     someOrders(make, 1500, 25)
   })
 
-  it("a dead one that was taken over by one who died before it made sure: the second look gets the lock", () => {
+  it("the second attempt gets the lock after a caller died during its takeover from a dead holder", () => {
     const make = scenario((world) => {
-      stranger(world, -51)
+      holderOfOtherBoot(world, -51)
       world.trusts.delete("H")
-      world.start("A", lookers(world, "A"))
+      world.start("A", oneShotCallers(world, "A"))
       world.settle("A")
       world.pass(ttl + 51)
-      world.start("B", world.process("B", straight, "third").acquire)
+      world.start("B", world.process("B", unaltered, "third").acquire)
       return [death("B")]
-    }, isTakenByTheSecondLook)
+    }, isTakenAtSecondAttempt)
     ordersOf(make, 2)
   })
 })
 
-describe("the exploration itself", () => {
-  const renamed = (name: (path: string) => string): Bend => (fs) => ({
+describe("controls: broken variants of the protocol", () => {
+  const renamed = (name: (path: string) => string): Alteration => (fs) => ({
     ...fs,
     link: (from, to) => fs.link(from, name(to)),
     open: (path, options) => fs.open(name(path), options)
   })
 
-  it("finds two holders if an observation does not say what was seen", () => {
-    const bend = renamed((path) => path.replace(/(\/s\d+)-.*/, "$1-0.1"))
-    assert.throws(() => randomOrders(seenByMany(bend), 5000, 21), Violation)
+  it("the exploration finds two holders if an observation does not name the observed mtime", () => {
+    const alter = renamed((path) => path.replace(/(\/s\d+)-.*/, "$1-0.1"))
+    assert.throws(() => randomOrders(seenByMany(alter), 5000, 21), Violation)
   })
 
-  it("finds two holders if nobody looks again after the observation was read", () => {
-    const stale: Bend = (fs) => {
+  it("the exploration finds two holders if a caller does not read the record again after the observation", () => {
+    const stale: Alteration = (fs) => {
       let seen: Effect.Success<ReturnType<typeof fs.stat>> | undefined
       return {
         ...fs,
@@ -632,16 +636,16 @@ describe("the exploration itself", () => {
     assert.throws(() => randomOrders(seenByMany(stale), 20_000, 26), Violation)
   })
 
-  it("finds two holders if an observation does not say by which boot's clock", () => {
-    const bend: Bend = (fs) => ({
+  it("the exploration finds two holders if an observation does not name its boot", () => {
+    const alter: Alteration = (fs) => ({
       ...fs,
       writeFileString: (path, _, options) => fs.writeFileString(path, unknownBoot, options)
     })
-    assert.throws(() => randomOrders(seenAcrossStep(bend), 3000, 22), Violation)
+    assert.throws(() => randomOrders(seenAcrossStep(alter), 3000, 22), Violation)
   })
 
-  it("finds a holder of a closed lock if who comes takes it for a dead one's", () => {
-    const bend: Bend = (fs) => ({
+  it("the exploration finds a holder during a cooldown if callers treat the cooldown as a dead holder's lease", () => {
+    const alter: Alteration = (fs) => ({
       ...fs,
       open: (path, options) =>
         Effect.map(fs.open(path, options), (file) => ({
@@ -653,11 +657,11 @@ describe("the exploration itself", () => {
             )
         }))
     })
-    assert.throws(() => randomOrders(closing(ttl, bend), 3000, 41), Violation, "trust a closed lock")
+    assert.throws(() => randomOrders(closing(ttl, alter), 3000, 41), Violation, "trust a closed lock")
   })
 
-  // Shows a taker that has linked a name nothing but that, and what it judged.
-  const blind = (fs: FileSystem.FileSystem): FileSystem.FileSystem => {
+  // After a caller has linked its record, its listings show only that record and the one before.
+  const withoutSecondListing = (fs: FileSystem.FileSystem): FileSystem.FileSystem => {
     let linked: string | undefined
     return {
       ...fs,
@@ -675,28 +679,28 @@ describe("the exploration itself", () => {
     link: (from, to) => Effect.andThen(Effect.ignore(fs.remove(to)), fs.link(from, to))
   })
 
-  it("finds two holders if a taker with an old listing does not look again after it has linked", () => {
-    assert.throws(() => everyOrder(oldListing(blind), 2), Violation)
+  it("the exploration finds two holders if a caller with an old listing does not list again after linking", () => {
+    assert.throws(() => everyOrder(oldListing(withoutSecondListing), 2), Violation)
   })
 
-  it("finds two holders if a taker does not look again, and the clock is set back", () => {
-    assert.throws(() => randomOrders(clockSetBack(blind), 3000, 5), Violation)
+  it("the exploration finds two holders if a caller does not list again, and the clock is set back", () => {
+    assert.throws(() => randomOrders(clockSetBack(withoutSecondListing), 3000, 5), Violation)
   })
 
-  it("finds two holders if a lock is pruned that was not taken first", () => {
+  it("the exploration finds two holders if prune removes a lock without taking it first", () => {
     const make = scenario((world) => {
       const { acquire, release } = holder(world, "H", ttl)
       world.start("H", release)
       world.settle("H")
       world.pass(5)
-      world.start("P", world.process("P", (fs) => blind({ ...fs, link: () => Effect.void })).prune)
+      world.start("P", world.process("P", (fs) => withoutSecondListing({ ...fs, link: () => Effect.void })).prune)
       takers(world, "A", "B")
       world.start("H", acquire)
     })
     assert.throws(() => randomOrders(make, 3000, 33), Violation, "trust the lock")
   })
 
-  it("finds two holders if takers replace what they judged over instead of adding to it", () => {
+  it("the exploration finds two holders if callers replace an expired record instead of adding the next", () => {
     const make = scenario((world) => {
       holder(world, "H", 0)
       for (const name of ["A", "B"]) world.start(name, world.process(name, sameName).acquire)

@@ -16,7 +16,7 @@ const refused = (directory: string, options?: Options) =>
 const permissions = (path: string) =>
   Effect.flatMap(disk, (fs) => Effect.map(fs.stat(path), ({ mode }) => (mode & 0o777).toString(8)))
 
-/** Sees files otherwise than they are. */
+/** A file system whose `stat` and `lstat` return changed results. */
 const seeing = (change: (info: FileSystem.File.Info, path: string) => FileSystem.File.Info) => ({
   fs: (real: FileSystem.FileSystem): FileSystem.FileSystem => ({
     ...real,
@@ -26,7 +26,7 @@ const seeing = (change: (info: FileSystem.File.Info, path: string) => FileSystem
 })
 
 describe("the lock directory", () => {
-  it.live("is made for its owner alone, and so is everything in it", () =>
+  it.live("the directory and everything in it are accessible only to their owner", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = `${yield* freshDirectory}/deep/er`
@@ -43,7 +43,7 @@ describe("the lock directory", () => {
       assert.deepStrictEqual(yield* settled(`${directory}/tmp`, ({ length }) => length === 0), [])
     }))
 
-  it.live("is refused if it is a symbolic link, and so is one in it", () =>
+  it.live("the layer refuses a symbolic link as the directory or inside it", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = yield* freshDirectory
@@ -56,7 +56,7 @@ describe("the lock directory", () => {
       assert.match(yield* refused(`${directory}-real`), /n- is a symbolic link/)
     }))
 
-  it.live("is refused if others can write to it", () =>
+  it.live("the layer refuses a directory that other users can write to", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = yield* freshDirectory
@@ -71,7 +71,7 @@ describe("the lock directory", () => {
       assert.match(yield* refused(directory), /tmp can be written by others/)
     }))
 
-  it.live("is refused if it is a file, or if there is none and none can be made", () =>
+  it.live("the layer refuses a path that is a file, or a directory that it can't create", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = yield* freshDirectory
@@ -82,7 +82,7 @@ describe("the lock directory", () => {
       assert.match(yield* refused(`${directory}-other`, denied), /Unauthorized: .*EACCES/)
     }))
 
-  it.live("is refused if it belongs to another user, and nothing of ours is left in it", () =>
+  it.live("the layer refuses another user's directory, and leaves nothing in it", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = yield* freshDirectory
@@ -90,17 +90,17 @@ describe("the lock directory", () => {
         seeing((info, path) => path === whose ? { ...info, uid: Option.some(4711) } : info)
       yield* fs.makeDirectory(directory, { mode: 0o700 })
       assert.match(yield* refused(directory, foreign(directory)), /belongs to user 4711/)
-      // Else its owner, who may not write to what root makes, could never use it again.
+      // Otherwise its owner, who may not write to what root creates, could never use it again.
       assert.deepStrictEqual(yield* settled(directory, ({ length }) => length === 0), [])
       yield* fs.makeDirectory(`${directory}/tmp`, { mode: 0o700 })
       assert.match(yield* refused(directory, foreign(`${directory}/tmp`)), /tmp belongs to user 4711/)
       assert.deepStrictEqual(yield* settled(directory, ({ length }) => length === 1), ["tmp"])
     }))
 
-  it.live("is refused on a read-only disk, whatever is missing", () =>
+  it.live("the layer reports a read-only disk, however many directories are missing", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
-      // As Node says it: asked for all directories at once, nothing is there.
+      // As in Node: a recursive mkdir reports ENOENT instead of EROFS.
       const readOnly = (real: FileSystem.FileSystem): FileSystem.FileSystem => ({
         ...real,
         makeDirectory: (path, options) =>
@@ -114,7 +114,7 @@ describe("the lock directory", () => {
       }
     }))
 
-  it.live("is refused if its owner has no rights, with the umask that does that", () =>
+  it.live("the layer refuses a directory without rights for its owner, and names the umask", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = yield* freshDirectory
@@ -125,7 +125,7 @@ describe("the lock directory", () => {
       assert.match(yield* refused(directory, files), /Misconfigured: a new file .*mode 200.*umask/)
     }))
 
-  it.live("is refused on a file system without permissions, with what helps", () =>
+  it.live("the layer refuses a file system without permissions, and names a suitable one", () =>
     Effect.gen(function*() {
       const exFat = seeing((info) => ({ ...info, mode: 0o777 }))
       const reason = yield* refused(yield* freshDirectory, exFat)
@@ -133,7 +133,7 @@ describe("the lock directory", () => {
       assert.notInclude(reason, "chmod 700")
     }))
 
-  it.live("is refused without a path, or with a namespace that no lock could have", () =>
+  it.live("the layer refuses a missing path, an invalid namespace and other invalid options", () =>
     Effect.gen(function*() {
       assert.match(yield* refused(""), /Misconfigured: directory/)
       assert.match(yield* refused("a\0b"), /Misconfigured: directory/)
@@ -160,8 +160,8 @@ describe("the lock directory", () => {
     }))
 })
 
-describe("its file system", () => {
-  it.effect("is refused if its time differs from Effect's clock by more than a minute", () =>
+describe("the directory's file system", () => {
+  it.effect("the layer refuses a file system whose time differs from Effect's clock by more than a minute", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       assert.match(yield* refused(directory), /differs from Effect's clock by .*TestClock.setTime/)
@@ -172,7 +172,7 @@ describe("its file system", () => {
       assert.match(yield* refused(directory), /differs from Effect's clock/)
     }))
 
-  it.live("is refused without hard links, or with links that do not exclude", () =>
+  it.live("the layer refuses a file system without hard links, or whose links are not exclusive", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const none = failing((method) => method === "link", failure("EPERM", "PermissionDenied"))
@@ -182,7 +182,7 @@ describe("its file system", () => {
       assert.deepStrictEqual(yield* settled(`${directory}/tmp`, ({ length }) => length === 0), [])
     }))
 
-  it.live("gives its granularity to the safety margin and to the shortest ttl", () =>
+  it.live("the granularity of mtimes sets ttlGranularity and minTtl", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       for (const [grain, minTtl] of [[1, 100], [10, 100], [100, 400], [1000, 4000], [2000, 8000]] as const) {
@@ -199,7 +199,7 @@ describe("its file system", () => {
       }
     }))
 
-  it.live("is refused if it does not keep the mtimes that are set", () =>
+  it.live("the layer refuses a file system that does not keep the mtimes that are set", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const deaf = (real: FileSystem.FileSystem) => ({ ...real, utimes: () => Effect.void })
@@ -208,7 +208,7 @@ describe("its file system", () => {
 })
 
 describe("temporary files", () => {
-  it.live("are collected when they are old, and only then", () =>
+  it.live("the layer removes only old temporary files", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = yield* freshDirectory
@@ -226,8 +226,8 @@ describe("temporary files", () => {
       assert.deepStrictEqual((yield* fs.readDirectory(`${directory}/tmp`)).sort(), ["young", "young-directory"])
     }))
 
-  // Who opens the directory at the same time measures its times with a file whose mtime is one of its own choice.
-  it.live("are not collected while they are in use, whatever their mtime", () =>
+  // A process that opens the directory at the same time probes it with a file that has an arbitrary mtime.
+  it.live("the layer keeps a temporary file that is in use, whatever its mtime", () =>
     Effect.gen(function*() {
       const fs = yield* disk
       const directory = yield* freshDirectory

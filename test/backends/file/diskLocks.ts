@@ -21,7 +21,7 @@ export interface Options {
   readonly defaults?: LockOptions
 }
 
-/** A backend on `directory`, and its verbs with less to say. */
+/** A backend on `directory`, with shorthands for its operations. */
 export const open = (
   directory: string,
   { blocking, defaults, durable, fs = (real) => real, namespace }: Options = {}
@@ -81,7 +81,7 @@ export const disk = Effect.provide(FileSystem.FileSystem, NodeServices.layer)
 export const failure = (code: string, _tag: PlatformError.SystemErrorTag = "Unknown") =>
   PlatformError.systemError({ _tag, module: "FileSystem", method: "test", cause: { code } })
 
-/** What is in a directory when nothing is being removed from it any more: removals are not waited for. */
+/** The entries of a directory once `isSettled` accepts them. The backend does not wait for its removals. */
 export const settled = (directory: string, isSettled: (names: ReadonlyArray<string>) => boolean) =>
   Effect.gen(function*() {
     const fs = yield* disk
@@ -93,7 +93,7 @@ export const settled = (directory: string, isSettled: (names: ReadonlyArray<stri
     }
   })
 
-/** The calls that touch what others see, in the order they are made. */
+/** The calls whose effects other processes can see. */
 export type Method =
   | "readDirectory"
   | "stat"
@@ -116,7 +116,7 @@ const methods: ReadonlyArray<Method> = [
   "makeDirectory"
 ]
 
-/** Asks before every call, with its method and path, what happens instead; `undefined` is the call itself. */
+/** Runs the effect that `before` returns ahead of each call. With `undefined`, only the call runs. */
 export const intercepted =
   (before: (method: Method, path: string) => Effect.Effect<void, PlatformError.PlatformError> | undefined) =>
   (real: FileSystem.FileSystem): FileSystem.FileSystem => {

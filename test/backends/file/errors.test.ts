@@ -30,7 +30,7 @@ describe("fileFailure", () => {
     ["unknown", failure(""), "Unreachable", true, /Unknown/]
   ]
   for (const [name, platformError, tag, retryable, text] of cases) {
-    it(`${name}: ${tag}, ${retryable ? "" : "not "}retryable, with what to do about it`, () => {
+    it(`the failure "${name}" becomes ${tag}, is ${retryable ? "" : "not "}retryable, and has a helpful message`, () => {
       const error = backendError("file", "acquire", "k", reasonOf(platformError))
       assert.strictEqual(error.reason._tag, tag)
       assert.strictEqual(error.isRetryable, retryable)
@@ -42,7 +42,7 @@ describe("fileFailure", () => {
     })
   }
 
-  it("a bad argument is a Protocol error, but what Node's permission model forbids is told with its flags", () => {
+  it("a bad argument is a Protocol error, but a denial by Node's permission model names the flags to set", () => {
     const thrown = PlatformError.badArgument({ module: "FileSystem", method: "makeDirectory" })
     assert.strictEqual(reasonOf(thrown)._tag, "Protocol")
     const sync = PlatformError.systemError({
@@ -61,7 +61,7 @@ describe("fileFailure", () => {
     }
   })
 
-  it("what can't have changed anything says so, whatever it is", () => {
+  it("unapplied sets the outcome to none, except for a timeout", () => {
     for (const code of ["ENOSPC", "EACCES", "EMFILE", "EIO"]) {
       const error = failure(code, code === "EACCES" ? "PermissionDenied" : "Unknown")
       const { outcome: _, ...reason } = { ...unapplied(error) }
@@ -73,12 +73,12 @@ describe("fileFailure", () => {
     assert.strictEqual(unapplied(new Protocol({ detail })).outcome, "none")
   })
 
-  it("tells what is there and what is not", () => {
+  it("isNotFound and isTaken recognize their error codes", () => {
     assert(isNotFound(failure("ENOENT", "NotFound")) && !isNotFound(failure("EIO")))
     assert(isTaken(failure("EEXIST", "AlreadyExists")) && isTaken(failure("ENOTEMPTY")) && !isTaken(failure("EIO")))
   })
 
-  it("a watcher that throws is explained", () => {
+  it("the error of a watcher that throws names its cause", () => {
     assert.match(reasonOfDefect(Object.assign(new Error("no"), { code: "ENOSPC" })).detail, /ENOSPC.*max_user_watches/)
     assert.match(reasonOfDefect("odd").detail, /odd/)
   })

@@ -53,8 +53,8 @@ const once = (name: string, happen: (world: World) => void): Event => {
 }
 
 /**
- * Runs once; `choose` is asked at every step for one of so many possibilities. Possibility 0 goes on with whoever took
- * the last step, if it can; else with another step of the same process.
+ * Runs once. At every step, `choose` picks one of that many possibilities. Possibility 0 continues the lane that took
+ * the last step if it can, and otherwise another lane of the same process.
  */
 const runOnce = (make: () => Scenario, choose: (possibilities: number) => number): void => {
   const { atEnd, events, world } = make()
@@ -81,7 +81,7 @@ const runOnce = (make: () => Scenario, choose: (possibilities: number) => number
   }
 }
 
-/** Every order in which at most `switches` times something else happens than the next step of the same process. */
+/** Every order that leaves the running process at most `switches` times. */
 export const everyOrder = (make: () => Scenario, switches = Infinity): number => {
   let prefix: Array<number> = []
   let runs = 0
@@ -103,7 +103,7 @@ export const everyOrder = (make: () => Scenario, switches = Infinity): number =>
   }
 }
 
-/** So many random orders, the same ones for the same seed. */
+/** That many random orders. The same seed gives the same orders. */
 export const randomOrders = (make: () => Scenario, runs: number, seed: number): void => {
   const random = mulberry32(seed)
   for (let run = 0; run < runs; run++) {

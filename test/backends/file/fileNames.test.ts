@@ -3,8 +3,8 @@ import * as FileNames from "../../../src/backends/file/fileNames.ts"
 
 const generation = (n: number) => String(n).padStart(16, "0")
 
-describe("fileListing", () => {
-  it("sorts records from the highest, and leaves alone what is not its own", () => {
+describe("the file names in a lock's directory", () => {
+  it("parse sorts records from the highest generation, and ignores foreign names", () => {
     const listing = FileNames.parse([
       FileNames.recordName(generation(9)),
       ".DS_Store",
@@ -32,7 +32,7 @@ describe("fileListing", () => {
     assert(!FileNames.isMarked(listing, generation(8)))
   })
 
-  it("a grant lives for its longest ttl", () => {
+  it("ttlOf returns the longest ttl of a grant", () => {
     const mark = (ttl: number) => FileNames.lengthenedName({ generation: generation(1), ttl })
     const listing = FileNames.parse([mark(200), mark(3000), mark(100)])
     assert.strictEqual(FileNames.ttlOf(listing, generation(1), 1000), 3000)
@@ -40,7 +40,7 @@ describe("fileListing", () => {
     assert.strictEqual(FileNames.ttlOf(listing, generation(2), 1000), 1000)
   })
 
-  it("names the marks below a generation", () => {
+  it("marksBelow returns the markers of earlier generations", () => {
     const names = [
       FileNames.drainedName(generation(1)),
       FileNames.brokenName(generation(2)),
@@ -52,7 +52,7 @@ describe("fileListing", () => {
     assert.deepStrictEqual(FileNames.marksBelow(FileNames.parse(names), generation(3)), names.slice(0, 4))
   })
 
-  it("counts on without losing digits, from the clock in microseconds", () => {
+  it("generations start from the clock in microseconds, and count without losing digits", () => {
     assert.strictEqual(FileNames.first(1_763_683_200_000), "1763683200000000")
     assert.strictEqual(FileNames.next("0999999999999999"), "1000000000000000")
     assert.strictEqual(FileNames.next("9007199254740993"), "9007199254740994")
@@ -60,7 +60,7 @@ describe("fileListing", () => {
     assert.strictEqual(FileNames.first(Number.MAX_VALUE).length, 16)
   })
 
-  it("reads the handles that it writes, and no others", () => {
+  it("parseHandle reads the handles that formatHandle writes, and no others", () => {
     const handle = { generation: generation(7), ttl: 30_000, ownerId: "a.b.c\n" }
     assert.deepStrictEqual(FileNames.parseHandle(FileNames.formatHandle(handle)), handle)
     for (const foreign of ["", "7", "7.1.a", `${generation(7)}.a`, `${generation(7)}.-1.a`, `g${generation(7)}.1.a`]) {

@@ -1,6 +1,6 @@
 /**
- * A disk in memory, as far as locks use one: every operation is one step, which whoever makes the file system may delay,
- * order or leave undone.
+ * A disk in memory, with the operations that locks use. Each operation is one step, which the test may delay, reorder
+ * or drop.
  */
 import { ByteSize, Effect, FileSystem, Option, PlatformError } from "effect"
 
@@ -9,10 +9,10 @@ export interface FileNode {
   mtime: number
 }
 
-/** What goes wrong is an answer, like any other. */
+/** A failure is returned as a value. */
 export type Answer<A> = A | PlatformError.PlatformError
 
-/** A step: what it does on which path, and the doing. */
+/** One step: its method, its path, and the function that performs it. */
 export type Step = <A>(
   method: string,
   path: string,
@@ -21,7 +21,7 @@ export type Step = <A>(
 
 export class Disk {
   readonly directories = new Map<string, Map<string, FileNode>>()
-  /** Called after a change to what is in a directory. */
+  /** Called after the entries of a directory change. */
   onChange: (directory: string) => void = () => {}
   private readonly granularity: number
 
@@ -105,7 +105,7 @@ export class Disk {
   }
 }
 
-/** Effect's file system on `disk`; `now` is the kernel's wall clock. What else it can do is in `more`. */
+/** Effect's file system on `disk`. `now` is the kernel's wall clock, and `more` adds methods. */
 export const fileSystemOf = (
   disk: Disk,
   step: Step,
@@ -137,7 +137,7 @@ export const fileSystemOf = (
     makeDirectory: (path) => step("mkdir", path, () => disk.makeDirectory(path)),
     utimes: (path, _, mtime) => step(mtime === 0 ? "release" : "touch", path, () => disk.setTime(path, Number(mtime))),
     link: (from, to) => step("link", to, () => disk.link(from, to)),
-    // By the name that others look at, whether a directory is put there or taken away.
+    // The step is named by the path that other processes see, whether that is the source or the target.
     rename: (from, to) => step("rename", to.includes("/tmp/") ? from : to, () => disk.rename(from, to)),
     remove: (path) => step("remove", path, () => disk.remove(path)),
     ...more
@@ -158,7 +158,7 @@ const notEmpty = failure("Unknown", "ENOTEMPTY")
 const done: void = undefined
 
 const info = { atime: Option.none(), uid: Option.some(1000), mode: 0o700, size: ByteSize.bytes(1) }
-// Nobody has touched it for long.
+// A directory that has not been modified for a long time.
 const directoryInfo = { ...info, type: "Directory", mtime: Option.some(new Date(0)) } as unknown as FileSystem.File.Info
 
 const infoOf = (node: FileNode | undefined): Answer<FileSystem.File.Info> =>

@@ -1,6 +1,6 @@
 /**
- * A model of one machine: a file system in memory whose every step waits to be chosen, clocks that are moved by hand,
- * and processes that can die between any two steps. The code under test is the real one.
+ * A model of one machine: a file system in memory whose every step waits to be chosen, clocks that the test moves, and
+ * processes that can die between any two steps. The code under test is the real one.
  */
 import { Clock, Duration, Effect, type FileSystem, Option, type Path, PlatformError, Scheduler, Scope } from "effect"
 import * as Acquire from "../../../src/backends/file/acquire.ts"
@@ -29,12 +29,12 @@ export const directory = "/r/n-/l-k"
 /** The process of a lane. */
 export const processOf = (lane: string): string => lane.split("/")[0]!
 
-/** What went wrong in one run. */
+/** A broken invariant in one run. */
 export class Violation extends Error {}
 
 export class World {
   readonly disk = new Disk(1)
-  /** Steps that may be taken next; of one process there may be several, each in a lane of its own. */
+  /** The steps that may be taken next. A process may have several, each in a separate lane. */
   readonly pending = new Map<string, { readonly name: string; readonly run: () => void }>()
   readonly dead = new Set<string>()
   readonly trusts = new Map<string, Trust>()
@@ -44,7 +44,7 @@ export class World {
   kernelLag = 4
   wall = 1_700_000_000_000
   monotonic = 5_000_000
-  /** Until when nobody may have the lock, because it was closed; of the monotonic clock. */
+  /** The end of the cooldown, on the monotonic clock. */
   closedUntil = -Infinity
   /** The first thing that went wrong. */
   wrong: string | undefined
@@ -95,7 +95,7 @@ export class World {
   // processes
   // ---------------------------------------------------------------------------
 
-  /** A process with a lock directory of its own to look at; `change` may bend what it sees. */
+  /** A process with its own view of the disk, which `change` may alter. */
   process(
     name: string,
     change: (fs: FileSystem.FileSystem) => FileSystem.FileSystem = (fs) => fs,
@@ -167,7 +167,7 @@ export class World {
           }
         })
       })
-    // Steps on files that nobody else looks at need no order; an mtime may be that of a record by another name.
+    // Steps on private temporary files need no order, except a touch: the file may be a hard link to a record.
     const own = <A>(run: () => Answer<A>) =>
       Effect.suspend(() => {
         const result = run()
@@ -192,7 +192,7 @@ export class World {
 // a process
 // -----------------------------------------------------------------------------
 
-/** One process and its verbs, with what it trusts noted as the core would. */
+/** One process and its operations. It tracks which leases it trusts, as the core would. */
 export class Process {
   readonly world: World
   readonly name: string
@@ -276,7 +276,7 @@ export class Process {
     )
   })
 
-  /** Ends trust, then gives back. */
+  /** Ends trust, then releases. */
   readonly release = Effect.suspend(() => this.giveBack())
 
   private giveBack(closedFor?: Duration.Duration) {
@@ -288,7 +288,7 @@ export class Process {
     return OwnerQueue.run(store.queue, ownerId, (turn) => RenewAndRelease.release(store, request, turn))
   }
 
-  /** Gives back, and leaves the lock closed for so long, in milliseconds. */
+  /** Releases with a cooldown of that many milliseconds. */
   close(closedFor: number) {
     return Effect.suspend(() => {
       const until = this.world.monotonic + closedFor

@@ -4,7 +4,7 @@ import * as OwnerQueue from "../../../src/backends/file/ownerQueue.ts"
 
 const now = { startImmediately: true } as const
 
-/** A verb that notes its begin and end, and ends when it is told to. */
+/** An operation that logs its beginning and end, and runs until the test ends it. */
 const verbs = () => {
   const log: Array<string> = []
   const verb = (name: string, end: Deferred.Deferred<void> = Deferred.makeUnsafe()) => ({
@@ -20,8 +20,8 @@ const verbs = () => {
   return { log, verb }
 }
 
-describe("ownerTurns", () => {
-  it.effect("runs the verbs of one owner id one after another, those of others beside them", () =>
+describe("the queue of an owner id's operations", () => {
+  it.effect("the operations of one owner id run in sequence, and those of other owner ids run concurrently", () =>
     Effect.gen(function*() {
       const turns = OwnerQueue.make()
       const { log, verb } = verbs()
@@ -45,7 +45,7 @@ describe("ownerTurns", () => {
       assert.strictEqual(turns.size, 0)
     }))
 
-  it.effect("a verb that waits can be interrupted; the next gets its turn all the same", () =>
+  it.effect("a queued operation can be interrupted, and the next one still runs", () =>
     Effect.gen(function*() {
       const turns = OwnerQueue.make()
       const { log, verb } = verbs()
@@ -61,7 +61,7 @@ describe("ownerTurns", () => {
       assert.strictEqual(turns.size, 0)
     }))
 
-  it.effect("a verb that runs can't be interrupted; what it answered is undone before the next begins", () =>
+  it.effect("an interrupted operation runs to its end, and its result is undone before the next one begins", () =>
     Effect.gen(function*() {
       const turns = OwnerQueue.make()
       const { log, verb } = verbs()
@@ -79,7 +79,7 @@ describe("ownerTurns", () => {
       assert.strictEqual(turns.size, 0)
     }))
 
-  it.effect("giving up is seen by the verb that runs and by those that wait, not by those that come later", () =>
+  it.effect("giveUp affects the running and the queued operations, but not later ones", () =>
     Effect.gen(function*() {
       const turns = OwnerQueue.make()
       const seen: Array<boolean> = []
@@ -99,7 +99,7 @@ describe("ownerTurns", () => {
       assert.strictEqual(turns.size, 0)
     }))
 
-  it.effect("a verb that fails or dies passes its turn on", () =>
+  it.effect("the next operation runs after one fails or dies", () =>
     Effect.gen(function*() {
       const turns = OwnerQueue.make()
       yield* Effect.exit(OwnerQueue.run(turns, "a", () => Effect.fail("no")))

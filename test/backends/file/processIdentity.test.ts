@@ -32,8 +32,8 @@ const linux = {
 const me: ProcessIdentity = { pid: 10, host: "host-1", bootId: "boot-1", pidNs: "ns", startTime: "100" }
 const other: ProcessIdentity = { ...me, pid: 20, startTime: "4711" }
 
-describe("processIdentity", () => {
-  it("reads the start time whatever the process calls itself", () => {
+describe("the identity of a process", () => {
+  it("parseStat reads the start time, whatever the name of the process", () => {
     for (const comm of ["node", "a b", "x) S 1 (y", ") Z 0 0", "(((", ""]) {
       assert.deepStrictEqual(parseStat(stat(7, { comm })), { pid: 7, startTime: "4711", ended: false }, comm)
     }
@@ -42,7 +42,7 @@ describe("processIdentity", () => {
     }
   })
 
-  it.effect("identifies this process", () =>
+  it.effect("current identifies this process", () =>
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* current(machine(linux)), {
         pid: process.pid,
@@ -53,7 +53,7 @@ describe("processIdentity", () => {
       })
     }))
 
-  it.effect("claims nothing provable without /proc, with one of another namespace, or one that hides processes", () =>
+  it.effect("current has no start time if /proc is missing, belongs to another namespace, or hides processes", () =>
     Effect.gen(function*() {
       const { "/proc/self/mounts": _, ...noMounts } = linux
       const machines = [
@@ -69,7 +69,7 @@ describe("processIdentity", () => {
       assert.strictEqual((yield* current(harmless)).startTime, "4711")
     }))
 
-  it.effect("proves a death: the process is gone, another has its pid, or only its remains are left", () =>
+  it.effect("isDead is true if the process is gone, another has its pid, or it is a zombie", () =>
     Effect.gen(function*() {
       const path = "/proc/20/stat"
       assert(yield* isDead(machine({}), me, other))
@@ -79,7 +79,7 @@ describe("processIdentity", () => {
       assert(yield* isDead(machine({}), me, { ...other, pid: me.pid }))
     }))
 
-  it.effect("proves nothing of a process that lives, or that can't be looked at", () =>
+  it.effect("isDead is false for a process that is alive or can't be read", () =>
     Effect.gen(function*() {
       const path = "/proc/20/stat"
       assert(!(yield* isDead(machine({ [path]: stat(20) }), me, other)))
@@ -90,7 +90,7 @@ describe("processIdentity", () => {
       assert(!(yield* isDead(machine({}), me, me)))
     }))
 
-  it.effect("proves nothing across boots, hosts and namespaces, or where either side is unknown", () =>
+  it.effect("isDead is false across boots, hosts and namespaces, or if either start time is unknown", () =>
     Effect.gen(function*() {
       for (const change of [{ bootId: "boot-2" }, { host: "host-2" }, { pidNs: "ns-2" }, { startTime: "" }]) {
         assert(!(yield* isDead(machine({}), me, { ...other, ...change })), JSON.stringify(change))
@@ -99,7 +99,7 @@ describe("processIdentity", () => {
     }))
 
   it.live.skipIf(process.platform !== "linux")(
-    "reads the real /proc, whose files say that they are empty",
+    "current and isDead work on the real /proc, whose files report a size of zero",
     () =>
       Effect.gen(function*() {
         const fs = yield* FileSystem.FileSystem

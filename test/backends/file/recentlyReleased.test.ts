@@ -14,8 +14,8 @@ const twice = (self: RecentlyReleased.RecentlyReleased, directory: string, last:
   RecentlyReleased.add(self, directory, generation(last), now)
 }
 
-describe("the tips that were released", () => {
-  it("are tried once each, and only after two grants in a row", () => {
+describe("recently released records", () => {
+  it("a released record is offered once, and only after two grants in a row", () => {
     const self = RecentlyReleased.make()
     assert.isUndefined(taken(self, "d"))
     RecentlyReleased.add(self, "d", generation(1), now)
@@ -29,14 +29,14 @@ describe("the tips that were released", () => {
     assert.isUndefined(taken(self, "d"))
   })
 
-  it("say nothing a minute later", () => {
+  it("a released record is not offered after a minute", () => {
     const self = RecentlyReleased.make()
     twice(self, "d", 2)
     assert.isUndefined(taken(self, "d", 60_001))
     assert.strictEqual(taken(self, "d", 60_000), generation(2))
   })
 
-  it("are forgotten, the oldest first, beyond so many locks", () => {
+  it("the oldest records are forgotten beyond the limit", () => {
     const self = RecentlyReleased.make()
     for (let lock = 0; lock <= RecentlyReleased.most; lock++) twice(self, `d${lock}`, 2)
     assert.strictEqual(self.size, RecentlyReleased.most)

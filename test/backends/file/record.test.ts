@@ -17,21 +17,21 @@ const record: FileRecord.FileRecord = {
   metadata: { job: "nightly", ["__proto__"]: "a field" }
 }
 
-describe("fileRecord", () => {
-  it("reads what it writes", () => {
+describe("the record in a lock file", () => {
+  it("decode reads what encode writes", () => {
     const found = FileRecord.decode(FileRecord.encode(record))
     assert(found._tag === "Record")
     assert.deepStrictEqual(Object.entries(found.record.metadata), Object.entries(record.metadata))
     assert.deepStrictEqual({ ...found.record, metadata: {} }, { ...record, metadata: {} })
   })
 
-  it("leaves another version alone, whatever else is in it", () => {
+  it("decode reports OtherVersion for another version, whatever else the text has", () => {
     for (const text of ["{\"v\":2}", "{\"v\":0,\"ownerId\":\"o\"}", FileRecord.encode({ ...record, v: 3 as 1 })]) {
       assert.strictEqual(FileRecord.decode(text)._tag, "OtherVersion", text)
     }
   })
 
-  it("calls everything else damaged, and never dies of it", () => {
+  it("decode reports Damaged for any other text, and never throws", () => {
     const text = FileRecord.encode(record)
     for (let length = 0; length < text.length; length++) {
       assert.strictEqual(FileRecord.decode(text.slice(0, length))._tag, "Damaged", text.slice(0, length))
@@ -44,7 +44,7 @@ describe("fileRecord", () => {
     for (const text of hostile) assert.strictEqual(FileRecord.decode(text)._tag, "Damaged", text.slice(0, 20))
   })
 
-  it("shows the holder of a record, and a name to break it by where there is none", () => {
+  it("holderOf returns the record's holder, and for a damaged record an id that break accepts", () => {
     const generation = "0000000000000042"
     const holder = FileRecord.holderOf({ _tag: "Record", record }, generation, Option.none())
     assert.strictEqual(holder.ownerId, "o")

@@ -1,4 +1,4 @@
-/** What a process saw unchanged, kept for the next. */
+/** An observation that one process stores for the next. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Path, PlatformError } from "effect"
 import type { FileStore } from "../../../src/backends/file/disk.ts"
@@ -9,8 +9,8 @@ import { Disk, fileSystemOf, missing, type Step } from "./modelDisk.ts"
 const directory = "/locks/l-k"
 const seen = { generation: "1700000000000001", mtime: 9000, length: 6 }
 
-describe("a kept observation", () => {
-  it.effect("is not old because the clock was set back between our look at the time and its writing", () =>
+describe("a stored observation", () => {
+  it.effect("an observation does not seem old if the clock is set back between reading the time and storing it", () =>
     Effect.gen(function*() {
       const disk = new Disk(1)
       for (const made of ["/locks/tmp", directory]) disk.makeDirectory(made)
@@ -19,7 +19,7 @@ describe("a kept observation", () => {
       const step: Step = (method, _, run) =>
         Effect.suspend(() => {
           if (method === "link") {
-            // Another process is faster, by the clock that was set back a moment ago.
+            // Another process stores its observation first, just after the clock was set back.
             wall = 5000
             disk.put(`${directory}/${observationName(seen)}`, JSON.stringify({ boot: "", millis: 0 }), wall)
           }

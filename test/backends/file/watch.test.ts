@@ -25,7 +25,7 @@ const counting = () => {
   return { watchers, fs }
 }
 
-/** Waits for something that must come, and says what if it does not. */
+/** Waits for a condition, and names it on failure. */
 const poll = (what: string, condition: () => boolean) =>
   Effect.gen(function*() {
     for (let round = 0; !condition(); round++) {
@@ -36,7 +36,7 @@ const poll = (what: string, condition: () => boolean) =>
 
 describe("awaitTurn", () => {
   for (const how of ["release", "break now", "deletion of the directory"] as const) {
-    it.live(`ends at a ${how}, told by the file system`, () =>
+    it.live(`awaitTurn returns when the file system reports a ${how}`, () =>
       Effect.gen(function*() {
         const fs = yield* disk
         const directory = yield* freshDirectory
@@ -53,7 +53,7 @@ describe("awaitTurn", () => {
         assert.strictEqual((yield* waiter.tryAcquire("b"))._tag, "Held")
         const waiting = yield* Effect.forkChild(waiter.awaitTurn("b"), { startImmediately: true })
         yield* poll("a watcher", () => watchers.ready === 1)
-        // What does not free the lock is looked at, and does not end the waiting.
+        // A change that does not free the lock causes a listing, and the wait continues.
         for (
           const change of [
             holder.renew("a", grant.handle, 3_600_000),
@@ -75,7 +75,7 @@ describe("awaitTurn", () => {
       }))
   }
 
-  it.live("ends at once if the lock is free, or never was", () =>
+  it.live("awaitTurn returns at once if the lock is free or was never used", () =>
     Effect.gen(function*() {
       const { awaitTurn, release, tryAcquire } = yield* open(yield* freshDirectory)
       yield* awaitTurn("b")
@@ -85,7 +85,7 @@ describe("awaitTurn", () => {
       yield* awaitTurn("b")
     }))
 
-  it.live("looks once more after the watching has begun: what happened before makes no event", () =>
+  it.live("awaitTurn notices a release that happens just before the watch is ready", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const holder = yield* open(directory)
@@ -94,7 +94,7 @@ describe("awaitTurn", () => {
       const waiter = yield* open(directory, {
         fs: (real) => ({
           ...real,
-          // A watcher that is ready, and never tells anything.
+          // A watcher that is ready, and never reports anything.
           watch: (_, options) =>
             Stream.unwrap(
               Effect.andThen(
@@ -110,7 +110,7 @@ describe("awaitTurn", () => {
       yield* Effect.timeout(waiter.awaitTurn("b"), "20 seconds")
     }))
 
-  it.live("leaves no watcher when it is interrupted", () =>
+  it.live("an interrupted awaitTurn leaves no watcher", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const holder = yield* open(directory)
@@ -125,7 +125,7 @@ describe("awaitTurn", () => {
       }
     }))
 
-  it.live("fails, and does not die, when no watcher can be installed", () =>
+  it.live("awaitTurn fails with a typed error when no watcher can be installed", () =>
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const holder = yield* open(directory)

@@ -29,8 +29,8 @@ const faults: ReadonlyArray<Fault> = [
   { _tag: "Meanwhile", effect: Effect.sleep(600) }
 ]
 
-/** A process: a backend of its own, until it dies. While it is cut off, and when it is dead, its requests go nowhere. */
-const born = (server: GcsServer, options: Partial<Gcs.Options>) =>
+/** A process with a separate backend. Its requests hang while it is cut off and after it has died. */
+const startProcess = (server: GcsServer, options: Partial<Gcs.Options>) =>
   Effect.gen(function*() {
     const scope = yield* Scope.make()
     let reachable = true
@@ -66,9 +66,9 @@ const chaos = (seed: number, options: Partial<Gcs.Options>) =>
 
     const worker = Effect.gen(function*() {
       let round = Math.floor(random() * 7)
-      let self = yield* born(server, options)
+      let self = yield* startProcess(server, options)
       while (true) {
-        // Each sooner or later, so that it happens in every run.
+        // By round number, so that both happen in every run.
         round++
         const dies = round % 11 === 5
         const isCutOff = round % 7 === 2
@@ -99,7 +99,7 @@ const chaos = (seed: number, options: Partial<Gcs.Options>) =>
         if (Exit.isFailure(exit)) seen.losses++
         if (dies) {
           seen.deaths++
-          self = yield* born(server, options)
+          self = yield* startProcess(server, options)
         }
         yield* Effect.sleep(random() * 500)
       }
@@ -117,18 +117,18 @@ const chaos = (seed: number, options: Partial<Gcs.Options>) =>
     return { ...seen, requests: server.asked.length }
   })
 
-describe(`${workers} workers, of whose requests a quarter goes wrong, who are cut off and die,`, () => {
+describe(`${workers} workers that are cut off and die, with faults in a quarter of their requests`, () => {
   const kinds: ReadonlyArray<readonly [string, number, Partial<Gcs.Options>]> = [
     ["by the server's clock", 1, { expiry: "serverDate" }],
     ["by the server's clock, with objects that are kept", 2, { expiry: "serverDate", onRelease: "keep" }],
     ["by observation", 3, {}]
   ]
   for (const [how, seed, options] of kinds) {
-    it.effect(`never hold the lock at once, and their fencing tokens grow, ${how}`, () =>
+    it.effect(`workers never hold the lock together, and their fencing tokens grow (expiry ${how})`, () =>
       Effect.gen(function*() {
         const seen = yield* chaos(seed, options)
         assert.deepInclude(seen, { overlaps: 0, regressions: 0 })
-        // That it was chaos indeed, and that the lock was of use in it.
+        // Control: the faults happened, and the workers still made progress.
         assert.isAbove(seen.grants, 20, JSON.stringify({ ...seen, last: String(seen.last) }))
         assert.isAbove(seen.deaths, 0)
         assert.isAbove(seen.losses, 0)

@@ -30,7 +30,7 @@ const held = Effect.gen(function*() {
   return { server, a, b, handle }
 })
 
-describe("an answer that is no answer", () => {
+describe("error responses", () => {
   const unavailable: ReadonlyArray<readonly [string, number, string]> = [
     ["408", 408, ""],
     ["500", 500, "backendError"],
@@ -39,7 +39,7 @@ describe("an answer that is no answer", () => {
     ["504", 504, ""]
   ]
   for (const [name, status, reason] of unavailable) {
-    it.effect(`${name} of a renewal or a release is to be asked again`, () =>
+    it.effect(`HTTP ${name} on a renewal or a release is Throttled`, () =>
       Effect.gen(function*() {
         const { a, handle, server } = yield* held
         server.fault = () => answer(problem(status, reason))
@@ -74,7 +74,13 @@ describe("an answer that is no answer", () => {
       "Unauthorized",
       /need storage.folders.create on/
     ],
-    ["a permission that is there", "insert", forbidden("storage.objects.create"), "Unauthorized", "objects.delete"],
+    [
+      "a denied create that names its permission",
+      "insert",
+      forbidden("storage.objects.create"),
+      "Unauthorized",
+      "objects.delete"
+    ],
     ["no permission to read", "get", problem(403, "forbidden"), "Unauthorized", "objects.get", "objects.list"],
     ["no permission to change", "patch", problem(403, "forbidden"), "Unauthorized", "objects.update"],
     [
@@ -95,7 +101,7 @@ describe("an answer that is no answer", () => {
     ["no credentials", "insert", problem(401, "authError"), "Unauthorized", "credentials"],
     ["a retention policy", "delete", problem(403, "retentionPolicyNotMet"), "Misconfigured", "retention policy"],
     ["a hold", "delete", problem(403, "objectUnderActiveHold"), "Misconfigured", "hold"],
-    ["requester pays", "insert", problem(400, "required"), "Misconfigured", "userProject"],
+    ["a requester-pays bucket", "insert", problem(400, "required"), "Misconfigured", "userProject"],
     ["a project that may not pay", "insert", problem(403, "userProjectAccessDenied"), "Unauthorized", "serviceusage"],
     ["no billing", "insert", problem(403, "accountDisabled"), "Misconfigured", "billing"],
     ["a bad request", "insert", problem(400, "invalid"), "Misconfigured", "check the endpoint"],
@@ -106,7 +112,7 @@ describe("an answer that is no answer", () => {
       "Misconfigured",
       "HTTP 302"
     ],
-    ["a page of a proxy", "insert", { status: 200, headers: {}, body: "<html>Hello" }, "Protocol", "JSON API"],
+    ["a proxy's HTML page", "insert", { status: 200, headers: {}, body: "<html>Hello" }, "Protocol", "JSON API"],
     [
       "an object of another shape",
       "insert",
@@ -122,11 +128,11 @@ describe("an answer that is no answer", () => {
       "Throttled",
       "one change per second"
     ],
-    ["the limit, as a 403", "patch", problem(403, "userRateLimitExceeded"), "Throttled"],
-    ["another change under way", "patch", problem(409, "conflict"), "Throttled"]
+    ["the rate limit as a 403", "patch", problem(403, "userRateLimitExceeded"), "Throttled"],
+    ["a concurrent change", "patch", problem(409, "conflict"), "Throttled"]
   ]
   for (const [what, method, reply, tag, ...words] of refused) {
-    it.effect(`${what} (${method}) is ${tag}, and says what to do`, () =>
+    it.effect(`${what} (${method}) causes ${tag} with a helpful message`, () =>
       Effect.gen(function*() {
         const { a, b, handle, server } = yield* held
         server.fault = (asked) => asked.method === method ? answer(reply) : undefined
@@ -144,7 +150,7 @@ describe("an answer that is no answer", () => {
       }))
   }
 
-  it.effect("about a missing bucket is Misconfigured, also for who only looks", () =>
+  it.effect("a missing bucket causes Misconfigured, also in list, inspect and break", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server, { bucket: "missing" })
@@ -154,7 +160,7 @@ describe("an answer that is no answer", () => {
       fails(yield* Effect.flip(a.breakLock("a", true)), "Misconfigured", words)
     }))
 
-  it.effect("may say how long to stay away, in seconds or by the server's own clock", () =>
+  it.effect("Retry-After is read as seconds, or as a date on the server's clock", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       const retryAfter = (headers: Record<string, string>) =>
@@ -188,7 +194,7 @@ describe("a create that was not answered", () => {
     ["was answered 412, because something repeated it", answer(problem(412, "conditionNotMet"), true)]
   ]
   for (const [how, fault] of lost) {
-    it.effect(`but done, and ${how}, is recognised by its owner id, and renewed`, () =>
+    it.effect(`a create that was applied but ${how} is recognised by its owner id, and renewed`, () =>
       Effect.gen(function*() {
         const server = new GcsServer()
         const a = yield* open(server)
@@ -200,7 +206,7 @@ describe("a create that was not answered", () => {
       }))
   }
 
-  it.effect("and not done is an outage: the next try takes the lock", () =>
+  it.effect("a create that was not applied is an outage, and the next attempt takes the lock", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -211,7 +217,7 @@ describe("a create that was not answered", () => {
       assert.deepStrictEqual(server.methods(), ["get", "insert"])
     }))
 
-  it.effect("because of the limit of changes is contention if somebody holds the lock, else Throttled", () =>
+  it.effect("a rate-limited create returns Held if the lock is held, and otherwise fails with Throttled", () =>
     Effect.gen(function*() {
       const { a, b, handle, server } = yield* held
       server.settings.limited = true
@@ -223,7 +229,7 @@ describe("a create that was not answered", () => {
       grantOf(yield* b.tryAcquire("b"))
     }))
 
-  it.effect("and can't be looked up is an outage, not contention", () =>
+  it.effect("an unanswered create whose result can't be read is an outage, not contention", () =>
     Effect.gen(function*() {
       const { b, server } = yield* held
       server.fault = () => reset(false)
@@ -232,19 +238,19 @@ describe("a create that was not answered", () => {
       fails(yield* Effect.flip(b.tryAcquire("c")), "Unauthorized", "objects.get")
     }))
 
-  it.effect("of a takeover is recognised too, with its fencing token", () =>
+  it.effect("an unanswered takeover is recognised too, with its fencing token", () =>
     Effect.gen(function*() {
       const { b, server } = yield* held
       yield* pass(ttl + 3000)
       server.fault = ({ method, request }) =>
         method === "insert" && request.path.includes("ifMetagenerationMatch") ? reset(true) : undefined
       const grant = grantOf(yield* b.tryAcquire("b"))
-      // The second creation and the deletion are of another object, and tell the time.
+      // The second insert and the delete are of another object, which shows the server's time.
       assert.deepStrictEqual(server.methods(), ["insert", "get", "insert", "insert", "delete", "get", "patch"])
       assert.deepStrictEqual(grant.fencingToken, Option.some(BigInt(server.object.generation) * 1024n))
     }))
 
-  it.effect("is given back, if its caller gives up, as soon as it is found", () =>
+  it.effect("the release finds and deletes the object of an interrupted create", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -259,7 +265,7 @@ describe("a create that was not answered", () => {
 })
 
 describe("a server that hangs", () => {
-  const patience = (self: Effect.Effect<unknown, LockBackendError>) =>
+  const timed = (self: Effect.Effect<unknown, LockBackendError>) =>
     Effect.gen(function*() {
       const fiber = yield* Effect.forkChild(Effect.exit(self), { startImmediately: true })
       let waited = 0
@@ -267,7 +273,7 @@ describe("a server that hangs", () => {
       return { waited, exit: yield* Fiber.join(fiber) }
     })
 
-  it.effect("keeps no request longer than a third of the budget, and no verb longer than the budget", () =>
+  it.effect("a request that hangs times out after a third of the budget", () =>
     Effect.gen(function*() {
       const { a, b, handle, server } = yield* held
       server.fault = () => ({ _tag: "Hang", applied: false })
@@ -276,11 +282,11 @@ describe("a server that hangs", () => {
         ["renew", a.renew("a", handle), third],
         ["release", a.release("a", handle), third],
         ["inspect", b.inspect(), third],
-        // A create and a look.
+        // A create and a read.
         ["acquire", b.tryAcquire("b"), 2 * third]
       ]
       for (const [name, verb, most] of verbs) {
-        const { exit, waited } = yield* patience(verb)
+        const { exit, waited } = yield* timed(verb)
         const error = Exit.findErrorOption(exit)
         assert(Option.isSome(error), name)
         assert.strictEqual(error.value.reason._tag, "TimedOut", name)
@@ -288,7 +294,7 @@ describe("a server that hangs", () => {
       }
     }))
 
-  it.effect("is not asked for more than the budget in all, however many requests a verb needs", () =>
+  it.effect("an operation times out with its budget, however many requests it needs", () =>
     Effect.gen(function*() {
       const { b, server } = yield* held
       yield* b.tryAcquire("b")
@@ -299,7 +305,7 @@ describe("a server that hangs", () => {
         method === "insert"
           ? answer(problem(412, "conditionNotMet"))
           : { _tag: "Meanwhile", effect: late }
-      const { exit, waited } = yield* patience(b.tryAcquire("b"))
+      const { exit, waited } = yield* timed(b.tryAcquire("b"))
       const error = Exit.findErrorOption(exit)
       assert(Option.isSome(error))
       assert.strictEqual(error.value.reason._tag, "TimedOut")
@@ -308,7 +314,7 @@ describe("a server that hangs", () => {
 })
 
 describe("a renewal", () => {
-  it.effect("whose answer is lost is sent again as it was", () =>
+  it.effect("a renewal whose answer is lost can be repeated with the same handle", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       for (const fault of [reset(true), reset(false), answer(problem(503, "backendError"), true)]) {
@@ -318,13 +324,13 @@ describe("a renewal", () => {
       }
     }))
 
-  it.effect("counts only if the answer shows what was written", () =>
+  it.effect("a renewal counts only if the answer shows what was written", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       const memory = answer({ status: 200, headers: {}, body: JSON.stringify(server.object) }, true)
       server.failNext("patch", memory)
       fails(yield* Effect.flip(a.renew("a", handle)), "Protocol", "does not show what was written")
-      // As fake-gcs-server: changes are not counted, their answers show no number, or a new version with each.
+      // As fake-gcs-server does: the answer has no metageneration, or a new generation with each change.
       server.settings.countsMetageneration = false
       for (const changes of [{ metageneration: undefined }, { generation: "77", metageneration: undefined }]) {
         server.fault = ({ method, request }) => {
@@ -337,7 +343,7 @@ describe("a renewal", () => {
       }
     }))
 
-  it.effect("is not taken from an answer about another version, another holder, or a lock that was given back", () =>
+  it.effect("a renewal returns Lost if the answer shows another generation, another holder or a released lock", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       const resource = { ...server.object, metageneration: "9" }
@@ -352,21 +358,21 @@ describe("a renewal", () => {
       }
     }))
 
-  it.effect("that is refused is lost, though nobody can say to whom", () =>
+  it.effect("a refused renewal returns Lost even if the new holder can't be read", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       server.fault = ({ method }) => method === "patch" ? answer(problem(412, "conditionNotMet")) : reset(false)
       assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Taken" })
     }))
 
-  it.effect("of an object that something else was written over is lost, and nobody's now", () =>
+  it.effect("a renewal returns Lost with Gone if other software has overwritten the object", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       Object.assign(server.object, { generation: "77", metadata: {} })
       assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Gone" })
     }))
 
-  it.effect("of an object that something else deleted is lost", () =>
+  it.effect("a renewal returns Lost with Gone if other software has deleted the object", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       server.data.objects.clear()
@@ -376,7 +382,7 @@ describe("a renewal", () => {
 
 describe("a release", () => {
   for (const onRelease of ["delete", "keep"] as const) {
-    it.effect(`whose answer is lost can be sent again (${onRelease})`, () =>
+    it.effect(`a release whose answer is lost can be repeated (${onRelease})`, () =>
       Effect.gen(function*() {
         const server = new GcsServer()
         const a = yield* open(server, { onRelease })
@@ -388,7 +394,7 @@ describe("a release", () => {
       }))
   }
 
-  it.effect("of a lock in a bucket with a retention policy fails, and does not pretend", () =>
+  it.effect("a release fails with Misconfigured in a bucket with a retention policy", () =>
     Effect.gen(function*() {
       const { a, handle, server } = yield* held
       server.settings.retained = true
@@ -397,7 +403,7 @@ describe("a release", () => {
     }))
 })
 
-describe("what something else put there", () => {
+describe("foreign and damaged objects", () => {
   const damages: ReadonlyArray<readonly [string, (metadata: Record<string, string>) => Record<string, string>]> = [
     ["an object without metadata", () => ({})],
     ["a lock of a later version of the protocol", (metadata) => ({ ...metadata, "effect-lock": "2" })],
@@ -408,7 +414,7 @@ describe("what something else put there", () => {
     ["a lock with damaged metadata", (metadata) => ({ ...metadata, metadata: "{" })]
   ]
   for (const [what, damage] of damages) {
-    it.effect(`${what} is a Protocol error for everybody, and stays as it is`, () =>
+    it.effect(`${what} causes a Protocol error for other callers, and is not changed`, () =>
       Effect.gen(function*() {
         const { a, b, handle, server } = yield* held
         server.object.metadata = damage(server.object.metadata)
@@ -424,7 +430,7 @@ describe("what something else put there", () => {
       }))
   }
 
-  it.effect("that changes all the time fails in the end, without a claim", () =>
+  it.effect("an object that keeps changing makes release and break fail with Protocol, and grants nothing", () =>
     Effect.gen(function*() {
       const { a, b, handle, server } = yield* held
       server.fault = ({ method, request }) =>

@@ -9,7 +9,7 @@ import { budget, grantOf, holderOf, open, pass, tokenOf, ttl, verbs } from "./gc
 const grace = 2000
 const hour = 3_600_000
 
-/** An expired lock of "a", seen by nobody yet. */
+/** An expired lock of "a" that no other process has read yet. */
 const expired = (options: Partial<Gcs.Options> = {}) =>
   Effect.gen(function*() {
     const server = new GcsServer()
@@ -20,7 +20,9 @@ const expired = (options: Partial<Gcs.Options> = {}) =>
     return { server, a, first }
   })
 
-/** A write over a lock; before it another object is written, only to learn when, and then removed. */
+/**
+ * The requests that overwrite a lock. A helper object is written first to learn the server's time, and then removed.
+ */
 const overwrites = ["insert", "insert", "delete"]
 
 describe("requests", () => {
@@ -55,7 +57,7 @@ describe("requests", () => {
       return count
     })
 
-  it.effect("are few: one to take a free lock, one to poll, to renew, to give back", () =>
+  it.effect("taking a free lock, a poll, a renewal and a release take one request each", () =>
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* acquisitions("delete"), {
         free: ["insert"],
@@ -69,7 +71,7 @@ describe("requests", () => {
       })
     }))
 
-  it.effect("are one more to take a lock whose object is kept, and one less to be refused", () =>
+  it.effect("with onRelease keep, taking a lock needs one more request, and a refusal one less", () =>
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* acquisitions("keep"), {
         free: ["get", "insert"],
@@ -83,7 +85,7 @@ describe("requests", () => {
       })
     }))
 
-  it.effect("of a program that waits change nothing but the lock that it gets", () =>
+  it.effect("a waiter only reads after its first attempt, until it gets the lock", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const holder = yield* open(server)
@@ -106,7 +108,7 @@ describe("requests", () => {
       assert.deepStrictEqual(server.methods(), ["get", "insert", "delete"])
     }))
 
-  it.effect("carry what they must: conditions, the fields that are read, no access lists, the project that pays", () =>
+  it.effect("requests carry their conditions, the field list, noAcl and the paying project", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       server.settings.requesterPays = true
@@ -145,9 +147,9 @@ describe("requests", () => {
     }))
 })
 
-describe("a lease ends by the server's clock", () => {
+describe("expiry by the server's clock", () => {
   for (const skew of [-hour, 0, hour]) {
-    it.effect(`its ttl and two seconds after the last renewal, if that clock is ${skew / hour} hours off`, () =>
+    it.effect(`a lease expires its ttl and two seconds after the last renewal if that clock is ${skew / hour} hours off`, () =>
       Effect.gen(function*() {
         const server = new GcsServer({ skew: skew + 2 * hour })
         const a = yield* open(server)
@@ -168,7 +170,7 @@ describe("a lease ends by the server's clock", () => {
       }))
   }
 
-  it.effect("only as long as that clock tells: without a Date it is watched for its ttl", () =>
+  it.effect("without a Date header, a lease must be observed for its ttl", () =>
     Effect.gen(function*() {
       const { server } = yield* expired()
       const b = yield* open(server)
@@ -181,8 +183,8 @@ describe("a lease ends by the server's clock", () => {
     }))
 })
 
-describe("a lease ends by observation, on an endpoint that is not Google's,", () => {
-  it.effect("when it was seen unchanged for its ttl and two seconds, whatever the server's clock says", () =>
+describe("expiry by observation, on an endpoint that is not Google's", () => {
+  it.effect("a lease expires when it was observed for its ttl and two seconds, whatever the server's clock shows", () =>
     Effect.gen(function*() {
       const { server } = yield* expired({ expiry: undefined })
       const b = yield* open(server, { expiry: undefined })
@@ -192,14 +194,14 @@ describe("a lease ends by observation, on an endpoint that is not Google's,", ()
       const refusal = yield* b.tryAcquire("another")
       assert(refusal._tag === "Held")
       assert.deepStrictEqual(refusal.retryAfter, Option.some(Duration.millis(1)))
-      // Who looks for the first time has to be patient too.
+      // A process that reads the lease for the first time must observe it for as long.
       const c = yield* open(server, { expiry: undefined })
       yield* pass(1)
       assert.strictEqual(holderOf(yield* c.tryAcquire("c")), "a")
       grantOf(yield* b.tryAcquire("b"))
     }))
 
-  it.effect("and is shown to people for as long as it refuses others", () =>
+  it.effect("inspect and list show a lease for as long as it refuses other callers", () =>
     Effect.gen(function*() {
       const { server } = yield* expired({ expiry: undefined })
       const b = yield* open(server, { expiry: undefined })
@@ -214,7 +216,7 @@ describe("a lease ends by observation, on an endpoint that is not Google's,", ()
       grantOf(yield* b.tryAcquire("b"))
     }))
 
-  it.effect("and never while it is renewed", () =>
+  it.effect("a lease that is renewed never expires", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server, { expiry: undefined })
@@ -230,8 +232,8 @@ describe("a lease ends by observation, on an endpoint that is not Google's,", ()
     }))
 })
 
-describe("two at once", () => {
-  it.effect("take a stale lock at metageneration 1: the second does not remove what the first has made", () =>
+describe("races between two operations", () => {
+  it.effect("of two takeovers at metageneration 1, the second does not overwrite the first", () =>
     Effect.gen(function*() {
       const { server } = yield* expired()
       const b = yield* open(server)
@@ -248,7 +250,7 @@ describe("two at once", () => {
       assert.strictEqual((yield* c.inspect())[0]?.ownerId, "b")
     }))
 
-  it.effect("renew and take over: a renewal that arrives before the takeover wins", () =>
+  it.effect("a renewal that arrives before the takeover wins", () =>
     Effect.gen(function*() {
       const { a, first, server } = yield* expired()
       const b = yield* open(server)
@@ -263,7 +265,7 @@ describe("two at once", () => {
       assert.isTrue(renewed)
     }))
 
-  it.effect("renew and take over: a renewal that arrives after it is lost, and does not touch the successor", () =>
+  it.effect("a renewal that arrives after the takeover returns Lost, and does not touch the successor", () =>
     Effect.gen(function*() {
       const { a, first, server } = yield* expired()
       const b = yield* open(server)
@@ -272,11 +274,11 @@ describe("two at once", () => {
       assert.strictEqual(server.object.metageneration, "1")
     }))
 
-  it.effect("look and delete: who saw a lease that was refreshed since does not delete it", () =>
+  it.effect("a caller does not take over a lease that was renewed after its read", () =>
     Effect.gen(function*() {
       const { a, first, server } = yield* expired()
       const b = yield* open(server)
-      // Between b's look and its write the owner refreshes: only the metageneration shows it.
+      // The holder renews between b's read and its write. Only the metageneration shows it.
       let looks = 0
       const { generation } = server.object
       server.fault = ({ method }) =>
@@ -288,7 +290,7 @@ describe("two at once", () => {
       assert.strictEqual(server.object.metageneration, "2")
     }))
 
-  it.effect("give back and take over: a late release does not free the successor", () =>
+  it.effect("a late release does not free the successor", () =>
     Effect.gen(function*() {
       const { a, first, server } = yield* expired()
       const b = yield* open(server)
@@ -297,7 +299,7 @@ describe("two at once", () => {
       assert.strictEqual((yield* b.inspect())[0]?.ownerId, "b")
     }))
 
-  it.effect("create and give back: a lock that is free when it is looked at is created anew", () =>
+  it.effect("a caller creates the lock again if it is released between the refused create and the read", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -309,7 +311,7 @@ describe("two at once", () => {
       assert.deepStrictEqual(server.methods(), ["insert", "get", "delete", "insert"])
     }))
 
-  it.effect("give back and renew, of a kept object: a late renewal does not bring the lock back", () =>
+  it.effect("a late renewal does not revive a released lock whose object is kept", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server, { onRelease: "keep" })
@@ -323,14 +325,14 @@ describe("two at once", () => {
 })
 
 describe("fencing tokens", () => {
-  it.effect("of a kept object grow though generations go back", () =>
+  it.effect("the tokens of a kept object grow although generations go back", () =>
     Effect.gen(function*() {
       const server = new GcsServer({ skew: hour })
       const a = yield* open(server, { onRelease: "keep" })
       let last = 0n
       for (const generation of ["7000", "9", "8000", "1", "2"]) {
         const grant = grantOf(yield* a.tryAcquire(generation))
-        // As if the service had chosen this one: it only promises that they differ.
+        // The service could have chosen this generation: it only promises that they differ.
         server.object.generation = generation
         const seen = Option.getOrThrow((yield* a.inspect())[0]!.fencingToken)
         assert.isTrue(seen > last, `${seen} after ${last}`)
@@ -340,7 +342,7 @@ describe("fencing tokens", () => {
       }
     }))
 
-  it.effect("grow over takeovers though generations go back", () =>
+  it.effect("tokens grow across takeovers although generations go back", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -352,7 +354,7 @@ describe("fencing tokens", () => {
       assert.deepStrictEqual((yield* a.inspect())[0]?.fencingToken, Option.some(tokenOf(next)))
     }))
 
-  it.effect("are said to be conditional, and strict where objects are kept", () =>
+  it.effect("the fencing grade is conditional, and strict where objects are kept", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       assert.strictEqual((yield* open(server)).service.capabilities.fencing.grade, "conditional")
@@ -360,16 +362,16 @@ describe("fencing tokens", () => {
     }))
 })
 
-describe("a lock that was given back to stay closed", () => {
+describe("a cooldown", () => {
   for (const onRelease of ["delete", "keep"] as const) {
-    it.effect(`is closed once, whatever is sent late or again (onRelease: ${onRelease})`, () =>
+    it.effect(`a cooldown starts once, whatever is sent late or again (onRelease: ${onRelease})`, () =>
       Effect.gen(function*() {
         const server = new GcsServer()
         const a = yield* open(server, { onRelease })
         const b = yield* open(server, { onRelease })
         const first = grantOf(yield* a.tryAcquire("a", { metadata: { job: "x" } }))
         const close = a.release("a", first.handle, Duration.minutes(1))
-        // A renewal that is under way when it closes.
+        // A renewal is in flight when the cooldown starts.
         server.failNext("insert", { _tag: "Meanwhile", effect: a.renew("a", first.handle) })
         assert.strictEqual(yield* close, "Released")
         yield* pass(40_000)
@@ -385,7 +387,7 @@ describe("a lock that was given back to stay closed", () => {
       }))
   }
 
-  it.effect("can't be where leases end by observation: who comes would begin to watch it then", () =>
+  it.effect("the backend has no cooldowns when leases expire by observation", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       assert.isTrue((yield* open(server)).service.capabilities.closes)
@@ -394,7 +396,7 @@ describe("a lock that was given back to stay closed", () => {
 })
 
 describe("an operator", () => {
-  it.effect("drains a lock: its end is the present one, also if its holder renews at the same moment", () =>
+  it.effect("a drained lease keeps its current expiry, also if its holder renews at the same moment", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -416,7 +418,7 @@ describe("an operator", () => {
       assert.isTrue(tokenOf(yield* b.tryAcquire("b")) > tokenOf(first))
     }))
 
-  it.effect("drains a lock: its end is the present one, though the object is written anew", () =>
+  it.effect("a drained lease keeps its current expiry, although the object is rewritten", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -430,14 +432,14 @@ describe("an operator", () => {
       grantOf(yield* b.tryAcquire("b"))
     }))
 
-  it.effect("drains a lock whose end nobody can tell: it lasts for its ttl from then on", () =>
+  it.effect("with expiry by observation, a drained lease lasts its ttl from the drain", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server, { expiry: "observed" })
       const b = yield* open(server, { expiry: "observed" })
       grantOf(yield* a.tryAcquire("a"))
       yield* pass(6000)
-      // Its clock may be anything.
+      // The server's clock may show any time.
       const { now } = server.settings
       server.settings.now = () => now() + hour
       assert.strictEqual(yield* b.breakLock("a", false), "Draining")
@@ -447,7 +449,7 @@ describe("an operator", () => {
       grantOf(yield* b.tryAcquire("b"))
     }))
 
-  it.effect("finds what to break, and does not break what is held by another owner id by now", () =>
+  it.effect("break returns NotHeld for an expired lease, and if another owner id holds the lock by now", () =>
     Effect.gen(function*() {
       const { a, server } = yield* expired()
       assert.strictEqual(yield* a.breakLock("a", true), "NotHeld")
@@ -461,7 +463,7 @@ describe("an operator", () => {
       assert.strictEqual((yield* a.inspect())[0]?.ownerId, "c")
     }))
 
-  it.effect("lists locks over many pages", () =>
+  it.effect("list returns the locks of many pages", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server, { objectPrefix: "p/" })
@@ -477,8 +479,8 @@ describe("an operator", () => {
     }))
 })
 
-describe("what else is in the bucket", () => {
-  it.effect("hides no lock from a listing", () =>
+describe("other objects in the bucket", () => {
+  it.effect("foreign objects hide no lock from list", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -503,7 +505,7 @@ describe("what else is in the bucket", () => {
 })
 
 describe("a program", () => {
-  it.effect("uses locks of gs:// locations, keeps them for long, and leaves nothing", () =>
+  it.effect("a program locks in a gs:// location, keeps the lock for ten minutes, and leaves no object", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const layer = Gcs.layer({ bucket: "gs://locks/app/", endpoint: "http://127.0.0.1:1" })
@@ -523,7 +525,7 @@ describe("a program", () => {
       assert.strictEqual(server.data.objects.size, 0)
     }))
 
-  it.effect("gets through the limit of one change per second and object, by waiting as it is told", () =>
+  it.effect("all callers are served under the limit of one change per second and object", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       server.settings.limited = true
@@ -543,8 +545,8 @@ describe("a program", () => {
     }))
 })
 
-describe("an attempt that is out of the ordinary", () => {
-  it.effect("with a longer ttl lengthens the lease under the version that it saw", () =>
+describe("unusual requests", () => {
+  it.effect("a renewal with a longer ttl writes only on the version that it read", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -560,7 +562,7 @@ describe("an attempt that is out of the ordinary", () => {
       assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
     }))
 
-  it.effect("with a handle that is none of ours gets nothing, and asks nobody", () =>
+  it.effect("a foreign handle neither renews nor releases, and sends no request", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
@@ -574,7 +576,7 @@ describe("an attempt that is out of the ordinary", () => {
       assert.deepStrictEqual(server.methods(), [])
     }))
 
-  it.effect("after its owner id was released is refused in this process", () =>
+  it.effect("an attempt after its owner id was released is refused without a request", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const { release, tryAcquire } = verbs((yield* open(server)).service)

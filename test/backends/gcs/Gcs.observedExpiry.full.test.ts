@@ -1,7 +1,7 @@
 /**
- * Dead and live holders, as processes find them that each look once, whatever the clocks of the service's servers say.
+ * Dead and live holders, and processes that try once each, whatever the clocks of the service's servers show.
  *
- * Where locks are watched instead of timed, what one process has seen, the next knows.
+ * With expiry by observation, each process stores its observation for the next.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Scope } from "effect"
@@ -15,8 +15,8 @@ const skew = 10_000
 
 const watched = { expiry: undefined } as const
 
-/** A process that looks once, and ends; whether it got the lock. */
-const looksOnce = (server: GcsServer, ownerId: string, options: Partial<Gcs.Options> = {}) =>
+/** Whether a new process that tries once gets the lock. */
+const triesOnce = (server: GcsServer, ownerId: string, options: Partial<Gcs.Options> = {}) =>
   Effect.scoped(
     Effect.map(
       Effect.flatMap(open(server, { ...watched, ...options }), ({ tryAcquire }) => tryAcquire(ownerId)),
@@ -28,7 +28,7 @@ const looksOnce = (server: GcsServer, ownerId: string, options: Partial<Gcs.Opti
 const takenAfter = (server: GcsServer, pause: number, most: number, options?: Partial<Gcs.Options>) =>
   Effect.gen(function*() {
     for (let waited = 0; waited <= most; waited += pause) {
-      if (yield* looksOnce(server, `after-${waited}`, options)) return waited
+      if (yield* triesOnce(server, `after-${waited}`, options)) return waited
       yield* pass(pause)
     }
     return undefined
@@ -50,9 +50,9 @@ const secondServer = (server: GcsServer, ahead: () => number) => {
 const never = ttl + grace
 const latest = (pause: number) => ttl + grace + skew + 1000 + 5000 + pause
 
-describe("a lock of a dead holder, asked for by processes that each look once,", () => {
+describe("a dead holder's lock and processes that try once each", () => {
   for (const ahead of [0, 5000, -5000]) {
-    it.effect(`is free after its ttl and what clocks may differ by, if one of two is off by ${ahead / 1000} s`, () =>
+    it.effect(`the lock is free after its ttl and the allowed skew if one of two clocks is off by ${ahead / 1000} s`, () =>
       Effect.gen(function*() {
         for (const pause of [1000, 1300, 30_000]) {
           const server = yield* orphaned
@@ -65,7 +65,7 @@ describe("a lock of a dead holder, asked for by processes that each look once,",
       }))
   }
 
-  it.effect("is free all the same if a clock is set by an hour meanwhile, once for all or for one of two servers", () =>
+  it.effect("the lock becomes free even if the clock of one or all servers is set by an hour meanwhile", () =>
     Effect.gen(function*() {
       for (const step of [hour, -hour]) {
         for (const isAlone of [true, false]) {
@@ -83,7 +83,7 @@ describe("a lock of a dead holder, asked for by processes that each look once,",
       }
     }))
 
-  it.effect("is free though answers tell no time", () =>
+  it.effect("the lock becomes free although answers have no Date", () =>
     Effect.gen(function*() {
       const server = yield* orphaned
       server.settings.dates = false
@@ -93,10 +93,10 @@ describe("a lock of a dead holder, asked for by processes that each look once,",
       assert.isAtMost(taken, latest(1000))
     }))
 
-  it.effect("leaves nothing when it is taken and given back", () =>
+  it.effect("no object is left after the lock is taken over and released", () =>
     Effect.gen(function*() {
       const server = yield* orphaned
-      yield* looksOnce(server, "early")
+      yield* triesOnce(server, "early")
       assert.deepStrictEqual([...server.data.objects.keys()].sort(), ["locks/n-/l-k", "locks/n-/s-k"])
       yield* pass(latest(0))
       const next = yield* open(server, watched)
@@ -106,7 +106,7 @@ describe("a lock of a dead holder, asked for by processes that each look once,",
       assert.strictEqual(server.data.objects.size, 0)
     }))
 
-  it.effect("needs somebody who watches where they may not write what they saw: it is contention, not an outage", () =>
+  it.effect("processes that can't store their observation get Held, not an error, and a long-lived one takes over", () =>
     Effect.gen(function*() {
       const server = yield* orphaned
       const isObservation = (path: string) => /s-k/.test(decodeURIComponent(path))
@@ -118,7 +118,7 @@ describe("a lock of a dead holder, asked for by processes that each look once,",
             : { _tag: "Answer", reply: problem(403, "forbidden"), applied: false }
         }
         for (const ownerId of [`${kind}-1`, `${kind}-2`]) {
-          const looking = yield* Effect.forkChild(looksOnce(server, ownerId), { startImmediately: true })
+          const looking = yield* Effect.forkChild(triesOnce(server, ownerId), { startImmediately: true })
           yield* pass("1 minute")
           assert.isFalse(yield* Fiber.join(looking), ownerId)
         }
@@ -131,8 +131,8 @@ describe("a lock of a dead holder, asked for by processes that each look once,",
     }))
 })
 
-describe("a lock of a dead holder, on a service whose clock is believed,", () => {
-  it.effect("is free after its ttl, also if a server's clock is ahead or is set forward by an hour", () =>
+describe("a dead holder's lock with expiry by the server's clock", () => {
+  it.effect("the lock is free after its ttl, also if a server's clock is ahead or is set forward by an hour", () =>
     Effect.gen(function*() {
       for (const ahead of [() => 5000, () => -5000, () => hour, (waited: number) => waited > 5000 ? hour : 0]) {
         const server = yield* orphaned
@@ -146,8 +146,8 @@ describe("a lock of a dead holder, on a service whose clock is believed,", () =>
     }))
 })
 
-describe("a lock whose holder renews it, asked for by processes that each look once,", () => {
-  it.effect("is never free though one of the service's servers, which stamps objects too, is ahead by the skew allowed", () =>
+describe("a renewed lock and processes that try once each", () => {
+  it.effect("the lock is never taken over although a server that stamps objects is ahead by the allowed skew", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const { now } = server.settings
@@ -158,10 +158,10 @@ describe("a lock whose holder renews it, asked for by processes that each look o
       for (let round = 0; round < 5; round++) {
         ahead = 0
         yield* pass(500)
-        assert.isFalse(yield* looksOnce(server, `early-${round}`))
+        assert.isFalse(yield* triesOnce(server, `early-${round}`))
         yield* pass(ttl - 1000)
         ahead = skew
-        assert.isFalse(yield* looksOnce(server, `late-${round}`))
+        assert.isFalse(yield* triesOnce(server, `late-${round}`))
         const renewed = yield* holder.renew("holder", handle)
         assert(renewed._tag === "Renewed")
         handle = renewed.handle
@@ -169,7 +169,7 @@ describe("a lock whose holder renews it, asked for by processes that each look o
     }))
 
   it.effect.each(["observed", "serverDate"] as const)(
-    "is never free, whatever a clock does: by %s",
+    "the lock is never taken over, whatever a clock does (expiry: %s)",
     (expiry) =>
       Effect.gen(function*() {
         const jumps: ReadonlyArray<(round: number) => number> = [
@@ -194,7 +194,7 @@ describe("a lock whose holder renews it, asked for by processes that each look o
           for (; round < 20; round++) {
             for (let look = 0; look < 3; look++) {
               assert.isFalse(
-                yield* looksOnce(server, `${round}-${look}`, { expiry }),
+                yield* triesOnce(server, `${round}-${look}`, { expiry }),
                 `${whose} ${jump}, round ${round}`
               )
               yield* pass(1000)

@@ -1,6 +1,6 @@
 /**
- * What went wrong on the way to the bucket, whether anything can have been changed, and what is logged: at each stage of a
- * connection.
+ * The reason and the outcome of the error, and what is logged, when a connection to the bucket fails at each of its
+ * stages.
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -16,7 +16,7 @@ import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { grantOf, open, pass, ttl, verbs } from "./gcsLocks.ts"
 
-const told = ({ outcome, reason }: LockBackendError) => `${reason._tag}, ${outcome}`
+const summaryOf = ({ outcome, reason }: LockBackendError) => `${reason._tag}, ${outcome}`
 
 const answer = (status: number, reason = "backendError"): Fault => ({
   _tag: "Answer",
@@ -65,7 +65,7 @@ const unsigned = Effect.flatMap(certificate, (options) =>
     ({ close }) => Effect.sync(close)
   ))
 
-type Stage = readonly [stage: string, where: Where, told: RegExp, logged?: RegExp]
+type Stage = readonly [stage: string, where: Where, expected: RegExp, logged?: RegExp]
 
 const stages: ReadonlyArray<Stage> = [
   ["refuses the connection", at(closedPort), /^Unreachable, none: .*ECONNREFUSED/],
@@ -74,36 +74,36 @@ const stages: ReadonlyArray<Stage> = [
   ["hangs up within the handshake", at(hangingUp, "https"), /^Unreachable, none: .*ECONNRESET/],
   ...isInstalled("openssl")
     ? [[
-      "has a certificate that nobody signed",
+      "has a certificate that is not trusted",
       at(Effect.map(unsigned, ({ port }) => port), "https"),
       /^Unreachable, none: .*SELF_SIGNED/
     ]] as const
     : [],
   [
-    "is not asked, because the credentials' server is away",
+    "is not reached, because the credentials' server is down",
     Effect.succeed(storage("http://127.0.0.1:1", () => Promise.reject({ code: "ECONNREFUSED" }))),
     /^Unreachable, none: the credentials .*ECONNREFUSED/
   ],
-  ["knows nobody of that name", serving(() => answer(401, "authError")), /^Unauthorized, none: insert: HTTP 401/],
-  ["allows nothing", serving(() => answer(403, "forbidden")), /^Unauthorized, none: insert: HTTP 403/]
+  ["rejects the credentials", serving(() => answer(401, "authError")), /^Unauthorized, none: insert: HTTP 401/],
+  ["denies every request", serving(() => answer(403, "forbidden")), /^Unauthorized, none: insert: HTTP 403/]
 ]
 
-const endsByItself = /could not release.*expires after its ttl/
+const releaseWarning = /could not release.*expires after its ttl/
 
-// Of these it takes a part of the operation's time to find out.
+// These fail only after a part of the operation's timeout.
 const hanging: ReadonlyArray<Stage> = [
   [
-    "is not asked, because the credentials' server hangs",
+    "is not reached, because the credentials' server hangs",
     Effect.succeed(storage("http://127.0.0.1:1", () => new Promise(() => {}))),
     /^TimedOut, none: the credentials/
   ],
-  ["says nothing", serving(() => ({ _tag: "Hang", applied: false })), /^TimedOut, unknown: /, endsByItself]
+  ["does not answer", serving(() => ({ _tag: "Hang", applied: false })), /^TimedOut, unknown: /, releaseWarning]
 ]
 
-// Here a lock may be left, which is then given back for as long as an operation may take.
+// These may leave a lock, so the release is retried for an operation's timeout.
 const cutting: ReadonlyArray<Stage> = [
-  ["hangs up when it was asked", at(hangingUp), /^Unreachable, unknown: /, endsByItself],
-  ["loses the answers", serving(() => ({ _tag: "Reset", applied: true })), /^Unreachable, unknown: /, endsByItself]
+  ["hangs up after the request", at(hangingUp), /^Unreachable, unknown: /, releaseWarning],
+  ["loses the answers", serving(() => ({ _tag: "Reset", applied: true })), /^Unreachable, unknown: /, releaseWarning]
 ]
 
 const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient>]> = [
@@ -111,7 +111,7 @@ const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient
   ["fetch", FetchHttpClient.layer]
 ]
 
-describe.each(clients)("a program that does not wait, over %s, of a server that", (_, client) => {
+describe.each(clients)("failed connections over %s", (_, client) => {
   const failing = ([stage, where, expected, logged]: Stage, operationTimeout: Duration.Input) =>
     Effect.gen(function*() {
       const lines: Array<string> = []
@@ -123,49 +123,52 @@ describe.each(clients)("a program that does not wait, over %s, of a server that"
         Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))]))
       )
       assert(error._tag === "LockBackendError", `${stage}: ${error.message}`)
-      assert.match(`${told(error)}: ${error.reason.detail}`, expected)
+      assert.match(`${summaryOf(error)}: ${error.reason.detail}`, expected)
       assert.lengthOf(lines, logged === undefined ? 0 : 1, lines.join("\n"))
       if (logged !== undefined) assert.match(lines[0] ?? "", logged)
     }).pipe(Effect.provide(client))
 
-  // Whoever waited for a part of this hour, although nothing was sent, would not end in time.
-  it.live.each(stages)("%s", (stage) => failing(stage, "1 hour"))
-  it.live.each(hanging)("%s", (stage) => failing(stage, "600 millis"))
-  // A busy machine is to see the end of the connection before the end of the operation.
-  it.live.each(cutting)("%s", (stage) => failing(stage, "2 seconds"))
+  // Nothing was sent, so nothing may be waited for: a part of this hour would make the test time out.
+  it.live.each(stages)("the error and the log are right if the server %s", (stage) => failing(stage, "1 hour"))
+  it.live.each(hanging)("the error and the log are right if the server %s", (stage) => failing(stage, "600 millis"))
+  // A busy machine must see the end of the connection before the operation times out.
+  it.live.each(cutting)("the error and the log are right if the server %s", (stage) => failing(stage, "2 seconds"))
 })
 
-describe("a verb of several requests", () => {
+describe("an operation of several requests", () => {
   const cases: ReadonlyArray<readonly [what: string, insert: Fault | undefined, get: Fault | undefined, string]> = [
-    ["a create that may have arrived, and a look that failed", cut, cut, "Unreachable, unknown"],
-    ["a create that was out of order, and a look that was refused", answer(503), answer(403), "Unauthorized, unknown"],
+    ["a create that may have arrived, and a read that failed", cut, cut, "Unreachable, unknown"],
+    ["a create that got a 503, and a read that was refused", answer(503), answer(403), "Unauthorized, unknown"],
     [
-      "a create that was refused because of its condition, and a look that failed",
+      "a create that was refused because of its condition, and a read that failed",
       undefined,
       cut,
       "Unreachable, unknown"
     ],
     ["a create that was not allowed", answer(403, "forbidden"), undefined, "Unauthorized, none"],
-    ["a create that was too much", answer(429, "rateLimitExceeded"), cut, "Throttled, unknown"]
+    ["a create that was rate-limited", answer(429, "rateLimitExceeded"), cut, "Throttled, unknown"]
   ]
-  it.effect.each(cases)("that ends after %s", ([what, insert, get, expected]) =>
-    Effect.gen(function*() {
-      const server = new GcsServer()
-      const a = yield* open(server)
-      grantOf(yield* a.tryAcquire("a"))
-      server.fault = ({ method }) => method === "insert" ? insert : get
-      assert.strictEqual(told(yield* Effect.flip(a.tryAcquire("b"))), expected, what)
-    }))
+  it.effect.each(cases)(
+    "the error has the right reason and outcome after %s",
+    ([what, insert, get, expected]) =>
+      Effect.gen(function*() {
+        const server = new GcsServer()
+        const a = yield* open(server)
+        grantOf(yield* a.tryAcquire("a"))
+        server.fault = ({ method }) => method === "insert" ? insert : get
+        assert.strictEqual(summaryOf(yield* Effect.flip(a.tryAcquire("b"))), expected, what)
+      })
+  )
 
-  it.effect("and a poll, which only looks, can't have changed anything", () =>
+  it.effect("a failed poll or inspect has the outcome none, because it only reads", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
       grantOf(yield* a.tryAcquire("a"))
       yield* a.tryAcquire("b")
       server.fault = () => cut
-      assert.strictEqual(told(yield* Effect.flip(a.tryAcquire("b"))), "Unreachable, none")
-      assert.strictEqual(told(yield* Effect.flip(a.inspect())), "Unreachable, none")
+      assert.strictEqual(summaryOf(yield* Effect.flip(a.tryAcquire("b"))), "Unreachable, none")
+      assert.strictEqual(summaryOf(yield* Effect.flip(a.inspect())), "Unreachable, none")
     }))
 })
 
@@ -183,7 +186,7 @@ describe("a program", () => {
       return yield* Fiber.join(using)
     })
 
-  it.effect("that does not wait for a lock waits for a server that asks to be asked again", () =>
+  it.effect("a caller retries a temporary server error, also with wait: 0", () =>
     Effect.gen(function*() {
       for (const status of [408, 409, 429, 500, 502, 503, 504]) {
         for (const wait of [0, "5 seconds"] as const) {
@@ -195,7 +198,7 @@ describe("a program", () => {
       }
     }))
 
-  it.effect("sends no release of what was refused", () =>
+  it.effect("a caller sends no release after a forbidden create", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       server.settings.forbidden.add("insert")
@@ -203,7 +206,7 @@ describe("a program", () => {
       assert.deepStrictEqual(server.methods(), ["insert"])
     }))
 
-  it.effect("that waits is not thrown out by credentials that were replaced at that moment", () =>
+  it.effect("a waiter keeps waiting through single 401 answers, as when credentials are replaced", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const holder = yield* open(server)
@@ -227,7 +230,7 @@ describe("a program", () => {
 })
 
 describe("a program whose credentials' source hangs", () => {
-  it.effect("keeps its locks with the last ones, and asks for new ones once at a time", () =>
+  it.effect("holders keep their locks with the last credentials, and only one read of new ones runs at a time", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       let readings = 0
@@ -243,7 +246,7 @@ describe("a program whose credentials' source hangs", () => {
         yield* pass("3 minutes")
         assert.isAbove(server.methods().length, 8 * keys.length)
         yield* Effect.forEach(leases, (lease) => lease.check)
-        // One reading is given up after half a minute.
+        // A read is abandoned after half a minute.
         assert.isAtMost(readings, 10)
         const giving = yield* Effect.forkChild(Effect.forEach(leases, (lease) => lease.release), {
           startImmediately: true
@@ -256,18 +259,18 @@ describe("a program whose credentials' source hangs", () => {
 })
 
 describe("a server that ignores conditions", () => {
-  it.effect("gives no lock to anybody, and keeps nothing", () =>
+  it.effect("a server that ignores conditions causes Misconfigured, and no object is left", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       server.settings.ignoresConditions = true
       const { tryAcquire } = yield* open(server, { expiry: undefined })
       const error = yield* Effect.flip(tryAcquire("a"))
-      assert.strictEqual(told(error), "Misconfigured, none")
+      assert.strictEqual(summaryOf(error), "Misconfigured, none")
       assert.match(error.message, /ignores ifGenerationMatch/)
       assert.strictEqual(server.data.objects.size, 0)
     }))
 
-  it.effect("is told from others by one request in all, and only where it is not known", () =>
+  it.effect("the check of conditions costs one request in all, and none with expiry by the server's date", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const { release, tryAcquire } = verbs((yield* open(server, { expiry: undefined })).service)

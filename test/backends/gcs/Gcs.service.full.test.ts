@@ -40,7 +40,7 @@ const environment = (
     })
   })
 
-// Most laws about expiry wait for a ttl several times, and are asked in virtual time.
+// Most laws about expiry wait for a ttl several times, so they run in virtual time instead.
 const quick =
   /^(exclusion|namespace|names|inspect)|^replay\/is|^refusal|^expiry\/after|^release\/(id|not|nev|unk|after)/
 const more =
@@ -63,7 +63,7 @@ const { GCS_TEST_BUCKET, GCS_TEST_ENDPOINT } = process.env
 if (GCS_TEST_BUCKET !== undefined || GCS_TEST_ENDPOINT !== undefined) {
   const bucket = GCS_TEST_BUCKET ?? "effect-lock-tests"
   const where = GCS_TEST_ENDPOINT ?? `gs://${bucket}`
-  // Some laws have keys of their own, which are to be free.
+  // Some laws use fixed keys, which must be free.
   const inOwnPlace = (): Gcs.Options => ({
     bucket,
     objectPrefix: `effect-lock-tests/${globalThis.crypto.randomUUID()}/`,
@@ -77,7 +77,7 @@ if (GCS_TEST_BUCKET !== undefined || GCS_TEST_ENDPOINT !== undefined) {
       body: JSON.stringify({ name: bucket })
     })
   }
-  // The core waits when it is throttled; laws about the port's verbs don't.
+  // The core retries when it is throttled, but the laws of the port's operations don't.
   const untilNotThrottled = <A>(self: Effect.Effect<A, LockBackendError>) =>
     Effect.retry(self, {
       while: ({ reason }) => reason._tag === "Throttled",
@@ -93,10 +93,10 @@ if (GCS_TEST_BUCKET !== undefined || GCS_TEST_ENDPOINT !== undefined) {
       break: (request) => untilNotThrottled(service.break!(request))
     })
   const few = { acquisitions: 5, contenders: 5, positions: 5 }
-  // By observation, the end of a lease is found out by who watches; laws ask somebody who comes later.
+  // Only a process that observes a lease finds it expired, and these laws ask one that comes later.
   const withoutEnds = all.filter(({ id }) => id !== "expiry/after-ttl" && (quick.test(id) || more.test(id)))
   const variants = [
-    ["believing its clock", { expiry: "serverDate" }, NodeHttpClient.layerUndici, all],
+    ["by its clock", { expiry: "serverDate" }, NodeHttpClient.layerUndici, all],
     ["keeping objects, over fetch", { expiry: "serverDate", onRelease: "keep" }, FetchHttpClient.layer, all],
     ["by observation", { expiry: "observed" }, NodeHttpClient.layerUndici, withoutEnds]
   ] as const
@@ -109,7 +109,7 @@ if (GCS_TEST_BUCKET !== undefined || GCS_TEST_ENDPOINT !== undefined) {
   }
 
   describe(`a dead holder's lock on ${where}`, () => {
-    it.live("goes to one of many processes that each look at it once", () =>
+    it.live("one of many processes that try once each takes over", () =>
       Effect.gen(function*() {
         const options = inOwnPlace()
         const look = (ownerId: string) =>

@@ -25,7 +25,7 @@ const server = Effect.gen(function*() {
   return { server, endpoint: yield* server.listen }
 })
 
-/** Takes, renews and gives back a lock. */
+/** Takes, renews and releases a lock. */
 const cycle = (options: Gcs.Options) =>
   Effect.gen(function*() {
     const { release, renew, tryAcquire } = verbs(yield* Gcs.make({ expiry: "serverDate", ...options }))
@@ -39,7 +39,7 @@ const methods: ReadonlyArray<Method> = ["insert", "patch", "delete"]
 
 const canary = "canary-4f1e0c"
 
-/** An environment in which there are no credentials, whoever runs the tests, and one with those of the machine. */
+/** An environment without credentials on any machine, and one with the machine's credentials. */
 const nobody = { HOME: "/nowhere", GOOGLE_CLOUD_PROJECT: "p", METADATA_SERVER_DETECTION: "none" }
 const ofMachine = { METADATA_SERVER_DETECTION: "assume-present" }
 
@@ -57,12 +57,12 @@ const storageWith = (endpoint: string, token: () => string) =>
   new Storage({
     apiEndpoint: endpoint,
     useAuthWithCustomEndpoint: true,
-    // What is asked of it is one method.
+    // The layer calls only one of its methods.
     authClient: credentials(token) as never
   })
 
 describe("endpoint and credentials", () => {
-  it.live("are those of the user's Storage; an emulator is not told any", () =>
+  it.live("the layer uses the endpoint of the user's Storage, and sends an emulator no credentials", () =>
     Effect.gen(function*() {
       const { endpoint, server: emulator } = yield* server
       yield* cycle({ bucket: "locks", storage: new Storage({ apiEndpoint: endpoint }) })
@@ -70,7 +70,7 @@ describe("endpoint and credentials", () => {
       assert.deepStrictEqual(emulator.methods(), methods)
     }))
 
-  it.live("are found by a Storage that is made: STORAGE_EMULATOR_HOST", () =>
+  it.live("the layer's own Storage uses STORAGE_EMULATOR_HOST", () =>
     Effect.gen(function*() {
       const { endpoint, server: emulator } = yield* server
       for (const ending of ["", "/", "/storage/v1"]) {
@@ -87,7 +87,7 @@ describe("endpoint and credentials", () => {
       }
     }))
 
-  it.live("are those of the machine, as its metadata server gives them", () =>
+  it.live("the layer uses the credentials from the machine's metadata server", () =>
     Effect.gen(function*() {
       const { endpoint, server: service } = yield* server
       service.settings.authorization = "Bearer of-the-machine"
@@ -106,7 +106,7 @@ describe("endpoint and credentials", () => {
       })
     }))
 
-  it.live("that the environment promises and does not have are Unauthorized before anything is sent", () =>
+  it.live("missing or unusable credentials in the environment fail before anything is sent", () =>
     Effect.gen(function*() {
       const folder = yield* Effect.acquireRelease(
         Effect.sync(() => mkdtempSync(join(tmpdir(), "effect-lock-key-"))),
@@ -133,7 +133,7 @@ describe("endpoint and credentials", () => {
       }
     }))
 
-  it.live("of a Storage that authorises are sent with every request, and renewed when they are refused", () =>
+  it.live("a Storage's credentials are sent with every request, and refreshed when they are refused", () =>
     Effect.gen(function*() {
       const { endpoint, server: service } = yield* server
       service.settings.authorization = "Bearer second"
@@ -144,7 +144,7 @@ describe("endpoint and credentials", () => {
       assert.deepStrictEqual(service.methods(), ["insert", ...methods])
     }))
 
-  it.live("that can't be had are Unauthorized, or an outage of the server that gives them", () =>
+  it.live("a failure to get credentials is Unauthorized, or Unreachable if their server is down", () =>
     Effect.gen(function*() {
       const { endpoint } = yield* server
       const failures: ReadonlyArray<readonly [unknown, string]> = [
@@ -164,7 +164,7 @@ describe("endpoint and credentials", () => {
       }
     }))
 
-  it.live("that hang are part of what is bounded", () =>
+  it.live("credentials that hang time out with the operation's budget", () =>
     Effect.gen(function*() {
       const { endpoint } = yield* server
       const storage: Gcs.StorageClient = {
@@ -185,7 +185,7 @@ const shown = (error: unknown): string =>
   )
 
 describe("a secret", () => {
-  it.live("of the credentials is in no error, log or span, whatever happens to a request", () =>
+  it.live("no error, log or span shows the token, whatever happens to a request", () =>
     Effect.gen(function*() {
       const { endpoint, server: service } = yield* server
       const written: Array<string> = []
@@ -213,7 +213,7 @@ describe("a secret", () => {
       for (const [, client] of clients) {
         for (const fault of faults) {
           service.fault = () => fault
-          // What is to fail does so soon.
+          // Short timeouts for the requests that must fail.
           const patience = fault === undefined ? undefined : { operationTimeout: 300, outageBudget: 400 }
           const exit = yield* Effect.exit(
             Effect.scoped(withLock("k", { ttl: "10 seconds", ...patience })).pipe(
@@ -246,20 +246,24 @@ describe("a secret", () => {
 describe("options", () => {
   const wrong: ReadonlyArray<readonly [string, Gcs.Options, RegExp]> = [
     ["an empty bucket", { bucket: "" }, /bucket/],
-    ["a bucket that is none", { bucket: "My Bucket" }, /bucket/],
-    ["a URL that is none", { bucket: "s3://locks" }, /bucket/],
+    ["an invalid bucket name", { bucket: "My Bucket" }, /bucket/],
+    ["a URL with another scheme", { bucket: "s3://locks" }, /bucket/],
     ["a prefix given twice", { bucket: "gs://locks/a/", objectPrefix: "b/" }, /leave out one/],
     ["a prefix that starts with a slash", { bucket: "locks", objectPrefix: "/a" }, /objectPrefix/],
     ["a prefix with a control character", { bucket: "locks", objectPrefix: "a\n" }, /objectPrefix/],
-    ["a prefix too long", { bucket: "locks", objectPrefix: "é".repeat(301) }, /objectPrefix/],
+    ["a prefix that is too long", { bucket: "locks", objectPrefix: "é".repeat(301) }, /objectPrefix/],
     [
       "a prefix that is reserved",
       { bucket: "locks", objectPrefix: ".well-known/acme-challenge/" },
       /Cloud Storage reserves/
     ],
     ["a bad namespace", { bucket: "locks", namespace: "\0" }, /namespace/],
-    ["an endpoint that is none", { bucket: "locks", endpoint: "nowhere at all" }, /endpoint/],
-    ["an endpoint of something else", { bucket: "locks", endpoint: "ftp://127.0.0.1" }, /endpoint must be a URL with/],
+    ["an endpoint that is not a URL", { bucket: "locks", endpoint: "nowhere at all" }, /endpoint/],
+    [
+      "an endpoint with another scheme",
+      { bucket: "locks", endpoint: "ftp://127.0.0.1" },
+      /endpoint must be a URL with/
+    ],
     ["an endpoint with a password", { bucket: "locks", endpoint: "http://u:pw-canary@localhost" }, /credentials/],
     [
       "two endpoints",
@@ -269,14 +273,14 @@ describe("options", () => {
     ["an empty project", { bucket: "locks", userProject: "" }, /userProject/],
     ["an unknown onRelease", { bucket: "locks", onRelease: "drop" as "keep" }, /onRelease/],
     ["an unknown expiry", { bucket: "locks", expiry: "never" as "serverDate" }, /expiry/],
-    ["a storage that is none", { bucket: "locks", storage: {} as Storage }, /storage must be/],
+    ["a storage that is not a Storage", { bucket: "locks", storage: {} as Storage }, /storage must be/],
     ["defaults that contradict each other", {
       bucket: "locks",
       defaults: { ttl: "10 seconds", operationTimeout: 9000 }
     }, /defaults/]
   ]
   for (const [what, options, words] of wrong) {
-    it.live(`${what}: Misconfigured, before anything is sent`, () =>
+    it.live(`the layer refuses ${what} with Misconfigured before it sends anything`, () =>
       Effect.gen(function*() {
         const error = yield* Effect.flip(Effect.scoped(Gcs.make(options)))
         assert.strictEqual(error.operation, "build")
@@ -289,7 +293,7 @@ describe("options", () => {
   it.live("expiry: \"observation\" is another word for \"observed\"", () =>
     Effect.gen(function*() {
       const { endpoint } = yield* server
-      // What is read by observation can't be kept closed.
+      // Expiry by observation has no cooldowns.
       const closes = (expiry: Gcs.Options["expiry"]) =>
         Effect.map(Gcs.make({ bucket: "locks", endpoint, expiry }), ({ capabilities }) => capabilities.closes)
       assert.isTrue(yield* closes("serverDate"))
@@ -316,7 +320,7 @@ describe("options", () => {
       assert.isTrue(Result.isSuccess(result), String(result))
     }).pipe(Effect.provide(FetchHttpClient.layer)))
 
-  it.live("of the wrong kind, as plain JavaScript may give them, are Misconfigured by name", () =>
+  it.live("an option of the wrong type causes Misconfigured with its name", () =>
     Effect.gen(function*() {
       const names = [
         ...["bucket", "objectPrefix", "namespace", "storage", "endpoint", "userProject", "onRelease", "expiry"],
@@ -325,7 +329,7 @@ describe("options", () => {
       const values = [null, true, -1, NaN, Symbol("x"), ["x"], () => "x", "\0", {}, new Map([["ttl", 1]])]
       for (const name of names) {
         for (const value of values) {
-          // An object of no options is one of options.
+          // Any object is valid as `defaults`.
           if (name === "defaults" && typeof value === "object" && value !== null && !Array.isArray(value)) continue
           const options = { bucket: "locks", [name]: value } as unknown as Gcs.Options
           const exit = yield* Effect.exit(Effect.scoped(Gcs.make(options)))
@@ -341,7 +345,7 @@ describe("options", () => {
       }
     }).pipe(Effect.provide(FetchHttpClient.layer)))
 
-  it.live("can come from configuration", () =>
+  it.live("layerConfig reads the options from configuration", () =>
     Effect.gen(function*() {
       const { endpoint, server: service } = yield* server
       const layer = Gcs.layerConfig({
@@ -361,7 +365,7 @@ describe("options", () => {
       assert.strictEqual(service.object.metadata["state"], "free")
     }))
 
-  it.live("give a ttl of a minute, and hide nothing of it by leaving it undefined", () =>
+  it.live("the default ttl is a minute, also with ttl: undefined, and nine seconds are refused", () =>
     Effect.gen(function*() {
       const { endpoint, server: service } = yield* server
       yield* withLock("k").pipe(
@@ -385,7 +389,7 @@ describe("options", () => {
 
 describe("a request", () => {
   for (const [name, client] of clients) {
-    it.live(`that hangs can be interrupted, and its connection is closed, over ${name}`, () =>
+    it.live(`interrupting a request that hangs closes its connection, over ${name}`, () =>
       Effect.gen(function*() {
         const { endpoint, server: service } = yield* server
         service.fault = () => ({ _tag: "Hang", applied: false })

@@ -7,14 +7,14 @@ import { Unreachable } from "../../../src/LockError.ts"
 
 const bearer = (token: string) => ({ authorization: `Bearer ${token}` })
 
-/** Credentials from a source of which a test says what it does next. */
+/** Credentials from a source that the test controls. */
 const make = (source: Credentials.Credentials["source"], anew?: Credentials.Credentials["source"]) =>
   Effect.map(Effect.scope, (scope) => Credentials.make(source, scope, anew))
 
 const now = { startImmediately: true } as const
 
 describe("credentials", () => {
-  it.effect("may be a record, and are lower case", () =>
+  it.effect("headers may be a plain object, and their names are put in lower case", () =>
     Effect.gen(function*() {
       const { credentials } = yield* fromStorage({
         apiEndpoint: "https://storage.googleapis.com",
@@ -23,7 +23,7 @@ describe("credentials", () => {
       assert.deepStrictEqual(yield* Credentials.current(credentials, 100), bearer("x"))
     }))
 
-  it.effect("are read once for all who want them at once, and anew for who comes later", () =>
+  it.effect("concurrent callers share one read of the credentials, and a later caller reads again", () =>
     Effect.gen(function*() {
       let readings = 0
       const credentials = yield* make(Effect.suspend(() => {
@@ -44,7 +44,7 @@ describe("credentials", () => {
       assert.deepStrictEqual(yield* Fiber.join(later), bearer("2"))
     }))
 
-  it.effect("are the last ones while the source hangs or fails, and the source is asked again", () =>
+  it.effect("callers get the last credentials while the source hangs or fails, and the source is read again", () =>
     Effect.gen(function*() {
       const answers: Array<Effect.Effect<Credentials.Authorization, Unreachable>> = [
         Effect.succeed(bearer("1")),
@@ -61,7 +61,7 @@ describe("credentials", () => {
         })
       assert.deepStrictEqual(yield* after(0), bearer("1"))
       assert.deepStrictEqual(yield* after(100), bearer("1"))
-      // One reading hangs, not one for each request.
+      // One read hangs, not one for each request.
       assert.deepStrictEqual(yield* after(100), bearer("1"))
       assert.lengthOf(answers, 2)
       yield* TestClock.adjust(Credentials.readTimeout)
@@ -69,7 +69,7 @@ describe("credentials", () => {
       assert.deepStrictEqual(yield* after(0), bearer("2"))
     }))
 
-  it.effect("that nobody has had yet are waited for; who gives up does not stop the reading", () =>
+  it.effect("callers wait for the first credentials, and one that gives up does not stop the read", () =>
     Effect.gen(function*() {
       const credentials = yield* make(Effect.as(Effect.sleep(500), bearer("1")))
       const first = yield* Effect.forkChild(Credentials.current(credentials, 1000), now)
@@ -83,7 +83,7 @@ describe("credentials", () => {
       assert.deepStrictEqual(yield* Fiber.join(third), bearer("1"))
     }))
 
-  it.effect("that were refused are read anew: once for all, and not again at once", () =>
+  it.effect("refused credentials are refreshed once for all callers, and not again at once", () =>
     Effect.gen(function*() {
       let issued = 1
       const kept = Effect.sync(() => bearer(String(issued)))
@@ -101,7 +101,8 @@ describe("credentials", () => {
         [...new Set((yield* Fiber.join(all)).map(({ authorization }) => authorization))],
         ["Bearer 2"]
       )
-      // Who was refused late takes what is there, and what is new and refused too is not renewed for each request.
+      // A caller that is refused late gets the current credentials. New ones that are also refused are not refreshed
+      // for each request.
       assert.deepStrictEqual(yield* Credentials.successorOf(credentials, first), bearer("2"))
       assert.deepStrictEqual(yield* Credentials.successorOf(credentials, bearer("2")), bearer("2"))
       yield* TestClock.adjust(Credentials.minRefreshInterval)

@@ -30,14 +30,14 @@ describe("Google's own service", () => {
     ["http://127.0.0.1:9000", false]
   ]
   for (const [apiEndpoint, own] of endpoints) {
-    it(`${own ? "is" : "is not"} at ${apiEndpoint ?? "the default endpoint"}`, () => {
+    it(`${apiEndpoint ?? "the default endpoint"} ${own ? "is" : "is not"} Google's own service`, () => {
       const found = access(new Storage(apiEndpoint === undefined ? {} : { apiEndpoint }))
       assert.strictEqual(found.own, own)
       assert.notMatch(found.endpoint, /\/$/)
     })
   }
 
-  it("is told by its address where a Storage does not say, and nobody else gets the credentials", () => {
+  it("for an old Storage the address decides, and only Google's own service gets the credentials", () => {
     const authClient = { getRequestHeaders: async () => ({}) }
     for (const [address = "storage.googleapis.com", own] of endpoints) {
       const apiEndpoint = address.includes("://") ? address : `https://${address}`
@@ -48,7 +48,7 @@ describe("Google's own service", () => {
     assert.isDefined(access({ apiEndpoint: "https://storage.example.org", authClient }).credentials.source)
   })
 
-  it("has its credentials from a Storage of any version", async () => {
+  it("the credentials are found in a Storage of any version", async () => {
     const where = { apiEndpoint: "https://storage.googleapis.com" }
     const authClient = { getRequestHeaders: async () => ({ Authorization: "Bearer a" }) }
     for (const storage of [{ ...where, authClient }, { ...where, storageTransport: { authClient } }]) {
@@ -57,7 +57,7 @@ describe("Google's own service", () => {
     }
   })
 
-  it("may be that of another universe", () => {
+  it("the endpoint of another universe counts as Google's own", () => {
     const found = access(new Storage({ universeDomain: "example.cloud" }))
     assert.deepInclude(found, { endpoint: "https://storage.example.cloud", own: true })
   })
@@ -68,19 +68,19 @@ describe("a key file that can't be used", () => {
   const key = { type: "service_account", project_id: "p", client_email: "a@b", private_key: "canary" }
   const text = JSON.stringify(key, null, 1)
   const files: ReadonlyArray<readonly [what: string, text: string | undefined, complaint: RegExp]> = [
-    ["nothing, for there is none", undefined, /\(.*key\.json\) can't be read: ENOENT$/],
+    ["a missing file", undefined, /\(.*key\.json\) can't be read: ENOENT$/],
     [
-      "a comma too much",
+      "a trailing comma",
       text.replace(/\n\}$/, ",\n}"),
       /\(.*(key\.json|GOOGLE_\w+)\) is not JSON \(line 6 column 1\)$/
     ],
     ["a byte order mark", `\ufeff${text}`, /begins with a byte order mark/],
-    ["the end missing", text.slice(0, 30), /is not JSON/],
-    ["no account", JSON.stringify({ ...key, client_email: undefined }), /lacks client_email/],
-    ["another key", text, /private_key that can't be read: ERR_OSSL_/]
+    ["a truncated file", text.slice(0, 30), /is not JSON/],
+    ["a missing account", JSON.stringify({ ...key, client_email: undefined }), /lacks client_email/],
+    ["an invalid private key", text, /private_key that can't be read: ERR_OSSL_/]
   ]
   for (const [what, text, complaint] of files) {
-    it.live(`is told by what it has: ${what}`, () =>
+    it.live(`the error names ${what}, without showing the key`, () =>
       Effect.gen(function*() {
         const folder = yield* Effect.acquireRelease(
           Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-gcs-"))),
@@ -101,7 +101,7 @@ describe("a key file that can't be used", () => {
           const { credentials } = yield* fromStorage(new Storage(options))
           const { detail } = yield* Effect.flip(Credentials.current(credentials, 10_000))
           assert.notInclude(detail, "canary")
-          // Before version 9, the library tells less about the file.
+          // Before version 9, the library reports less about the file.
           if (!("storageTransport" in new Storage())) continue
           assert.match(detail, complaint)
           assert.notInclude(detail, "Application Default")
@@ -110,8 +110,10 @@ describe("a key file that can't be used", () => {
   }
 })
 
-describe("a token that is not over and is refused", () => {
-  /** A server of tokens, each another one, the credentials that lead there, and what writes others into their file. */
+describe("a token that is refused before it expires", () => {
+  /**
+   * A server that issues a new token each time, credentials that point to it, and a function that rewrites their file.
+   */
   const tokens = Effect.gen(function*() {
     let issued = 0
     const server = createServer((request, response) =>
@@ -146,8 +148,8 @@ describe("a token that is not over and is refused", () => {
   })
 
   for (const isUsed of [false, true]) {
-    const what = isUsed ? "the credentials that the Storage had before" : "the file as it is then"
-    it.live(`is followed by another one, by ${what}`, () =>
+    const what = isUsed ? "the credentials that the Storage had before" : "the current file"
+    it.live(`a refused token is replaced, using ${what}`, () =>
       Effect.gen(function*() {
         const { storage, write } = yield* tokens
         if (isUsed) yield* Effect.promise(() => authClientOf(storage)!.getRequestHeaders())
@@ -170,7 +172,7 @@ describe("a token that is not over and is refused", () => {
   }
 
   for (const isOurs of [false, true]) {
-    it.live(`is replaced without undocumented fields, ${isOurs ? "and our own Storage reads its file again" : "by the old file"}`, () =>
+    it.live(`without undocumented fields, a refused token is replaced using ${isOurs ? "the current file" : "the old file"}`, () =>
       Effect.gen(function*() {
         const { make, write } = yield* tokens
         const another = Effect.sync(() => documented(make()))
@@ -183,7 +185,7 @@ describe("a token that is not over and is refused", () => {
       }))
   }
 
-  it.live("is replaced through the public refresh of an OAuth client", () =>
+  it.live("a refused token is replaced through the public refresh of an OAuth client", () =>
     Effect.gen(function*() {
       let token = 1
       const authClient = {

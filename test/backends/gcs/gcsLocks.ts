@@ -1,5 +1,5 @@
 /**
- * Backends on a server of Cloud Storage in this process, without a network, and their verbs with less to say.
+ * Backends on a Cloud Storage double in this process, without a network, with shorthands for their operations.
  */
 import { Duration, Effect, Option } from "effect"
 import { HttpClient } from "effect/http"
@@ -10,10 +10,10 @@ import type { GcsServer } from "../../support/servers/GcsServer.ts"
 
 export const budget = Duration.seconds(6)
 
-/** Of every lock that does not say otherwise, in milliseconds. */
+/** The default ttl, in milliseconds. */
 export const ttl = 10_000
 
-/** A backend that believes the server's clock, unless it is asked not to. */
+/** A backend with expiry by the server's clock, unless the options say otherwise. */
 export const open = (server: GcsServer, options: Partial<Gcs.Options> = {}) =>
   Effect.map(
     Effect.provideService(
@@ -66,8 +66,8 @@ export const holderOf = (reply: Acquired | Held): string | undefined => {
 }
 
 /**
- * Lets virtual time go by in steps far shorter than a request's timeout, so that no request times out for want of a
- * step of the runtime.
+ * Advances virtual time in steps far shorter than a request's timeout, so that each request is answered before it can
+ * time out.
  */
 export const pass = (duration: Duration.Input): Effect.Effect<void> =>
   Effect.gen(function*() {

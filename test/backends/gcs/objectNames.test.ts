@@ -21,7 +21,7 @@ describe("a location", () => {
 })
 
 describe("an object's name", () => {
-  it("tells its key, or is a hash, and is never longer than 1024 bytes", () => {
+  it("an object's name encodes its key or is a hash, and is never longer than 1024 bytes", () => {
     const longest = "é".repeat(256)
     const place = Effect.runSync(ObjectNames.make({ bucket: "locks", prefix: "p".repeat(600), namespace: "a/b" }))
     const short = Effect.runSync(ObjectNames.objectOf(place, "K/1"))

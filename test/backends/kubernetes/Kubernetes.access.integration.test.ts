@@ -60,7 +60,7 @@ interface Process {
 
 const patience = { budget: Duration.seconds(20) }
 
-/** All but `list`, which can't be limited to names either. */
+/** Every operation but `list`, which can't be limited to names either. */
 const everything = ([one, two]: readonly [Process, Process]) =>
   Effect.gen(function*() {
     const { handle } = yield* grant(one, "a", patience)
@@ -74,7 +74,7 @@ const everything = ([one, two]: readonly [Process, Process]) =>
   })
 
 describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the documented Role", () => {
-  it.live("suffices for everything", () =>
+  it.live("the documented Role allows every operation", () =>
     Effect.gen(function*() {
       const make = yield* pod("production", role)
       const [one, two] = [yield* make, yield* make] as const
@@ -83,7 +83,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
       assert.lengthOf(yield* Stream.runCollect(two.backend.list!("")), 1)
     }))
 
-  it.live("may name its locks, but not for create", () =>
+  it.live("a Role may be limited to named locks, except for create", () =>
     Effect.gen(function*() {
       assert.match(page, /`resourceNames`.*name each lock's `\.seen` too, and needs a rule without names for `create`/)
       const { name } = yield* placeOf("", "k")
@@ -96,7 +96,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
       yield* everything([yield* make, yield* make])
     }))
 
-  it.live("is not to blame where the namespace is being deleted", () =>
+  it.live("the error names a namespace that is being deleted, and does not blame the Role", () =>
     Effect.gen(function*() {
       const one = yield* yield* pod("leaving", role)
       yield* send("DELETE", "/api/v1/namespaces/leaving")

@@ -24,7 +24,7 @@ const pick = (random: () => number): Fault | undefined => {
   return { when, delay: Math.floor(random() ** 3 * 12_000) }
 }
 
-const story = (seed: number, expiry: "observed" | "serverDate") =>
+const runChaos = (seed: number, expiry: "observed" | "serverDate") =>
   Effect.gen(function*() {
     const random = randomOf(seed)
     const api = yield* fakeApi()
@@ -57,13 +57,13 @@ const story = (seed: number, expiry: "observed" | "serverDate") =>
             if (dies) processes[index]!.fault = () => ({ when: "before", drop: true })
           })).pipe(
             Effect.provideService(LockBackend, processes[index]!.backend),
-            // Losses and outages are what this is about; defects are not, and pass.
+            // Lost leases and outages are expected here. Defects still fail the test.
             Effect.result
           )
           processes[index]!.fault = () => calm ? undefined : pick(random)
         }
       })
-    // Somebody edits the object now and then, as a controller may.
+    // Another program edits the object now and then, as a controller may.
     const editor = Effect.forever(Effect.andThen(
       Effect.sleep("1700 millis"),
       Effect.sync(() => {
@@ -97,7 +97,7 @@ const story = (seed: number, expiry: "observed" | "serverDate") =>
     assert.lengthOf(Object.keys(only(api).metadata.labels), 2)
   })
 
-describe("under faults before and after the server's work", () => {
+describe("faults before and after the server applies a request", () => {
   for (const expiry of ["observed", "serverDate"] as const) {
     for (const seed of [1, 2, 3, 4]) {
       it.effect(`three processes never overlap and tokens grow (${expiry}, seed ${seed})`, () => story(seed, expiry))

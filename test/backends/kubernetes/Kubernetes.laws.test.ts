@@ -24,7 +24,7 @@ const environment = (expiry: "observed" | "serverDate") =>
       second: yield* backend(""),
       withNamespace: backend,
       rewind: Effect.sync(() => Effect.sync(api.backup())),
-      // Who did not see the last renewal has to watch for a whole ttl.
+      // A process that did not see the last renewal must observe the lease for a whole ttl.
       expirySlack: Duration.seconds(expiry === "observed" ? 6 : 4),
       contenders: 20,
       acquisitions: 200,

@@ -40,7 +40,7 @@ const makeWith = (client: Layer.Layer<HttpClient.HttpClient>, options: Kubernete
     return yield* Effect.provideContext(Kubernetes.make(options), context)
   })
 
-// Laws that end within round trips; those that wait for the end of a lease are asked on the test's clock.
+// The laws that take only round trips. Those that wait for an expiry run on the test clock instead.
 const quick = BackendLaws.all.filter(({ id }) =>
   !/^(expiry|fencing\/over-(expiry|idle))|ends-by-ttl|after-expiry|stays-dead|after-a-grant|taken$/.test(id) &&
   !/renewal\/(extends|never-shortens|stale-handle)|replay\/(refreshes|never-takes)|release\/late/.test(id) &&
@@ -88,7 +88,7 @@ const variants = sized(
     sample: [["serverDate", ...undici]]
   } as const
 )
-// Not skipped without one, but not there: no machine needs to have it.
+// Absent rather than skipped without the server, because no machine is required to have it.
 for (const [expiry, name, client] of hasKubeApiserver ? variants : []) {
   const options = Effect.map(apiServer, ({ token, url }) => ({
     ...{ endpoint: url, kubernetesNamespace: "default", token: Redacted.make(token), expiry, maxSkew: 0 }
@@ -130,7 +130,7 @@ describe("over sockets", () => {
       }
     }))
 
-  it.live("a server that does not answer is TimedOut within the budget, and its late work is undone", () =>
+  it.live("a server that does not answer causes TimedOut, and the release undoes its late write", () =>
     Effect.gen(function*() {
       const server = yield* kubernetesServer()
       const proxy = yield* faultProxy(server.port)
@@ -177,7 +177,7 @@ describe("over sockets", () => {
 })
 
 describe("in a cluster", () => {
-  it.live("address, token, namespace and CA come from the pod", () =>
+  it.live("layerInCluster takes the token and the namespace from the pod, and follows a rotated token", () =>
     Effect.gen(function*() {
       const server = yield* kubernetesServer({ namespaces: ["prod"], tokens: new Map([["pod-token", all]]) })
       const directory = yield* folder
@@ -193,7 +193,7 @@ describe("in a cluster", () => {
       assert.strictEqual(yield* release({ backend }, "owner", handle), "Released")
     }))
 
-  it.live("outside of one, it is Misconfigured, and says what to do", () =>
+  it.live("outside a cluster, layerInCluster fails with Misconfigured and names the alternative", () =>
     Effect.gen(function*() {
       const directory = yield* folder
       const nowhere = yield* Effect.flip(Kubernetes.makeInCluster({ directory, endpoint: "http://127.0.0.1:1" }))
@@ -207,7 +207,7 @@ describe("in a cluster", () => {
       assert.match(noAddress.message, /KUBERNETES_SERVICE_HOST/)
     }))
 
-  it.live("the environment's address is used, IPv6 too, and the CA is needed for https", () =>
+  it.live("layerInCluster accepts an IPv6 address from the environment, and needs the CA for https", () =>
     Effect.gen(function*() {
       const directory = yield* folder
       writeFileSync(path.join(directory, "token"), "pod-token")
@@ -243,8 +243,8 @@ const kubeconfig = (folder: string, server: string, user: object, cluster: objec
   return file
 }
 
-describe("by a kubeconfig", () => {
-  it.live("server, token and namespace come from its context", () =>
+describe("with a kubeconfig", () => {
+  it.live("the server, token and namespace come from the kubeconfig's context", () =>
     Effect.gen(function*() {
       const server = yield* kubernetesServer({
         namespaces: ["prod", "default", "mine"],
@@ -267,7 +267,7 @@ describe("by a kubeconfig", () => {
       assert.strictEqual((yield* Effect.flip(inspect({ backend }))).reason._tag, "Unauthorized")
     }))
 
-  it.live("a program that makes tokens is run", () =>
+  it.live("the layer runs the kubeconfig's exec plugin to get a token", () =>
     Effect.gen(function*() {
       const server = yield* kubernetesServer({ namespaces: ["prod"], tokens: new Map([["made-1", all]]) })
       const credential = {
@@ -285,7 +285,7 @@ describe("by a kubeconfig", () => {
       yield* grant({ backend }, "owner")
     }))
 
-  it.live("what it asks for and can't have is Misconfigured or Unauthorized, without showing secrets", () =>
+  it.live("an unusable kubeconfig causes Misconfigured or Unauthorized, without showing secrets", () =>
     Effect.gen(function*() {
       const directory = yield* folder
       const url = "https://127.0.0.1:1"
@@ -344,7 +344,7 @@ if (hasKubeApiserver) {
         assert.lengthOf(yield* Lock.inspect(key), 1)
       }).pipe(Effect.scoped, Effect.provideService(LockBackend, backend))
 
-    it.live("layerInCluster connects, and without that CA it does not", () =>
+    it.live("layerInCluster connects with the server's CA, and fails with another", () =>
       Effect.gen(function*() {
         const { ca, token, url } = yield* apiServer
         const directory = yield* folder
@@ -371,7 +371,7 @@ if (hasKubeApiserver) {
 }
 
 describe("the token", () => {
-  it.live("is in no error, log, span or metric, whatever goes wrong", () =>
+  it.live("no error, log or span shows the token, whatever goes wrong", () =>
     Effect.gen(function*() {
       const canary = "canary-token-1234567890"
       const server = yield* kubernetesServer({ tokens: new Map([[canary, all]]) })

@@ -1,6 +1,5 @@
 /**
- * The stages at which a connection can fail: what each is called, whether anything can have been applied, and what is
- * logged.
+ * The reason and the outcome of the error, and what is logged, when a connection fails at each of its stages.
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -19,7 +18,7 @@ import { kubernetesServer, type ServerOptions } from "../../support/servers/Kube
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { tryAcquire } from "./kubernetesLocks.ts"
 
-/** A server that offers HTTP/2, with a certificate that nobody knows, and what its connections came to speak. */
+/** A server that offers HTTP/2 with a self-signed certificate, and the protocols that its connections negotiated. */
 const secureServer = Effect.gen(function*() {
   const tls = yield* certificate
   const spoken: Array<string> = []
@@ -60,10 +59,10 @@ const refusing: Where = Effect.gen(function*() {
   return { endpoint: `http://127.0.0.1:${proxy.port}` }
 })
 
-const endsByItself = /could not release/
+const releaseWarning = /could not release/
 
 /** The last column is what is logged, if anything. */
-const stages: ReadonlyArray<readonly [stage: string, where: Where, told: RegExp, logged?: RegExp]> = [
+const stages: ReadonlyArray<readonly [stage: string, where: Where, expected: RegExp, logged?: RegExp]> = [
   ["is refused", refusing, /^Unreachable none: .*ECONNREFUSED/],
   [
     "has no address",
@@ -71,36 +70,36 @@ const stages: ReadonlyArray<readonly [stage: string, where: Where, told: RegExp,
     /^Unreachable none: .*(ENOTFOUND|EAI_AGAIN)/
   ],
   [
-    "finds nobody to shake hands with",
+    "finds no TLS at the server",
     Effect.map(kubernetesServer(), ({ url }) => ({ endpoint: url.replace("http:", "https:") })),
     /^Unreachable none: .*SSL/
   ],
   ...isInstalled("openssl")
     ? [
       [
-        "ends at a certificate that nobody signed",
+        "meets a certificate that is not trusted",
         Effect.map(secureServer, ({ url }) => ({ endpoint: url })),
         /^Unreachable none: .*SELF_SIGNED/
       ] as const
     ]
     : [],
-  ["brings no credentials that are known", allowing(), /^Unauthorized none: .*401/],
+  ["has unknown credentials", allowing(), /^Unauthorized none: .*401/],
   ["may only read", allowing("get"), /^Unauthorized none: .*403/],
-  ["is cut before a look is done", cutting({ verb: "get", when: "before" }), /^Unreachable none: /],
-  ["is cut after a look", cutting({ verb: "get", when: "after" }), /^Unreachable none: /]
+  ["is cut before a read is done", cutting({ verb: "get", when: "before" }), /^Unreachable none: /],
+  ["is cut after a read", cutting({ verb: "get", when: "after" }), /^Unreachable none: /]
 ]
 
-// A lock may be left by these, so a release is tried for two operation timeouts.
+// These may leave a lock, so the release is retried for two operation timeouts.
 const unanswered: typeof stages = [
   [
     "is cut before a write is done",
     cutting({ verb: "create", when: "before" }),
     /^Unreachable unknown: /,
-    endsByItself
+    releaseWarning
   ],
   ["is cut after a write", cutting({ verb: "create", when: "after" }), /^Unreachable unknown: /],
-  ["says nothing to a look", cutting({ verb: "get", when: "never" }), /^TimedOut none: /],
-  ["says nothing to a write", cutting({ verb: "create", when: "never" }), /^TimedOut unknown: /, endsByItself]
+  ["gets no answer to a read", cutting({ verb: "get", when: "never" }), /^TimedOut none: /],
+  ["gets no answer to a write", cutting({ verb: "create", when: "never" }), /^TimedOut unknown: /, releaseWarning]
 ]
 
 const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient>]> = [
@@ -108,8 +107,8 @@ const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient
   ["fetch", FetchHttpClient.layer]
 ]
 
-describe.each(clients)("a connection over %s that", (_, client) => {
-  const failing = ([stage, where, told, logged]: typeof stages[number], operationTimeout: Duration.Input) =>
+describe.each(clients)("failed connections over %s", (_, client) => {
+  const failing = ([stage, where, expected, logged]: typeof stages[number], operationTimeout: Duration.Input) =>
     Effect.gen(function*() {
       const lines: Array<string> = []
       const backend = yield* Kubernetes.make({ kubernetesNamespace: "default", ...yield* where })
@@ -120,18 +119,21 @@ describe.each(clients)("a connection over %s that", (_, client) => {
         Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))]))
       )
       assert(error._tag === "LockBackendError", `${stage}: ${error.message}`)
-      assert.match(`${error.reason._tag} ${error.outcome}: ${error.reason.detail}`, told)
+      assert.match(`${error.reason._tag} ${error.outcome}: ${error.reason.detail}`, expected)
       assert.lengthOf(lines, logged === undefined ? 0 : 1, lines.join("\n"))
       if (logged !== undefined) assert.match(lines[0] ?? "", logged)
     }).pipe(Effect.provide(client))
 
-  // Whoever waited for a part of these 15 minutes, although nothing was sent, would not end in time.
-  it.live.each(stages)("%s", (stage) => failing(stage, "15 minutes"))
-  it.live.each(unanswered)("%s", (stage) => failing(stage, "600 millis"))
+  // Nothing was sent, so nothing may be waited for: a part of these 15 minutes would make the test time out.
+  it.live.each(stages)("the error and the log are right if the connection %s", (stage) => failing(stage, "15 minutes"))
+  it.live.each(unanswered)(
+    "the error and the log are right if the connection %s",
+    (stage) => failing(stage, "600 millis")
+  )
 })
 
-describe.skipIf(!isInstalled("openssl"))("a client of our own", () => {
-  it.live("speaks HTTP/1.1, so that a connection that dies takes one request with it", () =>
+describe.skipIf(!isInstalled("openssl"))("the layer's own client", () => {
+  it.live("the client uses HTTP/1.1, so that a dead connection fails only one request", () =>
     Effect.gen(function*() {
       const { cert, spoken, url } = yield* secureServer
       const directory = yield* Effect.acquireRelease(

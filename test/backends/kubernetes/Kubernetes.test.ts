@@ -44,7 +44,7 @@ const now = { startImmediately: true } as const
 
 const failure = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
 
-/** What waits for the test's clock: it goes on until that ends. */
+/** Advances the test clock until the effect or fiber ends. */
 const driven = <A, E>(self: Effect.Effect<A, E> | Fiber.Fiber<A, E>) =>
   Effect.gen(function*() {
     const fiber = Effect.isEffect(self) ? yield* Effect.forkChild(self, now) : self
@@ -59,7 +59,7 @@ const driven = <A, E>(self: Effect.Effect<A, E> | Fiber.Fiber<A, E>) =>
 const sixDigits = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$/
 
 describe("a lease object", () => {
-  it.effect("shows a holder as client-go's leader election does, and stays when it is released", () =>
+  it.effect("the Lease shows its holder as client-go's leader election does, and stays after the release", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       yield* TestClock.setTime(1_800_000_000_123)
@@ -94,7 +94,7 @@ describe("a lease object", () => {
       assert.strictEqual(only(api).spec.leaseTransitions, 2)
     }))
 
-  it.effect("keeps what others put on it", () =>
+  it.effect("the layer keeps the labels, annotations and fields that others add to the Lease", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -111,7 +111,7 @@ describe("a lease object", () => {
       assert.strictEqual(only(api).spec["strategy"], "OldestEmulationVersion")
     }))
 
-  it.effect("has a name that Kubernetes accepts and that two keys never share", () =>
+  it.effect("the Lease has a name that Kubernetes accepts, and two keys never share one", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const keys = [
@@ -136,7 +136,7 @@ describe("a lease object", () => {
       assert.strictEqual(names.filter((name) => name.startsWith("a-b-")).length, 6)
     }))
 
-  it.effect("of another key is never taken, whatever state it is in", () =>
+  it.effect("a Lease of another key causes Protocol in every operation, and is not changed", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -157,7 +157,7 @@ describe("a lease object", () => {
 })
 
 describe("kubectl get leases", () => {
-  it.effect("shows a holder as client-go's are, by host and id; either breaks it", () =>
+  it.effect("holderIdentity is the host and the owner id, as in client-go, and break accepts it or the id", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       for (const shown of ["node-7_owner", "owner"]) {
@@ -172,7 +172,7 @@ describe("kubectl get leases", () => {
       }
     }))
 
-  it.effect("names this machine, unless the caller wants otherwise", () =>
+  it.effect("holderIdentity names this machine, unless the metadata overrides it", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const holderOf = (metadata?: LockOptions["metadata"]) =>
@@ -186,7 +186,7 @@ describe("kubectl get leases", () => {
       assert.strictEqual(yield* holderOf(false), "<owner id>")
     }))
 
-  it.effect("and kubectl apply of other content end a grant: nobody else owns it by that", () =>
+  it.effect("a holder loses its lease when kubectl apply replaces the annotations", () =>
     Effect.gen(function*() {
       for (const host of [{}, { host: "node-7" }]) {
         const { api, one } = yield* twoProcesses
@@ -209,7 +209,7 @@ describe("kubectl get leases", () => {
 })
 
 describe("a cluster that is restored from a backup", () => {
-  it.effect("is found out before a fencing token repeats", () =>
+  it.effect("a process detects the restore before a fencing token repeats", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       yield* release(one, "first", (yield* grant(one, "first")).handle)
@@ -224,9 +224,9 @@ describe("a cluster that is restored from a backup", () => {
       const reason = yield* failure(tryAcquire(one, "fourth"))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.match(reason.detail, /restored from a backup/)
-      // The core releases what it was not told of.
+      // The core releases an attempt whose outcome is unknown.
       assert.strictEqual(yield* release(one, "fourth"), "Released")
-      // Who was not there can't know. Once the versions are past what was seen, all is well again.
+      // A new process can't detect the restore. Once the versions pass the highest known one, attempts succeed again.
       for (let index = 0; index < 3; index++) {
         yield* release(two, `other-${index}`, (yield* grant(two, `other-${index}`)).handle)
       }
@@ -234,7 +234,7 @@ describe("a cluster that is restored from a backup", () => {
     }))
 
   for (const next of ["renewal", "release"]) {
-    it.effect(`keeps its new holder, though the forgotten one's ${next} has the same version`, () =>
+    it.effect(`the new holder keeps the lock, although the forgotten holder's ${next} has the same version`, () =>
       Effect.gen(function*() {
         const { api, one, two } = yield* twoProcesses
         yield* release(one, "first", (yield* grant(one, "first")).handle)
@@ -256,7 +256,7 @@ describe("a list", () => {
   const listed = (process: { readonly backend: LockBackend["Service"] }) =>
     Effect.map(Stream.runCollect(process.backend.list!("")), (held) => held.map(({ key }) => key))
 
-  it.effect("is whole, however long the notes of its locks are", () =>
+  it.effect("list returns every lock, however long their annotations are", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const keys = Array.from({ length: 20 }, (_, index) => `k${String(index).padStart(2, "0")}`)
@@ -270,7 +270,7 @@ describe("a list", () => {
       assert.isBelow(one.sent.length, 20)
     }))
 
-  it.effect("leaves out what is no lock", () =>
+  it.effect("list omits objects that are not locks", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       for (const key of ["a", "m", "z"]) yield* grant(one, key, { key })
@@ -292,7 +292,7 @@ describe("a list", () => {
 })
 
 describe("requests", () => {
-  it.effect("are few", () =>
+  it.effect("each operation sends only the expected requests", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       let { handle } = yield* grant(one, "owner")
@@ -315,7 +315,7 @@ describe("requests", () => {
       assert.deepStrictEqual(two.methods(), ["GET", "PUT"], "a break")
     }))
 
-  it.effect("replace only what was read: each names uid and resourceVersion, and none deletes", () =>
+  it.effect("every update names the uid and resourceVersion that were read, and no request deletes", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -335,7 +335,7 @@ describe("requests", () => {
 })
 
 describe("a grant", () => {
-  it.effect("is lost when its object is deleted; a renewal does not make it again", () =>
+  it.effect("a lease is lost when its object is deleted, and a renewal does not create it again", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -348,7 +348,7 @@ describe("a grant", () => {
       assert.strictEqual(yield* renew(two, "next", next.handle), "Renewed")
     }))
 
-  it.effect("of a deleted object is not that of the one made anew, though the owner id is the same", () =>
+  it.effect("the handle of a deleted object does not work on the new one, although the owner id is the same", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const old = yield* grant(one, "owner")
@@ -360,19 +360,19 @@ describe("a grant", () => {
       assert.strictEqual(yield* renew(one, "owner", anew.handle), "Renewed")
     }))
 
-  it.effect("is never renewed for a shorter time than it was granted for", () =>
+  it.effect("a renewal never shortens the duration that was granted", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner", { ttl: Duration.minutes(1) })
       const reply = yield* one.backend.renew({ key: "k", ownerId: "owner", ttl, handle, budget })
       assert(reply._tag === "Renewed")
-      // What is asked for is what is trusted, although it lives longer.
+      // The holder trusts only the ttl that it asked for, although the lease lasts longer.
       assert.deepStrictEqual(reply.grantedTtl, ttl)
       assert.deepStrictEqual((yield* grant(one, "owner")).grantedTtl, ttl)
       assert.strictEqual(only(api).spec.leaseDurationSeconds, 60)
     }))
 
-  it.effect("keeps its fencing token over renewals, replays and the edits of others", () =>
+  it.effect("a grant keeps its fencing token across renewals, replays and the edits of others", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const first = yield* grant(one, "owner")
@@ -386,7 +386,7 @@ describe("a grant", () => {
       assert.isTrue(BigInt(only(api).metadata.resourceVersion) * 1024n > tokenOf(first))
     }))
 
-  it.effect("of somebody else who was first to make the object is respected", () =>
+  it.effect("a caller gets Held if another process creates the object first", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       let between = true
@@ -405,8 +405,8 @@ describe("a grant", () => {
     }))
 })
 
-describe("a lock that was given back to stay closed", () => {
-  it.effect("is closed once, whatever is sent late or again, and shows who closed it", () =>
+describe("a cooldown", () => {
+  it.effect("a cooldown starts once, whatever is sent late or again, and shows the last holder", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi()
       const process = processOn(api, { expiry: "serverDate", maxSkew: 0 })
@@ -430,7 +430,7 @@ describe("a lock that was given back to stay closed", () => {
       assert.isTrue(tokenOf(yield* grant(two, "next")) > tokenOf(first))
     }))
 
-  it.effect("can't be where leases end by observation: who comes would begin to watch it then", () =>
+  it.effect("the backend has no cooldowns when leases expire by observation", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi()
       assert.isTrue((yield* processOn(api, { expiry: "serverDate" })).backend.capabilities.closes)
@@ -440,7 +440,7 @@ describe("a lock that was given back to stay closed", () => {
 
 describe("a late write", () => {
   for (const exists of [false, true]) {
-    it.effect(`of an attempt that was given up is refused, ${exists ? "on a free object" : "where there was none"}`, () =>
+    it.effect(`the server refuses the late write of an abandoned attempt on a ${exists ? "free" : "missing"} object`, () =>
       Effect.gen(function*() {
         const { api, one, two } = yield* twoProcesses
         if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
@@ -458,7 +458,7 @@ describe("a late write", () => {
       }))
   }
 
-  it.effect("of an attempt to take over a dead holder's lock is refused, and the dead holder lives no longer by that", () =>
+  it.effect("the server refuses an abandoned takeover's late write, and the dead holder's lease is not prolonged", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       yield* grant(two, "dead")
@@ -475,7 +475,7 @@ describe("a late write", () => {
       yield* grant(one, "next")
     }))
 
-  it.effect("of a renewal after its release is refused", () =>
+  it.effect("the server refuses a renewal that arrives after its release", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -490,7 +490,7 @@ describe("a late write", () => {
     }))
 
   for (const exists of [false, true]) {
-    it.effect(`is not sent any more by an attempt that was released meanwhile, ${exists ? "on a free object" : "where there was none"}`, () =>
+    it.effect(`an attempt that was released meanwhile sends no write to a ${exists ? "free" : "missing"} object`, () =>
       Effect.gen(function*() {
         const { api, one } = yield* twoProcesses
         if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
@@ -505,7 +505,7 @@ describe("a late write", () => {
       }))
   }
 
-  it.effect("leaves a note that others read, that ends, and of which there are few", () =>
+  it.effect("an abandoned attempt leaves a tombstone that others respect, that expires, and at most 64 are kept", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const notes = () => Object.keys(JSON.parse(only(api).metadata.annotations["effect-lock/dead"]))
@@ -519,7 +519,7 @@ describe("a late write", () => {
 })
 
 describe("expiry", () => {
-  it.effect("is counted from the first look at the last renewal, on the own clock", () =>
+  it.effect("the ttl counts from a process's first observation of the last renewal, on its own clock", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -536,7 +536,7 @@ describe("expiry", () => {
       yield* grant(two, "other")
     }))
 
-  it.effect("is not hastened by a wall clock that is set forward, nor by a monotonic clock that runs on alone", () =>
+  it.effect("a lease does not expire early if only the wall clock or only the monotonic clock jumps forward", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       yield* grant(one, "owner")
@@ -557,7 +557,7 @@ describe("expiry", () => {
       yield* by(skewed(10_000, 10_000))(grant(two, "other"))
     }))
 
-  it.effect("does not depend on the holder's times: a clock that is a year off neither pins nor frees a lock", () =>
+  it.effect("a holder's clock that is years off neither prolongs nor shortens its lease", () =>
     Effect.gen(function*() {
       for (const renewTime of ["2099-01-01T00:00:00.000000Z", "2001-01-01T00:00:00.000000Z"]) {
         const { api, one, two } = yield* twoProcesses
@@ -573,7 +573,7 @@ describe("expiry", () => {
       }
     }))
 
-  it.effect("by the server's date needs one look, and never comes early", () =>
+  it.effect("expiry by the server's date needs one read, and never comes early", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi()
       const one = yield* processOn(api)
@@ -583,14 +583,14 @@ describe("expiry", () => {
       yield* renew(one, "owner", handle)
       const options = { expiry: "serverDate", maxSkew: "5 seconds" } as const
       yield* TestClock.adjust("9999 millis")
-      // Although the server that answers is ahead of the one that told the holder its time.
+      // The server that answers is ahead of the one that gave the holder its time.
       yield* refused(Object.assign(yield* processOn(api, options), { ahead: 5000 }), "ahead")
       yield* TestClock.adjust("8 seconds")
       yield* refused(yield* processOn(api), "another")
       yield* grant(yield* processOn(api, options), "other")
     }))
 
-  it.effect("by the server's date is not that of a holder whose machine stood still before it wrote", () =>
+  it.effect("expiry by the server's date does not end the lease of a holder that was paused before its write", () =>
     Effect.gen(function*() {
       const clock = yield* Clock.Clock
       for (const writes of ["an acquisition", "a renewal"]) {
@@ -612,7 +612,7 @@ describe("expiry", () => {
       }
     }))
 
-  it.effect("is not put off by a draining mark or a note of others", () =>
+  it.effect("a drain or another caller's tombstone does not delay the expiry", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -641,7 +641,7 @@ describe("leases of other software", () => {
     }
   }
 
-  it.effect("are held until they were seen unchanged for their duration", () =>
+  it.effect("a foreign lease is held until it was observed for its duration", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const ours = yield* grant(one, "owner")
@@ -665,7 +665,7 @@ describe("leases of other software", () => {
       assert.strictEqual(only(api).spec.leaseTransitions, 3)
     }))
 
-  it.effect("are never judged by the server's date", () =>
+  it.effect("a foreign lease never expires by the server's date", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       yield* grant(one, "owner")
@@ -675,7 +675,7 @@ describe("leases of other software", () => {
       assert.strictEqual((yield* inspect(one))[0]?.ownerId, "pod-7")
     }))
 
-  it.effect("are free when they were given back with an empty holder, and held for ever without a duration", () =>
+  it.effect("a foreign lease is free with an empty holder, and never expires without a duration", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       yield* release(one, "owner", (yield* grant(one, "owner")).handle)
@@ -690,7 +690,7 @@ describe("leases of other software", () => {
       yield* grant(two, "other")
     }))
 
-  it.effect("can be broken at once, but not drained", () =>
+  it.effect("a foreign lease can be broken with now, but not drained", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       yield* release(one, "owner", (yield* grant(one, "owner")).handle)
@@ -701,7 +701,7 @@ describe("leases of other software", () => {
       yield* grant(two, "other")
     }))
 
-  it.effect("that client-go took from us are not ours, though our notes are still on them", () =>
+  it.effect("a lease that client-go took over counts as foreign, although our annotations are still on it", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -721,7 +721,7 @@ describe("refusals of the API server", () => {
       return yield* failure(tryAcquire(one, "owner"))
     })
 
-  it.effect("are told by their kind", () =>
+  it.effect("each HTTP status becomes the matching reason", () =>
     Effect.gen(function*() {
       const throttled = yield* after(429, 7)
       assert(throttled._tag === "Throttled")
@@ -734,13 +734,13 @@ describe("refusals of the API server", () => {
       for (const status of [400, 405, 413, 422]) assert.strictEqual((yield* after(status))._tag, "Protocol")
     }))
 
-  it.effect("once, in passing, do not fail one who does not wait", () =>
+  it.effect("a single temporary refusal does not fail a caller that does not wait", () =>
     Effect.gen(function*() {
       for (const status of [429, 500, 503]) {
         const { one } = yield* twoProcesses
         let asked = 0
         one.fault = () => ++asked === 1 ? { when: "before", status } : undefined
-        // Time goes on faster here than the machine does.
+        // Virtual time advances faster here than the requests are answered.
         const acquired = withLock("k", { wait: 0, ttl: "1 hour", operationTimeout: "15 minutes" }).pipe(
           Effect.scoped,
           Effect.provideService(LockBackend, one.backend)
@@ -749,7 +749,7 @@ describe("refusals of the API server", () => {
       }
     }))
 
-  it.effect("say whether anything can have been applied", () =>
+  it.effect("the outcome shows whether a write may have been applied", () =>
     Effect.gen(function*() {
       const none = [401, 403, 422, 429]
       for (const method of ["GET", "PUT"]) {
@@ -759,7 +759,7 @@ describe("refusals of the API server", () => {
           yield* release(one, "before", handle)
           one.fault = (request) => request.method === method ? { when: "after", status } : undefined
           const { outcome } = yield* Effect.flip(tryAcquire(one, "owner"))
-          // A double that did its work and says 401 would be lying: this is about what the answers mean.
+          // No real server applies a write and then answers 401. This tests only how the status is interpreted.
           assert.strictEqual(
             outcome,
             method === "GET" || none.includes(status) ? "none" : "unknown",
@@ -769,7 +769,7 @@ describe("refusals of the API server", () => {
       }
       const { api, one } = yield* twoProcesses
       yield* release(one, "before", (yield* grant(one, "before")).handle)
-      // The write may have been applied, and then refused when something on the way sent it again.
+      // The write may have been applied, and then refused when a proxy sent it again.
       let writes = 0
       one.fault = ({ method }) => {
         if (method === "PUT" && writes++ === 0) edit(api, ({ metadata }) => void (metadata.annotations["x"] = "y"))
@@ -778,7 +778,7 @@ describe("refusals of the API server", () => {
       assert.strictEqual((yield* Effect.flip(tryAcquire(one, "owner"))).outcome, "unknown")
     }))
 
-  it.effect("are answers, also of a client that fails on them", () =>
+  it.effect("the layer works with an HttpClient that fails on error statuses", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi()
       const make = Effect.gen(function*() {
@@ -795,7 +795,7 @@ describe("refusals of the API server", () => {
       yield* grant(two, "other")
     }))
 
-  it.effect("403 names the verb, the resource and the namespace", () =>
+  it.effect("the error for a 403 names the verb, the resource and the namespace", () =>
     Effect.gen(function*() {
       const verbs = ["get", "create", "update", "watch", "list"]
       for (const missing of verbs) {
@@ -826,7 +826,7 @@ describe("refusals of the API server", () => {
       assert.match(reason.detail, /namespaces "typo" not found/)
     }))
 
-  it.effect("another kind of server is told from an API server", () =>
+  it.effect("a server that is not an API server causes Misconfigured", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi()
       const one = yield* processOn(api, { endpoint: `${endpoint}/elsewhere` })
@@ -835,7 +835,7 @@ describe("refusals of the API server", () => {
 })
 
 describe("the token", () => {
-  it.effect("is read again each minute, and at once when it is refused", () =>
+  it.effect("the token is read again each minute, and at once when it is refused", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi()
       let token = "first"
@@ -863,7 +863,7 @@ describe("the token", () => {
       assert.include(yield* failure(renew(one, "owner", handle)), { _tag: "Unauthorized", isRetryable: true })
     }))
 
-  it.effect("that can't be read anew stays in use; one that never could be is an outage", () =>
+  it.effect("the last token stays in use if it can't be read again, and no token at all is an outage", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi({ tokens: new Map([["t", ["get", "create", "update"]]]) })
       let works = true
@@ -876,7 +876,7 @@ describe("the token", () => {
       assert.strictEqual((yield* failure(tryAcquire(yield* processOn(api, { token: read }), "x")))._tag, "Unreachable")
     }))
 
-  it.effect("that is fixed and refused is Unauthorized after one request", () =>
+  it.effect("a fixed token that is refused causes Unauthorized after one request", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi({ tokens: new Map() })
       const one = yield* processOn(api, { token: Redacted.make("wrong") })
@@ -884,7 +884,7 @@ describe("the token", () => {
       assert.deepStrictEqual(one.methods(), ["GET"])
     }))
 
-  it.effect("that no header can carry is Misconfigured, and not shown", () =>
+  it.effect("a token that is not a valid header causes Misconfigured, and is not shown", () =>
     Effect.gen(function*() {
       const one = yield* processOn(yield* fakeApi(), { token: Redacted.make("two\nlines") })
       const reason = yield* failure(tryAcquire(one, "owner"))
@@ -898,7 +898,7 @@ describe("a token's source", () => {
   const verbs = ["get", "create", "update"]
   const known = () => fakeApi({ tokens: new Map([["t", verbs]]) })
 
-  it.effect("that hangs costs nothing while the last token is accepted, and is not awaited when the layer closes", () =>
+  it.effect("a source that hangs delays neither renewals with the last token nor the closing of the layer", () =>
     Effect.gen(function*() {
       let reads = 0
       const read = Effect.suspend(() => ++reads === 1 ? Effect.succeed(Redacted.make("t")) : Effect.never)
@@ -913,7 +913,7 @@ describe("a token's source", () => {
       assert.isAbove(reads, 1)
     }))
 
-  it.effect("that hangs from the start is TimedOut, and nothing was sent", () =>
+  it.effect("a source that hangs from the start causes TimedOut, and nothing is sent", () =>
     Effect.gen(function*() {
       const one = yield* processOn(yield* known(), { token: Effect.never })
       const error = yield* driven(Effect.flip(tryAcquire(one, "owner")))
@@ -923,7 +923,7 @@ describe("a token's source", () => {
       assert.lengthOf(one.sent, 0)
     }))
 
-  it.effect("is read once for all who need it", () =>
+  it.effect("concurrent callers share one read of the token", () =>
     Effect.gen(function*() {
       let reads = 0
       const read = Effect.suspend(() => {
@@ -938,11 +938,11 @@ describe("a token's source", () => {
       assert.strictEqual(reads, 1)
     }))
 
-  it.effect("is asked anew, and the server once more, before anybody is turned away", () =>
+  it.effect("after a 401 the layer sends the request once more before it fails", () =>
     Effect.gen(function*() {
       const one = yield* processOn(yield* known(), { token: Effect.succeed(Redacted.make("t")) })
       yield* grant(one, "owner")
-      // Such as from an API server whose webhook for tokens does not answer.
+      // As from an API server whose token webhook does not answer.
       let refusals = 0
       one.fault = () => refusals++ === 0 ? { when: "before", status: 401 } : undefined
       yield* refused(one, "waiter", { willWait: true })
@@ -952,7 +952,7 @@ describe("a token's source", () => {
       assert.lengthOf(one.sent, 2)
     }))
 
-  it.effect("that gives something else is Misconfigured", () =>
+  it.effect("a source that returns anything but a redacted string causes Misconfigured", () =>
     Effect.gen(function*() {
       for (const given of ["plain", 5, Redacted.make(5), null]) {
         const token = Effect.succeed(given) as Effect.Effect<never>
@@ -967,7 +967,7 @@ describe("options", () => {
   const made = (options: Readonly<Record<string, unknown>>) =>
     Effect.flatMap(fakeApi(), (api) => processOn(api, options as Partial<Kubernetes.Options>))
 
-  it.effect("that are wrong are Misconfigured when the layer is built", () =>
+  it.effect("invalid options cause Misconfigured when the layer is built", () =>
     Effect.gen(function*() {
       const wrong: ReadonlyArray<readonly [Parameters<typeof made>[0], RegExp]> = [
         [{ endpoint: "10.0.0.1:6443" }, /endpoint is not an http or https URL; allowed: /],
@@ -1022,7 +1022,7 @@ describe("options", () => {
       yield* made({ endpoint: "https://10.0.0.1/k8s/clusters/c-1/", token: Redacted.make("t") })
     }))
 
-  it.effect("come from configuration too", () =>
+  it.effect("layerConfig reads the options from configuration", () =>
     Effect.gen(function*() {
       const layer = Kubernetes.layerConfig({
         endpoint: Config.String("ENDPOINT"),
@@ -1042,7 +1042,7 @@ describe("options", () => {
 })
 
 describe("inspect", () => {
-  it.effect("shows who holds it, and nobody once the server's own time says that the lease is over", () =>
+  it.effect("inspect shows the holder, and nobody once the lease has expired by the server's clock", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       yield* TestClock.setTime(1_800_000_000_000)

@@ -1,7 +1,6 @@
 /**
- * What our Kubernetes backend believes about API servers, asked of the double that the other tests use, and of a real
- * one. One of your own that was only just made keeps everything that ever happened: start it anew after some writes, or
- * one probe (410) fails.
+ * The backend's assumptions about API servers, checked on the double that the other tests use and on a real server. A
+ * newly created server still has its whole history, so the probe of 410 fails: restart your own after some writes.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option, type Scope, Stream } from "effect"
@@ -90,7 +89,7 @@ class Client {
     return this.send("DELETE", this.address(this.name), body)
   }
 
-  /** A lease that is there. */
+  /** Creates the lease and returns it. */
   get made(): Effect.Effect<Json> {
     return Effect.map(this.create(), ({ body, status }) => {
       assert.strictEqual(status, 201)
@@ -138,7 +137,7 @@ const versionOf = (lease: Json): bigint => BigInt(lease.metadata.resourceVersion
 type Probe = (client: Client) => Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, never>
 
 const probes: Readonly<Record<string, Probe>> = {
-  "a lease that is not there is 404 NotFound": function*(client) {
+  "reading a missing lease returns 404 NotFound": function*(client) {
     is(yield* client.get, 404, "NotFound")
   },
   "a lease is created once: 201, then 409 AlreadyExists": function*(client) {
@@ -146,7 +145,7 @@ const probes: Readonly<Record<string, Probe>> = {
     is(yield* client.create({ holderIdentity: "two" }), 409, "AlreadyExists")
     assert.strictEqual((yield* client.get).body.spec.holderIdentity, "one")
   },
-  "a created lease has a uid, a resourceVersion that is a number, and what was sent": function*(client) {
+  "a created lease has a uid, a numeric resourceVersion, and the content that was sent": function*(client) {
     const annotations = { "effect-lock/key": "日本語 \" \u2028 __proto__", "effect-lock/namespace": "" }
     const { body } = yield* client.create({ acquireTime: time, leaseTransitions: 1 }, { annotations })
     assert.match(body.metadata.uid, /^[0-9a-f-]{36}$/)
@@ -160,87 +159,87 @@ const probes: Readonly<Record<string, Probe>> = {
       leaseTransitions: 1
     })
   },
-  "a namespace that is not there is 404 for a creation, and for a reading": function*(client) {
+  "a create or a read in a missing namespace returns 404": function*(client) {
     is(yield* client.send("POST", client.address(undefined, "no-such"), client.lease()), 404, "NotFound")
     is(yield* client.send("GET", client.address(client.name, "no-such")), 404, "NotFound")
   },
-  "an API version that is not there is 404, as an object that is not there is": function*(client) {
+  "a missing API version returns 404, as a missing object does": function*(client) {
     is(yield* client.send("GET", `${client.server.url}/apis/coordination.k8s.io/v0/namespaces/x`), 404, "NotFound")
   },
   "each answer has a date": function*(client) {
     const answer = yield* client.get
     assert.isBelow(Math.abs(Date.parse(answer.headers.get("date") ?? "") - Date.now()), 60_000)
   },
-  "a replacement of what was read is taken, under a larger resourceVersion": function*(client) {
+  "an update of the version that was read succeeds with a larger resourceVersion": function*(client) {
     const made = yield* client.made
     const answer = yield* client.replace({ holderIdentity: "two" }, made.metadata)
     is(answer, 200)
     assert.isTrue(versionOf(answer.body) > versionOf(made))
     assert.strictEqual(answer.body.metadata.uid, made.metadata.uid)
   },
-  "a replacement without managedFields is taken": function*(client) {
+  "an update without managedFields succeeds": function*(client) {
     const { managedFields: _, ...metadata } = (yield* client.made).metadata
     is(yield* client.replace({ holderIdentity: "two" }, metadata), 200)
   },
-  "of two replacements of the same state, the second is 409 Conflict": function*(client) {
+  "the second of two updates of the same version returns 409 Conflict": function*(client) {
     const made = yield* client.made
     is(yield* client.replace({ holderIdentity: "two" }, made.metadata), 200)
     is(yield* client.replace({ holderIdentity: "three" }, made.metadata), 409, "Conflict")
     assert.strictEqual((yield* client.get).body.spec.holderIdentity, "two")
   },
-  "a replacement without a resourceVersion is 422 Invalid": function*(client) {
+  "an update without a resourceVersion returns 422 Invalid": function*(client) {
     yield* client.made
     is(yield* client.replace({}, {}), 422, "Invalid")
   },
-  "a replacement with another uid is 409 Conflict": function*(client) {
+  "an update with another uid returns 409 Conflict": function*(client) {
     const made = yield* client.made
     const uid = "00000000-0000-0000-0000-000000000000"
     is(yield* client.replace({ holderIdentity: "two" }, { ...made.metadata, uid }), 409, "Conflict")
   },
-  "a replacement of what was deleted, with its uid, is 409 Conflict and makes nothing": function*(client) {
+  "an update of a deleted lease with its uid returns 409 Conflict and creates nothing": function*(client) {
     const made = yield* client.made
     is(yield* client.delete(), 200)
     is(yield* client.replace({ holderIdentity: "two" }, made.metadata), 409, "Conflict")
     is(yield* client.get, 404, "NotFound")
   },
-  "a replacement of what was deleted, without its uid, makes it again": function*(client) {
+  "an update of a deleted lease without its uid creates it again": function*(client) {
     const { metadata: { resourceVersion } } = yield* client.made
     is(yield* client.delete(), 200)
     is(yield* client.replace({}, { resourceVersion }), 201)
   },
-  "a replacement of what was deleted and made again is 409 Conflict": function*(client) {
+  "an update of a deleted and recreated lease returns 409 Conflict": function*(client) {
     const made = yield* client.made
     is(yield* client.delete(), 200)
     yield* client.made
     is(yield* client.replace({ holderIdentity: "two" }, made.metadata), 409, "Conflict")
   },
-  "a replacement that changes nothing keeps the resourceVersion": function*(client) {
+  "an update that changes nothing keeps the resourceVersion": function*(client) {
     const made = yield* client.made
     const answer = yield* client.replace({}, made.metadata)
     is(answer, 200)
     assert.strictEqual(versionOf(answer.body), versionOf(made))
   },
-  "a change of an annotation alone is a change": function*(client) {
+  "an update of an annotation alone raises the resourceVersion": function*(client) {
     const made = yield* client.made
     const answer = yield* client.replace({}, { ...made.metadata, annotations: { "effect-lock/draining": "x" } })
     assert.isTrue(versionOf(answer.body) > versionOf(made))
   },
-  "a replacement under another name is 400": function*(client) {
+  "an update under another name returns 400": function*(client) {
     const made = yield* client.made
     is(yield* client.replace({}, made.metadata, `${client.name}-other`), 400, "BadRequest")
   },
-  "the holder may be absent, and is absent then": function*(client) {
+  "an update can remove the holder": function*(client) {
     const made = yield* client.made
     const answer = yield* client.replace({ holderIdentity: undefined, leaseDurationSeconds: 1 }, made.metadata)
     is(answer, 200)
     assert.isFalse("holderIdentity" in answer.body.spec)
   },
-  "resourceVersions grow over deletion": function*(client) {
+  "resourceVersions grow across a deletion": function*(client) {
     const made = yield* client.made
     is(yield* client.delete(), 200)
     assert.isTrue(versionOf(yield* client.made) > versionOf(made))
   },
-  "a deletion with a stale precondition is 409, of nothing 404": function*(client) {
+  "a deletion returns 409 with a stale precondition, and 404 for a missing lease": function*(client) {
     const made = yield* client.made
     const preconditions = { resourceVersion: String(versionOf(made) - 1n) }
     is(yield* client.delete({ apiVersion: "v1", kind: "DeleteOptions", preconditions }), 409, "Conflict")
@@ -257,7 +256,7 @@ const probes: Readonly<Record<string, Probe>> = {
     is(yield* client.send("PATCH", client.address(client.name), patch, type), 409, "Conflict")
     is(yield* client.send("PATCH", client.address(`${client.name}-none`), patch, type), 404, "NotFound")
   },
-  "a JSON patch whose test fails is 422": function*(client) {
+  "a JSON patch whose test fails returns 422": function*(client) {
     yield* client.made
     const type = { "content-type": "application/json-patch+json" }
     const patch = (holder: string) => [
@@ -267,7 +266,7 @@ const probes: Readonly<Record<string, Probe>> = {
     is(yield* client.send("PATCH", client.address(client.name), patch("two"), type), 422, "Invalid")
     is(yield* client.send("PATCH", client.address(client.name), patch("one"), type), 200)
   },
-  "a list has what the label selects": function*(client) {
+  "a list returns the leases that the label selects": function*(client) {
     yield* client.create({}, { labels: { "effect-lock/namespace": client.name } })
     const { body } = yield* client.send(
       "GET",
@@ -275,7 +274,7 @@ const probes: Readonly<Record<string, Probe>> = {
     )
     assert.deepStrictEqual(body.items.map((lease: Json) => lease.metadata.name), [client.name])
   },
-  "a list is cut into pages": function*(client) {
+  "a list is split into pages": function*(client) {
     const metadata = (index: number) => ({ name: `${client.name}-${index}`, labels: { page: client.name } })
     for (let index = 0; index < 3; index++) is(yield* client.create({}, metadata(index)), 201)
     const found: Array<string> = []
@@ -289,16 +288,16 @@ const probes: Readonly<Record<string, Probe>> = {
     }
     assert.deepStrictEqual(found.sort(), [0, 1, 2].map((index) => `${client.name}-${index}`))
   },
-  "a watch tells what happened since, of that one name": function*(client) {
+  "a watch reports the changes since its version, for one name only": function*(client) {
     const made = yield* client.made
     is(yield* client.create({}, { name: `${client.name}-other` }), 201)
     is(yield* client.replace({ holderIdentity: undefined }, made.metadata), 200)
     const events = yield* client.watch(made.metadata.resourceVersion, "MODIFIED")
-    const told = events.filter(({ type }) => type !== "BOOKMARK")
-    assert.deepStrictEqual(told.map(({ object, type }) => [type, object.metadata.name]), [["MODIFIED", client.name]])
-    assert.isUndefined(told[0].object.spec.holderIdentity)
+    const changes = events.filter(({ type }) => type !== "BOOKMARK")
+    assert.deepStrictEqual(changes.map(({ object, type }) => [type, object.metadata.name]), [["MODIFIED", client.name]])
+    assert.isUndefined(changes[0].object.spec.holderIdentity)
   },
-  "a watch tells what happens later, and a deletion": function*(client) {
+  "a watch reports a later deletion": function*(client) {
     const made = yield* client.made
     const watching = yield* Effect.forkChild(client.watch(made.metadata.resourceVersion, "DELETED"))
     is(yield* client.replace({ holderIdentity: "two" }, made.metadata), 200)
@@ -307,7 +306,7 @@ const probes: Readonly<Record<string, Probe>> = {
     const types = events.map(({ type }) => type).filter((type) => type !== "BOOKMARK")
     assert.deepStrictEqual(types.slice(-1), ["DELETED"])
   },
-  "a watch from before what is kept is an ERROR with code 410, and ends": function*(client) {
+  "a watch from a compacted version sends an ERROR with code 410, and ends": function*(client) {
     yield* client.made
     const events = yield* client.watch("1", "never", { timeoutSeconds: "5" })
     assert.deepStrictEqual(events.map(({ object, type }) => [type, object.code]), [["ERROR", 410]])
@@ -317,23 +316,23 @@ const probes: Readonly<Record<string, Probe>> = {
     const events = yield* client.watch(made.metadata.resourceVersion, "never", { timeoutSeconds: "1" })
     assert.deepStrictEqual(events.filter(({ type }) => type !== "BOOKMARK"), [])
   },
-  "an unknown token is 401": function*(client) {
+  "an unknown token gets 401": function*(client) {
     is(
       yield* client.send("GET", client.address(client.name), undefined, { authorization: "Bearer no-such" }),
       401,
       "Unauthorized"
     )
   },
-  "who may not is 403 Forbidden": function*(client) {
+  "a token without rights gets 403 Forbidden": function*(client) {
     if (client.server.weakToken === undefined) return
     const headers = { authorization: `Bearer ${client.server.weakToken}` }
     is(yield* client.send("GET", client.address(client.name), undefined, headers), 403, "Forbidden")
     is(yield* client.send("POST", client.address(undefined), client.lease(), headers), 403, "Forbidden")
   },
-  "metadata of a lock fits: annotations of 10,000 bytes": function*(client) {
+  "the server accepts annotations of 10,000 bytes, enough for a lock's metadata": function*(client) {
     is(yield* client.create({}, { annotations: { "effect-lock/metadata": "m".repeat(10_000) } }), 201)
   },
-  "an object without uid and resourceVersion is a creation, one with a resourceVersion is none": function*(client) {
+  "the server refuses a create that has a resourceVersion": function*(client) {
     const answer = yield* client.create({}, { resourceVersion: "1" })
     assert.isAtLeast(answer.status, 400)
   }
@@ -356,7 +355,7 @@ const values: ReadonlyArray<readonly [what: string, status: number, spec: Json, 
   ["a name with an underscore", 422, {}, { name: "probe_x" }],
   ["a name of 254 characters", 422, {}, { name: "x".repeat(254) }],
   ["a label value with a slash", 422, {}, { labels: { x: "a/b" } }],
-  ["an annotation that is no text", 400, {}, { annotations: { x: 1 } }]
+  ["an annotation that is not a string", 400, {}, { annotations: { x: 1 } }]
 ]
 
 const contract = (server: Effect.Effect<Server, never, Scope.Scope>) => {
@@ -364,7 +363,7 @@ const contract = (server: Effect.Effect<Server, never, Scope.Scope>) => {
     it.live(name, () => Effect.flatMap(server, (server) => body(new Client(server))))
   for (const [name, probe] of Object.entries(probes)) test(name, (client) => Effect.gen(() => probe(client)))
   for (const [what, status, spec, metadata] of values) {
-    test(`${what} is ${status}`, (client) =>
+    test(`creating a lease with ${what} returns ${status}`, (client) =>
       Effect.map(client.create(spec, metadata), (answer) => {
         assert.strictEqual(answer.status, status, JSON.stringify(Option.fromNullishOr(answer.body?.message)))
       }))
@@ -373,5 +372,5 @@ const contract = (server: Effect.Effect<Server, never, Scope.Scope>) => {
 
 describe("the double of an API server", () => contract(double))
 
-// Not skipped without one, but not there: no machine needs to have it.
+// Absent rather than skipped without the server, because no machine is required to have it.
 if (hasKubeApiserver) describe("a real API server", () => contract(oncePerFile(kubeApiserver)))

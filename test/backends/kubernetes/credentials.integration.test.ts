@@ -1,4 +1,4 @@
-/** Credentials that something replaces while a program runs: what is sent after a refusal. */
+/** Credentials that are replaced while a program runs: what the layer sends after a refusal. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Redacted, Schedule } from "effect"
 import { createPrivateKey } from "node:crypto"
@@ -17,7 +17,7 @@ import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
 const second = Duration.seconds(1)
 
-/** A folder, and a function that writes a file in it and says where it is. */
+/** A function that writes a file in a temporary folder and returns its path. */
 const folder = Effect.map(
   Effect.acquireRelease(
     Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-credentials-"))),
@@ -43,8 +43,8 @@ const config = (user: object, server = "https://127.0.0.1:1", cluster: object = 
 const credential = (token: string) =>
   JSON.stringify({ apiVersion: "client.authentication.k8s.io/v1", kind: "ExecCredential", status: { token } })
 
-describe("after a token was refused", () => {
-  /** The first token, and what follows once it was refused. */
+describe("a refused token", () => {
+  /** The first token, and the one after it was refused. */
   const successor = (path: string, replace: () => void) =>
     Effect.gen(function*() {
       const { token } = yield* kubeconfig({ path })
@@ -53,7 +53,7 @@ describe("after a token was refused", () => {
       return [first, (yield* Token.successorOf(token, first, second))?.value]
     })
 
-  it.live("a file with one is read again; it comes before one in the kubeconfig", () =>
+  it.live("the token file is read again, and takes precedence over a token in the kubeconfig", () =>
     Effect.gen(function*() {
       const write = yield* folder
       write("token", "first\n")
@@ -61,7 +61,7 @@ describe("after a token was refused", () => {
       assert.deepStrictEqual(yield* successor(file, () => write("token", "second\n")), ["first", "second"])
     }))
 
-  it.live("a program that names no end is asked again", () =>
+  it.live("an exec plugin whose token has no expiry is run again", () =>
     Effect.gen(function*() {
       const write = yield* folder
       const answer = write("answer", credential("first"))
@@ -75,7 +75,7 @@ describe("after a token was refused", () => {
       assert.deepStrictEqual(yield* successor(file, replace), ["first", "second"])
     }))
 
-  it.live("the kubeconfig is read again, unless it leads elsewhere now", () =>
+  it.live("the kubeconfig is read again, but ignored if it now names another server or is unusable", () =>
     Effect.gen(function*() {
       const write = yield* folder
       const file = write("config", config({ token: "first" }))
@@ -108,7 +108,7 @@ describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () =
   const missing = JSON.stringify({ kind: "Status", reason: "NotFound" })
   const get = (connection: Connection) => Api.get(connection, "lease", second)
 
-  it.live("is shown after a refusal, over a new connection", () =>
+  it.live("the layer presents the new client certificate after a refusal, over a new connection", () =>
     Effect.gen(function*() {
       const [own, first, next] = yield* Effect.all([certificate, certificate, certificate])
       let accepted = first
@@ -131,7 +131,7 @@ describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () =
       yield* get(connection)
     }))
 
-  it.live("by one that can't be used is Misconfigured at the next start", () =>
+  it.live("an unusable client certificate or key causes Misconfigured when the layer is built", () =>
     Effect.gen(function*() {
       const [{ cert, key }, other] = yield* Effect.all([certificate, certificate])
       const write = yield* folder
@@ -151,7 +151,7 @@ describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () =
       }
     }))
 
-  it.live("of the cluster's authority is known in a pod after the first refusal", () =>
+  it.live("in a pod, the layer reads the cluster's new CA after the first refusal", () =>
     Effect.gen(function*() {
       const [own, former] = yield* Effect.all([certificate, certificate])
       const endpoint = yield* serving(own, (_, response) => void response.writeHead(404).end(missing))
@@ -162,7 +162,7 @@ describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () =
       const connection = yield* inCluster({ endpoint, directory })
       assert.strictEqual((yield* Effect.flip(get(connection)))._tag, "Unreachable")
       write("ca.crt", own.cert)
-      // Long before the minute is over after which it would be read in any case.
+      // Long before the regular read after a minute.
       yield* Effect.retry(get(connection), { schedule: Schedule.spaced("10 millis") }).pipe(
         Effect.timeout("20 seconds")
       )

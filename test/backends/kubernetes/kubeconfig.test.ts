@@ -6,7 +6,7 @@ const seeded = { arbitrary: { runs: 200, seed: 1 } }
 
 const canary = "canary"
 
-/** What tools and people leave in a file, where something else belongs. */
+/** Values of the wrong kind that tools and people leave in a file. */
 const oddities = [undefined, null, 5, "", canary, [], {}, [null, canary], { name: "c" }, [{ name: "c" }], [{ name: 5 }]]
 const odd = Schema.Literals([...oddities.keys()])
 const text = Schema.NonEmptyString
@@ -15,7 +15,7 @@ const read = (...files: ReadonlyArray<object>) =>
   merged(files.map((file) => fromContent(file, (path) => `/at/${path}`)))
 
 describe("a kubeconfig", () => {
-  it.effect.prop("leads where its context says, whatever stands around that and in which file", {
+  it.effect.prop("the context selects the cluster and user, whatever other entries there are and in whichever file", {
     ...{ name: text, user: text, namespace: text, token: text },
     ...{ before: odd, after: odd, split: Schema.Boolean }
   }, ({ after, before, name, namespace, split, token, user }) =>
@@ -32,7 +32,7 @@ describe("a kubeconfig", () => {
       assert.strictEqual(account.user.token, token)
     }), seeded)
 
-  it.effect.prop("is read or refused, whatever it is, and its credentials are not shown", {
+  it.effect.prop("any content is either read or refused with Misconfigured, and credentials are not shown", {
     ...{ clusters: odd, users: odd, contexts: odd, cluster: odd, user: odd, key: odd, exec: odd }
   }, (drawn) =>
     Effect.gen(function*() {

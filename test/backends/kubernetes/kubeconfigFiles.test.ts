@@ -10,7 +10,7 @@ const folder = Effect.acquireRelease(
   (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
 )
 
-/** For as long as the test runs. */
+/** Sets an environment variable until the test ends. */
 const environment = (name: string, value: string): Effect.Effect<void, never, Scope.Scope> =>
   Effect.asVoid(Effect.acquireRelease(
     Effect.sync(() => {
@@ -74,7 +74,7 @@ const production = file({
 })
 
 describe("several files in KUBECONFIG", () => {
-  it.live("the first that sets a value counts, whatever a later one says by the same name", () =>
+  it.live("the first file that defines a name wins over later ones", () =>
     Effect.gen(function*() {
       yield* named({
         a: production,
@@ -94,7 +94,7 @@ describe("several files in KUBECONFIG", () => {
       assert.deepStrictEqual(yield* seen({ context: "spare" }), ["https://spare", "laptop", "production-token"])
     }))
 
-  it.live("the context may be chosen in one and described in another; what is missing or empty is passed over", () =>
+  it.live("one file may select a context that another defines, and missing or empty files are skipped", () =>
     Effect.gen(function*() {
       yield* named({
         missing: undefined,
@@ -107,7 +107,7 @@ describe("several files in KUBECONFIG", () => {
       assert.deepStrictEqual(yield* seen(), ["https://production", "production", "production-token"])
     }))
 
-  it.live("one that can't be read is no missing one, and none at all is said", () =>
+  it.live("an unreadable file is an error, and so is having no file at all", () =>
     Effect.gen(function*() {
       yield* named({ broken: "token: [canary", whole: production })
       const { detail } = yield* Effect.flip(kubeconfig({}))
@@ -118,7 +118,7 @@ describe("several files in KUBECONFIG", () => {
     }))
 })
 
-describe("a file as tools and people leave it, and kubectl takes it", () => {
+describe("unusual files that kubectl accepts", () => {
   const yaml = (more: string) => `apiVersion: v1
 kind: Config
 current-context: none
@@ -135,15 +135,15 @@ ${more}`
   const whole = yaml("")
   const utf16 = Buffer.from(`\ufeff${whole}`, "utf16le")
   const forms: ReadonlyArray<readonly [what: string, text: string | Buffer]> = [
-    ["a key that is there twice, and a cluster without a server that nothing leads to", whole],
-    ["a last ---", yaml("---\n")],
+    ["a duplicate key and an unused cluster without a server", whole],
+    ["a trailing ---", yaml("---\n")],
     ["another document after it, and comments before it", `# by a tool\n---\n${yaml("---\nkind: [")}`],
-    ["Windows' ends of lines, and a byte order mark", `\ufeff${whole.replaceAll("\n", "\r\n")}`],
+    ["Windows line endings and a byte order mark", `\ufeff${whole.replaceAll("\n", "\r\n")}`],
     ["UTF-16, as PowerShell writes it", utf16],
-    ["UTF-16, the other way round", Buffer.from(utf16).swap16()]
+    ["big-endian UTF-16", Buffer.from(utf16).swap16()]
   ]
   for (const [what, text] of forms) {
-    it.live(what, () =>
+    it.live(`the layer reads a kubeconfig with ${what}`, () =>
       Effect.gen(function*() {
         const file = path.join(yield* folder, "config")
         writeFileSync(file, text)
@@ -156,7 +156,7 @@ ${more}`
       }))
   }
 
-  it.live("a program beside the file makes the token, and is told what kubectl tells it", () =>
+  it.live("an exec plugin beside the file returns the token, and gets the same input as from kubectl", () =>
     Effect.gen(function*() {
       const directory = yield* folder
       const write = (name: string, text: string, mode?: number) =>
@@ -195,7 +195,7 @@ ${more}`
     }))
 })
 
-describe("what is in the way is named", () => {
+describe("errors in a kubeconfig", () => {
   const complaint = (text: string, options: Parameters<typeof kubeconfig>[0] = {}) =>
     Effect.gen(function*() {
       const file = path.join(yield* folder, "config")
@@ -211,14 +211,14 @@ describe("what is in the way is named", () => {
       contexts: [{ name: "x", context }]
     })
 
-  it.live("the line that is no YAML, without what is in it", () =>
+  it.live("the error names the line that is not YAML, without its content", () =>
     Effect.gen(function*() {
       assert.match(yield* complaint("a: 1\nusers:\n\t- canary\n"), /line 3 is not YAML: tab characters must not/)
       assert.match(yield* complaint("a: 1\ntoken: *canary\n"), /line 2 is not YAML$/)
       assert.match(yield* complaint("canary"), /must be a YAML file of kind Config/)
     }))
 
-  it.live("the part that is missing", () =>
+  it.live("the error names the missing context, cluster, user or file", () =>
     Effect.gen(function*() {
       const options = { context: "x" }
       assert.match(yield* complaint(using({})), /no current-context: choose a context; its contexts are "x"/)
@@ -232,7 +232,7 @@ describe("what is in the way is named", () => {
       )
     }))
 
-  it.live("the program that makes credentials, and how to get it", () =>
+  it.live("the error names an exec plugin that fails, and its install hint", () =>
     Effect.gen(function*() {
       const by = (exec: object) => complaint(using({ exec }), { context: "x" })
       assert.match(
@@ -243,7 +243,7 @@ describe("what is in the way is named", () => {
       assert.match(yield* by({ command: process.execPath, args }), /failed, or printed no ExecCredential/)
     }))
 
-  it.live("that there is no kubeconfig at all", () =>
+  it.live("the error reports that there is no kubeconfig at all", () =>
     Effect.gen(function*() {
       const home = yield* folder
       yield* environment("HOME", home)
@@ -252,8 +252,8 @@ describe("what is in the way is named", () => {
     }))
 })
 
-describe("what was named when the layer was built", () => {
-  it.live("stays, whatever the environment, the files and the working directory become", () =>
+describe("the paths that the layer resolved when it was built", () => {
+  it.live("the layer keeps its credentials when the environment, the files and the working directory change", () =>
     Effect.gen(function*() {
       const [first = ""] = yield* named({ a: production })
       const directory = yield* folder

@@ -1,6 +1,6 @@
 /**
- * Kubeconfigs as kubeadm, kind, EKS, GKE and AKS write them, against one API server over TLS. The programs that they name
- * are doubles, which want to be told what the real ones do.
+ * Kubeconfigs as kubeadm, kind, EKS, GKE and AKS write them, against one API server over TLS. The exec plugins are
+ * doubles that require the same input as the real ones.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
@@ -22,7 +22,7 @@ const folder = Effect.acquireRelease(
 
 const beta = "client.authentication.k8s.io/v1beta1"
 
-/** Prints the token if it is told of what it needs, as a part of the text that it gets. */
+/** A plugin that prints the token only if its input contains `needs`. */
 const program = (token: string, needs: string) => `#!/bin/sh
 case "$*$KUBERNETES_EXEC_INFO" in
 *'${needs}'*) echo '{"kind":"ExecCredential","apiVersion":"${beta}","spec":{},"status":{"token":"${token}"}}';;
@@ -49,8 +49,8 @@ users:
   user:
 ${user}`
 
-describe.skipIf(!isInstalled("openssl"))("a kubeconfig as it is written by", () => {
-  it.live("kubeadm and kind, EKS, GKE, AKS", () =>
+describe.skipIf(!isInstalled("the kubeconfigs of common tools"))("a kubeconfig as it is written by", () => {
+  it.live("the layer authenticates with the kubeconfigs of kubeadm, kind, EKS, GKE and AKS", () =>
     Effect.gen(function*() {
       const [own, admin] = yield* Effect.all([certificate, certificate])
       let shown: string | undefined

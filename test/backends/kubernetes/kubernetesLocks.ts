@@ -1,4 +1,4 @@
-/** Kubernetes locks on the API server's double, on the test's clock: two processes, and what is behind their backs. */
+/** Kubernetes locks on the API server's double and the test clock, and helpers that change the objects directly. */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Option, type Scope } from "effect"
 import type { LockBackend, LockBackendError } from "effect-lock"
@@ -17,7 +17,7 @@ export const budget = Duration.seconds(3)
 
 export interface Process extends FakeClient {
   readonly backend: Service
-  /** What was sent since the last look, as `METHOD`. */
+  /** The methods of the requests since the last call. */
   readonly methods: () => ReadonlyArray<string>
 }
 
@@ -115,7 +115,7 @@ export const only = (api: FakeApi): Json => {
   return locks[0]
 }
 
-/** Lets what is under way happen, until `done`; no time goes by. */
+/** Lets pending work run until `done`, without advancing the clock. */
 export const until = (done: () => boolean, what: string) =>
   Effect.gen(function*() {
     const deadline = performance.now() + 20_000
@@ -127,7 +127,7 @@ export const until = (done: () => boolean, what: string) =>
 
 const json = { "content-type": "application/json" }
 
-/** Changes the one lock behind everybody's back, as kubectl would. */
+/** Changes the one lock directly, as kubectl would. */
 export const edit = (api: FakeApi, change: (lease: Json) => void): void => {
   const lease = only(api)
   change(lease)

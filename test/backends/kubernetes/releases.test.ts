@@ -1,5 +1,5 @@
 /**
- * Processes of this release beside those of earlier ones, on one lock: what each writes, and what the others make of it.
+ * This release and earlier ones on one lock: what each writes, and how the others read it.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
@@ -24,7 +24,7 @@ import {
 type Notes = Record<string, string | undefined>
 const notesOf = (lease: ReturnType<typeof only>): Notes => lease.metadata.annotations
 
-/** As what an earlier release sees a lease: a holder is dead to it when this has not changed for the lease's duration. */
+/** What an earlier release observes of a lease. It takes over when this has not changed for the lease's duration. */
 const seenBy = {
   "56c3c74": (lease: ReturnType<typeof only>): string => {
     const { metadata: { annotations, resourceVersion, uid }, spec } = lease
@@ -36,7 +36,7 @@ const seenBy = {
     `${uid} ${annotations["effect-lock/grant"]} ${annotations["effect-lock/renewal"] ?? ""}`
 }
 
-/** A holder of the first release, which counts its renewals and leaves alone what it does not know. */
+/** A holder of the first release, which counts its renewals and keeps the annotations that it does not know. */
 const first = {
   take: (api: FakeApi, ownerId: string) =>
     edit(api, ({ metadata: { annotations }, spec }) => {
@@ -55,7 +55,7 @@ const first = {
     })
 }
 
-/** What 6233748 keeps for the next process when it finds a renewal overdue. */
+/** The observation that 6233748 stores for the next process when it finds a renewal overdue. */
 const noteAs6233748 = (api: FakeApi, ago: Duration.Duration) =>
   Effect.clockWith((clock) =>
     Effect.sync(() => {
@@ -85,7 +85,7 @@ const begin = Effect.gen(function*() {
 const long = Duration.seconds(60)
 
 describe("a holder of this release", () => {
-  it.effect("lives for each earlier one: whatever it writes is something new where that one looks", () =>
+  it.effect("every earlier release sees each of the holder's writes as a renewal, and no other write", () =>
     Effect.gen(function*() {
       const api = yield* begin
       const [one, two] = [yield* processOn(api), yield* processOn(api)]
@@ -119,15 +119,15 @@ describe("a holder of this release", () => {
       isAlive("a renewal on top of somebody's note")
       assert.strictEqual(yield* release(one, "owner", handle, false, Duration.seconds(20)), "Released")
       assert.strictEqual(only(api).spec.holderIdentity, closedBy("owner"))
-      isAlive("that it was given back to stay closed")
+      isAlive("the start of a cooldown")
       assert.strictEqual(yield* breakLock(two, closedBy("owner"), true), "Broken")
       yield* grant(one, "next")
       isAlive("the next grant")
       assert.strictEqual(yield* breakLock(two, "next", false), "Draining")
-      isNothing("that it drains")
+      isNothing("a drain")
     }))
 
-  it.effect("leaves nothing on a free lock that the next holder, of whichever release, would be known by", () =>
+  it.effect("a released lock keeps no annotation that could be mistaken for the next holder's", () =>
     Effect.gen(function*() {
       const api = yield* begin
       const one = yield* processOn(api)
@@ -139,9 +139,9 @@ describe("a holder of this release", () => {
 })
 
 describe("a holder of the first release", () => {
-  // It leaves a mark of the one before it on the object, which is all that 6233748 looks at.
+  // It leaves the previous holder's mark on the object, and 6233748 reads only that mark.
   for (const before of ["a free lock", "a dead holder of a later release"]) {
-    it.effect(`that took ${before} is kept in by its renewals`, () =>
+    it.effect(`a holder of the first release that took ${before} keeps the lock by renewing`, () =>
       Effect.gen(function*() {
         const api = yield* begin
         const one = yield* processOn(api)
@@ -162,7 +162,7 @@ describe("a holder of the first release", () => {
       }))
   }
 
-  it.effect("is not dead because 6233748, which does not see its renewals, has noted so", () =>
+  it.effect("this release ignores an observation by 6233748, which does not see the first release's renewals", () =>
     Effect.gen(function*() {
       for (const renewals of [0, 1, 7]) {
         const api = yield* begin
@@ -176,8 +176,8 @@ describe("a holder of the first release", () => {
     }))
 })
 
-describe("what was seen of a dead holder", () => {
-  it.effect("by a process of 6233748 counts for this release, whichever of the two the holder was of", () =>
+describe("the observation of a dead holder", () => {
+  it.effect("this release accepts an observation by 6233748, whichever of the two the holder ran", () =>
     Effect.gen(function*() {
       for (const left of [undefined, "a mark of the holder before, which 6233748 leaves there"]) {
         const api = yield* begin
@@ -195,7 +195,7 @@ describe("what was seen of a dead holder", () => {
       }
     }))
 
-  it.effect("by this release is what 6233748 would have noted", () =>
+  it.effect("this release stores the same observation as 6233748 would", () =>
     Effect.gen(function*() {
       const api = yield* begin
       const one = yield* processOn(api)

@@ -1,5 +1,5 @@
 /**
- * What fresh processes that look once can expect after a crash: each look below is by a process of its own.
+ * Takeover after a crash by processes that try once. Each attempt below comes from a new process.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber } from "effect"
@@ -51,8 +51,8 @@ const crashed = Effect.gen(function*() {
 
 const isSeen = ({ path }: { readonly path: string }) => path.endsWith(".seen")
 
-describe("after a crash, processes that look once", () => {
-  it.effect("get in within one ttl, the skew allowed, a second and a look", () =>
+describe("processes that try once after a crash", () => {
+  it.effect("a process takes over one ttl, the allowed skew and a second after the first attempt", () =>
     Effect.gen(function*() {
       const { api, token } = yield* crashed
       assert.strictEqual(yield* look(api), "Held")
@@ -65,11 +65,11 @@ describe("after a crash, processes that look once", () => {
       const next = yield* grant(yield* processOn(api), "next")
       assert.isTrue(tokenOf(next) > token)
       yield* TestClock.adjust(0)
-      assert.lengthOf(observations(api), 0, "it is removed by whoever takes the lock")
+      assert.lengthOf(observations(api), 0, "the next holder removes the observation")
     }))
 
   if (sized({ whole: true, sample: false })) {
-    it.effect("get in though they look at more locks that are held than they have room to remember", () =>
+    it.effect("a process takes over although it has read more held locks than it can remember", () =>
       Effect.gen(function*() {
         const { api } = yield* crashed
         assert.strictEqual(yield* look(api), "Held")
@@ -85,7 +85,7 @@ describe("after a crash, processes that look once", () => {
       }))
   }
 
-  it.effect("may name the skew", () =>
+  it.effect("maxSkew sets how much longer a stored observation must last", () =>
     Effect.gen(function*() {
       const { api } = yield* crashed
       yield* look(api)
@@ -94,7 +94,7 @@ describe("after a crash, processes that look once", () => {
       assert.strictEqual(yield* look(api, { maxSkew: "1 second" }), "Acquired")
     }))
 
-  it.effect("write once for each version, beside the lock", () =>
+  it.effect("processes store one observation for each version, in a separate object", () =>
     Effect.gen(function*() {
       const { api } = yield* crashed
       const version = api.leases[0].metadata.resourceVersion
@@ -108,7 +108,7 @@ describe("after a crash, processes that look once", () => {
       )
     }))
 
-  it.effect("poll as ever without the rights to it, and however it fails", () =>
+  it.effect("a waiter still takes over if the observation can't be stored, however that fails", () =>
     Effect.gen(function*() {
       for (
         const fault of [
@@ -123,7 +123,7 @@ describe("after a crash, processes that look once", () => {
           fault: (request) => isSeen(request) || request.method === "POST" ? fault : undefined
         })
         const first = yield* Effect.forkChild(refused(process, "other"), { startImmediately: true })
-        yield* until(() => process.sent.some(isSeen), "a look for an observation")
+        yield* until(() => process.sent.some(isSeen), "a read of the observation")
         // Of the 3 seconds that the call has.
         yield* TestClock.adjust("1 second")
         yield* until(() => first.pollUnsafe() !== undefined, "a refusal, whatever becomes of the observation")
@@ -133,7 +133,7 @@ describe("after a crash, processes that look once", () => {
       }
     }))
 
-  it.effect("leave alone what somebody else put there", () =>
+  it.effect("a foreign object with the observation's name is neither trusted nor changed", () =>
     Effect.gen(function*() {
       const { api } = yield* crashed
       const lock = api.leases[0].metadata.name
@@ -154,7 +154,7 @@ describe("after a crash, processes that look once", () => {
 })
 
 describe("a holder that is alive", () => {
-  it.effect("costs those who look nothing but that, and is never replaced", () =>
+  it.effect("a holder that renews on time is never replaced, and costs other callers one read", () =>
     Effect.gen(function*() {
       yield* TestClock.setTime(1_800_000_000_000)
       const api = yield* fakeApi()
@@ -169,7 +169,7 @@ describe("a holder that is alive", () => {
       }
     }))
 
-  it.effect("is never replaced by what was seen before a renewal, however late it renews", () =>
+  it.effect("an observation from before a renewal never replaces the holder, however late it renews", () =>
     Effect.gen(function*() {
       yield* TestClock.setTime(1_800_000_000_000)
       const api = yield* fakeApi()
@@ -185,7 +185,7 @@ describe("a holder that is alive", () => {
       }
     }))
 
-  it.effect("is not taken to be unchanged because others write what it wrote before", () =>
+  it.effect("a renewal counts as a change although others reset the renewal annotations", () =>
     Effect.gen(function*() {
       yield* TestClock.setTime(1_800_000_000_000)
       const api = yield* fakeApi()
@@ -204,7 +204,7 @@ describe("a holder that is alive", () => {
       }
     }))
 
-  it.effect("of other software counts by any change", () =>
+  it.effect("any change to a foreign lease counts as a renewal", () =>
     Effect.gen(function*() {
       const { api } = yield* crashed
       edit(api, (lease) => {
@@ -224,7 +224,7 @@ describe("a holder that is alive", () => {
 })
 
 describe("API servers' clocks", () => {
-  it.effect("may be apart by the skew allowed, whichever tells the time of a look", () =>
+  it.effect("no lease expires early if the servers' clocks differ by the allowed skew", () =>
     Effect.gen(function*() {
       for (const [first, second] of [[0, 5000], [5000, 0], [-5000, 5000], [5000, -5000]] as const) {
         const { api } = yield* crashed
@@ -251,7 +251,7 @@ describe("API servers' clocks", () => {
     return { api, holder, first, step }
   })
 
-  it.effect("that are set back by an hour cost one ttl more", () =>
+  it.effect("a clock that is set back by an hour delays the takeover by one more observation", () =>
     Effect.gen(function*() {
       const { api, step } = yield* stepped
       step.by = -3_600_000
@@ -263,7 +263,7 @@ describe("API servers' clocks", () => {
       assert.strictEqual(yield* look(api), "Acquired")
     }))
 
-  it.effect("that are set forward by the skew allowed do no harm; by an hour, the fence tells the two apart", () =>
+  it.effect("a clock set forward by the allowed skew does no harm; by an hour, the next holder has a larger token", () =>
     Effect.gen(function*() {
       const { api, first, holder, step } = yield* stepped
       step.by = 10_000

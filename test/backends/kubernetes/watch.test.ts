@@ -33,7 +33,7 @@ const isOpen = (fiber: Fiber.Fiber<unknown, unknown>) =>
   Effect.map(Effect.andThen(TestClock.adjust(0), TestClock.adjust(0)), () => fiber.pollUnsafe() === undefined)
 
 describe("a watch", () => {
-  it.effect("begins where its owner was refused, with one request, and ends with the release", () =>
+  it.effect("a watch starts at the version of the refusal with one request, and ends with the release", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -46,14 +46,14 @@ describe("a watch", () => {
       assert.strictEqual(query.get("allowWatchBookmarks"), "true")
       assert.match(query.get("timeoutSeconds") ?? "", /^[0-9]+$/)
       yield* renew(one, "owner", handle)
-      assert.isTrue(yield* isOpen(turn), "a renewal is no turn")
+      assert.isTrue(yield* isOpen(turn), "a renewal does not wake the waiter")
       yield* release(one, "owner", handle)
       yield* ended(turn)
       yield* Fiber.join(turn)
       yield* until(() => api.watches === 0, "the end of the watch")
     }))
 
-  it.effect("does not miss a release between the refusal and its beginning", () =>
+  it.effect("a watch does not miss a release between the refusal and its start", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -65,7 +65,7 @@ describe("a watch", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.effect("of an owner id that nobody remembers looks first", () =>
+  it.effect("awaitTurn reads the lock first for an unknown owner id", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       yield* two.backend.awaitTurn!({ key: "k", ownerId: "waiter" })
@@ -75,7 +75,7 @@ describe("a watch", () => {
       assert.deepStrictEqual(two.methods(), ["GET"])
     }))
 
-  it.effect("passes over bookmarks and events of kinds that are not known", () =>
+  it.effect("a watch ignores bookmarks and events of unknown kinds", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -88,7 +88,7 @@ describe("a watch", () => {
       yield* ended(turn)
     }))
 
-  it.effect("ends when the object is deleted", () =>
+  it.effect("a watch ends when the object is deleted", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       yield* grant(one, "owner")
@@ -98,7 +98,7 @@ describe("a watch", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.effect("that begins before what the server keeps (410) looks, and begins anew", () =>
+  it.effect("a watch from a compacted version (410) reads the lock and starts again", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -114,7 +114,7 @@ describe("a watch", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.effect("that the server answers with status 410 is like an end", () =>
+  it.effect("a watch that gets the HTTP status 410 starts again", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -131,7 +131,7 @@ describe("a watch", () => {
       yield* ended(turn)
     }))
 
-  it.effect("that the server ends looks, and begins anew; what happened in between is found", () =>
+  it.effect("a watch that the server ends starts again, and finds a release in between", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
@@ -153,7 +153,7 @@ describe("a watch", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.effect("that ends at once each time is given up: the polls go on without", () =>
+  it.effect("awaitTurn fails with Unreachable if the server keeps ending the watch at once", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       yield* grant(one, "owner")
@@ -167,7 +167,7 @@ describe("a watch", () => {
       assert.isBelow(two.sent.length, 8)
     }))
 
-  it.effect("that no end reaches is replaced after a while", () =>
+  it.effect("a watch that never ends is replaced after a few minutes", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner", { ttl: Duration.minutes(10) })
@@ -181,7 +181,7 @@ describe("a watch", () => {
       assert.isUndefined(turn.pollUnsafe())
     }))
 
-  it.effect("is begun again with the token of today", () =>
+  it.effect("a watch uses the current token", () =>
     Effect.gen(function*() {
       const all = ["get", "create", "update", "watch"]
       const api = yield* fakeApi({ tokens: new Map([["one", all]]) })
@@ -201,7 +201,7 @@ describe("a watch", () => {
       assert.include(error.reason, { _tag: "Unauthorized", isRetryable: true })
     }))
 
-  it.effect("that may not be is Unauthorized, and says which verb is missing", () =>
+  it.effect("a forbidden watch causes Unauthorized, and the error names the missing verb", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi({ tokens: new Map([["pod-token-1", ["get", "create", "update"]]]) })
       const one = yield* processOn(api, { token: Redacted.make("pod-token-1") })
@@ -215,7 +215,7 @@ describe("a watch", () => {
       assert.include(refusedToken.reason, { _tag: "Unauthorized", isRetryable: true })
     }))
 
-  it.effect("that is interrupted is closed", () =>
+  it.effect("an interrupted watch is closed", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       yield* grant(one, "owner")
@@ -224,7 +224,7 @@ describe("a watch", () => {
       yield* until(() => api.watches === 0, "the end of the watch")
     }))
 
-  it.effect("with nonsense in it is a Protocol error, with an error of the server's Unreachable", () =>
+  it.effect("invalid events cause Protocol, and an ERROR event causes Unreachable", () =>
     Effect.gen(function*() {
       for (
         const [line, tag] of [
@@ -243,7 +243,7 @@ describe("a watch", () => {
       }
     }))
 
-  it.effect("is a look too: who watched takes over a ttl after the last renewal, not after its next poll", () =>
+  it.effect("a waiter observes through its watch, and takes over one ttl after the last renewal", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")

@@ -88,9 +88,9 @@ for (const kind of ["ages", "times", "dates"] as const) {
   // HTTP dates lose up to 3 seconds.
   const rounding = kind === "dates" ? 3000 : 0
 
-  describe(`on a store that reports ${kind}, whatever the offset,`, () => {
+  describe(`lease ages on a store that reports ${kind}, at each clock offset`, () => {
     for (const [what, part] of [["a lock", undefined], ["a permit", oneOfTwo]] as const) {
-      it.effect(`${what} lasts its whole ttl, and then ends, while new processes write its record all the time`, () =>
+      it.effect(`${what} lasts its whole ttl and then expires, while new processes keep writing its record`, () =>
         Effect.gen(function*() {
           // Without `writtenAt`, an age below zero can't be passed on.
           for (const offset of offsets.filter((offset) => kind !== "ages" || offset >= 0)) {
@@ -104,7 +104,7 @@ for (const kind of ["ages", "times", "dates"] as const) {
           }
         }))
 
-      it.effect(`the holder of ${what} is shown until its ttl, and a drain does not shorten that`, () =>
+      it.effect(`inspect and list show the holder of ${what} until its ttl, also when it is draining`, () =>
         Effect.gen(function*() {
           for (const offset of offsets) {
             const store = through(new MemoryRecords(), kind, offset)
@@ -145,8 +145,8 @@ for (const kind of ["ages", "times", "dates"] as const) {
   })
 }
 
-describe("a check of an age", () => {
-  it.effect("holds if each read is answered by another clock, given writtenAt", () =>
+describe("the age check (a write to the record `clock`)", () => {
+  it.effect("with writtenAt, a lease is not taken over early if each read is answered by another clock", () =>
     Effect.gen(function*() {
       let reads = 0
       const store = through(new MemoryRecords(), "times", () => reads++ % 4 === 1 ? 30_000 : 0)
@@ -154,7 +154,7 @@ describe("a check of an age", () => {
       for (let attempt = 0; attempt < 8; attempt++) assert.strictEqual(yield* oneShot(store), "Held")
     }))
 
-  it.effect("keeps a holder on display if each read is answered by another clock, given writtenAt", () =>
+  it.effect("with writtenAt, inspect and list show the holder if each read is answered by another clock", () =>
     Effect.gen(function*() {
       let reads = 0
       const memory = new MemoryRecords()
@@ -163,7 +163,7 @@ describe("a check of an age", () => {
       for (let look = 0; look < 8; look++) assert.deepStrictEqual(yield* shown, [1, 1])
     }))
 
-  /** Holders of that many keys that are dead by now, and a store that counts the writes to `clock`. */
+  /** That many expired leases, and a store that counts the writes to `clock`. */
   const manyExpired = Effect.fnUntraced(function*(count: number, isThrottled: (now: number) => boolean = () => false) {
     const real = through(new MemoryRecords(), "times", 0)
     const asks = Array.from(
@@ -192,7 +192,7 @@ describe("a check of an age", () => {
     return { asks, clock, store: { ...real, write } }
   })
 
-  it.effect("is shared by the callers of a process, and by the locks of a list", () =>
+  it.effect("the callers of one process share an age check, and so do the locks of a list", () =>
     Effect.gen(function*() {
       const { asks, clock, store } = yield* manyExpired(40)
       assert.isEmpty(yield* Stream.runCollect((yield* Records.make(store)).list!("")))
@@ -203,7 +203,7 @@ describe("a check of an age", () => {
       assert.isAtMost(clock.writes, 3)
     }))
 
-  it.effect("serves many processes in one attempt each, though the store allows one write a second", () =>
+  it.effect("many processes take over in one attempt each, although the store allows one write a second", () =>
     Effect.gen(function*() {
       let writtenAt = -Infinity
       const { asks, store } = yield* manyExpired(20, (now) => now - writtenAt < 1000 || (writtenAt = now) < 0)
@@ -215,7 +215,7 @@ describe("a check of an age", () => {
       assert.deepStrictEqual([...new Set((yield* Fiber.join(all)).map(({ _tag }) => _tag))], ["Acquired"])
     }))
 
-  it.effect("leaves the lock's record alone, and is not repeated by a waiter", () =>
+  it.effect("an age check does not write the lock's record, and a waiter does not repeat it", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const store = through(memory, "dates", 30_000)
@@ -232,7 +232,7 @@ describe("a check of an age", () => {
       assert.deepStrictEqual(memory.operations(), ["read"])
     }))
 
-  it.effect("does not delay a takeover for long after the clocks were corrected", () =>
+  it.effect("an old age check does not delay a takeover for long after the clocks are corrected", () =>
     Effect.gen(function*() {
       let offset = 3_600_000
       const store = through(new MemoryRecords(), "times", () => offset)
@@ -243,7 +243,7 @@ describe("a check of an age", () => {
       assert.strictEqual(yield* next.try, "Acquired")
     }))
 
-  it.effect("is not sent by a renewal or release, nor by a caller that joins live parts on a store with writtenAt", () =>
+  it.effect("a renewal and a release need no age check, nor does joining live parts if the store has writtenAt", () =>
     Effect.gen(function*() {
       for (const [kind, offset] of [["times", 0], ["ages", 30_000]] as const) {
         const memory = new MemoryRecords()
@@ -258,7 +258,7 @@ describe("a check of an age", () => {
       }
     }))
 
-  it.effect("is not repeated after an attempt that failed behind it", () =>
+  it.effect("a caller does not repeat the age check when it retries a failed write", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       yield* Effect.andThen(holder(memory.store()), TestClock.adjust(ttl))
@@ -269,7 +269,7 @@ describe("a check of an age", () => {
       assert.deepStrictEqual([yield* next.try, memory.operations()], ["Acquired", ["read", "write"]])
     }))
 
-  it.effect("that fails takes nothing, and a process that may only read still lists", () =>
+  it.effect("a failed age check grants nothing, and a read-only process can still list", () =>
     Effect.gen(function*() {
       for (const part of [undefined, oneOfTwo]) {
         const memory = new MemoryRecords()
@@ -282,7 +282,7 @@ describe("a check of an age", () => {
       }
     }))
 
-  it.effect("does not count a record clock that was written before it began", () =>
+  it.effect("an age check does not accept a record `clock` that was written before the check began", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const store = through(memory, "times", 30_000)
@@ -296,7 +296,7 @@ describe("a check of an age", () => {
       assert.strictEqual((yield* Effect.flip(oneShot({ ...store, write }))).reason._tag, "Throttled")
     }))
 
-  it.effect("leaves a record that is neither listed nor pruned", () =>
+  it.effect("list and prune ignore the record `clock`", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       yield* Effect.andThen(holder(memory.store()), TestClock.adjust(ttl))
@@ -308,7 +308,7 @@ describe("a check of an age", () => {
     }))
 })
 
-it.effect("a dead part ends in a busy record after the store's clock was set back", () =>
+it.effect("a crashed holder's part expires in a busy record after the store's clock was set back", () =>
   Effect.gen(function*() {
     const memory = new MemoryRecords()
     const store = through(memory, "times", 0)
@@ -318,7 +318,7 @@ it.effect("a dead part ends in a busy record after the store's clock was set bac
     assert.isAtMost(yield* freeAfter(store, 1000, write), ttl + 1000)
   }))
 
-it.effect("a field writtenAt means nothing unless the store has a clockResolution", () =>
+it.effect("writtenAt is ignored unless the store has a clockResolution", () =>
   Effect.gen(function*() {
     for (const writtenAt of [0, new Date(0) as never]) {
       const real = new MemoryRecords().store()

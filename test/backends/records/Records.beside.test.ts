@@ -1,7 +1,7 @@
 /**
- * This version and the build of ec0fc1f on one store in memory. That release knows neither `stamped` nor the record `clock`.
- * Each verb comes from a new backend, so only what is stored decides. Only a waiter of this version stays, and writes to
- * the others' records.
+ * This version and the build of ec0fc1f on one store in memory. That release knows neither `stamped` nor the record
+ * `clock`. Each operation uses a new backend, so only the stored record decides. The exception is one long-lived waiter
+ * of this version, which writes to the holders' records.
  */
 import { assert, it } from "@effect/vitest"
 import * as Effects from "effect"
@@ -24,7 +24,7 @@ const versions = [
   }
 ] as const
 
-// On the store's clock, which the test moves. The time that the test itself takes is nothing beside it.
+// On the store's clock, which the test moves. The real time that the test takes is negligible.
 const ttl = 100_000_000
 
 const playOn =
@@ -54,14 +54,14 @@ const playOn =
       store,
       take: (who: Who) => run((it) => it.tryAcquire({ ...base, ...who, metadata: {}, willWait: false })),
       renew: (who: Who, handle: string) => run((it) => it.renew({ ...base, ...who, handle })),
-      release: (who: Who, handle?: string) =>
+      release: (caller: Caller, handle?: string) =>
         run((it) => it.release({ ...base, ...who, handle: Option.fromUndefinedOr(handle), unanswered: !handle })),
       // The released version calls this internal operation `everywhere`.
       listed: () => run((it) => Stream.runCollect((it.listAllNamespaces ?? Reflect.get(it, "everywhere") as never)()))
     }
   }
 
-/** A backend of this version that stays, on the store's clock. */
+/** A long-lived backend of this version, on the store's clock. */
 const waiterOn = async (store: Records.Store, now: () => number) => {
   const { Clock, Duration, Effect, Option, Scope } = Effects
   const [millis, nanos] = [() => Date.now() + now(), () => BigInt(now()) * 1_000_000n]
@@ -74,59 +74,59 @@ const waiterOn = async (store: Records.Store, now: () => number) => {
   const backend = await run(Scope.provide(Records.make(store), Scope.makeUnsafe()))
   const base = { key: "k", budget: Duration.minutes(1), ttl: Duration.millis(ttl) }
   return {
-    ask: (who: Who) => run(backend.tryAcquire({ ...base, ...who, metadata: {}, willWait: true })),
-    giveUp: (who: Who) => run(backend.release({ ...base, ...who, handle: Option.none(), unanswered: false }))
+    ask: (caller: Caller) => run(backend.tryAcquire({ ...base, ...caller, metadata: {}, willWait: true })),
+    giveUp: (caller: Caller) => run(backend.release({ ...base, ...caller, handle: Option.none(), unanswered: false }))
   }
 }
 
-interface Who {
+interface Caller {
   readonly ownerId: string
   readonly part: { readonly permits: number; readonly limit: number } | undefined
 }
 
-it("ec0fc1f and this version keep each other's leases for their ttl, and replace each other's dead holders", async () => {
+it("ec0fc1f and this version respect each other's leases for their ttl, and take over the expired ones", async () => {
   let [stampsRenewedByOld, successorsOfOld, clocks] = [0, 0, 0]
   for (let seed = 0; seed < sized({ whole: 250, sample: 8 }); seed++) {
     const [next, entries] = [chance(seed, 0), new Map<string, { text: string; version: string; at: number }>()]
     let now = 0
     const both = versions.map(playOn(entries, () => now))
-    let holders: Array<{ who: Who; by: typeof both[number]; handle: string; until: number }> = []
+    let holders: Array<{ caller: Caller; by: typeof both[number]; handle: string; until: number }> = []
     const waiter = await waiterOn(both[0]!.store, () => now)
-    let waiting: Who | undefined
+    let waiting: Caller | undefined
     for (let step = 0; step < 60; step++) {
       now += Math.floor(next() * 3) * 0.15 * ttl
       holders = holders.filter(({ until }) => until > now)
       const [by, kind, holder] = [both[Math.floor(next() * 2)]!, next(), holders[Math.floor(next() * holders.length)]]
-      const who: Who = {
+      const caller: Caller = {
         ownerId: `o${step}`,
         part: next() < (seed % 2 === 0 ? 0.7 : 0.2) ? { permits: 1, limit: 3 } : undefined
       }
       const where = `seed ${seed}, step ${step}`
-      const judge = (asker: Who, by: typeof both[number], reply: Awaited<ReturnType<typeof waiter.ask>>) => {
+      const judge = (asker: Caller, by: typeof both[number], reply: Awaited<ReturnType<typeof waiter.ask>>) => {
         const fits = asker.part === undefined
           ? holders.length === 0
-          : holders.length < 3 && holders.every((each) => each.who.part !== undefined)
-        if (reply._tag === "Acquired") holders.push({ who: asker, by, handle: reply.handle, until: now + ttl })
-        assert(fits || reply._tag === "Held", `${where}: let in early`)
+          : holders.length < 3 && holders.every((each) => each.caller.part !== undefined)
+        if (reply._tag === "Acquired") holders.push({ caller: asker, by, handle: reply.handle, until: now + ttl })
+        assert(fits || reply._tag === "Held", `${where}: granted too early`)
       }
       if (holder !== undefined && kind < 0.3) {
         if (holder.by === both[1] && entries.get("n-/l-k")!.text.includes("successor")) successorsOfOld++
         if (holder.by === both[1] && entries.get("n-/l-k")!.text.includes("stamped")) stampsRenewedByOld++
-        const reply = await holder.by.renew(holder.who, holder.handle)
+        const reply = await holder.by.renew(holder.caller, holder.handle)
         assert(reply._tag === "Renewed", where)
         Object.assign(holder, { handle: reply.handle, until: now + ttl })
       } else if (holder !== undefined && kind < 0.35) {
-        assert.strictEqual(await holder.by.release(holder.who, holder.handle), "Released", where)
+        assert.strictEqual(await holder.by.release(holder.caller, holder.handle), "Released", where)
         holder.until = now
       } else if (kind < 0.55) {
-        await by.release(who)
+        await by.release(caller)
       } else {
-        judge(who, by, await by.take(who))
+        judge(caller, by, await by.take(caller))
       }
       holders = holders.filter(({ until }) => until > now)
       // It asks only while the lock is held, as a poller beside a busy process does.
       if (holders.length > 0 && next() < 0.8) {
-        waiting ??= { ...who, ownerId: `w${step}` }
+        waiting ??= { ...caller, ownerId: `w${step}` }
         const reply = await waiter.ask(waiting)
         judge(waiting, both[0]!, reply)
         if (reply._tag === "Held" && next() < 0.9) continue

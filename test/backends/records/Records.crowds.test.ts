@@ -1,6 +1,5 @@
 /**
- * Crowds on a store of records that is 20 ms away, in virtual time: who is served, who is passed, and with how many
- * requests.
+ * Fairness and the number of requests under contention, on a store of records that is 20 ms away, in virtual time.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Schedule } from "effect"
@@ -26,14 +25,18 @@ const guards = {
 const all = <A, E, R>(effects: ReadonlyArray<Effect.Effect<A, E, R>>) =>
   Effect.all(effects, { concurrency: "unbounded" })
 
-/** Twelve callers that each ask again as they release, for as long as `goOn` says. */
-const backlog = (guard: Guard, hold: number, goOn: () => boolean, onServed: () => void) => {
-  const work = Effect.suspend(() => goOn() ? Effect.andThen(Effect.sync(onServed), Effect.sleep(hold)) : Effect.void)
-  return all(Array.from({ length: 12 }, (_, at) => Effect.delay(Effect.repeat(guard(work), { while: goOn }), 7 * at)))
+/** Twelve callers that each ask again after they release, while `shouldContinue` returns true. */
+const backlog = (guard: Guard, hold: number, shouldContinue: () => boolean, onServed: () => void) => {
+  const work = Effect.suspend(() =>
+    shouldContinue() ? Effect.andThen(Effect.sync(onServed), Effect.sleep(hold)) : Effect.void
+  )
+  return all(
+    Array.from({ length: 12 }, (_, at) => Effect.delay(Effect.repeat(guard(work), { while: shouldContinue }), 7 * at))
+  )
 }
 
 describe("one caller beside a busy process that is nearer to the store", () => {
-  // A waiter is patient for a second, and may then sleep for two. So short holds pass it more often.
+  // A waiter reserves only after a second, and may then sleep for two. So more short holds pass it than long ones.
   const cases = [
     ["the lock", "the lock", 500, 8],
     ["the lock", "the lock", 30, 80],
@@ -49,7 +52,7 @@ describe("one caller beside a busy process that is nearer to the store", () => {
   ] as const
   for (const kind of ["polls", "wakes"] as const) {
     for (const [busy, wanted, hold, most] of cases) {
-      it(`gets ${wanted} while the other takes ${busy} for ${hold} ms each (${kind})`, () => {
+      it(`a waiter gets ${wanted} while a busy process takes ${busy} for ${hold} ms at a time (${kind})`, () => {
         for (const seed of seeds) {
           const store = new DistantStore(seed, kind)
           let [served, isServed] = [0, false]
@@ -68,7 +71,7 @@ describe("one caller beside a busy process that is nearer to the store", () => {
   }
 })
 
-it("a waiter with a schedule of its own is not hurried through it by its reservation", () => {
+it("a reservation does not make a waiter use up its custom schedule early", () => {
   const store = new DistantStore(0)
   let isServed = false
   store.start(backlog(guards["the lock"], 3000, () => !isServed, () => {}), 14)
@@ -82,11 +85,13 @@ it("a waiter with a schedule of its own is not hurried through it by its reserva
 describe("four busy processes", () => {
   for (const kind of sized<ReadonlyArray<Kind>>({ whole: ["polls", "wakes"], sample: ["polls"] })) {
     for (const what of ["the lock", "one permit"] as const) {
-      it(`each get their share of ${what} (${kind})`, () => {
+      it(`each process gets its share of ${what} (${kind})`, () => {
         for (const seed of seeds) {
           const [store, served] = [new DistantStore(seed, kind), [0, 0, 0, 0]]
-          const goOn = () => served.reduce((sum, each) => sum + each) < 160
-          const processes = served.map((_, at) => store.start(backlog(guards[what], 500, goOn, () => served[at]!++)))
+          const shouldContinue = () => served.reduce((sum, each) => sum + each) < 160
+          const processes = served.map((_, at) =>
+            store.start(backlog(guards[what], 500, shouldContinue, () => served[at]!++))
+          )
           store.run()
           for (const { result } of processes) result()
           assert.isAtLeast(Math.min(...served), 16, `seed ${seed}: ${served}`)
@@ -96,7 +101,7 @@ describe("four busy processes", () => {
   }
 })
 
-it("a process that writes all the time leaves room for another one's renewals", () => {
+it("a process that writes constantly does not starve another process's renewals", () => {
   for (const seed of seeds) {
     const store = new DistantStore(seed)
     let isOver = false
@@ -115,7 +120,10 @@ describe("a standby", () => {
   const two = Permits.make("k", 2)
   const long = sized({ whole: 3_600_000, sample: 150_000 })
 
-  /** Its writes while the first holder stays for that long, and the second for the rest of a long time. */
+  /**
+   * Counts the standby's writes. The first holder holds for `first` milliseconds, and the second for the rest of
+   * `long`.
+   */
   const writesBehind = (guard: Guard, holders: number, first: number): number => {
     const store = new DistantStore(0)
     const lead = Effect.andThen(guard(Effect.sleep(first)), first < long ? guard(Effect.sleep(long)) : Effect.void)
@@ -128,12 +136,12 @@ describe("a standby", () => {
     return writes
   }
 
-  it("writes nothing behind holders that do not change", () => {
+  it("a standby writes nothing while the holders stay the same", () => {
     assert.strictEqual(writesBehind(guards["the lock"], 1, long), 0)
     assert.strictEqual(writesBehind((work) => one.withPermit(work), 1, long), 0)
   })
 
-  it("writes once when another becomes the leader, and for a minute when another gets a permit", () => {
+  it("a standby writes once when the leader changes, and for a minute when a permit changes hands", () => {
     assert.strictEqual(writesBehind(guards["the lock"], 1, 5000), 1)
     assert.isAtMost(writesBehind((work) => two.withPermit(work), 2, 5000), 31)
   })
@@ -146,7 +154,7 @@ describe("128 operations on one lock at once", () => {
 
   for (const kind of ["polls", "wakes"] as const) {
     for (const [part, room] of [[reader, maxHolders], [{ permits: 1, limit: 50 }, 50]] as const) {
-      it(`are a few requests, one at a time, with room for ${room} (${kind})`, () => {
+      it(`128 callers share a few requests, sent one at a time, on a lock with room for ${room} (${kind})`, () => {
         const store = new DistantStore(0, kind)
         const ids = Array.from({ length: 128 }, (_, index) => `a${index}`)
         const { result, traffic } = store.start(
@@ -178,7 +186,7 @@ describe("128 operations on one lock at once", () => {
   }
 
   for (const [weights, granted] of [[[3, 1, 1], 0], [[1, 3, 1], 1]] as const) {
-    it(`do not pass one that does not fit: ${weights.join(", ")} of two free permits`, () => {
+    it(`a caller does not pass an earlier one that does not fit: ${weights.join(", ")} of two free permits`, () => {
       for (const isOwn of [true, false]) {
         const store = new DistantStore(0)
         const others = ask("other", { permits: 3, limit: 5 })
@@ -194,14 +202,14 @@ describe("128 operations on one lock at once", () => {
     })
   }
 
-  it("may pass one that does not fit if they stand in no line", () => {
+  it("a caller that is not queued may pass an earlier one that does not fit", () => {
     const store = new DistantStore(0)
     const { result } = store.start(all([3, 3, 1].map((permits, at) => ask(`a${at}`, { permits, limit: 5 }, false))))
     store.run()
     assert.deepStrictEqual(result().map(({ _tag }) => _tag), ["Acquired", "Held", "Acquired"])
   })
 
-  it("give every reader of four processes its read lock", () => {
+  it("every reader of four processes gets its read lock at the first attempt", () => {
     for (const seed of seeds) {
       const store = new DistantStore(seed)
       const read = (at: number) => Effect.delay(Lock.guardRead(Effect.sleep(100), "k", { wait: 0 }), 15 * at)

@@ -44,8 +44,8 @@ const refusing = Effect.gen(function*() {
 const outcomeOf = (verb: Effect.Effect<unknown, LockBackendError>) =>
   Effect.match(verb, { onSuccess: () => "done", onFailure: ({ reason }) => reason._tag })
 
-describe("refusals that can't be contention", () => {
-  it.effect("are retried at first, then Misconfigured, and forgotten when the store works again", () =>
+describe("refused writes that can't be contention", () => {
+  it.effect("an operation fails with Throttled at first, then with Misconfigured, and succeeds once the store works", () =>
     Effect.gen(function*() {
       for (const name of Object.keys((yield* refusing).verbs)) {
         const { state, verbs } = yield* refusing
@@ -58,7 +58,7 @@ describe("refusals that can't be contention", () => {
       }
     }))
 
-  it.effect("do not add up over writes that were accepted", () =>
+  it.effect("an accepted write resets the count of refusals", () =>
     Effect.gen(function*() {
       const { state, verbs } = yield* refusing
       const renew = outcomeOf(verbs["a renewal"])
@@ -71,7 +71,7 @@ describe("refusals that can't be contention", () => {
       }
     }))
 
-  it.effect("do not include those because of a write in progress, however long that takes", () =>
+  it.effect("refusals because another write is in progress never become Misconfigured", () =>
     Effect.gen(function*() {
       const { state, verbs } = yield* refusing
       state.answer = Effect.fail(inProgress)

@@ -30,14 +30,14 @@ describe("the laws of a store", () => {
     memory.tellsTime = true
     return reading(({ age = 0, writtenAt = 0 }) => ({ writtenAt: change(writtenAt, age) }))(real, memory)
   }
-  const blind: Mistake = (_, memory) => ({ write: (name, text) => Effect.sync(() => memory.set(name, text)) })
+  const unconditional: Mistake = (_, memory) => ({ write: (name, text) => Effect.sync(() => memory.set(name, text)) })
 
   const mistakes: ReadonlyArray<readonly [law: string, what: string, Mistake]> = [
     ["reads-what-was-written", "cuts off texts", reading(({ text }) => ({ text: text.slice(0, 4000) }))],
     ["reads-what-was-written", "quotes versions in read only", reading(({ version }) => ({ version: `"${version}"` }))],
     ["reads-what-was-written", "throws", () => ({ read: () => assert.fail("thrown") })],
-    ["creates-once", "ignores conditions", blind],
-    ["refuses-old-versions", "ignores conditions", blind],
+    ["creates-once", "ignores conditions", unconditional],
+    ["refuses-old-versions", "ignores conditions", unconditional],
     ["one-writer-wins", "compares and writes in two steps", (real, memory) => ({
       write: (name, text, version, timeout) =>
         Effect.map(real.read(name, timeout), (found) => found?.version === version ? memory.set(name, text) : undefined)
@@ -48,10 +48,10 @@ describe("the laws of a store", () => {
     })],
     ["age", "rounds ages up to seconds", reading(({ age = 0 }) => ({ age: Math.ceil(age / 1000) * 1000 }))],
     ["age", "counts in seconds", reading(({ age = 0 }) => ({ age: age / 1000 }))],
-    ["age", "stamps only the first write", blind],
+    ["age", "stamps only the first write", unconditional],
     ["written-at", "reports a date", stamping((at) => new Date(at) as never)],
     ["written-at", "counts in seconds", stamping((at) => at / 1000)],
-    ["written-at", "has whole seconds, and does not say so", stamping((at) => Math.floor(at / 1000) * 1000)],
+    ["written-at", "has whole seconds without declaring it", stamping((at) => Math.floor(at / 1000) * 1000)],
     ["written-at", "reports the time of the read", stamping((at, age) => at + age)],
     [
       "remove",
@@ -66,12 +66,12 @@ describe("the laws of a store", () => {
             : undefined
         )
     })],
-    ["list", "takes % for a wildcard", (real) => ({ list: (prefix) => real.list!(prefix.split("%")[0]!) })],
+    ["list", "treats % as a wildcard", (real) => ({ list: (prefix) => real.list!(prefix.split("%")[0]!) })],
     ["watch", "ignores the version", (real) => ({ watch: (name) => real.watch!(name, undefined) })],
-    ["watch", "shows nothing", () => ({ watch: () => Stream.empty })],
+    ["watch", "reports no changes", () => ({ watch: () => Stream.empty })],
     [
       "keeps-unknown-fields",
-      "drops them",
+      "drops unknown fields",
       reading(({ text }) => ({ text: JSON.stringify({ ...JSON.parse(text), later: undefined }) }))
     ]
   ]
@@ -86,7 +86,7 @@ describe("the laws of a store", () => {
     }))
 
   for (const [id, what, mistake] of mistakes) {
-    it.effect(`store/${id} notices a store that ${what}`, () =>
+    it.effect(`store/${id} fails on a store that ${what}`, () =>
       Effect.gen(function*() {
         const memory = new MemoryRecords()
         const store = memory.store(mistake(memory.store(), memory))

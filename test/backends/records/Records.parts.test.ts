@@ -1,5 +1,6 @@
 /**
- * Parts on versioned records, where the laws can't look: an older release, a busy record, conflicts, and the bound.
+ * Parts on versioned records, beyond what the laws check: an older release, a busy record, conflicts, and the size
+ * limit.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option, Scheduler, Stream } from "effect"
@@ -58,7 +59,7 @@ const offBy = (memory: MemoryRecords, millis: number): Records.Store =>
     read: (...args) => Effect.map(memory.store().read(...args), (it) => it && { ...it, age: it.age! + millis })
   })
 
-/** The store, in which another process is faster than each of the next writes. */
+/** A store on which another process wins the race against each of the next `times` writes. */
 const outrun = (memory: MemoryRecords, times: number, took = 0): Records.Store =>
   memory.store({
     write: (...args) =>
@@ -71,7 +72,7 @@ const outrun = (memory: MemoryRecords, times: number, took = 0): Records.Store =
   })
 
 describe("requests for parts", () => {
-  it.effect("are one for each verb while no other process uses the lock, and two if one does", () =>
+  it.effect("an operation takes one request while no other process uses the lock, and two otherwise", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory.store(), oneOfTwo), yield* open(memory.store(), oneOfTwo)]
@@ -86,7 +87,7 @@ describe("requests for parts", () => {
       assert.deepStrictEqual(memory.operations(), ["read", "write", "read", "write", "read"])
     }))
 
-  it.effect("are shared by the callers of one process", () =>
+  it.effect("the callers of one process share their requests", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory.store(), { permits: 1, limit: 20 })
@@ -99,7 +100,7 @@ describe("requests for parts", () => {
       assert.isAtMost(memory.operations().length, 4)
     }))
 
-  it.effect("give no part on a store that ignores conditions", () =>
+  it.effect("a store that ignores conditions grants no part", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const write = (name: string, text: string) => Effect.sync(() => memory.set(name, text))
@@ -109,7 +110,7 @@ describe("requests for parts", () => {
       }
     }))
 
-  it.effect("that arrive after their caller has given up are refused", () =>
+  it.effect("the store refuses a write that arrives after its caller has given up", () =>
     Effect.gen(function*() {
       for (const before of ["nothing", "shared", "whole and over"]) {
         const memory = new MemoryRecords()
@@ -127,8 +128,8 @@ describe("requests for parts", () => {
     }))
 })
 
-describe("verbs that share a write", () => {
-  it.effect("do not wait for a request that hangs for longer than their own may", () =>
+describe("operations that share a write", () => {
+  it.effect("a renewal does not wait beyond its budget for another caller's request that hangs", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory.store(), reader)
@@ -140,7 +141,7 @@ describe("verbs that share a write", () => {
       assert.strictEqual(yield* Fiber.join(renewing), "Renewed")
     }))
 
-  it.effect("are not answered by a read that was sent before their call", () =>
+  it.effect("a caller is not answered from a read that was sent before its call", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const slow = memory.store({
@@ -156,7 +157,7 @@ describe("verbs that share a write", () => {
       assert.deepStrictEqual([yield* Fiber.join(early), yield* Fiber.join(late)], ["Held", "Acquired"])
     }))
 
-  it.effect("are not refused while an unanswered write may still give them a part", () =>
+  it.effect("a caller is not refused while an unanswered write may still give it a part", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory.store(), oneOfTwo)
@@ -170,7 +171,7 @@ describe("verbs that share a write", () => {
       assert.deepStrictEqual(yield* a.holders, ["a2"])
     }))
 
-  it.effect("leave no part and nobody waiting, wherever one of them is interrupted", () =>
+  it.effect("interrupting a caller at any point leaves no part held and no other caller stuck", () =>
     Effect.gen(function*() {
       yield* TestClock.adjust(0)
       let hadPart = false
@@ -196,13 +197,13 @@ describe("verbs that share a write", () => {
     }))
 })
 
-describe("where other processes write first,", () => {
+describe("write conflicts with other processes", () => {
   const shared = Effect.gen(function*() {
     const memory = new MemoryRecords()
     return { memory, handle: yield* (yield* open(memory.store(), reader)).take("a") }
   })
 
-  it.effect("a waiter that runs out of rounds or of time is refused, and tells of no outage", () =>
+  it.effect("a waiter that runs out of rounds or time gets Held, not an error", () =>
     Effect.gen(function*() {
       const { memory } = yield* shared
       for (const took of [0, 700]) {
@@ -211,13 +212,13 @@ describe("where other processes write first,", () => {
       }
     }))
 
-  it.effect("so is a caller for a permit that tries once", () =>
+  it.effect("a caller that tries once for a permit gets Held when it runs out of rounds", () =>
     Effect.gen(function*() {
       const { memory } = yield* shared
       assert.strictEqual(yield* oneShot(outrun(memory, Infinity), { permits: 1, limit: 5 }), "Held")
     }))
 
-  it.effect("a reader that tries once goes on for longer, and is never refused because of readers", () =>
+  it.effect("a reader that tries once gets more rounds, and other readers never cause Held", () =>
     Effect.gen(function*() {
       const { memory } = yield* shared
       for (const took of [0, 700]) {
@@ -227,7 +228,7 @@ describe("where other processes write first,", () => {
       assert.strictEqual(yield* oneShot(outrun(memory, 20), reader), "Acquired")
     }))
 
-  it.effect("an attempt that may have taken a part is not refused", () =>
+  it.effect("an attempt that may have taken a part fails with an unknown outcome instead of returning Held", () =>
     Effect.gen(function*() {
       const { memory } = yield* shared
       const again = yield* open(outrun(memory, Infinity), reader)
@@ -235,7 +236,7 @@ describe("where other processes write first,", () => {
       assert.deepStrictEqual([reason._tag, outcome], ["Throttled", "unknown"])
     }))
 
-  it.effect("a renewal and a release go on for longer, and then fail instead of losing the part", () =>
+  it.effect("a renewal and a release get more rounds, and a renewal then fails instead of returning Lost", () =>
     Effect.gen(function*() {
       const { handle, memory } = yield* shared
       assert.strictEqual(yield* (yield* open(outrun(memory, 20), reader)).renew("a", handle), "Renewed")
@@ -244,7 +245,7 @@ describe("where other processes write first,", () => {
       assert.strictEqual(yield* (yield* open(outrun(memory, 20), reader)).release("a", handle), "Released")
     }))
 
-  it.effect("a store that refuses every write is not taken for them", () =>
+  it.effect("a store that refuses every write causes Throttled, not Held", () =>
     Effect.gen(function*() {
       const { memory } = yield* shared
       const { reason } = yield* Effect.flip(oneShot(memory.store({ write: () => Effect.undefined }), reader))
@@ -252,14 +253,14 @@ describe("where other processes write first,", () => {
     }))
 })
 
-describe("on a record that is written all the time,", () => {
+describe("a record that is written constantly", () => {
   const stores: Readonly<Record<string, (memory: MemoryRecords) => Records.Store>> = {
     "exact ages": (memory) => memory.store(),
     "ages that are two seconds too low": (memory) => offBy(memory, -2000),
     "no ages": (memory) => memory.store({ tellsAge: false })
   }
   for (const [what, storeOf] of Object.entries(stores)) {
-    it.effect(`a dead part ends after its ttl, though no process lives that long (${what})`, () =>
+    it.effect(`a crashed holder's part expires after its ttl, although no process lives that long (${what})`, () =>
       Effect.gen(function*() {
         const store = storeOf(new MemoryRecords())
         yield* oneShot(store, oneOfTwo)
@@ -275,7 +276,7 @@ describe("on a record that is written all the time,", () => {
       }))
   }
 
-  it.effect("a part is known to be silent only from the answer to a read that was slow to arrive", () =>
+  it.effect("the observation of a part starts when a slow read is answered, not when it is sent", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory.store(), reader), yield* open(memory.store())]
@@ -285,7 +286,7 @@ describe("on a record that is written all the time,", () => {
       assert.strictEqual(yield* b.try("b"), "Held")
     }))
 
-  it.effect("ages that are each a little too high do not add up", () =>
+  it.effect("small errors in the ages do not add up over many writes", () =>
     Effect.gen(function*() {
       const store = offBy(new MemoryRecords(), 5)
       yield* (yield* open(store, reader)).take("a", { ttl: Duration.millis(100) })
@@ -294,14 +295,14 @@ describe("on a record that is written all the time,", () => {
     }))
 })
 
-describe("the release before parts", () => {
+describe("the older release that has no parts", () => {
   const shared = Effect.gen(function*() {
     const memory = new MemoryRecords()
     const [a, old] = [yield* open(memory.store(), oneOfTwo), yield* open(knowingNoParts(memory.store()))]
     return { memory, a, old, handle: yield* a.take("a") }
   })
 
-  it.effect("finds the lock held until the longest part ends, and keeps parts out while it holds", () =>
+  it.effect("the older release is refused until the longest part expires, and keeps parts out while it holds", () =>
     Effect.gen(function*() {
       const { a, old } = yield* shared
       yield* TestClock.adjust(1000)
@@ -313,7 +314,7 @@ describe("the release before parts", () => {
       assert.deepStrictEqual([yield* a.try("a2"), yield* a.holders], ["Held", ["old"]])
     }))
 
-  it.effect("makes a part neither older nor younger when it notes dead owner ids", () =>
+  it.effect("the older release does not change a part's age when it records dead owner ids", () =>
     Effect.gen(function*() {
       const { a, memory, old } = yield* shared
       yield* a.take("long", { ttl: Duration.hours(1) })
@@ -324,7 +325,7 @@ describe("the release before parts", () => {
       assert.strictEqual(yield* oneShot(memory.store(), oneOfTwo), "Acquired")
     }))
 
-  it.effect("drains every part, and they stay so", () =>
+  it.effect("a drain by the older release applies to every part, and later writes keep it", () =>
     Effect.gen(function*() {
       const { a, handle, old } = yield* shared
       assert.strictEqual(yield* old.break(stranger, false), "Draining")
@@ -333,7 +334,7 @@ describe("the release before parts", () => {
     }))
 
   for (const then of ["nothing", "takes the lock", "takes and releases the lock"]) {
-    it.effect(`leaves parts behind that never count again, when it breaks a sharing and then ${then}`, () =>
+    it.effect(`parts stay invalid after the older release breaks a shared lock and then ${then === "nothing" ? "does nothing" : then}`, () =>
       Effect.gen(function*() {
         const { a, handle, memory, old } = yield* shared
         assert.strictEqual(yield* old.break(stranger, true), "Broken")
@@ -350,7 +351,7 @@ describe("the release before parts", () => {
   }
 })
 
-describe("room for a waiting writer", () => {
+describe("the reservation of a waiting writer", () => {
   const waiting = (store: Records.Store) =>
     Effect.gen(function*() {
       const [a, writer] = [yield* open(store, reader), yield* open(store)]
@@ -360,7 +361,7 @@ describe("room for a waiting writer", () => {
       return { wait, leave: a.release("a", handle) }
     })
 
-  it.effect("is kept without a gap while it tries every two seconds and a slow request, and after the last reader has left", () =>
+  it.effect("the reservation has no gap between slow attempts, and outlasts the last reader", () =>
     Effect.gen(function*() {
       const store = new MemoryRecords().store()
       const { leave, wait } = yield* waiting(store)
@@ -374,7 +375,7 @@ describe("room for a waiting writer", () => {
     }))
 
   for (const [tellsAge, millis] of [[true, reservedFor], [false, 60_001]] as const) {
-    it.effect(`ends after it has died, also for readers that try once (tellsAge: ${tellsAge})`, () =>
+    it.effect(`a crashed writer's reservation expires, also for readers that try once (tellsAge: ${tellsAge})`, () =>
       Effect.gen(function*() {
         const store = new MemoryRecords().store({ tellsAge })
         yield* (yield* waiting(store)).leave
@@ -387,7 +388,7 @@ describe("room for a waiting writer", () => {
 })
 
 describe("one record", () => {
-  it.effect("takes 100 holders and stays below 64,000 bytes, whatever their metadata", () =>
+  it.effect("a record takes 100 holders and stays below 64,000 bytes, whatever their metadata", () =>
     Effect.gen(function*() {
       const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
       yield* TestClock.adjust("20000 days")
@@ -403,7 +404,7 @@ describe("one record", () => {
         )
       )
       yield* TestClock.adjust("9 days")
-      // Another's write adds a time to every part.
+      // A write by another process adds a time to every part.
       yield* (yield* open(memory.store(), reader, key, key)).release(id(2000))
       const refusal = yield* a.ask(id(100), { willWait: true })
       assert(refusal._tag === "Held")
@@ -418,7 +419,7 @@ describe("one record", () => {
       yield* a.take(id(100))
     }))
 
-  it.effect("is listed with the sums of its living parts, and not at all if it only keeps room", () =>
+  it.effect("list shows the sum of the live parts, and omits a record that has only a reservation", () =>
     Effect.gen(function*() {
       const store = new MemoryRecords().store()
       const [a, b] = [yield* open(store, { permits: 2, limit: 5 }), yield* open(store)]
@@ -426,13 +427,15 @@ describe("one record", () => {
       const handle = yield* a.take("long")
       yield* a.take("short", { ttl: Duration.seconds(1) })
       yield* TestClock.adjust(1000)
-      const told = (yield* listed).map(({ fencingToken, metadata, ownerId }) => [ownerId, metadata, fencingToken])
-      assert.deepStrictEqual(told, [["%shared", { permits: "2 of 5" }, Option.none()]])
+      const listedHolders = (yield* listed).map((
+        { fencingToken, metadata, ownerId }
+      ) => [ownerId, metadata, fencingToken])
+      assert.deepStrictEqual(listedHolders, [["%shared", { permits: "2 of 5" }, Option.none()]])
       yield* Effect.andThen(b.try("writer", { willWait: true }), a.release("long", handle))
       assert.deepStrictEqual([yield* listed, yield* b.holders], [[], []])
     }))
 
-  it.effect("keeps the fields of a later release, also those of a part", () =>
+  it.effect("writes keep the fields that a later release added, also those of a part", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory.store(), reader)
@@ -443,7 +446,7 @@ describe("one record", () => {
       assert.deepStrictEqual([recordIn(memory).later, recordIn(memory).parts.at(-1).later], [1, 2])
     }))
 
-  it.effect("with damaged parts is a typed error for every verb, and stays as it is", () =>
+  it.effect("a record with damaged parts fails every operation with Protocol, and is not changed", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory.store(), reader), yield* open(memory.store())]
@@ -459,7 +462,7 @@ describe("one record", () => {
       assert.strictEqual(memory.entries.get(name)!.version, version)
     }))
 
-  it.effect("wakes no waiting caller when a holder renews", () =>
+  it.effect("a holder's renewal wakes no waiter", () =>
     Effect.gen(function*() {
       const store = new MemoryRecords().store()
       const part = { permits: 2, limit: 2 }

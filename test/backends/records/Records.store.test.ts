@@ -1,5 +1,5 @@
 /**
- * Stores and options that are wrong: each gives a typed error, and never a lock.
+ * Faulty stores and invalid options: each causes a typed error, and never a grant.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Config, Effect, Fiber, Logger, Stream } from "effect"
@@ -15,7 +15,7 @@ const errorOf = <E>(store: Records.Store, program: Effect.Effect<unknown, E, Loc
   Effect.gen(function*() {
     const fiber = yield* program.pipe(Effect.provide(Records.layer(store)), Effect.flip, Effect.forkChild)
     for (let step = 0; step < 3600 && fiber.pollUnsafe() === undefined; step++) {
-      // Time passes only for a store that has had every chance to answer.
+      // Time passes only after the store has had every chance to answer.
       for (let turn = 0; turn < 40; turn++) yield* Effect.yieldNow
       yield* TestClock.adjust("1 second")
     }
@@ -29,19 +29,19 @@ describe("a store that misbehaves", () => {
   const behaviours: ReadonlyArray<readonly [string, reason: string, () => unknown]> = [
     ["throws", "Protocol", () => assert.fail("thrown")],
     ["dies", "Protocol", () => Effect.die("bug")],
-    ["fails with an error of its own", "Protocol", () => Effect.fail({ _tag: "Unreachable" })],
+    ["fails with a custom error", "Protocol", () => Effect.fail({ _tag: "Unreachable" })],
     ["fails with a reason", "Unauthorized", () => Effect.fail(new Unauthorized({ detail: "no" }))],
     ["returns a promise", "Protocol", () => Promise.resolve(undefined)],
     ["returns nothing", "Protocol", () => undefined],
     ["interrupts itself", "Unreachable", () => Effect.interrupt],
     ["hangs", "TimedOut", () => Effect.never],
     ...nonsense.map((answer) =>
-      [`answers ${JSON.stringify(answer)}`, "Protocol", () => Effect.succeed(answer)] as const
+      [`returns ${JSON.stringify(answer)}`, "Protocol", () => Effect.succeed(answer)] as const
     )
   ]
 
   for (const [what, reason, behave] of behaviours) {
-    it.effect(`${what}: ${reason}`, () =>
+    it.effect(`a store that ${what} causes ${reason}`, () =>
       Effect.gen(function*() {
         const memory = new MemoryRecords()
         yield* Effect.provide(once, Records.layer(memory.store()))
@@ -65,19 +65,19 @@ describe("a store that misbehaves", () => {
       }))
   }
 
-  it.effect("hangs and cannot be interrupted: TimedOut", () =>
+  it.effect("a store that hangs and cannot be interrupted causes TimedOut", () =>
     Effect.gen(function*() {
       const store = new MemoryRecords().store({ read: () => Effect.uninterruptible(Effect.never) })
       assert.strictEqual((yield* errorOf(store, once)).reason._tag, "TimedOut")
     }))
 
-  it.effect("refuses every write: Misconfigured, not contention", () =>
+  it.effect("a store that refuses every write causes Misconfigured, not contention", () =>
     Effect.gen(function*() {
       const store = new MemoryRecords().store({ write: () => Effect.undefined })
       assert.strictEqual((yield* errorOf(store, once)).reason._tag, "Misconfigured")
     }))
 
-  it.effect("is not ready: nothing is sent", () =>
+  it.effect("a store that is not ready gets no request", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const store = memory.store({ ready: () => Effect.never })
@@ -86,7 +86,7 @@ describe("a store that misbehaves", () => {
       assert.deepStrictEqual(memory.operations(), [])
     }))
 
-  it.effect("ends its watch at once: that is no wake-up", () =>
+  it.effect("a watch that ends at once causes Unreachable, not a wake-up", () =>
     Effect.gen(function*() {
       const backend = yield* Records.make(new MemoryRecords().store({ watch: () => Stream.empty }))
       assert.strictEqual(
@@ -95,7 +95,7 @@ describe("a store that misbehaves", () => {
       )
     }))
 
-  it.effect("contains other data, a later format, or another lock's record: Protocol, and it stays", () =>
+  it.effect("foreign data, a later format or another lock's record causes Protocol, and is not overwritten", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       yield* Effect.provide(once, Records.layer(memory.store()))
@@ -110,7 +110,7 @@ describe("a store that misbehaves", () => {
     }))
 
   for (const ignored of ["create", "replace"]) {
-    it.effect(`ignores the condition of a ${ignored}: Misconfigured, and the lock is left free`, () =>
+    it.effect(`a store that ignores the condition of a ${ignored} causes Misconfigured, and the lock stays free`, () =>
       Effect.gen(function*() {
         const memory = new MemoryRecords()
         const store = memory.store({
@@ -127,7 +127,7 @@ describe("a store that misbehaves", () => {
 })
 
 describe("options", () => {
-  it.effect("that are invalid are Misconfigured before anything is sent", () =>
+  it.effect("invalid options fail with Misconfigured before anything is sent", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const store = memory.store()
@@ -154,7 +154,7 @@ describe("options", () => {
       assert.deepStrictEqual(memory.operations(), [])
     }))
 
-  it.effect("that are unknown give a warning", () =>
+  it.effect("an unknown option logs a warning", () =>
     Effect.gen(function*() {
       const lines: Array<unknown> = []
       yield* Records.make(new MemoryRecords().store(), { keyspace: "a" } as never).pipe(
@@ -163,7 +163,7 @@ describe("options", () => {
       assert.include(lines.join(), "keyspace")
     }))
 
-  it.effect("come from configuration, for a store that is an instance of a class", () =>
+  it.effect("layerConfig reads options from configuration, and accepts a store that is a class instance", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       class Mine implements Records.Store {

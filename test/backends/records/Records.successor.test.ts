@@ -1,6 +1,6 @@
 /**
- * A waiter's write to the record of a holder of the whole lock, and the reservation that follows: the histories in which
- * either would do harm.
+ * A waiter writes itself into the holder's record as its successor, and gets a reservation at the release. These are
+ * the histories in which either step could do harm.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
@@ -64,8 +64,8 @@ const passed = Effect.fnUntraced(function*(store: Records.Store, part?: Part, wa
 const named = (store: Records.Store, part?: Part) => Effect.tap(passed(store, part), ({ waiter }) => waiter.wait("w"))
 
 for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", reader]] as const) {
-  describe(`${who} that was passed`, () => {
-    it.effect("writes once, after a second, and is served before the holder's next call", () =>
+  describe(`${who} that a busy process has passed`, () => {
+    it.effect("the waiter writes once, after a second, and is served before the holder's next call", () =>
       Effect.gen(function*() {
         const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
         const [busy, waiter] = [yield* open(memory.store()), yield* open(memory.store(), part)]
@@ -88,7 +88,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
       }))
 
     for (const [tellsAge, tellsTime] of [[true, true], [true, false], [false, false]] as const) {
-      it.effect(`makes a dead holder neither older nor younger (age: ${tellsAge}, time: ${tellsTime})`, () =>
+      it.effect(`the waiter's write does not change a crashed holder's age (age: ${tellsAge}, time: ${tellsTime})`, () =>
         Effect.gen(function*() {
           for (const givesUp of [false, true]) {
             const store = Object.assign(new MemoryRecords(), { tellsTime }).store({ tellsAge })
@@ -112,7 +112,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         }))
     }
 
-    it.effect("and dies keeps other waiters out for five seconds after a release or a cooldown", () =>
+    it.effect("a crashed waiter keeps other waiters out for five seconds after a release or a cooldown", () =>
       Effect.gen(function*() {
         for (const cooldown of [0, 3000]) {
           for (const wanted of [undefined, { permits: 1, limit: 1 }]) {
@@ -128,7 +128,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         }
       }))
 
-    it.effect("and gives up keeps nobody out", () =>
+    it.effect("a waiter that gives up keeps nobody out", () =>
       Effect.gen(function*() {
         for (const cooldown of [undefined, Duration.millis(100)]) {
           for (const isFirst of [true, false]) {
@@ -142,7 +142,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         }
       }))
 
-    it.effect("does not get in before a cooldown is over", () =>
+    it.effect("the waiter does not get the lock before a cooldown is over", () =>
       Effect.gen(function*() {
         const { busy, handle, waiter } = yield* named(new MemoryRecords().store(), part)
         yield* busy.release("busy", handle, Duration.millis(3000))
@@ -152,7 +152,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         assert.deepStrictEqual([yield* busy.wait("next"), yield* waiter.wait("w")], ["Held", "Acquired"])
       }))
 
-    it.effect("never restores an earlier text, whose hash would be an earlier version", () =>
+    it.effect("giving up never restores an earlier text, whose hash would be an earlier version", () =>
       Effect.gen(function*() {
         const memory = new MemoryRecords()
         const { waiter } = yield* passed(memory.store({ tellsAge: false }), part)
@@ -161,7 +161,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         assert.notDeepEqual(recordIn(memory), before)
       }))
 
-    it.effect("leaves a later holder alone if its write arrives late", () =>
+    it.effect("a waiter's write that arrives late does not change a later holder's record", () =>
       Effect.gen(function*() {
         const memory = new MemoryRecords()
         const { busy, handle, waiter } = yield* passed(memory.store(), part)
@@ -184,7 +184,7 @@ describe("a free lock that is reserved", () => {
     return { memory, busy, waiter }
   })
 
-  it.effect("is available, and runs a job", () =>
+  it.effect("guardIfAvailable and Job.guard get a free lock that is reserved", () =>
     Effect.gen(function*() {
       const ran = Effect.succeed("ran")
       for (const call of [Lock.guardIfAvailable(ran, "k"), Job.guard(ran, "k", { atMostFor: "1 minute" })]) {
@@ -193,7 +193,7 @@ describe("a free lock that is reserved", () => {
       }
     }))
 
-  it.effect("costs a caller that tries once no check of an age", () =>
+  it.effect("a caller that tries once takes a reserved lock without an age check", () =>
     Effect.gen(function*() {
       const { memory } = yield* reserved
       yield* TestClock.adjust("1 hour")
@@ -203,8 +203,8 @@ describe("a free lock that is reserved", () => {
     }))
 })
 
-describe("of two waiters", () => {
-  it.effect("the one that came first is served first, whichever asks first", () =>
+describe("two waiters", () => {
+  it.effect("the waiter that came first is served first, whichever asks first", () =>
     Effect.gen(function*() {
       for (const order of ["late early release", "early late release", "late release"]) {
         const store = new MemoryRecords().store()
@@ -220,7 +220,7 @@ describe("of two waiters", () => {
     }))
 })
 
-it.effect("a store that throttles a waiter's write gets a refusal, and no shorter pauses", () =>
+it.effect("a waiter whose write is throttled gets Held, and its pause is not shortened", () =>
   Effect.gen(function*() {
     const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
     const write = () => Effect.fail(new Throttled({ detail: "one write a second", retryAfter: Option.none() }))
@@ -234,7 +234,7 @@ describe("odd values in a record", () => {
   const rewrite = (memory: MemoryRecords, change: (record: ReturnType<typeof recordIn>) => object) =>
     memory.set(name, JSON.stringify({ ...recordIn(memory), ...change(recordIn(memory)) }), memory.entries.get(name)!.at)
 
-  it.effect("in place of the successor or of its fields never damage the lock", () =>
+  it.effect("an invalid successor, or an invalid field in it, does not damage the lock", () =>
     Effect.gen(function*() {
       for (const field of [undefined, "ownerId", "permits", "limit", "firstGrant", "behind"]) {
         for (const value of odd) {
@@ -249,7 +249,7 @@ describe("odd values in a record", () => {
       }
     }))
 
-  it.effect("in place of a reservation's first grant count as a wait of five seconds, as none does", () =>
+  it.effect("an invalid or missing firstGrant in a reservation counts as a wait of five seconds", () =>
     Effect.gen(function*() {
       for (const firstGrant of [undefined, ...odd]) {
         const memory = new MemoryRecords()

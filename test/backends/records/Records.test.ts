@@ -1,5 +1,5 @@
 /**
- * What the protocol over versioned records costs, and what it does where the laws can't look.
+ * The requests that the protocol over versioned records sends, and its behaviour beyond what the laws check.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option, Scheduler, Stream } from "effect"
@@ -16,7 +16,7 @@ import { type Fault, MemoryRecords } from "./memoryRecords.ts"
 const ttl = Duration.seconds(10)
 const budget = Duration.seconds(3)
 
-/** One process, and its verbs on one key. A release without a handle gives up an unanswered attempt. */
+/** One process, and its operations on one key. A release without a handle gives up an unanswered attempt. */
 const open = (memory: MemoryRecords, key = "k", changes?: Partial<Records.Store>, namespace?: string) =>
   Effect.map(Records.make(memory.store(changes), { namespace }), (service) => ({
     service,
@@ -43,7 +43,7 @@ const handleOf = (reply: Effect.Success<ReturnType<Process["take"]>>): string =>
 }
 
 describe("requests", () => {
-  it.effect("are one to renew, to release, to be refused, and to take what this process released last", () =>
+  it.effect("a renewal, a release, a refusal and retaking a lock that this process released take one request each", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory), yield* open(memory)]
@@ -61,7 +61,7 @@ describe("requests", () => {
       const third = handleOf(yield* counted("polled and free", b.take("b1")))
       yield* b.release("b1", third)
       memory.operations()
-      // Believes that it is the only one that uses the lock, once.
+      // The process wrongly assumes, once, that no other process uses the lock.
       const fourth = handleOf(yield* counted("released by another, the first time", a.take("a3")))
       yield* a.release("a3", fourth)
       yield* b.release("b2", handleOf(yield* b.take("b2")))
@@ -83,7 +83,7 @@ describe("requests", () => {
       })
     }))
 
-  it.effect("whose answers are lost are one more, and nobody notices", () =>
+  it.effect("a lost answer costs one more read, and the operation succeeds", () =>
     Effect.gen(function*() {
       const lost: ReadonlyArray<Fault> = [{ _tag: "Reset", applied: true }, { _tag: "Twice" }]
       for (const fault of lost) {
@@ -106,7 +106,7 @@ describe("requests", () => {
       }
     }))
 
-  it.effect("are two more in all where the store has to prove its conditions", () =>
+  it.effect("checking that the store enforces conditions costs three more requests in all", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory, "k", { isConditional: undefined })
@@ -116,7 +116,7 @@ describe("requests", () => {
       }
     }))
 
-  it.effect("are three for a renewal after callers gave up, however many, and the record stays small", () =>
+  it.effect("a renewal takes three requests however many callers gave up, and the record stays small", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory), yield* open(memory)]
@@ -128,7 +128,7 @@ describe("requests", () => {
       assert.deepStrictEqual(memory.operations(), ["write", "read", "write"])
     }))
 
-  it.effect("are none with the handle of another lock", () =>
+  it.effect("a renewal or release with the handle of another lock sends nothing", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const handle = handleOf(yield* (yield* open(memory)).take("a"))
@@ -140,7 +140,7 @@ describe("requests", () => {
       assert.deepStrictEqual(memory.operations(), [])
     }))
 
-  it.effect("that were not carried out are not sent again within the verb", () =>
+  it.effect("an operation does not resend a write that was not applied", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory)
@@ -150,8 +150,8 @@ describe("requests", () => {
     }))
 })
 
-describe("an attempt that arrives when its caller has given up", () => {
-  it.effect("is refused, whatever was there: nothing, a free lock, somebody's whose lease was over", () =>
+describe("an attempt that arrives after its caller has given up", () => {
+  it.effect("the store refuses the late write, whether the lock was new, free or expired", () =>
     Effect.gen(function*() {
       for (const before of ["nothing", "free", "over"]) {
         const memory = new MemoryRecords()
@@ -173,7 +173,7 @@ describe("an attempt that arrives when its caller has given up", () => {
 })
 
 describe("fields of a later release", () => {
-  it.effect("are kept by every kind of write", () =>
+  it.effect("every kind of write keeps the fields that a later release added", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory), yield* open(memory)]
@@ -202,7 +202,7 @@ describe("fields of a later release", () => {
     }))
 })
 
-describe("a dead holder, for callers that try once,", () => {
+describe("a crashed holder and callers that try once", () => {
   const crashed = Effect.gen(function*() {
     const memory = new MemoryRecords()
     yield* (yield* open(memory)).take("a")
@@ -218,7 +218,7 @@ describe("a dead holder, for callers that try once,", () => {
     }
   )
 
-  it.effect("is replaced after its ttl, whatever others wrote meanwhile", () =>
+  it.effect("a caller takes over after the ttl, whatever others wrote meanwhile", () =>
     Effect.gen(function*() {
       const memory = yield* crashed
       const b = yield* open(memory)
@@ -227,14 +227,14 @@ describe("a dead holder, for callers that try once,", () => {
       yield* isFreeIn(4000, memory)
     }))
 
-  it.effect("is replaced a ttl after the first attempt if the store's clock was set back", () =>
+  it.effect("a caller takes over one ttl after the first attempt if the store's clock was set back", () =>
     Effect.gen(function*() {
       const memory = yield* crashed
       memory.ahead = -3_600_000
       yield* isFreeIn(10_000, memory)
     }))
 
-  it.effect("is restamped only once if ages are always too low", () =>
+  it.effect("the record is stamped again only once if ages are always too low", () =>
     Effect.gen(function*() {
       const memory = yield* crashed
       const read: Records.Store["read"] = (...args) =>
@@ -244,7 +244,7 @@ describe("a dead holder, for callers that try once,", () => {
       yield* isFreeIn(65_000, memory, { read })
     }))
 
-  it.effect("is not replaced by an age that is unknown", () =>
+  it.effect("a caller does not take over if the age is unknown", () =>
     Effect.gen(function*() {
       const memory = yield* crashed
       yield* TestClock.adjust("1 hour")
@@ -261,7 +261,7 @@ describe("prune", () => {
     Records.prune(memory.store({ tellsAge }), { olderThan: "1 day" })
 
   for (const tellsAge of [true, false]) {
-    it.effect(`removes only what was unused for that long, and tokens still grow (tellsAge: ${tellsAge})`, () =>
+    it.effect(`prune removes only records unused for olderThan, and tokens still grow (tellsAge: ${tellsAge})`, () =>
       Effect.gen(function*() {
         const memory = new MemoryRecords()
         yield* TestClock.adjust("30 days")
@@ -286,7 +286,7 @@ describe("prune", () => {
       }))
   }
 
-  it.effect("leaves a record whose number is ahead of the clock, or that is taken meanwhile", () =>
+  it.effect("prune keeps a record whose number is ahead of the clock, or that is taken meanwhile", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory)
@@ -300,7 +300,7 @@ describe("prune", () => {
 })
 
 describe("a backend", () => {
-  it.effect("lists the held locks of all namespaces, also under hashed names", () =>
+  it.effect("the backend lists the held locks of all namespaces, also under hashed names", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const names = [{ namespace: "a", key: "k" }, { namespace: "N".repeat(100), key: "K".repeat(100) }]
@@ -310,7 +310,7 @@ describe("a backend", () => {
       assert.deepStrictEqual(yield* Stream.runCollect(here.service.listAllNamespaces!()), names)
     }))
 
-  it.effect("remembers a bounded number of keys and waiting callers", () =>
+  it.effect("the backend remembers a bounded number of keys and waiters", () =>
     Effect.gen(function*() {
       const locks = yield* State.make(recordsIn(new MemoryRecords().store()), "")
       for (let each = 0; each < State.maxRemembered + 10; each++) {
@@ -323,7 +323,7 @@ describe("a backend", () => {
     }))
 
   for (const before of ["nothing", "released", "held"]) {
-    it.effect(`leaves no lock and no watch, wherever an acquisition is interrupted (before it: ${before})`, () =>
+    it.effect(`interrupting an acquisition at any point leaves no lock and no watch (the lock before: ${before})`, () =>
       Effect.gen(function*() {
         yield* TestClock.adjust(0)
         let [hadLock, hadWatch] = [false, false]

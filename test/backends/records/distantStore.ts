@@ -21,7 +21,7 @@ export interface Traffic {
 
 export interface Running<A, E> {
   readonly traffic: Traffic
-  /** What it succeeded with. Anything else is thrown. */
+  /** The result. Throws if the process failed or has not ended. */
   readonly result: () => A
   readonly fiber: Fiber.Fiber<A, E>
 }

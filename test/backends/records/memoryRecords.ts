@@ -8,8 +8,9 @@ import type { Store, StoredText } from "effect-lock/layers/Records"
 export type Operation = "read" | "write" | "remove"
 
 /**
- * What happens to a request. `Reset`: it fails, after its effect if `applied`. `Late`: it takes effect that much later and
- * is never answered. `Twice`: it is repeated, and the answer is that to the copy. `Meanwhile`: something else comes first.
+ * What happens to a request. `Reset`: it fails, after its effect if `applied`. `Late`: it takes effect that much later
+ * and is never answered. `Twice`: it is repeated, and the caller gets the second answer. `Meanwhile`: another effect
+ * runs first.
  */
 export type Fault =
   | { readonly _tag: "Reset"; readonly applied: boolean }
@@ -33,7 +34,7 @@ export class MemoryRecords {
     return this.#asked.splice(0)
   }
 
-  /** Lets the next request of that kind for a lock's record meet a fault. */
+  /** Applies a fault to the next request of that kind for a lock's record. */
   failNext(operation: Operation, fault: Fault): void {
     const faults = [fault]
     this.fault = (each, name) => each === operation && !name.endsWith("/clock") ? faults.pop() : undefined

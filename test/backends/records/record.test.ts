@@ -35,9 +35,10 @@ describe("the text of a record", () => {
   const stored = `{"effect-lock":1,"namespace":"","key":"k","state":"held","number":"1797986213913000","mark":"3f0c",`
     + `"ownerId":"a","ttl":30000,"idle":0,"since":1797986213913,"metadata":{"pid":"7"},"dead":["b"]}`
 
-  it("has the format that stores contain", () => assert.strictEqual(Record.encode(Record.decode(stored)!), stored))
+  it("a stored record is encoded to the same text again", () =>
+    assert.strictEqual(Record.encode(Record.decode(stored)!), stored))
 
-  it("is decoded to what was encoded, with unknown fields, also in a handle", () => {
+  it("a record and a handle are decoded to what was encoded, with unknown fields", () => {
     for (let seed = 0; seed < seeds; seed++) {
       const { record, text } = draw(seed)
       assert.deepStrictEqual(Record.decode(Record.encode(record)), record, `seed ${seed}`)
@@ -46,7 +47,7 @@ describe("the text of a record", () => {
     }
   })
 
-  it("is refused, or is still a usable record, after random damage", () => {
+  it("a randomly damaged record is either refused or still usable", () => {
     let accepted = 0
     for (let seed = 0; seed < seeds; seed++) {
       const { below, record, text } = draw(seed)
@@ -63,7 +64,7 @@ describe("the text of a record", () => {
     assert(accepted > 0 && accepted < seeds)
   })
 
-  it("is refused if a field is missing, of another type, or out of range", () => {
+  it("a record is refused if a field is missing, of another type, or out of range", () => {
     const fields = JSON.parse(stored)
     const changes = [
       ...Object.keys(fields).flatMap((field) =>
@@ -84,7 +85,7 @@ describe("the parts in a record", () => {
     + `"parts":[{"ownerId":"a","state":"held","permits":2,"limit":5,"number":"1797986213913000","mark":"77e1",`
     + `"ttl":30000,"idle":1000,"since":1797986213913,"metadata":{"pid":"7"}}]}`
 
-  it("have the format that stores contain", () => {
+  it("parts are encoded in the stored format", () => {
     const record = Record.decode(stored)!
     const claim = { ownerId: "a", ttl: Duration.seconds(30), metadata: { pid: "7" } }
     const part = Record.entry("held", claim, { permits: 2, limit: 5 }, record.number, record.since)
@@ -92,7 +93,7 @@ describe("the parts in a record", () => {
     assert.deepStrictEqual(JSON.parse(Record.encode({ ...made, mark: "3f0c" })), JSON.parse(stored))
   })
 
-  it("are decoded to what was encoded; after random damage they are refused, or still usable", () => {
+  it("parts are decoded to what was encoded, and after random damage are either refused or still usable", () => {
     let accepted = 0
     for (let seed = 0; seed < seeds; seed++) {
       const { below, record, text } = draw(seed)
@@ -126,7 +127,7 @@ describe("the parts in a record", () => {
     assert(accepted > 0 && accepted < seeds)
   })
 
-  it("are refused if one is missing, doubled, or has a field that is missing, of another type, or out of range", () => {
+  it("parts are refused if one is missing or doubled, or has a missing, mistyped or out-of-range field", () => {
     const fields = JSON.parse(stored)
     const [part] = fields.parts
     const changes = [

@@ -1,4 +1,7 @@
-/** The stores without their servers: options, and answers that no emulator gives. */
+/**
+ * The layers of S3, DynamoDB, Azure Blob, MongoDB and NATS without their servers: options, and answers that no emulator
+ * gives.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber } from "effect"
 import * as AzureBlob from "effect-lock/layers/AzureBlob"
@@ -18,7 +21,7 @@ const budget = Duration.minutes(1)
 const conditions = ["if-match", "if-none-match"]
 
 describe("the stores", () => {
-  it.live("refuse an option of the wrong kind, whichever it is", () =>
+  it.live("each layer refuses every option of the wrong type", () =>
     Effect.gen(function*() {
       const port = yield* closedPort
       const [options, all] = [awsOptions(port), ["client", "namespace", "connections", "defaults"]]
@@ -60,7 +63,7 @@ describe("the stores", () => {
       assert.deepStrictEqual(wrong.flat(), [])
     }))
 
-  it.effect("share one attempt to connect, which outlives its callers and is repeated after a failure", () =>
+  it.effect("callers share one attempt to connect, which outlives them and is repeated after a failure", () =>
     Effect.gen(function*() {
       const gate = yield* Deferred.make<void>()
       let attempts = 0
@@ -76,7 +79,7 @@ describe("the stores", () => {
 })
 
 describe("mongodb", () => {
-  it.effect("refuses a client of version 3, and names the supported ones", () =>
+  it.effect("the layer refuses a client of version 3, and names the supported versions", () =>
     Effect.gen(function*() {
       const client = { isConnected: () => false, db: () => assert.fail("it is not connected") }
       const { message } = yield* Effect.flip(MongoDb.make({ client: client as never }))
@@ -86,7 +89,7 @@ describe("mongodb", () => {
       )
     }))
 
-  it.live("names the option of a URL that the driver refuses, unless that may be a part of a secret", () =>
+  it.live("the error names the URL option that the driver refuses, unless it may be part of a secret", () =>
     Effect.gen(function*() {
       const url = mongodb.url(yield* closedPort)
       const named = {
@@ -103,8 +106,8 @@ describe("mongodb", () => {
       }
     }))
 
-  it("retries a refused login that has worked and an unknown code, but no missing right or reached limit", () => {
-    // A question mark: it is retried.
+  it("a refused login that worked before and an unknown code are retryable; a missing right or a quota is not", () => {
+    // A question mark means retryable.
     const tagsOf = (code: number, errmsg: string) =>
       [false, true].map((hasWorked) => mongoReasonOf({ code, errmsg }, { hasWorked }))
         .map(({ _tag, isRetryable }) => _tag + (isRetryable ? "?" : "")).join()
@@ -120,7 +123,7 @@ describe("mongodb", () => {
 })
 
 describe("nats", () => {
-  it.live("reports a login that arrives too late as an outage, not as a wrong password", () =>
+  it.live("the layer reports a login that arrives too late as an outage, not as a wrong password", () =>
     Effect.gen(function*() {
       const { port } = yield* server((socket) =>
         socket.once("data", () => socket.write("-ERR 'Authentication Timeout'\r\n"))
@@ -132,7 +135,7 @@ describe("nats", () => {
 
 for (const store of [minio, azurite]) {
   describe(store.backend, () => {
-    /** Keeps objects, on a clock that stands at `now()` seconds. */
+    /** A bucket whose clock reads `now()` seconds. */
     const bucket = (now: () => number, enforced: ReadonlyArray<string>) => {
       const objects = new Map<string, { readonly text: string; readonly version: number; readonly modified: string }>()
       return answering((response, { headers, method, url = "" }, body) => {
@@ -152,7 +155,7 @@ for (const store of [minio, azurite]) {
       }).pipe(Effect.map((port) => backendAt(store.url(port))))
     }
 
-    it.live("ends a lease by the service's dates, two seconds after its ttl", () =>
+    it.live("a lease expires by the service's dates, two seconds after its ttl", () =>
       Effect.gen(function*() {
         let age = 0
         const made = yield* bucket(() => age, conditions)
@@ -171,13 +174,13 @@ for (const store of [minio, azurite]) {
       }))
 
     if (store === minio) {
-      it.live("refuses a service that ignores conditions", () =>
+      it.live("the layer refuses a service that ignores conditions", () =>
         Effect.gen(function*() {
           assert.match(yield* tried(yield* bucket(() => 0, [])), /Misconfigured/)
         }))
 
       for (const [ignored, known] of [conditions, conditions.toReversed()]) {
-        it.live(`refuses a service that ignores only ${ignored}`, () =>
+        it.live(`the layer refuses a service that ignores only ${ignored}`, () =>
           Effect.gen(function*() {
             const made = yield* bucket(() => 0, [known!])
             // Only one process can create an object, and every later grant replaces it.
@@ -185,7 +188,7 @@ for (const store of [minio, azurite]) {
             assert.match(yield* tried(made), /Misconfigured: the store accepted a write/)
           }))
 
-        it.live(`refuses a client that drops ${ignored}, as old ones do, before it sends anything`, () =>
+        it.live(`the layer refuses a client that drops ${ignored}, as old ones do, before it sends anything`, () =>
           Effect.gen(function*() {
             let requests = 0
             const port = yield* answering((response) => response.writeHead(403).end(`${++requests}`))
@@ -200,7 +203,7 @@ for (const store of [minio, azurite]) {
       }
     }
 
-    it.live("reports a download that breaks off as an outage", () =>
+    it.live("the layer reports a truncated download as an outage", () =>
       Effect.gen(function*() {
         const port = yield* answering((response) =>
           response.writeHead(200, { etag: "1", "content-length": 100 }).write("{", () => response.socket?.end())
@@ -209,7 +212,7 @@ for (const store of [minio, azurite]) {
       }))
 
     for (const [what, length] of [["stalls", 1], ["is far too long", 2_000_000]] as const) {
-      it.live(`closes the connection of a download that ${what}`, () =>
+      it.live(`the layer closes the connection of a download that ${what}`, () =>
         Effect.gen(function*() {
           const [sent, closed] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
           const port = yield* answering((response) => {

@@ -1,6 +1,6 @@
 /**
  * Stores whose answers pass a machine with another clock: a proxy that writes its own `Date`, and MongoDB's routers.
- * `npm test` runs a sample on dynalite.
+ * `test:faults` runs a sample on dynalite.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -38,7 +38,7 @@ const present = sized({ whole: presentStores, sample: presentStores.filter((stor
 
 let owners = 0
 
-/** A process of its own that tries once. With `gives`, it releases what it got. */
+/** A new process that tries once. With `gives`, it releases what it got. */
 const attempt = (url: string, key: string, ttl: Duration.Duration, part?: Part, gives = true) =>
   Effect.scoped(Effect.gen(function*() {
     const backend = yield* backendAt(url)
@@ -70,7 +70,7 @@ const keepsHolders = (name: string, holders: string, others: string, outage: Eff
   })
 
 /** A holder of a permit dies. Processes that try once keep writing its record, until one gets the whole lock. */
-const replacesTheDead = (key: string, holders: string, others: string) =>
+const takesOverExpired = (key: string, holders: string, others: string) =>
   Effect.gen(function*() {
     const ttl = Duration.seconds(2)
     assert.strictEqual(yield* attempt(holders, key, ttl, oneOfTwo, false), "Acquired")
@@ -107,7 +107,7 @@ for (const store of [minio, azurite, dynalite].filter((store) => present.include
   describe(`${store.name} behind a proxy whose clock is ahead`, () => {
     const started = oncePerFile(store.start)
 
-    it.live("ends no lease early, and replaces a dead holder", () =>
+    it.live("no lease expires early, and a crashed holder's lease is taken over", () =>
       Effect.gen(function*() {
         const server = yield* started
         const proxy = yield* proxyOf(server.port, offset)
@@ -117,7 +117,7 @@ for (const store of [minio, azurite, dynalite].filter((store) => present.include
         const outage = store.isDurable ? Effect.andThen(server.kill, server.start) : proxy.cut
         yield* keepsHolders("direct", direct, behind, outage)
         yield* keepsHolders("behind", behind, behind, proxy.cut)
-        yield* replacesTheDead("dead", direct, behind)
+        yield* takesOverExpired("dead", direct, behind)
       }))
   })
 }
@@ -160,7 +160,7 @@ if (present.includes(mongodb) && isInstalled("cc")) {
     }))
 
     it.live(
-      "writes documents that the release before reads, also if a write stops half way",
+      "the previous release reads this version's documents, also if a write stops half way",
       () =>
         Effect.gen(function*() {
           const [{ url }] = yield* routers
@@ -183,13 +183,17 @@ if (present.includes(mongodb) && isInstalled("cc")) {
       900_000
     )
 
-    it.live("whose clocks differ, ends no lease early, and replaces a dead holder", () =>
-      Effect.gen(function*() {
-        const [behind, ahead] = yield* routers
-        yield* Effect.andThen(behind.step(-offset), ahead.step(offset))
-        yield* keepsHolders("behind", behind.url, ahead.url, Effect.andThen(behind.cut, ahead.cut))
-        yield* keepsHolders("both behind", behind.url, behind.url, Effect.void)
-        yield* replacesTheDead("dead", behind.url, ahead.url)
-      }), 900_000)
+    it.live(
+      "with different clocks on the routers, no lease expires early, and a crashed holder's is taken over",
+      () =>
+        Effect.gen(function*() {
+          const [behind, ahead] = yield* routers
+          yield* Effect.andThen(behind.step(-offset), ahead.step(offset))
+          yield* keepsHolders("behind", behind.url, ahead.url, Effect.andThen(behind.cut, ahead.cut))
+          yield* keepsHolders("both behind", behind.url, behind.url, Effect.void)
+          yield* takesOverExpired("dead", behind.url, ahead.url)
+        }),
+      900_000
+    )
   })
 }

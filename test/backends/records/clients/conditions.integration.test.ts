@@ -1,4 +1,4 @@
-/** Servers whose conditions are weak: they check one and write later, or give a version to a second text. */
+/** S3 and NATS servers with weak conditional writes: they check first and write later, or reuse a version. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Schedule, type Scope, Stream } from "effect"
 import type { LockBackend } from "effect-lock"
@@ -30,7 +30,7 @@ const { promise } = Effect
 const isWhole = sized({ whole: true, sample: false })
 const budget = Duration.minutes(1)
 
-/** The ids of the laws about races that two such backends break, in as many races as `effect-lock verify` runs. */
+/** The race laws that two such backends break, in as many races as `effect-lock verify` runs. */
 const brokenOn = Effect.fnUntraced(function*(made: Made) {
   const environment = BackendLaws.LawEnvironment.make({ first: yield* made, second: yield* made, budget, races: 200 })
   const laws = BackendLaws.all.filter(({ id }) => id.startsWith("concurrency/race-"))
@@ -52,7 +52,7 @@ const settled = (made: Made) =>
 // -----------------------------------------------------------------------------
 
 describe("SeaweedFS", () => {
-  /** Keeps one object, ignores no condition, and calls itself `state.server`. */
+  /** Keeps one object, enforces conditions, and sends `state.server` as its name. */
   const service = Effect.gen(function*() {
     const state = { server: "", text: "", writes: 0 }
     const port = yield* answering((response, { headers, method }, body) => {
@@ -70,7 +70,7 @@ describe("SeaweedFS", () => {
   })
   const refusal = /Misconfigured: SeaweedFS \d\.\d\d can grant a lock twice: use SeaweedFS 4\.18 or newer/
 
-  it.live("before 4.18 is refused before anything is written, and no other server is", () =>
+  it.live("the layer refuses SeaweedFS before 4.18 before it writes anything, and accepts other servers", () =>
     Effect.gen(function*() {
       const { made, state } = yield* service
       // For a new key, then for a used one.
@@ -84,7 +84,7 @@ describe("SeaweedFS", () => {
       }
     }))
 
-  it.live("before 4.18 is refused when a grant needs no read", () =>
+  it.live("the layer refuses SeaweedFS before 4.18 also when a grant needs no read", () =>
     Effect.gen(function*() {
       const { made, state } = yield* service
       const same = Effect.succeed(yield* made)
@@ -93,35 +93,43 @@ describe("SeaweedFS", () => {
       assert.match(yield* tried(same), refusal)
     }))
 
-  // Name an old one: EFFECT_LOCK_WEED=/opt/seaweedfs-4.09/bin/weed
+  // To run this, name an old build: EFFECT_LOCK_WEED=/opt/seaweedfs-4.09/bin/weed
   const isOld = () =>
     Number(/ (\d+\.\d+)/.exec(String(execFileSync(pathOf("weed"), ["version"], { stdio: "pipe" })))?.[1]) < 4.18
   if (isWhole && presentStores.includes(seaweedfs) && isOld()) {
-    it.live("of an old build is refused, and loses races where a proxy hides its name", () =>
-      Effect.gen(function*() {
-        const { port } = yield* seaweedfs.start
-        assert.match(yield* tried(backendAt(seaweedfs.url(port))), refusal)
-        const { S3Client } = yield* promise(() => import("@aws-sdk/client-s3"))
-        const client = new S3Client(Stores.awsOptions(port))
-        yield* Effect.addFinalizer(() => Effect.sync(() => client.destroy()))
-        client.middlewareStack.add((next) => async (args) => {
-          const answer = await next(args)
-          delete Object(answer.response).headers.server
-          return answer
-        }, { step: "deserialize", priority: "low" })
-        assert.match(yield* brokenOn(S3.make({ client, bucket: "my-locks" })), /new-key: \d of 4.*used-key: \d of 4/)
-      }), 900_000)
+    it.live(
+      "a real old SeaweedFS is refused, and grants a lock twice if a proxy hides its name",
+      () =>
+        Effect.gen(function*() {
+          const { port } = yield* seaweedfs.start
+          assert.match(yield* tried(backendAt(seaweedfs.url(port))), refusal)
+          const { S3Client } = yield* promise(() => import("@aws-sdk/client-s3"))
+          const client = new S3Client(Stores.awsOptions(port))
+          yield* Effect.addFinalizer(() => Effect.sync(() => client.destroy()))
+          client.middlewareStack.add((next) => async (args) => {
+            const answer = await next(args)
+            delete Object(answer.response).headers.server
+            return answer
+          }, { step: "deserialize", priority: "low" })
+          assert.match(yield* brokenOn(S3.make({ client, bucket: "my-locks" })), /new-key: \d of 4.*used-key: \d of 4/)
+        }),
+      900_000
+    )
   }
 })
 
 if (isWhole && presentStores.includes(minio)) {
-  it.live("effect-lock verify finds MinIO with two server pools", () =>
-    Effect.gen(function*() {
-      const { port } = yield* Stores.minioServer("a{1...4}", "b{1...4}")
-      const { code, said } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: minio.url(port) } })
-      assert.strictEqual(code, 1)
-      assert.match(said, /race-for-a-new-key is broken.*found \d of 4 Acquired/)
-    }), 900_000)
+  it.live(
+    "effect-lock verify detects that MinIO with two server pools grants a lock twice",
+    () =>
+      Effect.gen(function*() {
+        const { port } = yield* Stores.minioServer("a{1...4}", "b{1...4}")
+        const { code, said } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: minio.url(port) } })
+        assert.strictEqual(code, 1)
+        assert.match(said, /race-for-a-new-key is broken.*found \d of 4 Acquired/)
+      }),
+    900_000
+  )
 }
 
 describe("the check of a NATS bucket's replicas", () => {
@@ -153,7 +161,7 @@ describe("the check of a NATS bucket's replicas", () => {
     return { check, state }
   }
 
-  it("judges a server that has a replica by its version, without a write", async () => {
+  it("the check judges a server that has a replica by its version, without a write", async () => {
     const { check, state } = checkWith()
     for (const version of ["2.8.4", "2.9.0", "2.9.3", "2.9.10", "2.9.20"]) {
       assert.strictEqual(await check(server("s0", version), bucket()), `NATS ${version}`)
@@ -168,7 +176,7 @@ describe("the check of a NATS bucket's replicas", () => {
     assert.strictEqual(state.rounds, 0)
   })
 
-  it("gives each other leader before 2.10 one trial", async () => {
+  it("the check runs one trial for each other leader before 2.10", async () => {
     const { check, state } = checkWith(1, 1, 1, 0, 0, 0, 1, 2)
     const next = bucket({ cluster: { name: "c", leader: "s2" } })
     const thrice = (bucket: Replicas.Bucket) => Promise.all([1, 2, 3].map(() => check(server("s1", "2.11.0"), bucket)))
@@ -177,7 +185,7 @@ describe("the check of a NATS bucket's replicas", () => {
     assert.deepStrictEqual([await check(undefined, next), state.rounds], ["its leader", 8])
   })
 
-  it("repeats a trial that had no answer or no result", async () => {
+  it("the check repeats a trial that had no answer or no result", async () => {
     const { check } = checkWith(new Error("timeout"), 1, 1, ...Array<number>(8).fill(0), 2)
     assert.strictEqual(await check(undefined, bucket()), "Unreachable")
     assert.strictEqual(await check(undefined, bucket()), "Throttled")
@@ -189,7 +197,7 @@ describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
   const refusal = /Misconfigured: the bucket "locks" has several replicas.*use NATS 2\.9\.21 or newer/
 
   if (isWhole) {
-    it.live("before 2.9.21 is refused through each server and a leaf node, unless the bucket has one replica", () =>
+    it.live("a cluster before 2.9.21 is refused through each server and a leaf node, unless the bucket has one replica", () =>
       Effect.gen(function*() {
         const { leafPort, servers } = yield* Stores.natsCluster
         for (const { port } of [...servers, yield* Stores.natsLeaf(leafPort)]) {
@@ -200,7 +208,7 @@ describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
         assert.strictEqual(yield* settled(Nats.make({ client: yield* natsClient(port), bucket: "single" })), "granted")
       }))
 
-    it.live("loses races if it is older than 2.9.21, and only then", () =>
+    it.live("a cluster grants a lock twice only if it is older than 2.9.21", () =>
       Effect.gen(function*() {
         const { servers } = yield* Stores.natsCluster
         const made = onNatsCluster(servers)
@@ -209,7 +217,7 @@ describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
       }), 900_000)
   }
 
-  it.live("is checked again after a reconnect, although the grant needs no read", () =>
+  it.live("the layer checks the cluster again after a reconnect, although the grant needs no read", () =>
     Effect.gen(function*() {
       const client = yield* natsClient((yield* nats.start).port)
       const same = Effect.succeed(yield* Nats.make({ client, bucket: "locks" }))
@@ -228,7 +236,7 @@ describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
 })
 
 // -----------------------------------------------------------------------------
-// revisions that are given out again
+// reused revisions
 // -----------------------------------------------------------------------------
 
 type Locks = LockBackend["Service"]
@@ -252,19 +260,19 @@ const ask = (locks: Locks, request: Parameters<Locks["tryAcquire"]>[0]) =>
   Effect.map(Effect.suspend(() => locks.tryAcquire(request)), ({ _tag }) => _tag)
 
 /** What a process does before the loss. It returns what the process does afterwards. */
-type Story = (locks: Locks, key: string) => Effect.Effect<Effect.Effect<string, unknown>, unknown>
+type Scenario = (locks: Locks, key: string) => Effect.Effect<Effect.Effect<string, unknown>, unknown>
 
 const holding =
   (
     then: (grant: Effect.Success<ReturnType<typeof take>>, locks: Locks, key: string) => Effect.Effect<string, unknown>,
     more: object = {}
-  ): Story =>
+  ): Scenario =>
   (locks, key) =>
     Effect.gen(function*() {
       return then(yield* take(locks, { ...claim(key, `old-${key}`), ...more }), locks, key)
     })
 
-const stories: Readonly<Record<string, readonly [Story, answer: string]>> = {
+const scenarios: Readonly<Record<string, readonly [Scenario, answer: string]>> = {
   renewal: [holding(({ renew }) => renew), "Lost"],
   release: [holding(({ release }) => release()), "NotHeld"],
   cooldown: [holding(({ release }) => release(ttl)), "NotHeld"],
@@ -279,38 +287,38 @@ const stories: Readonly<Record<string, readonly [Story, answer: string]>> = {
     }), "Held"]
 }
 
-/** Each story's writes are lost, and a new holder's entry gets the same revision. That entry must stay. */
+/** Each scenario's writes are lost, and a new holder's entry gets the same revision. That entry must stay. */
 const forgets = Effect.fnUntraced(function*(made: Made, port: number, lose: Effect.Effect<void, never, Scope.Scope>) {
   const entries = Effect.gen(function*() {
     const { Kvm } = yield* promise(() => import("@nats-io/kv"))
     const client = yield* natsClient(port)
     const kv = yield* promise(() => new Kvm(client as never).open("locks", { allow_direct: false }))
-    const found = yield* Effect.forEach(Object.keys(stories), (key) => Effect.tryPromise(() => kv.get(`n-/l-${key}`)))
+    const found = yield* Effect.forEach(Object.keys(scenarios), (key) => Effect.tryPromise(() => kv.get(`n-/l-${key}`)))
     return { kv, revisions: found.map((entry) => entry?.revision ?? 0) }
   }).pipe(Effect.retry(Schedule.spaced(200)))
   const [old, next] = [yield* made, yield* made]
   const isUp = (locks: Locks) => Effect.retry(locks.inspect({ key: "up", budget }), Schedule.spaced(200))
-  // A gap before each story leaves room for the writes that a retry or the clock adds.
+  // A gap before each scenario leaves room for the writes that a retry or the clock adds.
   const advance = Effect.fnUntraced(function*(to: number) {
     const { kv } = yield* entries
     while ((yield* promise(() => kv.put("filler", ""))) < to) continue
   })
   const afterwards: Array<Effect.Effect<string, unknown>> = []
   yield* isUp(old)
-  for (const [key, [story]] of Object.entries(stories)) {
+  for (const [key, [scenario]] of Object.entries(scenarios)) {
     yield* advance(40 + 10 * afterwards.length)
-    afterwards.push(yield* story(old, key))
+    afterwards.push(yield* scenario(old, key))
   }
   const { revisions } = yield* entries
   yield* lose
   yield* Effect.all([isUp(old), isUp(next)])
-  for (const [index, key] of Object.keys(stories).entries()) {
+  for (const [index, key] of Object.keys(scenarios).entries()) {
     const { renew } = yield* take(next, claim(key, `new-${key}`))
     yield* advance(revisions[index]! - 1)
     yield* renew
   }
-  assert.deepStrictEqual((yield* entries).revisions, revisions, "the revisions are given out again")
-  assert.deepStrictEqual(yield* Effect.all(afterwards), Object.values(stories).map(([, answer]) => answer))
+  assert.deepStrictEqual((yield* entries).revisions, revisions, "the revisions are reused")
+  assert.deepStrictEqual(yield* Effect.all(afterwards), Object.values(scenarios).map(([, answer]) => answer))
   assert.deepStrictEqual((yield* entries).revisions, revisions, "nothing is written")
 })
 
@@ -329,14 +337,14 @@ const copied = Effect.fnUntraced(function*(servers: ReadonlyArray<ServerProcess>
   })
 })
 
-describe.skipIf(!presentStores.includes(nats))("a process that NATS has forgotten leaves the new holder alone", () => {
-  it.live("after a start from an older copy", () =>
+describe.skipIf(!presentStores.includes(nats))("NATS after it has lost writes", () => {
+  it.live("an old holder does not overwrite the new one after a restart from an older copy", () =>
     Effect.gen(function*() {
       const server = yield* nats.start
       yield* forgets(backendAt(nats.url(server.port)), server.port, yield* copied([server]))
     }))
 
-  it.live("in a bucket that was created again, on the same connection", () =>
+  it.live("an old holder does not overwrite the new one in a recreated bucket, on the same connection", () =>
     Effect.gen(function*() {
       const { port } = yield* nats.start
       const client = yield* natsClient(port)
@@ -348,18 +356,22 @@ describe.skipIf(!presentStores.includes(nats))("a process that NATS has forgotte
     }))
 
   if (isWhole) {
-    it.live("in a cluster that starts from older copies, and then loses its leader", () =>
-      Effect.gen(function*() {
-        const { servers } = yield* Stores.natsCluster
-        const restore = yield* copied(servers)
-        // The test's own client needs the first server.
-        const failOver = Effect.gen(function*() {
-          const leader = yield* Stores.natsLeader(servers)
-          yield* leader.kill
-          yield* Effect.repeat(Stores.natsLeader(servers), { while: (next) => next === leader })
-          if (leader === servers[0]) yield* leader.start
-        })
-        yield* forgets(onNatsCluster(servers), servers[0]!.port, Effect.andThen(restore, failOver))
-      }), 900_000)
+    it.live(
+      "an old holder does not overwrite the new one after a cluster is restored and loses its leader",
+      () =>
+        Effect.gen(function*() {
+          const { servers } = yield* Stores.natsCluster
+          const restore = yield* copied(servers)
+          // The test's own client needs the first server.
+          const failOver = Effect.gen(function*() {
+            const leader = yield* Stores.natsLeader(servers)
+            yield* leader.kill
+            yield* Effect.repeat(Stores.natsLeader(servers), { while: (next) => next === leader })
+            if (leader === servers[0]) yield* leader.start
+          })
+          yield* forgets(onNatsCluster(servers), servers[0]!.port, Effect.andThen(restore, failOver))
+        }),
+      900_000
+    )
   }
 })

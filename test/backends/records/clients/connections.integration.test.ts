@@ -1,4 +1,4 @@
-/** The pools of the stores' clients: a burst of keys waits in the core, and not in them. */
+/** The connection pools of the stores' clients: a burst of keys waits in the core, not in the pool. */
 import { S3Client } from "@aws-sdk/client-s3"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -26,8 +26,8 @@ import { backendAt, type Made, tried } from "./locks.ts"
 
 const declaredBy = (made: Made) => Effect.map(made, ({ connections }) => connections)
 
-describe("the operations at once", () => {
-  it.live("on AWS are as many as an agent in the options has sockets, and 50 for a finished client", () =>
+describe("the number of concurrent operations", () => {
+  it.live("on AWS, the limit is the maxSockets of an agent in the options, and 50 for a given client", () =>
     Effect.gen(function*() {
       const options = awsOptions(yield* closedPort)
       const withAgent = (httpsAgent: object, connections?: number) =>
@@ -45,7 +45,7 @@ describe("the operations at once", () => {
       assert.deepStrictEqual(declared, [7, 300, 50, 128, 3, 50, 300])
     }))
 
-  it("on AWS leave the user's handler, agents and other settings as they are", () => {
+  it("on AWS, the layer keeps the user's handler, agents and other settings", () => {
     const [httpsAgent, finished] = [new Agent(), { handle: () => {} }]
     const handlerOf = (requestHandler: object): unknown => poolOf({ requestHandler }, 10).options.requestHandler
     assert.strictEqual(handlerOf(finished), finished)
@@ -55,7 +55,7 @@ describe("the operations at once", () => {
     )
   })
 
-  it.live("on MongoDB are as many as the pool has connections, and never more", () =>
+  it.live("on MongoDB, the limit is the size of the pool, and can't be set higher", () =>
     Effect.gen(function*() {
       const url = mongodb.url(yield* closedPort)
       const client = new MongoClient(url, { maxPoolSize: 9 })
@@ -83,7 +83,7 @@ interface Burst {
 }
 
 // On AWS more than the SDK's 50 sockets, and on MongoDB more than the two connections that its driver opens at a time.
-// The drivers' own heartbeats are put off: they would be counted, or end a connection whose requests are stopped.
+// The drivers' heartbeats are delayed: they would be counted, or close a connection whose requests are held back.
 const bursts: ReadonlyArray<Burst> = [
   { store: minio, limit: 55 },
   { store: dynalite, limit: 55 },
@@ -103,9 +103,9 @@ const bursts: ReadonlyArray<Burst> = [
   }
 ]
 
-describe("a burst of keys waits in the core", () => {
+describe("a burst of keys", () => {
   for (const { limit, make, request, store } of bursts.filter(({ store }) => presentStores.includes(store))) {
-    it.live(`on ${store.name}`, () =>
+    it.live(`on ${store.name}, operations beyond the limit wait in the core`, () =>
       Effect.gen(function*() {
         const gate = yield* gateTo((yield* store.start).port, request)
         const made = make?.(gate.port, limit) ?? backendAt(`${store.url(gate.port)}&connections=${limit}`)

@@ -68,7 +68,7 @@ const quietly = Effect.provide(Logger.layer([]))
 
 for (const [name, on] of Object.entries(backends)) {
   describe(`credentials of ${name}`, () => {
-    it.live("that are wrong at the first request fail at once, and so does a missing right later", () =>
+    it.live("credentials that are wrong at the first request fail at once, and so does a missing right later", () =>
       Effect.gen(function*() {
         let verdict: ReturnType<Verdict> = "credentials"
         const locks = yield* (yield* on(() => verdict))
@@ -87,7 +87,7 @@ for (const [name, on] of Object.entries(backends)) {
         assert.match(yield* failure("b"), /failed: Unauthorized: (?!the credentials have worked)/)
       }).pipe(quietly))
 
-    it.live("that have worked are retried by a standby, and by a caller that does not wait", () =>
+    it.live("a standby and a caller that does not wait both retry credentials that worked before", () =>
       Effect.gen(function*() {
         let [requests, refusals] = [0, 0]
         const made = yield* on(() => (requests++, refusals-- > 0 ? "credentials" : undefined))
@@ -143,7 +143,7 @@ describe("the AWS SDK", () => {
     return replace
   })
 
-  it.live("reads its file again after a refusal, for S3 and DynamoDB", () =>
+  it.live("the SDK reads its credentials file again after a refusal, for S3 and DynamoDB", () =>
     Effect.gen(function*() {
       const [s3, dynamo] = [yield* bucket(), yield* dynamoTable()]
       for (
@@ -160,7 +160,7 @@ describe("the AWS SDK", () => {
       }
     }))
 
-  it.live("that keeps the file in its cache goes on with the old keys, and the error says so", () =>
+  it.live("an SDK that caches the file keeps the old keys, and the error reports that they worked before", () =>
     Effect.gen(function*() {
       const service = yield* bucket()
       const replace = yield* keysFor(service)
@@ -176,7 +176,7 @@ describe("the AWS SDK", () => {
       assert.match((yield* Effect.flip(lock)).message, /have worked, but fail now: ExpiredToken/)
     }).pipe(quietly))
 
-  it.live("does not move the locks to the table of another account", () =>
+  it.live("the layer refuses new credentials that lead to the table of another account", () =>
     Effect.gen(function*() {
       const service = yield* dynamoTable()
       service.describe = (asked) => ({ TableArn: `arn:aws:dynamodb:us-east-1:${keyOf(asked)}:table/locks` })
@@ -187,7 +187,7 @@ describe("the AWS SDK", () => {
       assert.match(yield* tried(same), /Misconfigured: the credentials were replaced by those of another account/)
     }))
 
-  it.live("waits for a container's agent, but not if there is no source of credentials", () =>
+  it.live("a container's agent that is down is an outage, and no source of credentials is Unauthorized", () =>
     Effect.gen(function*() {
       const { port } = yield* bucket()
       const made = S3.make({ bucket: "my-locks", options: optionsAt(port) })
@@ -206,7 +206,7 @@ describe("the AWS SDK", () => {
       assert.strictEqual(yield* tried(same), "granted")
     }))
 
-  it.live("retries a role that can't be assumed for a moment", () =>
+  it.live("the layer retries a role that can't be assumed for a moment", () =>
     Effect.gen(function*() {
       const service = yield* bucket()
       const errors: Array<string> = []
@@ -228,7 +228,7 @@ describe("the AWS SDK", () => {
       }
     }))
 
-  it.live("asks a provider of the user's again, and tells its outage from its refusal", () =>
+  it.live("the layer calls the user's provider again, and distinguishes its outage from its refusal", () =>
     Effect.gen(function*() {
       const service = yield* bucket()
       let answer = "Server responded with status: 503"
@@ -247,7 +247,7 @@ describe("the AWS SDK", () => {
     }))
 })
 
-it.live("a credential of Azure that is away is an outage, and one that is missing is Unauthorized", () =>
+it.live("an unreachable Azure credential is an outage, and a missing one is Unauthorized", () =>
   Effect.gen(function*() {
     const failing = (name: string, message: string) => {
       const download = () => Promise.reject(Object.assign(new Error(message), { name }))

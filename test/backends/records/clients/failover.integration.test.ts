@@ -1,6 +1,6 @@
 /**
- * The layers' own clients of NATS and MongoDB: one of three servers ends or freezes under a holder and a waiter, and
- * credentials are replaced under them. etcd's are in test/backends/etcd/Etcd.{cluster,auth}.test.ts.
+ * The clients that the NATS and MongoDB layers create: one of three servers is killed or frozen while there is a holder
+ * and a waiter, or the credentials are replaced. The same for etcd is in test/backends/etcd.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Schedule, Schema, Scope } from "effect"
@@ -34,7 +34,7 @@ const answered = (locks: LockBackend["Service"], key = "probe") =>
     while: (said) => /Unreachable|TimedOut|Throttled|have worked/.test(said)
   })
 
-/** After `fault` the holder renews, and the waiter waits on. It gets the lock at the release. */
+/** After `fault` the holder can renew, and the waiter still waits. It gets the lock at the release. */
 const survives = Effect.fnUntraced(
   function*(
     made: Made,
@@ -65,7 +65,7 @@ const survives = Effect.fnUntraced(
 const freeze = (server: ServerProcess) =>
   Effect.acquireRelease(server.signal("SIGSTOP"), () => server.signal("SIGCONT"))
 
-/** Tries a lock until the error has these words. */
+/** Tries a lock until the error matches. */
 const failsWith = Effect.fnUntraced(function*(locks: LockBackend["Service"], words: RegExp) {
   const options = { schedule: again, times: 100, until: (said: string) => words.test(said) }
   assert.match(yield* Effect.repeat(tried(Effect.succeed(locks), "probe", 3000), options), words)
@@ -78,12 +78,12 @@ const allFailWith = (backends: ReadonlyArray<LockBackend["Service"]>, words: Reg
 // NATS
 // -----------------------------------------------------------------------------
 
-it("a text with commas is a list of NATS servers", () => {
+it("a string with commas is parsed as a list of NATS servers", () => {
   assert.deepStrictEqual(addressesIn("nats://a:1, b:2,,[::1]:3,"), ["nats://a:1", "b:2", "[::1]:3"])
   assert.deepStrictEqual(addressesIn("nats://u:p,q@a:1,tls://u:p,q@b"), ["nats://a:1", "tls://b"])
 })
 
-it.effect.prop("a list of NATS servers gives each of them, whatever its login has", {
+it.effect.prop("every server in a list of NATS servers is found, whatever characters its login has", {
   logins: Schema.Array(Schema.Array(Schema.Literals([..."a:,@% "]))),
   comma: Schema.Literals([",", ", ", ",,"])
 }, ({ comma, logins }) =>
@@ -98,7 +98,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
   const on = (servers: string | Array<string>, more: object = {}, bucket = "locks") =>
     Nats.make({ bucket, options: { servers, ...login, ...more } })
 
-  /** A server with the bucket, and two that pass its requests on. Several replicas would need a newer NATS. */
+  /** A server with the bucket, and two that forward requests to it. Several replicas would need a newer NATS. */
   const cluster = Effect.fnUntraced(function*(settings: object = {}, tls?: object) {
     const ports = yield* Effect.replicateEffect(freePort, 3)
     const routes = ports.map((port) => `nats://127.0.0.1:${port}`)
@@ -112,10 +112,10 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
     return { first: first!, keeper, second: second! }
   })
 
-  it.live("moves to a server that the cluster has named, or to the next of a list", () =>
+  it.live("the client moves to a server that the cluster announced, or to the next in its list", () =>
     Effect.gen(function*() {
       const { first, keeper, second } = yield* cluster()
-      // The servers go on, so that no election is needed. Only the way to them ends.
+      // The servers keep running, so that no election is needed. Only the connection to them is cut.
       const [one, last] = [yield* faultProxy(first.port), yield* faultProxy(second.port)]
       yield* survives(on(at(one)), () => one.refuse)
       const list = `nats://${at(last)},nats://${at(keeper)},nats://${at(last)}`
@@ -128,7 +128,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
       yield* failsWith(locks, /Unreachable: ECONNREFUSED/)
     }))
 
-  it.live("passes a server that stays silent, and keeps only one connection", () =>
+  it.live("the client skips a server that does not answer, and keeps only one connection", () =>
     Effect.gen(function*() {
       const { port } = yield* nats.start
       const [slow, quick] = [yield* faultProxy(port), yield* faultProxy(port)]
@@ -144,7 +144,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
       assert.lengthOf(sockets, 1)
     }))
 
-  it.live("reports a wrong password at once, although another server is down", () =>
+  it.live("the layer reports a wrong password at once, although another server is down", () =>
     Effect.gen(function*() {
       const servers = [{ port: yield* freePort }, yield* nats.start, { port: yield* freePort }].map(at)
       assert.match(
@@ -153,9 +153,9 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
       )
     }))
 
-  it.live("logs in again with a replaced password, and retries until it is there", () =>
+  it.live("the client retries its login until it has the replaced password", () =>
     Effect.gen(function*() {
-      // A reload forgets what only the command line says.
+      // A reload drops the settings that are only on the command line.
       const server = yield* Stores.natsServer({ jetstream: { store_dir: "." } }, false)
       yield* eventually(() => Stores.natsBucket(server.port, "locks"))
       let pass = secret
@@ -173,7 +173,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
 
   if (!isWhole) return
 
-  it.live("behind a balancer, neither waits for named servers that are silent nor uses those of another cluster", () =>
+  it.live("behind a balancer, the client neither waits for silent announced servers nor uses another cluster's", () =>
     Effect.gen(function*() {
       const foreign = yield* faultProxy((yield* nats.start).port)
       const balancer = yield* faultProxy((yield* cluster({ client_advertise: at(foreign) })).first.port)
@@ -184,29 +184,29 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
         yield* Effect.andThen(behaviour, balancer.refuse)
         yield* failsWith(locks, /Unreachable: ECONNREFUSED/)
         if (behaviour === foreign.heal) {
-          yield* until("it is left", () => foreign.sent() > sent && !foreign.connections())
+          yield* until("the client has left the other cluster", () => foreign.sent() > sent && !foreign.connections())
         }
         yield* balancer.listen
         assert.strictEqual(yield* answered(locks), "granted")
       }
     }))
 
-  for (const [what, strike] of Object.entries({ ends: ({ kill }: ServerProcess) => kill, freezes: freeze })) {
-    it.live(`keeps a lock with the default options when the only server in the URL ${what}`, () =>
+  for (const [what, injectFault] of Object.entries({ ends: ({ kill }: ServerProcess) => kill, freezes: freeze })) {
+    it.live(`with default options, a holder keeps its lock when the only server in the URL ${what}`, () =>
       Effect.gen(function*() {
         const { first } = yield* cluster()
-        yield* survives(backendAt(nats.url(first.port)), () => strike(first), {})
+        yield* survives(backendAt(nats.url(first.port)), () => injectFault(first), {})
       }))
 
     if (Stores.isOldNats()) continue
-    it.live(`keeps a lock with the default options when that server leads three replicas, and ${what}`, () =>
+    it.live(`with default options, a holder keeps its lock when the URL's server leads three replicas and ${what}`, () =>
       Effect.gen(function*() {
         const leader = yield* Stores.natsLeader((yield* Stores.natsCluster).servers)
-        yield* survives(backendAt(nats.url(leader.port)), () => strike(leader), {})
+        yield* survives(backendAt(nats.url(leader.port)), () => injectFault(leader), {})
       }))
   }
 
-  it.live("expects the certificate for the dialled name from a server that was named by its address", () =>
+  it.live("the client expects the certificate of the dialled name from a server announced by its address", () =>
     Effect.gen(function*() {
       const [{ cert, key }, files] = [yield* certificateFor("DNS:localhost"), yield* folder]
       writeFileSync(`${files}/cert`, cert)
@@ -214,13 +214,13 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
       const tls = { ca: String(cert) }
       const settings = { tls: { cert_file: `${files}/cert`, key_file: `${files}/key`, timeout: 60 } }
       const { first, second } = yield* cluster(settings, { ...tls, servername: "localhost" })
-      // Over TLS, the cluster names its servers only when they change.
+      // Over TLS, the cluster announces its servers only when they change.
       const fault = (...backends: ReadonlyArray<LockBackend["Service"]>) =>
         Effect.all([second.kill, second.start, ...backends.map((locks) => answered(locks)), first.kill])
       yield* survives(on(`localhost:${first.port}`, { tls }), fault)
     }))
 
-  it.live("logs in again when its JWT has expired, and retries until the new one is there", () =>
+  it.live("after its JWT has expired, the client retries its login until it has a new one", () =>
     Effect.gen(function*() {
       const { credsAuthenticator, nkeys } = yield* promise(() => import("@nats-io/transport-node"))
       type Pair = ReturnType<typeof nkeys.createUser>
@@ -279,7 +279,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
 
 if (presentStores.includes(mongodb)) {
   describe("MongoDB", () => {
-    it.live("logs in again when its user was dropped, and retries until it is back", () =>
+    it.live("after its user was dropped, the client retries its login until the user is back", () =>
       Effect.gen(function*() {
         const { port } = yield* mongodb.start
         const admin = (command: object) => promise(() => Stores.mongoCommand(Stores.mongoAdmin(port), "app", command))
@@ -294,20 +294,20 @@ if (presentStores.includes(mongodb)) {
 
     if (!isWhole) return
 
-    for (const [what, strike] of Object.entries({ ends: ({ kill }: ServerProcess) => kill, freezes: freeze })) {
-      it.live(`keeps a lock with the default options when the primary ${what}, the only member in the URL`, () =>
+    for (const [what, injectFault] of Object.entries({ ends: ({ kill }: ServerProcess) => kill, freezes: freeze })) {
+      it.live(`with default options, a holder keeps its lock when the primary, the only member in the URL, ${what}`, () =>
         Effect.gen(function*() {
           const servers = yield* Effect.replicateEffect(Stores.mongoServer(), 3, { concurrency: 3 })
           const hosts = servers.map(({ port }) => `127.0.0.1:${port}`)
           const replSetInitiate = { _id: "locks", members: hosts.map((host, _id) => ({ _id, host })) }
           yield* promise(() => Stores.mongoCommand(Stores.mongoLocal(servers[0]!.port), "admin", { replSetInitiate }))
           const url = `mongodb://${hosts.join()}/app?replicaSet=locks`
-          // All three have the data before one is struck.
+          // All three have the data before one fails.
           const write = { insert: "ready", documents: [{}], writeConcern: { w: 3 } }
           yield* eventually(() => Stores.mongoCommand(url, "app", write))
           const { primary } = yield* eventually(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
           // The worst moment: just before a renewal.
-          const fault = () => Effect.andThen(Effect.sleep("8500 millis"), strike(servers[hosts.indexOf(primary)]!))
+          const fault = () => Effect.andThen(Effect.sleep("8500 millis"), injectFault(servers[hosts.indexOf(primary)]!))
           yield* survives(backendAt(`mongodb://${primary}/app`), fault, {})
         }))
     }

@@ -1,4 +1,4 @@
-/** What the tests of the stores do with a backend. */
+/** Helpers for the tests of S3, DynamoDB, Azure Blob, MongoDB and NATS. */
 import { Context, Effect, Layer, Logger, Redacted, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
@@ -11,14 +11,14 @@ import { isOldNats, nats, natsAdmin, secret } from "../../../support/servers/sto
 
 export type Made = Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope>
 
-/** A backend with a client of its own, as another process has. */
+/** A backend with a separate client, as in another process. */
 export const backendAt = (url: string, namespace?: string): Made =>
   Effect.map(Layer.build(FromUrl.layer(Redacted.make(url), { namespace })), Context.get(LockBackend))
 
 /** For a busy machine. */
 export const patient = { ttl: "5 minutes", operationTimeout: "1 minute" } as const
 
-/** What comes of one try: `granted`, or the error's message. */
+/** The result of one attempt: `granted`, or the error's message. */
 export const tried = (made: Made, key = "k", operationTimeout = 60_000): Effect.Effect<string> =>
   Effect.succeed("granted").pipe(
     Lock.guard(key, { ...patient, operationTimeout, wait: 0, outageBudget: 0 }),
@@ -26,7 +26,7 @@ export const tried = (made: Made, key = "k", operationTimeout = 60_000): Effect.
     reported
   )
 
-/** The message of an effect's error. One that has a secret anywhere in it is a defect. */
+/** The message of an effect's error. Dies if the error contains a secret anywhere. */
 export const reported = (
   self: Effect.Effect<string, { readonly message: string }, Scope.Scope>
 ): Effect.Effect<string> =>
@@ -67,7 +67,7 @@ export const natsClient = (...ports: ReadonlyArray<number>) =>
     (client) => Effect.promise(() => client.close())
   )
 
-/** Changes what this connection learns about a stream. */
+/** Changes the stream information that this connection receives. */
 export const rewriteStreamInfo = (
   client: Effect.Success<ReturnType<typeof natsClient>>,
   change: (info: { config: { num_replicas: number }; cluster?: object }) => void
@@ -82,7 +82,9 @@ export const rewriteStreamInfo = (
   }
 }
 
-/** A backend on a cluster. One that the layer would refuse, such as Debian 12's, seems to keep one replica. */
+/**
+ * A backend on a cluster. A cluster that the layer would refuse, such as Debian 12's, is made to report one replica.
+ */
 export const onNatsCluster = (servers: ReadonlyArray<ServerProcess>): Made => {
   const ports = servers.map(({ port }) => port)
   if (!isOldNats()) return backendAt(nats.url(0).replace(":0/", `:${ports.join(",127.0.0.1:")}/`))

@@ -34,19 +34,23 @@ for (const store of isWhole ? presentStores : []) {
   describe(`parts on ${store.name}`, () => {
     const backend = Effect.flatMap(oncePerFile(store.start), ({ port }) => backendAt(store.url(port)))
 
-    it.live("fill a record with the most holders and metadata, and leave it free", () =>
-      Effect.gen(function*() {
-        const permits = Permits.make("full", 1000, { ...patient, metadata: { a: "a".repeat(4000) } })
-        const one = permits.withPermitsIfAvailable(1)(Effect.void)
-        yield* Effect.scoped(Effect.gen(function*() {
-          yield* Effect.replicateEffect(permits.takeScoped(1), maxHolders, { concurrency: "unbounded" })
-          assert.lengthOf(yield* Lock.inspect("full"), maxHolders)
-          assert.strictEqual((yield* Effect.provideServiceEffect(one, LockBackend, backend))._tag, "None")
-        }))
-        assert.isEmpty(yield* Lock.inspect("full"))
-      }).pipe(Effect.provideServiceEffect(LockBackend, backend)), 900_000)
+    it.live(
+      "a record takes the maximum of holders and metadata, and is free after they release",
+      () =>
+        Effect.gen(function*() {
+          const permits = Permits.make("full", 1000, { ...patient, metadata: { a: "a".repeat(4000) } })
+          const one = permits.withPermitsIfAvailable(1)(Effect.void)
+          yield* Effect.scoped(Effect.gen(function*() {
+            yield* Effect.replicateEffect(permits.takeScoped(1), maxHolders, { concurrency: "unbounded" })
+            assert.lengthOf(yield* Lock.inspect("full"), maxHolders)
+            assert.strictEqual((yield* Effect.provideServiceEffect(one, LockBackend, backend))._tag, "None")
+          }))
+          assert.isEmpty(yield* Lock.inspect("full"))
+        }).pipe(Effect.provideServiceEffect(LockBackend, backend)),
+      900_000
+    )
 
-    it.live("are never more than the limit among eight clients", () =>
+    it.live("eight clients never hold more permits than the limit", () =>
       Effect.gen(function*() {
         let [inside, most] = [0, 0]
         const work = Effect.acquireUseRelease(

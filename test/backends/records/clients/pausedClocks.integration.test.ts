@@ -1,8 +1,8 @@
 /**
- * DynamoDB stamps nothing, so a writer notes the service's time. A machine that stands still with both its clocks, as a paused
- * virtual one does, then notes a time that is long past, and others take its live lease for one that has ended.
+ * DynamoDB stamps nothing, so a writer records the service's time. A machine that is paused with both its clocks, as a
+ * virtual one can be, then records a time that is long past, and other processes treat its live lease as expired.
  *
- * The processes' clocks are the test's, and the service's clock runs on without them.
+ * The processes use the test's clocks, and the service's clock advances without them.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Exit, Fiber, Option } from "effect"
@@ -59,14 +59,14 @@ const answered: Fault = (_, answer) => answer()
 /** The SDK sends the write again, and the service refuses that copy. */
 const cut: Fault = (response) => response.destroy()
 
-/** Another process has noted something on the record, so the version is not the writer's any more. */
+/** Another process has written the record, so the version is no longer the writer's. */
 const cutAndChanged = (state: { item: Item | undefined }): Fault => (response) => {
   state.item = { ...state.item!, version: { S: "another" } }
   response.destroy()
 }
 
-describe("dynamodb, after a machine has stood still with its clocks", () => {
-  it.live("writes again if the answer shows that the note was too early", () =>
+describe("DynamoDB after a machine was paused with its clocks", () => {
+  it.live("the layer writes again if the answer shows that its timestamp was too early", () =>
     Effect.gen(function*() {
       const { made, state } = yield* service
       state.beforeRead = (answer) => {
@@ -80,15 +80,15 @@ describe("dynamodb, after a machine has stood still with its clocks", () => {
 
   const histories: Readonly<Record<string, (state: { item: Item | undefined }) => Array<Fault>>> = {
     "its answer is lost": () => [cut],
-    "its answer is lost, and somebody else writes on it": (state) => [cutAndChanged(state)],
-    "somebody else writes on it before it is written again": (state) => [(response, answer) => {
+    "its answer is lost, and another process writes the record": (state) => [cutAndChanged(state)],
+    "another process writes the record before it is written again": (state) => [(response, answer) => {
       state.item = { ...state.item!, version: { S: "another" } }
       answered(response, answer)
     }]
   }
   for (const verb of ["grant", "renewal"]) {
     for (const [name, faults] of Object.entries(histories)) {
-      it.effect(`does not count a ${verb} whose note is too early if ${name}`, () =>
+      it.effect(`a ${verb} whose timestamp is too early does not count if ${name}`, () =>
         Effect.gen(function*() {
           const { made, state } = yield* service
           const [a, b] = [yield* made, yield* made]
@@ -117,14 +117,14 @@ describe("dynamodb, after a machine has stood still with its clocks", () => {
     }
   }
 
-  it.effect("counts a write whose answer is lost if its note is right", () =>
+  it.effect("a write whose answer is lost counts if its timestamp is right", () =>
     Effect.gen(function*() {
       const { made, state } = yield* service
       state.faults = [cut]
       assert.strictEqual((yield* (yield* made).tryAcquire(claim("a")))._tag, "Acquired")
     }))
 
-  it.effect("does not reckon from an answer that a later one has overtaken", () =>
+  it.effect("the layer does not estimate the time from an answer that a later one has overtaken", () =>
     Effect.gen(function*() {
       const { made, state } = yield* service
       const a = yield* made

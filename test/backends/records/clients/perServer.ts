@@ -1,4 +1,4 @@
-/** The tests that only one server has: its unsafe settings, a client of the user's, pruning. */
+/** The tests that apply to one store only: its unsafe settings, a client that the user provides, pruning. */
 import { assert, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Schedule, type Scope, Stream } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
@@ -29,7 +29,9 @@ const old = { namespace: "pruned", olderThan: "1 day" } as const
 
 const twoDays = 2 * 86_400_000
 
-/** `backdate` makes the store tell that the lock "old" was written two days ago. Only then it goes, and only it. */
+/**
+ * `backdate` makes the store report that the lock "old" was written two days ago. Only then is it pruned, and only it.
+ */
 const prunes = Effect.fnUntraced(
   function*(made: Made, prune: Effect.Effect<number, LockBackendError>, backdate: (name: string) => unknown) {
     const { clock, set } = settableClock(yield* Clock.Clock)
@@ -67,7 +69,7 @@ const minio: Tests = (port) => {
         (client) => client.destroy()
       ))
 
-  it.live("refuses a missing bucket, and one whose objects expire unless that is accepted", () =>
+  it.live("the layer refuses a missing bucket, and one whose objects expire unless acceptExpiration is set", () =>
     Effect.gen(function*() {
       const [client, bucket] = [yield* connect(), "expiring"]
       const middleware = client.middlewareStack.identify()
@@ -84,7 +86,7 @@ const minio: Tests = (port) => {
       assert.deepStrictEqual(client.middlewareStack.identify(), middleware)
     }))
 
-  it.live("leaves one holder after an object was deleted, also if its holder creates it again", () =>
+  it.live("a lock has one holder after its object was deleted, also if the holder creates it again", () =>
     Effect.gen(function*() {
       const client = yield* connect()
       const made = S3.make({ client, bucket: "my-locks", namespace: "deleted" })
@@ -101,7 +103,7 @@ const minio: Tests = (port) => {
       }
     }))
 
-  it.live("needs only the rights of its page", () =>
+  it.live("the layer needs only the rights that its page lists", () =>
     Effect.gen(function*() {
       const [admin, client] = [
         yield* connect(),
@@ -116,7 +118,7 @@ const minio: Tests = (port) => {
 }
 
 const dynalite: Tests = (port) => {
-  it.live("refuses a missing table, and one with another key", () =>
+  it.live("the layer refuses a missing table, and one with another key", () =>
     Effect.gen(function*() {
       const at = yield* port
       const locks = Effect.succeed(yield* DynamoDb.make({ table: "other", options: Stores.awsOptions(at) }))
@@ -125,7 +127,7 @@ const dynalite: Tests = (port) => {
       assert.match(yield* tried(locks), /Misconfigured: the table has the wrong key/)
     }))
 
-  it.live("prunes, and sends just the actions of its page", () =>
+  it.live("prune removes an old record, and the layer sends only the actions that its page lists", () =>
     Effect.gen(function*() {
       const options = Stores.awsOptions(yield* port)
       const client = yield* owned(
@@ -158,7 +160,7 @@ const mongodb: Tests = (port) => {
       return new MongoClient(Stores.mongoAdmin(port) + careless + timeout, { monitorCommands: true })
     }, (client) => client.close()))
 
-  it.live("uses the primary and a majority, whatever the client says, and leaves the client as it was", () =>
+  it.live("the layer uses the primary and a majority whatever the client's settings, and does not change the client", () =>
     Effect.gen(function*() {
       const client = yield* connect
       const sent = new Map<string, Record<string, Record<string, unknown>>>()
@@ -172,7 +174,7 @@ const mongodb: Tests = (port) => {
       assert.strictEqual(client.listenerCount("serverHeartbeatFailed"), 0)
     }))
 
-  it.live("refuses a collection that drops documents or confuses names, and one that it has no right to", () =>
+  it.live("the layer refuses a collection that is capped, ignores case, or is forbidden", () =>
     Effect.gen(function*() {
       const client = yield* connect
       const unfit = { capped: { capped: true, size: 4096 }, collation: { collation: { locale: "en", strength: 1 } } }
@@ -183,7 +185,7 @@ const mongodb: Tests = (port) => {
       assert.match(yield* tried(backendAt(`${Stores.mongodb.url(yield* port)}&collection=other`)), /Unauthorized/)
     }))
 
-  it.live("does not count a write that a validator refuses, or whose write concern fails", () =>
+  it.live("a write does not count if a validator refuses it or its write concern fails", () =>
     Effect.gen(function*() {
       const client = yield* connect
       const options = { validator: { other: { $exists: true } }, writeConcern: { w: 1 } }
@@ -201,7 +203,7 @@ const mongodb: Tests = (port) => {
       assert.deepStrictEqual(sent.slice(-2), ["update", "find"])
     }))
 
-  it.live("names a database that is spelled in another case, and a unique index that locks can't satisfy", () =>
+  it.live("the error names a database that differs only in case, and a unique index that locks can't satisfy", () =>
     Effect.gen(function*() {
       const [client, writeConcern] = [yield* connect, { w: 1 }]
       const indexed = client.db("app").collection("indexed", { writeConcern })
@@ -213,7 +215,7 @@ const mongodb: Tests = (port) => {
       assert.match(yield* tried(MongoDb.make({ client, database: "App" })), /Misconfigured: .*differs only in case/)
     }))
 
-  it.live("takes the driver's options in a URL, in any case, and keeps the locks in the same place", () =>
+  it.live("the layer accepts the driver's options in a URL, in any case, and keeps the locks in the same place", () =>
     Effect.gen(function*() {
       const url = Stores.mongodb.url(yield* port)
       const more =
@@ -225,17 +227,20 @@ const mongodb: Tests = (port) => {
       assert.match(yield* Effect.provideService(held, LockBackend, locks), /is held by/)
     }))
 
-  whole("says why a server is unreachable that it has reached before", () =>
-    Effect.gen(function*() {
-      const proxy = yield* faultProxy(yield* port)
-      const locks = Effect.succeed(yield* backendAt(Stores.mongodb.url(proxy.port)))
-      assert.strictEqual(yield* tried(locks, "reached"), "granted")
-      yield* proxy.refuse
-      const said = yield* Effect.replicateEffect(tried(locks, "reached", 6000), 3)
-      assert.match(said.at(-1)!, /Unreachable: ECONNREFUSED/)
-    }))
+  whole(
+    "the error gives the reason when a server that was reachable becomes unreachable",
+    () =>
+      Effect.gen(function*() {
+        const proxy = yield* faultProxy(yield* port)
+        const locks = Effect.succeed(yield* backendAt(Stores.mongodb.url(proxy.port)))
+        assert.strictEqual(yield* tried(locks, "reached"), "granted")
+        yield* proxy.refuse
+        const said = yield* Effect.replicateEffect(tried(locks, "reached", 6000), 3)
+        assert.match(said.at(-1)!, /Unreachable: ECONNREFUSED/)
+      })
+  )
 
-  whole("keeps a lock when the primary of three members is killed", () =>
+  whole("a holder keeps its lock when the primary of three members is killed", () =>
     Effect.gen(function*() {
       const servers = yield* Effect.replicateEffect(Stores.mongoServer(), 3)
       const hosts = hostsOf(servers)
@@ -246,7 +251,7 @@ const mongodb: Tests = (port) => {
       yield* outlives(servers[hosts.indexOf(primary)]!.kill, backendAt(url))
     }))
 
-  it.live("prunes", () =>
+  it.live("prune removes only the old record", () =>
     Effect.gen(function*() {
       const where = { url: Stores.mongodb.url(yield* port), namespace: old.namespace }
       const documents = (yield* connect).db("app").collection<{ _id: string; at: number }>("effect_lock")
@@ -262,7 +267,7 @@ const nats: Tests = (port) => {
     return { client, buckets: new (yield* promise(() => import("@nats-io/kv"))).Kvm(client as never) }
   })
 
-  it.live("refuses a bucket that is missing, forbidden, or can lose locks", () =>
+  it.live("the layer refuses a bucket that is missing, forbidden, or can lose locks", () =>
     Effect.gen(function*() {
       const { client } = yield* connect
       assert.match(yield* tried(Nats.make({ client, bucket: "none" })), /Misconfigured: .*nats kv add none/)
@@ -282,7 +287,7 @@ const nats: Tests = (port) => {
       }
     }))
 
-  it.live("says that a bucket or a server is full, or a bucket sealed", () =>
+  it.live("the error reports a full bucket, a full server and a sealed bucket", () =>
     Effect.gen(function*() {
       const { buckets, client } = yield* connect
       yield* promise(() => buckets.create("small", { max_bytes: 100 }))
@@ -310,7 +315,7 @@ const nats: Tests = (port) => {
       }
     }))
 
-  it.live("on a leaf node, names the server's domain, and shares the hub's locks with the option domain", () =>
+  it.live("on a leaf node, the error names the server's domain, and the option domain reaches the hub's locks", () =>
     Effect.gen(function*() {
       const listen = `127.0.0.1:${yield* freePort}`
       const hub = yield* Stores.natsServer({ jetstream: { domain: "hub" }, leafnodes: { listen } })
@@ -337,7 +342,7 @@ const nats: Tests = (port) => {
       yield* far.awaitTurn!({ key: "k", ownerId: "waiter" })
     }))
 
-  it.live("lists and wakes if the driver's iterators have no field _data", () =>
+  it.live("list and awaitTurn work if the driver's iterators have no field _data", () =>
     Effect.gen(function*() {
       const { Bucket } = yield* promise(() => import("@nats-io/kv"))
       const iterators: Array<{ readonly iterClosed: Promise<unknown> }> = []
@@ -361,7 +366,7 @@ const nats: Tests = (port) => {
       assert.lengthOf(yield* promise(() => Promise.all(iterators.map(({ iterClosed }) => iterClosed))), 2)
     }))
 
-  it.live("sends what its page says for a renewal and a refusal", () =>
+  it.live("a renewal and a refusal send the requests that the page lists", () =>
     Effect.gen(function*() {
       const { client } = yield* connect
       const [request, sent] = [client.request.bind(client), [] as Array<string>]
@@ -381,7 +386,7 @@ const nats: Tests = (port) => {
       assert.deepStrictEqual(sent, ["read", "read"])
     }))
 
-  it.live("grants a lock whose key was deleted or purged", () =>
+  it.live("a caller gets a lock whose key was deleted or purged", () =>
     Effect.gen(function*() {
       const { buckets, client } = yield* connect
       const kv = yield* promise(() => buckets.open("locks"))
@@ -399,7 +404,7 @@ const nats: Tests = (port) => {
       }
     }))
 
-  it.live("deletes the consumer of a caller that stops waiting", () =>
+  it.live("the layer deletes the consumer of a caller that stops waiting", () =>
     Effect.gen(function*() {
       const { buckets, client } = yield* connect
       const kv = yield* promise(() => buckets.create("watched"))
@@ -418,17 +423,17 @@ const nats: Tests = (port) => {
       yield* consumers(0)
     }), 120_000)
 
-  whole("keeps a lock when the leader of three servers is killed", () =>
+  whole("a holder keeps its lock when the leader of three servers is killed", () =>
     Effect.gen(function*() {
       const { servers } = yield* Stores.natsCluster
       yield* outlives((yield* Stores.natsLeader(servers)).kill, onNatsCluster(servers))
     }))
 
-  it.live("insists on TLS where the URL says so, and logs in with a token", () =>
+  it.live("the layer requires TLS for a nats+tls URL, and logs in with a token", () =>
     Effect.gen(function*() {
       const plain = Stores.nats.url(yield* port).replace("nats:", "nats+tls:")
       assert.match(yield* tried(backendAt(plain)), /TLS/)
-      // Older drivers take an address for "localhost".
+      // Older drivers check the certificate of an IP address against "localhost".
       const [{ cert, key }, at] = [yield* certificateFor("IP:127.0.0.1,DNS:localhost"), yield* folder]
       writeFileSync(`${at}/cert`, cert)
       writeFileSync(`${at}/key`, key)
@@ -441,7 +446,7 @@ const nats: Tests = (port) => {
 }
 
 const azurite: Tests = (port) => {
-  it.live("refuses a missing container, and does not take a blob lease for contention", () =>
+  it.live("the layer refuses a missing container, and does not treat a blob lease as contention", () =>
     Effect.gen(function*() {
       const { BlobServiceClient } = yield* promise(() => import("@azure/storage-blob"))
       const client = BlobServiceClient.fromConnectionString(Stores.azureAdmin(yield* port))
@@ -453,7 +458,7 @@ const azurite: Tests = (port) => {
       assert.match(yield* tried(made), /Misconfigured: LeaseIdMissing/)
     }))
 
-  it.live("prunes", () =>
+  it.live("prune removes only the old record", () =>
     Effect.gen(function*() {
       const target = { host: "127.0.0.1", port: yield* port, agent: false }
       const backdated: Array<string> = []
@@ -470,4 +475,4 @@ const azurite: Tests = (port) => {
     }))
 }
 
-export const particulars: Readonly<Record<string, Tests>> = { minio, dynalite, mongodb, nats, azurite }
+export const storeSpecificTests: Readonly<Record<string, Tests>> = { minio, dynalite, mongodb, nats, azurite }

@@ -1,6 +1,6 @@
 /**
- * Each store on its server, one server at a time. `npm run test:servers` installs them all and runs this whole; `npm test` runs
- * a sample on those that the machine has.
+ * S3, DynamoDB, Azure Blob, MongoDB and NATS, each on its server, one server at a time. `test:full` installs them all
+ * and runs every test; `test:faults` runs a sample on those that the machine has.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Logger, Scope, Stream } from "effect"
@@ -19,13 +19,13 @@ import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { dynalite, pageOf, presentStores, seaweedfs, secret } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
 import { backendAt, patient, tried } from "./locks.ts"
-import { particulars } from "./perServer.ts"
+import { storeSpecificTests } from "./perServer.ts"
 
 const isWhole = sized({ whole: true, sample: false })
 const sample = /^(exclusion|inspect|namespace)\/|renewal\/replay|list-prefix|break\/now|release-wakes/
 const laws = BackendLaws.all.filter(({ id }) => isWhole || sample.test(id))
 
-// SeaweedFS takes long to start, and MinIO tries the same layer.
+// SeaweedFS takes long to start, and MinIO tests the same layer.
 for (const store of presentStores.filter((store) => isWhole || store !== seaweedfs)) {
   describe(`${store.backend} on ${store.name}`, () => {
     const port = Effect.map(oncePerFile(store.start), ({ port }) => port)
@@ -50,14 +50,14 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
 
     // dynalite checks no signature.
     if (store !== dynalite) {
-      it.live("reports a wrong password without showing it", () =>
+      it.live("the layer reports a wrong password without showing it", () =>
         Effect.gen(function*() {
           const said = yield* tried(backendAt(store.url(yield* port, `${secret}!`)))
           assert.match(said, /Unauthorized: .*the credentials are wrong, or lack a right; locks need/)
         }))
     }
 
-    it.live("releases on a new connection when its layer closes", () =>
+    it.live("a closing layer releases its locks on a new connection", () =>
       Effect.gen(function*() {
         const [proxy, layer, held] = [yield* faultProxy(yield* port), yield* Scope.make(), yield* Scope.make()]
         const locks = yield* Scope.provide(backendAt(store.url(proxy.port)), layer)
@@ -67,10 +67,10 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         assert.strictEqual(yield* tried(backend(), "closing"), "granted")
       }).pipe(Effect.provide(Logger.layer([]))))
 
-    particulars[store.name]?.(port)
+    storeSpecificTests[store.name]?.(port)
 
     if (isWhole || store === dynalite) {
-      it.live("runs the first program of its page", () =>
+      it.live("the first program of the backend's page runs", () =>
         Effect.gen(function*() {
           const programs = blocksOf(store.backend, pageOf(store.backend)).filter(needsStore)
           assert.lengthOf(programs, 1)
@@ -88,7 +88,7 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
     }
     if (!isWhole) return
 
-    it.live("starts while its server is unreachable, and leaves no connection to one that is silent", () =>
+    it.live("the layer starts while its server is unreachable, and closes its connections to a silent one", () =>
       Effect.gen(function*() {
         const proxy = yield* faultProxy(yield* port)
         yield* proxy.refuse
@@ -103,7 +103,7 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         yield* until("all connections are closed", () => proxy.connections() === 0)
       }))
 
-    it.live("lists more locks than fit on a page", () =>
+    it.live("list returns more locks than fit on a page", () =>
       Effect.gen(function*() {
         // Over 1,000 objects of S3, 100 documents, or a megabyte of items.
         const keys = Array.from({ length: 1010 }, (_, index) => `${index}`)
@@ -113,7 +113,7 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         assert.sameMembers(listed.map(({ key }) => key), keys)
       }).pipe(Effect.scoped, Effect.provideServiceEffect(LockBackend, backend("many"))))
 
-    it.live("after a crash, lets in the first command that tries once after the ttl", () =>
+    it.live("after a crash, the first command that tries once after the ttl gets the lock", () =>
       Effect.gen(function*() {
         const env = { EFFECT_LOCK_URL: yield* url }
         const holder = yield* effectLock(["run", "--ttl", "15s", "a", "--", "sh", "-c", "echo here; read line"], {
@@ -130,14 +130,14 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         assert.strictEqual(next.code, 0, next.complained)
       }))
 
-    it.live("passes effect-lock verify", () =>
+    it.live("the server passes effect-lock verify", () =>
       Effect.gen(function*() {
         const { code, complained, said } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: yield* url } })
         assert.strictEqual(code, 0, said + complained)
         assert.notMatch(said, /s3cr3t|sig%3D/)
       }), 900_000)
 
-    it.live("keeps five processes apart under kills, stops and cut connections", () =>
+    it.live("five processes exclude each other under kills, stops and cut connections", () =>
       Effect.gen(function*() {
         const seed = process.env["EFFECT_LOCK_TORTURE_SEED"] ?? new Date().toISOString().slice(0, 10)
         const report = yield* torture({ ...shortRun, testbed: testbedOf(store), seed, workers: 5, millis: 60_000 })

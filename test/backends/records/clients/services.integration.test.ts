@@ -1,4 +1,4 @@
-/** Answers that real services give, and the emulators do not. */
+/** Answers that the real cloud services and NATS clusters give, and the emulators do not. */
 import { assert, describe, it } from "@effect/vitest"
 import type * as Effects from "effect"
 import { Duration, Effect, Option, Schedule, Stream } from "effect"
@@ -34,13 +34,13 @@ const released = <Module>(name: string): Promise<Module> => {
 const keysOf = (locks: Locks, prefix = "") =>
   Effect.map(Stream.runCollect(locks.list!(prefix)), (all) => all.map(({ key }) => key))
 
-describe("a service that takes the ETag in If-Match", () => {
+describe("the form of the ETag in If-Match", () => {
   const trial = "locks/n-/if-match"
   const service = (matches: (header: string, etag: string) => boolean) =>
     Effect.map(bucket(), (self) => Object.assign(self, { matches, made: backendAt(minio.url(self.port)) }))
 
   for (const [what, part] of [["a lock", undefined], ["a permit", { permits: 1, limit: 1 }]] as const) {
-    it.live(`only without quotes: ${what} is renewed, keeps others out, and is passed on`, () =>
+    it.live(`if the service needs an unquoted ETag, ${what} is renewed, keeps others out, and is passed on`, () =>
       Effect.gen(function*() {
         const { asked, made } = yield* service((header, etag) => header === etag)
         const [one, two] = [yield* made, yield* made]
@@ -57,7 +57,7 @@ describe("a service that takes the ETag in If-Match", () => {
       }))
   }
 
-  it.live("only without quotes: ec0fc1f and this version keep each other out, and it overlooks the trial's object", () =>
+  it.live("if the service needs an unquoted ETag, ec0fc1f and this version exclude each other, and ec0fc1f ignores the trial object", () =>
     Effect.gen(function*() {
       const { made, objects, port } = yield* service((header, etag) => header === etag)
       const locks = yield* made
@@ -83,7 +83,7 @@ describe("a service that takes the ETag in If-Match", () => {
       assert.strictEqual((yield* locks.tryAcquire(claim("new", "other")))._tag, "Held")
     }))
 
-  it.live("in quotes gets no trial, although writes are refused", () =>
+  it.live("a service that accepts a quoted ETag gets no trial, although it refuses some writes", () =>
     Effect.gen(function*() {
       const { asked, made } = yield* service((header, etag) => header === `"${etag}"`)
       const [one, two] = [Effect.succeed(yield* made), Effect.succeed(yield* made)]
@@ -91,7 +91,7 @@ describe("a service that takes the ETag in If-Match", () => {
       assert.deepStrictEqual([...new Set(asked.map(({ name }) => name))], ["locks/n-/l-k"])
     }))
 
-  it.live("in neither form, and ignores a bare one, never gets a bare one for a lock", () =>
+  it.live("a service that refuses quoted ETags and ignores unquoted ones never gets an unquoted one for a lock", () =>
     Effect.gen(function*() {
       const { asked, made } = yield* service((header) => !header.startsWith("\""))
       const first = yield* take(yield* made, claim("first"))
@@ -104,7 +104,7 @@ describe("a service that takes the ETag in If-Match", () => {
       assert.isEmpty(asked.filter(({ headers, name }) => name !== trial && /^[^"]/.test(headers["if-match"] ?? "")))
     }))
 
-  it.live("in neither form is Misconfigured", () =>
+  it.live("a service that accepts neither form causes Misconfigured", () =>
     Effect.gen(function*() {
       const { made } = yield* service(() => false)
       yield* Effect.flatMap(
@@ -126,7 +126,7 @@ describe("a service that takes the ETag in If-Match", () => {
 })
 
 describe("S3", () => {
-  it.live("tries again at once while another write is in progress, and starts no trial", () =>
+  it.live("the layer retries at once while another write is in progress, and starts no trial", () =>
     Effect.gen(function*() {
       const self = yield* bucket()
       const first = yield* take(yield* backendAt(minio.url(self.port)), claim("first"))
@@ -137,7 +137,7 @@ describe("S3", () => {
       assert.deepStrictEqual([...self.objects.keys()], ["locks/n-/l-k"])
     }))
 
-  it.live("lists a directory bucket by its folders, and reads only what was asked for", () =>
+  it.live("list works on a directory bucket by folders, and reads only the records with the prefix", () =>
     Effect.gen(function*() {
       const self = yield* bucket()
       self.pageSize = 2
@@ -152,14 +152,14 @@ describe("S3", () => {
       assert.lengthOf(self.asked.filter(({ name }) => name !== ""), 3)
     }))
 
-  it.live("names an archive as the cause", () =>
+  it.live("the error names an archived object as the cause", () =>
     Effect.gen(function*() {
       const self = yield* bucket()
       self.refuse = () => [403, "InvalidObjectState"]
       assert.match(yield* tried(backendAt(minio.url(self.port))), /Misconfigured: InvalidObjectState .*archive/)
     }))
 
-  it.live("names a policy that may demand encryption, and sends the headers that it is given", () =>
+  it.live("the error names a policy that may demand encryption, and the layer sends the encryption headers", () =>
     Effect.gen(function*() {
       const self = yield* bucket()
       const [header, key] = ["x-amz-server-side-encryption", "arn:aws:kms:us-east-1:1:key/a-b"]
@@ -177,7 +177,7 @@ describe("S3", () => {
       assert.match(yield* tried(wrong), /Misconfigured: kmsKeyId is given; allowed only with/)
     }))
 
-  it.live("says how to write a secret that has a slash", () =>
+  it.live("the error explains how to write a secret that has a slash", () =>
     Effect.gen(function*() {
       const { port } = yield* bucket()
       for (const store of [minio, dynalite]) {
@@ -187,7 +187,7 @@ describe("S3", () => {
 })
 
 describe.skipIf(!presentStores.includes(nats))("NATS", () => {
-  it.live("is not blamed for refusals while another write is being replicated", () =>
+  it.live("refusals while another write is being replicated stay Throttled, and never become Misconfigured", () =>
     Effect.gen(function*() {
       const client = yield* natsClient((yield* nats.start).port)
       const { renew } = yield* take(yield* Nats.make({ client, bucket: "locks" }), claim("first"))
@@ -205,7 +205,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
 })
 
 describe("DynamoDB", () => {
-  it.live("takes a global table whose only region is its own", () =>
+  it.live("the layer accepts a global table only if the client's region is its only one", () =>
     Effect.gen(function*() {
       const self = yield* dynamoTable()
       const inRegions = (...regions: ReadonlyArray<string>) => {
@@ -220,7 +220,7 @@ describe("DynamoDB", () => {
 })
 
 for (const [kind, store] of [["s3", minio], ["azure", azurite]] as const) {
-  it.live(`${store.backend}: list reads the record of every key that was ever used, as its page says`, () =>
+  it.live(`on ${store.backend}, list reads the record of every key that was ever used, as documented`, () =>
     Effect.gen(function*() {
       const self = yield* bucket(kind)
       const locks = yield* backendAt(store.url(self.port))

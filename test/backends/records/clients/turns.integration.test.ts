@@ -1,5 +1,5 @@
 /**
- * One caller that is 20 ms from a store's server, beside a busy process that is next to it. `npm test` runs it on NATS.
+ * One caller that is 20 ms from a store's server, and a busy process that is next to it. `test:faults` runs it on NATS.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber } from "effect"
@@ -24,9 +24,9 @@ const backlog = 60
 for (const store of presentStores.filter((each) => sized({ whole: true, sample: each === nats }))) {
   const server = oncePerFile(store.start)
 
-  describe(`on ${store.name}, a distant caller is served before a backlog of ${backlog} is`, () => {
+  describe(`a distant caller on ${store.name}`, () => {
     for (const [what, busy, wanted] of cases) {
-      it.live(`for ${what}`, () =>
+      it.live(`a distant caller gets ${what} before a backlog of ${backlog} nearby callers is served`, () =>
         Effect.gen(function*() {
           const { port } = yield* server
           const far = yield* backendAt(store.url((yield* relay(port, { distance: 20 })).port))
