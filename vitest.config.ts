@@ -1,11 +1,15 @@
-import { defineConfig } from "vitest/config"
+import { availableParallelism } from "node:os"
+import { defaultExclude, defineConfig } from "vitest/config"
+import { BaseSequencer, type TestSpecification } from "vitest/node"
+import { kindOf, kinds } from "./scripts/test/kinds.ts"
 
 // Maps the package's own name, in tests, to src instead of dist.
 const source = "effect-lock-source"
 // Vite's own conditions for servers, after ours. Not "module": it leads to builds of the AWS SDK that Node can't load.
 const conditions = [source, "node", "development|production"]
 
-// What counts bytes, descriptors, requests or metrics of its process, or loads changed copies of the sources: in one of its own.
+// Each of these files gets a fresh process. They count their process's memory, descriptors, requests or metrics, or they
+// load changed copies of the sources.
 const alone = [
   "test/Lock/Lock.load.test.ts",
   "test/backends/gcs/Gcs.sockets.integration.test.ts",
@@ -14,12 +18,9 @@ const alone = [
   "test/Lock/telemetry/**/*.test.ts",
   "test/stress/torture/**/*.test.ts"
 ]
-// Long runs that `npm test` leaves out unless it is given their names. Each subject keeps shorter tests there.
-const long = process.env.EFFECT_LOCK_SHORT !== "1" ? [] : ["**/*.full.test.ts"]
 const all = ["test/**/*.test.ts"]
 
-// The driver's version before: all that a lock on Redis does, but what that driver keeps to itself about a server that
-// turns it away. A sample in `npm test`.
+// These files also run on ioredis 5. That version does not report why a server refused it, which the stages test needs.
 const driver5 = process.env.EFFECT_LOCK_FULL === "1"
   ? {
     include: ["test/backends/redis/*.test.ts"],
@@ -27,14 +28,22 @@ const driver5 = process.env.EFFECT_LOCK_FULL === "1"
   }
   : { include: ["test/backends/redis/Redis.integration.test.ts", "test/backends/redis/client.integration.test.ts"] }
 
+/** Starts the kinds of files that take longest first. vitest alone knows durations only from an earlier run. */
+class LongFilesFirst extends BaseSequencer {
+  override async sort(files: Array<TestSpecification>): Promise<Array<TestSpecification>> {
+    const rank = ({ moduleId }: TestSpecification) => kinds.indexOf(kindOf(moduleId))
+    return (await super.sort(files)).sort((a, b) => rank(a) - rank(b))
+  }
+}
+
 export default defineConfig({
   resolve: { conditions },
   ssr: { resolve: { conditions } },
   test: {
     projects: [
-      { extends: true, test: { name: "alone", include: alone, exclude: long } },
-      // Loading what most files load anyway took a fifth of all time.
-      { extends: true, test: { name: "shared", include: all, exclude: [...alone, ...long], isolate: false } },
+      { extends: true, test: { name: "alone", include: alone } },
+      // The other files share processes, because loading the same modules for each costs a fifth of the time.
+      { extends: true, test: { name: "shared", include: all, exclude: [...alone, ...defaultExclude], isolate: false } },
       {
         extends: true,
         resolve: { alias: { ioredis: "ioredis5" } },
@@ -42,13 +51,14 @@ export default defineConfig({
       }
     ],
     pool: "forks",
-    // One more than the cores of a small machine: many files wait for servers most of their time.
-    maxWorkers: 3,
-    // Of tests that say they may run side by side; they mostly wait for servers.
+    sequence: { sequencer: LongFilesFirst },
+    // More than the cores, because many files mostly wait for servers.
+    maxWorkers: Math.min(availableParallelism() + 2, 8),
+    // For tests marked as concurrent, which mostly wait for servers.
     maxConcurrency: 12,
-    // What is not bundled by vitest is resolved by Node itself.
+    // Node itself resolves the modules that vitest does not transform.
     execArgv: [`--conditions=${source}`],
-    // For what hangs, not for what is slow: other load may leave a tenth of the cores.
+    // These catch hangs, not slow tests: other load may leave only a tenth of the cores.
     testTimeout: 300_000,
     hookTimeout: 300_000,
     // The last lines of a run show only an assertion's message, so it must hold the values.

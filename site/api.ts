@@ -78,7 +78,7 @@ export const writeApi = async (pages: string): Promise<void> => {
     router: "by-name",
     theme: "brief",
     logLevel: "Warn",
-    // `npm run types` checks them, with a newer TypeScript than TypeDoc can use.
+    // `npm run check` checks them, with a newer TypeScript than TypeDoc can use.
     skipErrorChecking: true,
     validation: { notExported: false },
     excludeInternal: true,

@@ -1,21 +1,21 @@
 /**
- * `npm run site:check` tests the built site. Every link, anchor and old address leads to a page. In a real browser, no
+ * `npm run site -- --check` tests the built site. Every link, anchor and old address leads to a page. In a real browser, no
  * page loads anything from elsewhere, throws, has a serious accessibility fault, is too wide or cuts off a table, on a
  * phone or a desktop. The search finds the right pages. Screenshots go to site/build/shots.
  *
- *     npm run site:check -- index backends/redis      the browser looks at these pages only
+ *     npm run site -- --check index backends/redis      the browser looks at these pages only
  */
 import type { AxeResults } from "axe-core"
 import { existsSync, readdirSync, readFileSync } from "node:fs"
 import * as path from "node:path"
 import { type Browser, chromium, type Page } from "playwright-core"
-import { findBrowser } from "../scripts/browser.mjs"
+import { findBrowser } from "../scripts/setup/browser.mjs"
 import { oldAddresses, read } from "./pages.ts"
 
 const dist = path.join(import.meta.dirname, "build/dist")
 const site = `http://site.localhost${process.env["SITE_BASE"] ?? "/"}`
 
-const asked = process.argv.slice(2)
+const asked = process.argv.slice(2).filter((argument) => argument !== "--check")
 
 /** Checked in the dark scheme too, and photographed. */
 const main = (asked.length > 0 ? asked : ["index", "locks", "backends/redis", "examples/index", "api/Lock"])

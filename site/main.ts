@@ -1,50 +1,21 @@
-/**
- * `npm run site` builds the documentation as a static site in site/build/dist.
- * `SITE_BASE=/effect-lock/ npm run site` builds it for a folder on a server.
- */
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
-import * as path from "node:path"
-import { build } from "vitepress"
-import { writeApi } from "./api.ts"
-import { examplePages, isAttachment, oldAddresses, placeOf, plan, read, relinked, root, sources } from "./pages.ts"
+// npm run site                            builds the documentation as a static site in site/build/dist
+// npm run site -- --check                 builds it, then checks its links and, in a browser, its pages
+// npm run site -- --check index locks     the browser visits only these pages
+//
+// SITE_BASE=/effect-lock/ builds it for a folder on a server.
+import { argumentsOf, exitWithHelp } from "../scripts/flags.ts"
+import { findBrowser } from "../scripts/setup/browser.mjs"
+import { installPackagesOf } from "../scripts/setup/dependencies.mjs"
+import { installPrograms } from "../scripts/setup/programs.ts"
 
-const folder = path.join(import.meta.dirname, "build")
-const base = process.env["SITE_BASE"] ?? "/"
-const manifest = JSON.parse(read("package.json"))
-const repository: string | undefined = manifest.repository?.url?.replace(/^git\+|\.git$/g, "")
+const { positionals: [page], values } = argumentsOf(import.meta.filename, { check: { type: "boolean" } })
+if (!values.check && page !== undefined) exitWithHelp(import.meta.filename, `Unexpected argument '${page}'`)
 
-const write = (place: string, content: string | Buffer) => {
-  const file = path.join(folder, "pages", place)
-  mkdirSync(path.dirname(file), { recursive: true })
-  writeFileSync(file, content)
+installPackagesOf("site")
+if (values.check && findBrowser() === undefined) {
+  await installPrograms([{ program: "chromium", apt: "chromium", brew: "chromium" }])
 }
 
-rmSync(folder, { recursive: true, force: true })
-
-const manual = sources.map((file) => [placeOf(file), relinked(file, read(file), repository)] as const)
-for (const [place, markdown] of [...manual, ...examplePages()]) write(place, markdown)
-
-for (const parent of ["docs", "bench/results"]) {
-  const files = readdirSync(path.join(root, parent), { recursive: true, encoding: "utf8" })
-  for (const file of files.map((name) => `${parent}/${name.replaceAll(path.sep, "/")}`).filter(isAttachment)) {
-    write(`public/${placeOf(file)}`, readFileSync(path.join(root, file)))
-  }
-}
-
-// A static host can't redirect, so each old address gets a page that does.
-for (const [from, to] of oldAddresses.filter(([from, to]) => from !== to)) {
-  write(
-    `public/${from}`,
-    `<!doctype html><html lang="en"><title>Moved</title><meta http-equiv="refresh" content="0; url=${base}${to}">`
-      + `<link rel="canonical" href="${base}${to}"><a href="${base}${to}">This page has moved.</a></html>\n`
-  )
-}
-
-// For language models: a list of the pages, and the whole manual in one file.
-const list = Object.values(plan).flatMap(Object.entries)
-  .map(([file, title]) => `- [${title}](${base}${placeOf(file).replace(/md$/, "html")})\n`)
-write("public/llms.txt", `# ${manifest.name}\n\n> ${manifest.description}\n\n## Pages\n\n${list.join("")}`)
-write("public/llms-full.txt", manual.map(([, markdown]) => markdown).join("\n"))
-
-await writeApi(path.join(folder, "pages"))
-await build(import.meta.dirname)
+// These import packages that may have been installed only now.
+await import("./build.ts")
+if (values.check) await import("./check.ts")

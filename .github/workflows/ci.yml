@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        script: ["test", "run lowest", "run runtimes"]
+        script: ["test", "run test:faults", "run test:full -- --lowest", "run release -- --check runtimes"]
     name: npm ${{ matrix.script }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60

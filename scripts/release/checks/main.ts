@@ -1,0 +1,100 @@
+/**
+ * `npm run release -- --check`: what must be true of the package before it is published. Each line that it prints stands
+ * between this commit and a release. `npm run release -- --check NAME…` runs only these checks.
+ */
+import { execFileSync, spawnSync } from "node:child_process"
+import { existsSync, readFileSync } from "node:fs"
+import * as path from "node:path"
+import { publint } from "publint"
+import { formatMessage } from "publint/utils"
+import { api, subpaths } from "../../../test/repo/api/api.ts"
+import { signatures } from "../../../test/repo/api/declarations.ts"
+import { bundles } from "./bundles.ts"
+import { command } from "./command.ts"
+import { fromGit } from "./fromGit.ts"
+import { hover } from "./hover.ts"
+import { installs } from "./installs.ts"
+import { managers } from "./managers.ts"
+import { type Complaints, root, tarball } from "./project.ts"
+import { required } from "./required.ts"
+import { runtimes } from "./runtimes.ts"
+
+const read = (file: string) => readFileSync(path.join(root, file), "utf8")
+const manifest = JSON.parse(read("package.json"))
+
+/** What the tarball must have beside the code. */
+const documents = ["CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md"]
+
+const tool = (name: string, ...args: ReadonlyArray<string>): Complaints => {
+  const bin = path.join(import.meta.dirname, "node_modules/.bin", name)
+  const { status, stderr, stdout } = spawnSync(process.execPath, [bin, ...args], {
+    cwd: root,
+    encoding: "utf8",
+    env: { ...process.env, NO_COLOR: "1" }
+  })
+  return status === 0 ? [] : [`${stdout}${stderr}`.trim()]
+}
+
+const checks: Readonly<Record<string, () => Complaints | Promise<Complaints>>> = {
+  publint: async () => {
+    const packed = new Uint8Array(readFileSync(await tarball())).buffer
+    const { messages, pkg } = await publint({ pack: { tarball: packed }, strict: true })
+    return messages.map((message) => formatMessage(message, pkg) ?? message.code)
+  },
+  attw: async () => {
+    // A pattern in `exports` is not looked at by itself.
+    const entries = subpaths().map(([subpath]) => subpath.replace(/^effect-lock\/?/, "./").replace(/^\.\/$/, "."))
+    return tool("attw", await tarball(), "--profile", "esm-only", "--entrypoints", ...entries)
+  },
+  knip: () => tool("knip", "--config", path.join(import.meta.dirname, "knip.json"), "--no-progress"),
+  documents: async () => {
+    const files = execFileSync("tar", ["tzf", await tarball()], { encoding: "utf8" }).split("\n")
+    return documents.filter((file) => !files.includes(`package/${file}`)).map((file) => `${file} is not in the package`)
+  },
+  git: fromGit,
+  installs,
+  bundles,
+  hover,
+  require: required,
+  ...managers,
+  command,
+  runtimes,
+  licence: () => manifest.license === "MIT" && read("LICENSE").startsWith("MIT") ? [] : ["the licence is not MIT"],
+  links: () =>
+    [...read("README.md").matchAll(/\]\((?!https?:|#)([^)#\s]+)/g)].flatMap(([, file = ""]) =>
+      existsSync(path.join(root, file)) ? [] : [`${file}, a link of the README, is not there`]
+    ),
+  changelog: () => {
+    const [, latest = ""] = read("CHANGELOG.md").split(/^## /m)
+    const [title, ...lines] = latest.split("\n")
+    if (lines.join("").trim() === "") return [`nothing is said under "${title}"`]
+    return title === "Unreleased" || title?.startsWith(manifest.version)
+      ? []
+      : [`"${title}" is not ${manifest.version}`]
+  },
+  api: () =>
+    read("api.txt") === api() && read("test/repo/api.d.txt") === signatures()
+      ? []
+      : ["api.txt and api.d.txt are old: npm run fix"],
+  "where the repository is": () => {
+    const missing = ["repository", "homepage", "bugs"].filter((field) => manifest[field] === undefined)
+    return missing.length === 0 ? [] : [`${missing.join(", ")}: not set in package.json`]
+  }
+}
+
+const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(checks)
+const unknown = names.filter((name) => !Object.hasOwn(checks, name))
+if (unknown.length > 0) {
+  console.error(`no such check: ${unknown.join(", ")}. There are: ${Object.keys(checks).join(", ")}`)
+  process.exit(2)
+}
+
+let open = 0
+for (const name of names) {
+  const complaints = await Promise.resolve().then(checks[name]!).catch((error) => [String(error)])
+  open += complaints.length
+  console.log(`${String(complaints.length).padStart(2)}  ${name}`)
+  for (const complaint of complaints) console.log(complaint.replace(/^/gm, "      "))
+}
+console.log(open === 0 ? "ready" : `${open} to go`)
+process.exitCode = Math.min(open, 1)

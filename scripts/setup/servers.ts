@@ -1,0 +1,36 @@
+/** The servers that the tests start. test/support/servers looks for them on the PATH and in these folders. */
+import * as path from "node:path"
+import { modules } from "./dependencies.mjs"
+import { fromConda, isOnPath, type Program } from "./programs.ts"
+
+/** For `npm test` and `npm run test:faults`. */
+export const servers: ReadonlyArray<Program> = [
+  { program: "redis-server", apt: "redis-server", brew: "redis" },
+  { program: "memcached", apt: "memcached", brew: "memcached" },
+  { program: "etcd", apt: "etcd-server", brew: "etcd" },
+  { program: "postgres", sibling: "pg_ctlcluster", apt: "postgresql", brew: "postgresql" },
+  { program: "mariadbd", apt: "mariadb-server", brew: "mariadb" },
+  { program: "pgbouncer", apt: "pgbouncer", brew: "pgbouncer" },
+  { program: "nats-server", apt: "nats-server", brew: "nats-server" },
+  // Debian has neither of these.
+  fromConda("kube-apiserver", "kubernetes-server=1.34", ".servers"),
+  fromConda("mysqld", "mysql-server=8.4", ".servers")
+]
+
+/** Too large to install for every run. */
+const stores: ReadonlyArray<Program> = [
+  fromConda("minio", "minio-server", ".stores/minio"),
+  fromConda("weed", "seaweedfs", ".stores/weed"),
+  fromConda("mongod", "mongodb", ".stores/mongod"),
+  {
+    program: "azurite-blob",
+    name: "azurite@3.37.0",
+    folder: path.join(modules, ".stores/azurite-blob"),
+    installer: "npm"
+  }
+]
+
+export const serversAndStores: ReadonlyArray<Program> = [
+  ...servers,
+  ...stores.filter(({ program }) => !isOnPath(program))
+]

@@ -1,0 +1,103 @@
+// `npm run stress -- fences`: six processes increment a counter under one lock, and stand still for longer than their leases last, now
+// and then. How many acknowledged updates are lost, by when they show their fencing token. Prints the table of docs/fencing.md.
+//
+//   npm run stress -- fences                                  every resource
+//   npm run stress -- fences --resource redis,sqlite       only these
+//       [--rounds 30] [--ttl 300]                   increments of each process, milliseconds
+import { NodeServices } from "@effect/platform-node"
+import { Effect, type Scope } from "effect"
+import * as path from "node:path"
+import { clientOf } from "../../test/backends/sql/clients.ts"
+import { makeTables, serveCounter } from "../../test/fences/counters.ts"
+import { crew, folder, type When } from "../../test/fences/trial.ts"
+import { mariadbServer } from "../../test/support/servers/MariadbServer.ts"
+import { hasPostgres, postgresServer } from "../../test/support/servers/PostgresServer.ts"
+import { redisServer } from "../../test/support/servers/RedisServer.ts"
+import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
+import { flagsOf } from "../flags.ts"
+
+interface Resource {
+  readonly kind: string
+  readonly name: string
+  readonly isThere: boolean
+  readonly place: Effect.Effect<string, unknown, Scope.Scope>
+}
+
+const withTables = (kind: string, place: Effect.Effect<string, unknown, Scope.Scope>) =>
+  Effect.tap(place, (place) => makeTables(clientOf(kind, place, 10_000)))
+
+const resources: ReadonlyArray<Resource> = [
+  {
+    kind: "postgres",
+    name: "PostgreSQL",
+    isThere: hasPostgres,
+    place: withTables("postgres", Effect.map(postgresServer(), ({ port }) => `${port}/postgres`))
+  },
+  {
+    kind: "mysql",
+    name: "MariaDB",
+    isThere: isInstalled("mariadbd"),
+    place: withTables("mysql", Effect.map(mariadbServer(), ({ port }) => `${port}/mysql`))
+  },
+  {
+    kind: "sqlite",
+    name: "SQLite",
+    isThere: true,
+    place: withTables("sqlite", Effect.map(folder, (folder) => path.join(folder, "counter.db")))
+  },
+  {
+    kind: "redis",
+    name: "Redis",
+    isThere: isInstalled("redis-server"),
+    place: Effect.map(redisServer(), ({ port }) => String(port))
+  },
+  { kind: "http", name: "an HTTP server", isThere: true, place: Effect.map(serveCounter, ({ url }) => url) }
+]
+
+const ways: ReadonlyArray<When> = ["never", "write", "read"]
+
+const main = async (): Promise<number> => {
+  const values = flagsOf(import.meta.filename, {
+    resource: { type: "string" },
+    rounds: { type: "string", default: "30" },
+    ttl: { type: "string", default: "300" }
+  })
+  const kinds = values.resource?.split(",") ?? resources.map(({ kind }) => kind)
+  const chosen = resources.filter(({ kind }) => kinds.includes(kind))
+  if (chosen.length < kinds.length) {
+    console.error(`--resource is some of: ${resources.map(({ kind }) => kind).join(", ")}`)
+    return 2
+  }
+  let isAsItShouldBe = true
+  const lines: Array<string> = []
+  for (const { isThere, kind, name, place } of chosen) {
+    if (!isThere) {
+      console.log(`${name} is left out: it is not installed`)
+      continue
+    }
+    const outcomes = await Effect.gen(function*() {
+      const { run } = yield* crew(kind, yield* place, Number(values.ttl))
+      return yield* Effect.forEach(ways, (when) => {
+        // A control that shows nothing says nothing, so it goes on until it does.
+        let runs = 0
+        return run(when, Number(values.rounds), ({ lost }) => when === "read" || lost > 0 || ++runs === 10)
+      })
+    }).pipe(Effect.scoped, Effect.provide(NodeServices.layer), Effect.runPromise)
+    isAsItShouldBe &&= outcomes.every(({ lost }, i) => ways[i] === "read" ? lost === 0 : lost > 0)
+    const cells = outcomes.map(({ acknowledged, lost }) => `${lost === 0 ? "0" : `**${lost}**`} of ${acknowledged}`)
+    lines.push(`| ${[name, ...cells, outcomes[2]!.refused].join(" | ")} |`)
+    console.log(lines.at(-1))
+  }
+  const heads = [
+    "lost updates in",
+    "no fence",
+    "token shown with the write",
+    "token shown before the first read",
+    "refused then"
+  ]
+  console.log(["", `| ${heads.join(" | ")} |`, `|${"---|".repeat(heads.length)}`, ...lines, ""].join("\n"))
+  console.log(isAsItShouldBe ? "as it should be" : "NOT as it should be: only the last way loses nothing")
+  return isAsItShouldBe ? 0 : 1
+}
+
+process.exitCode = await main()

@@ -1,0 +1,127 @@
+// npm test                the set-up, the checks, the build, the unit tests, the laws, test/released and test/repo
+// npm run test:unit       the tests that need no server and no second process
+// npm run test:faults     *.integration.test.ts and test/stress: failovers, processes, crowds
+// npm run test:full       the checks and every test at full size, then Redis and SQL on the newest servers
+//
+// Each of them takes, after `--`:
+//   WORD…                 only its files that have a word in their path, without the checks
+//   FILE…                 only these test files, of any kind, without the checks
+//   -t PATTERN            only the tests whose titles match, without the checks
+//   --list                prints the files instead of running them
+//   --verbose             prints every test and its output
+//   --workers N           runs N files at a time
+//
+// test:full takes one of these, and then runs sweeps at their usual size:
+//   --busy                the tests of `npm test`, three times, beside eight busy processes
+//       [--faults]        those of test:faults instead
+//       [--runs N]
+//   --lowest              on the oldest supported Effect and drivers, in a copy of the repository
+//   --newest              on the newest Effect, drivers and Node.js, in a copy of the repository
+//   --server NAME,…       only on these newest servers, of: redis, valkey, postgres, mysql
+//
+// The last line counts the tests, and each check and the build as one.
+import { availableParallelism, constants } from "node:os"
+import { argumentsOf, exitWithHelp } from "../flags.ts"
+import { installReleasedVersions } from "../setup/dependencies.mjs"
+import { adviceFor, installPrograms, isCi } from "../setup/programs.ts"
+import { servers, serversAndStores } from "../setup/servers.ts"
+import { build, check, finish, type Results, sum } from "../steps.ts"
+import { besideBusyProcesses } from "./busy.ts"
+import { type Command, filesOf, kindOf } from "./kinds.ts"
+import { onOtherServer, otherServers, programOf } from "./otherServers.ts"
+import { onPeerVersions } from "./peerVersions.ts"
+import { showSkipped, skippedInCi } from "./skipped.ts"
+import { type Run, vitest } from "./vitest.ts"
+
+const { positionals: [name, ...words], values: flags } = argumentsOf(import.meta.filename, {
+  title: { type: "string", short: "t" },
+  list: { type: "boolean" },
+  verbose: { type: "boolean" },
+  workers: { type: "string" },
+  busy: { type: "boolean" },
+  faults: { type: "boolean" },
+  runs: { type: "string" },
+  lowest: { type: "boolean" },
+  newest: { type: "boolean" },
+  server: { type: "string" }
+})
+const command = name as Command
+const refuse = (problem: string) => exitWithHelp(import.meta.filename, problem)
+
+const [mode, otherMode] = (["busy", "lowest", "newest", "server"] as const).filter((flag) => flag in flags)
+if (mode !== undefined && command !== "test:full") refuse(`Only test:full takes --${mode}.`)
+if (otherMode !== undefined) refuse(`Choose either --${mode} or --${otherMode}.`)
+if (mode !== "busy" && ("faults" in flags || "runs" in flags)) refuse("--faults and --runs need --busy.")
+for (const flag of ["workers", "runs"] as const) {
+  if (!/^[1-9]\d*$/.test(flags[flag] ?? "1")) refuse(`--${flag} must be a whole number above 0.`)
+}
+
+const isFullSize = command === "test:full" && mode === undefined
+const isWhole = words.length === 0 && flags.title === undefined
+const newestServers = flags.server?.split(",") ?? (isFullSize && isWhole ? Object.keys(otherServers) : [])
+for (const server of newestServers) if (!Object.hasOwn(otherServers, server)) refuse(`There is no server ${server}.`)
+
+const suite = mode !== "busy" ? command : flags.faults ? "test:faults" : "test"
+const files = words.length === 0 ? filesOf(suite) : [...new Set(words.flatMap((word) => filesOf(suite, word)))]
+for (const word of words) {
+  if (filesOf(suite, word).length === 0) refuse(`No file of ${suite} has "${word}" in its path.`)
+}
+if (flags.list) {
+  console.log(files.join("\n"))
+  process.exit(0)
+}
+
+// An exit, unlike a signal, runs the clean-up.
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
+  process.on(signal, () => process.exit(128 + constants.signals[signal]))
+}
+
+const areUnitTests = files.every((file) => kindOf(file) === "unit")
+const workers = flags.workers ?? (areUnitTests ? availableParallelism() : undefined)
+const run: Run = {
+  files,
+  args: [
+    ...flags.title === undefined ? [] : [`--testNamePattern=${flags.title}`],
+    ...flags.verbose ? ["--reporter=verbose"] : [],
+    ...workers === undefined ? [] : [`--maxWorkers=${workers}`]
+  ],
+  // Tests pack the build that is there. At full size `npm pack` builds it again, as it does for a release.
+  env: { EFFECT_LOCK_BUILT: "1" }
+}
+
+const programs = [...isFullSize ? serversAndStores : servers, ...newestServers.map(programOf)]
+const missing = areUnitTests ? [] : await installPrograms(programs)
+
+const runTests = async (): Promise<Results> => {
+  if (mode === "busy") return besideBusyProcesses(run, Number(flags.runs ?? 3))
+  const all = mode === "server" ? [] : [await vitest(isFullSize ? { ...run, env: { EFFECT_LOCK_FULL: "1" } } : run)]
+  for (const server of newestServers) all.push(await onOtherServer(server, run))
+  return sum(all)
+}
+
+const runAll = async (): Promise<Results> => {
+  if (mode === "lowest" || mode === "newest") return onPeerVersions(mode, run, words.length > 0)
+  if (areUnitTests) return runTests()
+  installReleasedVersions(isFullSize)
+  const built = await build()
+  // The checks compute while the first tests mostly wait for servers.
+  const hasChecks = isWhole && (command === "test" || isFullSize)
+  return sum([built, ...await Promise.all([...hasChecks ? [check()] : [], runTests()])])
+}
+
+const { failures, passed, skipped } = await runAll()
+// vitest reports the tests that -t leaves out as skipped.
+const unexpected = flags.title === undefined ? skipped : []
+const ranNothing = failures.length === 0 && passed <= (areUnitTests ? 0 : 1) && unexpected.length === 0
+finish(
+  {
+    passed,
+    skipped,
+    failures: [
+      ...failures,
+      ...isCi ? skippedInCi(unexpected) : [],
+      ...ranNothing ? [{ name: "the choice of tests", reason: "No test matches." }] : []
+    ]
+  },
+  [...showSkipped(unexpected), ...adviceFor(missing)]
+)

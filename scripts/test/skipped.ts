@@ -1,0 +1,25 @@
+/** What a run says about skipped tests, and when they fail it. */
+import { isOnPath } from "../setup/programs.ts"
+import type { Failure } from "../steps.ts"
+
+/** Only conda-forge has these two servers, so a machine without micromamba can't get them. */
+const needsConda = /MySQL|real API server/i
+
+/** In CI a skipped test is a failure, because it proves nothing. */
+export const skippedInCi = (skipped: ReadonlyArray<string>): ReadonlyArray<Failure> => {
+  const names = isOnPath("micromamba") ? skipped : skipped.filter((name) => !needsConda.test(name))
+  return names.length === 0 ? [] : [{ name: "no test may be skipped in CI", reason: names.join("\n") }]
+}
+
+const maxFiles = 15
+
+/** The files with skipped tests, and how many each has. */
+export const showSkipped = (skipped: ReadonlyArray<string>): ReadonlyArray<string> => {
+  if (skipped.length === 0) return []
+  const files = [...Map.groupBy(skipped, (name) => name.split(" > ")[0])].sort(([, a], [, b]) => b.length - a.length)
+  return [
+    "Skipped (--verbose names each test):",
+    ...files.slice(0, maxFiles).map(([file, tests]) => `  ${tests.length} in ${file}`),
+    ...files.length > maxFiles ? [`  and some in ${files.length - maxFiles} more files`] : []
+  ]
+}
