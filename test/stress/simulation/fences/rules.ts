@@ -5,7 +5,7 @@ import { Effect, Option } from "effect"
 import type * as Package from "effect-lock"
 import type * as RedisFence from "effect-lock/fences/Redis"
 import { Redis } from "ioredis"
-import { lasting } from "../../../support/servers/lasting.ts"
+import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 
 export interface Sources {
@@ -39,7 +39,7 @@ export const inMemory = ({ Fence }: Sources): Effect.Effect<Counter> =>
     }
   })
 
-const redis = lasting(
+const redis = oncePerFile(
   Effect.flatMap(redisServer(), ({ port }) =>
     Effect.acquireRelease(
       Effect.sync(() => new Redis(port)),
