@@ -1,4 +1,4 @@
-/** A sample of `npm run fences`: processes that stand still for longer than their leases last. */
+/** A sample of `npm run stress -- fences`: processes that stand still for longer than their leases last. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"

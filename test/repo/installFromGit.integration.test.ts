@@ -1,5 +1,5 @@
 /**
- * scripts/prepare.mjs, run by npm in a small package; `npm run release:check` installs the whole one by a git URL.
+ * scripts/prepare.mjs, run by npm in a small package; `npm run release -- --check` installs the whole one by a git URL.
  */
 import { afterEach, assert, beforeEach, describe, it } from "@effect/vitest"
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"

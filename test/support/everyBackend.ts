@@ -302,7 +302,7 @@ const forms: Readonly<Record<string, ReadonlyArray<BackendUnderTest>>> = {
   mariadb: [mysql, ...backends.filter(({ name }) => name === "mariadb")]
 }
 
-/** Every backend, twice if there are two servers or its promises depend on an option: the columns of `npm run contract`. */
+/** Every backend, twice if there are two servers or its promises depend on an option: the columns of `npm run stress -- contract`. */
 export const everyForm: ReadonlyArray<BackendUnderTest> = [
   ...backends.flatMap((one) => forms[one.name] ?? [one]),
   ...stores
@@ -310,7 +310,7 @@ export const everyForm: ReadonlyArray<BackendUnderTest> = [
 
 export const isMissing = ({ program }: BackendUnderTest): boolean => program !== undefined && !isInstalled(program)
 
-/** With the stores: in a sample those that start at once, else all that `npm run test:servers` has installed. */
+/** With the stores: in a sample those that start at once, else all that `npm run test:full` has installed. */
 export const backendsAndStores: ReadonlyArray<BackendUnderTest> = [
   ...backends,
   ...stores.filter((store) => sized({ whole: !isMissing(store), sample: ["dynamodb", "nats"].includes(store.name) }))

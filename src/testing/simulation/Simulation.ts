@@ -218,7 +218,7 @@ export const report = (seed: number, name: string, mix: Mix, options: Options = 
   return [
     `seed ${seed} of ${name}, ${processes} processes x ${rounds} rounds, fails:`,
     ...outcome.violations.map(({ at, detail, oracle }) => `  ${oracle} at ${at.toFixed(3)} ms: ${detail}`),
-    `replay: npm run sim -- --seed ${seed} --mix ${name} --processes ${processes} --rounds ${rounds}`,
+    `replay: npm run stress -- sim --seed ${seed} --mix ${name} --processes ${processes} --rounds ${rounds}`,
     `the ${outcome.faults.length} faults that it needs:`,
     ...outcome.faults.map((fault) => `  ${JSON.stringify(fault)}`),
     "what happened:",

@@ -1,5 +1,5 @@
 /**
- * The laws of the port, on real databases: all of them on PostgreSQL, and in `npm run test:servers` on every
+ * The laws of the port, on real databases: all of them on PostgreSQL, and in `npm run test:full` on every
  * other one and without LISTEN too.
  */
 import { describe, it } from "@effect/vitest"

@@ -22,7 +22,7 @@ describe("the types of what the package exports", () => {
     modules = declarations()
   }, 300_000)
 
-  it("are those of api.d.txt (npm run api, and look at the difference)", () =>
+  it("are those of api.d.txt (npm run fix, and look at the difference)", () =>
     assert.strictEqual(read("test/repo/api.d.txt"), signatures(modules)))
 
   it("are there for every name of api.txt", () =>

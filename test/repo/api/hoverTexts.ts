@@ -1,6 +1,6 @@
 /**
  * An editor shows the comment of a field or an overload, never the comment of the type around it. So each member of a
- * type that an export leads to needs its own. `scripts/release/hover.ts` asks the real editors.
+ * type that an export leads to needs its own. `scripts/release/checks/hover.ts` asks the real editors.
  */
 import * as path from "node:path"
 import type { Node } from "oxc-parser"

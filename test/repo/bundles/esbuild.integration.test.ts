@@ -1,4 +1,4 @@
-/** A sample of `scripts/release/bundles.ts`: the sources in bundles of esbuild, in a project that has no driver but ioredis. */
+/** A sample of `scripts/release/checks/bundles.ts`: the sources in bundles of esbuild, in a project that has no driver but ioredis. */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs"

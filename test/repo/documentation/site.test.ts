@@ -1,5 +1,5 @@
 /**
- * How the documentation becomes a site. `npm run site:check` tests the built site.
+ * How the documentation becomes a site. `npm run site -- --check` tests the built site.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { globSync } from "node:fs"

@@ -1,5 +1,5 @@
 /**
- * What the public functions infer, exactly. Checked by the compiler (`npm run types`); never run.
+ * What the public functions infer, exactly. Checked by the compiler (`npm run check`); never run.
  */
 import {
   type Config,

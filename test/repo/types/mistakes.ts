@@ -1,5 +1,5 @@
 /**
- * Mistakes that the compiler must find. Checked by the compiler (`npm run types`), for which a mistake that compiles is
+ * Mistakes that the compiler must find. Checked by the compiler (`npm run check`), for which a mistake that compiles is
  * an error; never run.
  */
 import { Context, Effect, type Schedule } from "effect"

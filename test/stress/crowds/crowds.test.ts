@@ -1,4 +1,4 @@
-/** A sample of `npm run crowds`: smaller crowds, side by side, on the servers that every machine has. */
+/** A sample of `npm run stress -- crowds`: smaller crowds, side by side, on the servers that every machine has. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"

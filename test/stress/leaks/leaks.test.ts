@@ -1,4 +1,4 @@
-/** `npm run leaks` in small. */
+/** `npm run stress -- leaks` in small. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"

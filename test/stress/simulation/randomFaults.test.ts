@@ -1,5 +1,5 @@
 /**
- * The core in many made-up histories. A failure prints what replays it: `npm run sim -- --seed S --mix M`.
+ * The core in many made-up histories. A failure prints what replays it: `npm run stress -- sim --seed S --mix M`.
  */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Simulation } from "effect-lock/testing"

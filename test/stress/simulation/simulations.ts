@@ -24,7 +24,7 @@ export interface Simulated {
   readonly simulate?: (seed: number, options: Shape) => Outcome
   /** How much of it a test does: a step on a disk each costs more than a request to a server. */
   readonly share: number
-  /** `false`: only `npm run test:full` and `npm run sim` run it. */
+  /** `false`: only `npm run test:full` and `npm run stress -- sim` run it. */
   readonly isSampled?: boolean
 }
 
@@ -116,7 +116,7 @@ export const reportOf = (name: string, seed: number, { processes = 3, rounds = 3
     ...violations.map(({ at, detail, oracle }) =>
       `  ${oracle}${at === undefined ? "" : ` at ${at.toFixed(3)} ms`}: ${detail}`
     ),
-    `replay: npm run sim -- --seed ${seed} --mix ${name} --processes ${processes} --rounds ${rounds}`,
+    `replay: npm run stress -- sim --seed ${seed} --mix ${name} --processes ${processes} --rounds ${rounds}`,
     "what happened:",
     ...history
   ].join("\n")

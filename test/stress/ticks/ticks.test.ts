@@ -1,4 +1,4 @@
-/** A sample of `npm run ticks`: a round of each fault, on Redis. */
+/** A sample of `npm run stress -- ticks`: a round of each fault, on Redis. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"

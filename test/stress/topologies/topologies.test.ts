@@ -1,4 +1,4 @@
-/** The short form of `npm run topologies`: each once, all at the same time, in the same few processes. */
+/** The short form of `npm run stress -- topologies`: each once, all at the same time, in the same few processes. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"

@@ -71,7 +71,7 @@ export const showReplay = ({ testbed, parts, seed, plannedFaults }: Report, seco
   [
     `what was done to ${testbed.name}:`,
     showPlan(plannedFaults),
-    `again: npm run torture -- --backend ${testbed.name} --seed ${seed} --seconds ${seconds}`
+    `again: npm run stress -- torture --backend ${testbed.name} --seed ${seed} --seconds ${seconds}`
     + `${parts === undefined ? "" : ` --permits ${parts.limit}`}${more}`
   ].join("\n")
 

@@ -1,4 +1,4 @@
-/** The short form of `npm run torture`: every backend under fire, all at the same time, and a mutant that is caught. */
+/** The short form of `npm run stress -- torture`: every backend under fire, all at the same time, and a mutant that is caught. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"

@@ -2,7 +2,7 @@
  * The versions of the drivers that are supported. `peerDependencies` allows any, because a range there would stop the
  * install in a project whose locks never use that driver.
  *
- * `npm run lowest` runs the tests on each `oldest`. The build imports this file, so it imports nothing.
+ * `npm run test:full -- --lowest` runs the tests on each `oldest`. The build imports this file, so it imports nothing.
  */
 
 /** From `oldest` up to every version of `newestMajor`. */

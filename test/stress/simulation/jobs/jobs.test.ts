@@ -1,5 +1,5 @@
 /**
- * Each tick of a job finishes once, in random histories. More of them: `npm run sim -- --mix jobs --seeds 1200`.
+ * Each tick of a job finishes once, in random histories. More of them: `npm run stress -- sim --mix jobs --seeds 1200`.
  */
 import { assert, describe, it } from "@effect/vitest"
 import * as core from "effect-lock"

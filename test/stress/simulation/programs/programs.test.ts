@@ -1,5 +1,5 @@
 /**
- * The features together, in generated programs. More of them: `npm run sim -- --mix programs --seeds 50000`.
+ * The features together, in generated programs. More of them: `npm run stress -- sim --mix programs --seeds 50000`.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { check, storyOf } from "./check.ts"
