@@ -25,6 +25,27 @@ export const streamOf = <A>(send: Requests.Send, start: () => Promise<Items<A>>)
     return Requests.pages(() => Effect.map(send(() => items.next()), (it) => [it.done ? [] : [it.value], !it.done]))
   }))
 
+/**
+ * Each key of a bucket, once. If a key is written meanwhile, the driver repeats it, and may never notice the end of the
+ * listing. So a listing that brings no new key for a while starts again, each time with twice the patience.
+ */
+export const keysOf = (
+  send: Requests.Send,
+  start: () => Promise<Items<string>>
+): Stream.Stream<string, BackendReason> =>
+  Stream.suspend(() => {
+    const seen = new Set<string>()
+    const listing = (patience: number): Stream.Stream<string, BackendReason> =>
+      streamOf(send, start).pipe(
+        Stream.filter((key) => !seen.has(key)),
+        Stream.timeoutOrElse({ duration: patience, orElse: () => listing(2 * patience) })
+      )
+    // A key counts as seen only once it has passed every timeout, which may drop the item that it was waiting for.
+    return Stream.filter(listing(firstPatience), (key) => seen.size < seen.add(key).size)
+  })
+
+const firstPatience = 2000
+
 const stop = (items: Items<unknown>): Promise<unknown> | undefined => {
   items.stop()
   return items._data?.delete?.()
