@@ -46,7 +46,7 @@ const holderOf = (backend: Service, key: string, within = budget) =>
 
 const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
 
-/** Asks until it is so. */
+/** Polls until `check` returns true. */
 const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =>
   Effect.gen(function*() {
     const deadline = performance.now() + 20_000
@@ -60,7 +60,7 @@ const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =>
 const stat = (port: number, name: string) =>
   Effect.map(tcpAnswer(port, "stats\r\n"), (text) => Number(new RegExp(`STAT ${name} (\\d+)`).exec(text)?.[1]))
 
-/** What other programs keep in the same server: many small items of all sizes, until `enough`. */
+/** Fills the server with small items of many sizes, as other programs do, until `enough`. */
 const traffic = (port: number, enough: (answers: string) => Effect.Effect<boolean>) =>
   Effect.gen(function*() {
     for (let batch = 0; batch < 400; batch++) {
@@ -87,7 +87,7 @@ const allAnswers = (port: number, text: string): Effect.Effect<string> =>
     return Effect.sync(() => socket.destroy())
   })
 
-/** A server made by hand: `answer` is given each chunk that a client sends. */
+/** A fake server. `answer` gets each chunk that a client sends. */
 const fakeServer = (
   answer: (said: string, socket: Socket) => void,
   kind: "tcp" | "socket" = "tcp"
@@ -134,7 +134,7 @@ const greeting = (said: string): string =>
 
 const withoutServer = !isInstalled("memcached")
 
-describe.skipIf(withoutServer)("Memcached forgets, and the holder is told", { concurrent: true }, () => {
+describe.skipIf(withoutServer)("a Memcached that loses items or runs out of room", { concurrent: true }, () => {
   /** Waits for the loss of a lease that was granted before `accident`. */
   const lossOf = (port: number, accident: Effect.Effect<unknown>, ttl: Duration.Input = "12 seconds") =>
     Effect.gen(function*() {
@@ -145,28 +145,28 @@ describe.skipIf(withoutServer)("Memcached forgets, and the holder is told", { co
       return (yield* Fiber.join(work)).reason
     })
 
-  it.live("a server under memory pressure evicts the lock: Gone", () =>
+  it.live("the lease is lost as Gone when memory pressure evicts the lock", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-m", "8")
-      // `u`: being looked at must not keep it, nor does a renewal come in between.
+      // `u` keeps this read from protecting the item. No renewal comes in between.
       const forgotten = Effect.map(tcpAnswer(port, "mg effect-lock::key u\r\n"), (said) => said === "EN\r\n")
       assert.strictEqual(yield* lossOf(port, traffic(port, () => forgotten), "15 seconds"), "Gone")
       assert.isAbove(yield* stat(port, "evictions"), 0)
     }))
 
-  it.live("a restart: Gone", () =>
+  it.live("the lease is lost as Gone when the server restarts", () =>
     Effect.gen(function*() {
       const server = yield* memcachedServer()
       assert.strictEqual(yield* lossOf(server.port, Effect.andThen(server.kill, server.start)), "Gone")
     }))
 
-  it.live("flush_all: Gone", () =>
+  it.live("the lease is lost as Gone after flush_all", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       assert.strictEqual(yield* lossOf(port, tcpAnswer(port, "flush_all\r\n")), "Gone")
     }))
 
-  it.live("somebody else's value under its name: Taken, and nothing of it is removed", () =>
+  it.live("the lease is lost as Taken when other data replaces it, and that data stays", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       assert.strictEqual(yield* lossOf(port, tcpAnswer(port, "set effect-lock::key 0 0 5\r\nother\r\n")), "Taken")
@@ -177,7 +177,7 @@ describe.skipIf(withoutServer)("Memcached forgets, and the holder is told", { co
       assert.strictEqual(yield* release(backend, "key", "a"), "NotHeld")
     }))
 
-  it.live("a cas value of the time before a restart frees and renews nothing, though the new one is the same", () =>
+  it.live("a cas value from before a restart frees and renews nothing, although the new one is equal", () =>
     Effect.gen(function*() {
       const server = yield* memcachedServer()
       const options = { host, port: server.port }
@@ -192,7 +192,7 @@ describe.skipIf(withoutServer)("Memcached forgets, and the holder is told", { co
       assert.strictEqual(yield* holderOf(old, "key"), "after")
     }))
 
-  it.live("a server without room and without eviction refuses, and a contender does not remove the holder's record", () =>
+  it.live("a full server without eviction refuses new locks, and a contender does not remove the holder's record", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-m", "4", "-M")
       const backend = yield* Memcached.make({ host, port })
@@ -209,7 +209,7 @@ describe.skipIf(withoutServer)("Memcached forgets, and the holder is told", { co
       assert.strictEqual(yield* holderOf(backend, "key"), "holder")
     }))
 
-  it.live("on such a server a lock is renewed and drained where it lies, and a late renewal removes nobody's", () =>
+  it.live("on a full server without eviction a lock can be renewed and drained, and a late renewal removes no record", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-m", "4", "-M")
       const backend = yield* Memcached.make({ host, port })
@@ -238,7 +238,7 @@ describe.skipIf(withoutServer)("Memcached forgets, and the holder is told", { co
       assert.strictEqual(yield* holderOf(backend, "next"), "after")
     }))
 
-  it.live("a contender whose record is too large for the server is told, and does not remove the holder's", () =>
+  it.live("a record that is too large fails with Misconfigured, and does not remove the holder's", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-I", "1k", "-o", "slab_chunk_max=512")
       const backend = yield* Memcached.make({ host, port })
@@ -252,7 +252,7 @@ describe.skipIf(withoutServer)("Memcached forgets, and the holder is told", { co
       yield* grant(backend, "another", "b")
     }))
 
-  it.live("a server with as many connections as it takes says so, and serves when there is room", () =>
+  it.live("a server at its connection limit fails calls with that reason, and serves them when it has room", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-c", "64")
       const sockets = Array.from({ length: 100 }, () => connect({ port, host }).on("error", () => {}))
@@ -280,7 +280,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
   })
   const short = { budget: Duration.millis(900) }
 
-  it.live("an acquire whose reply is lost is TimedOut, and recognised when it is sent again", () =>
+  it.live("an attempt whose reply is lost fails with TimedOut, and finds its grant when it is resent", () =>
     Effect.gen(function*() {
       const { backend, direct, proxy } = yield* throughProxy
       yield* holderOf(backend, "warm")
@@ -328,13 +328,13 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
         [...new Set(reasons.map(({ _tag }) => _tag))].sort().filter((tag) => tag !== "Unreachable"),
         ["TimedOut"]
       )
-      // A connection that is not answered at all, not even its greeting: the request itself was never sent.
+      // The handshake gets no answer, so the request is never sent.
       assert.strictEqual((yield* reasonOf(backend.inspect({ key: "a", ...short })))._tag, "Unreachable")
       yield* proxy.heal
       yield* grant(backend, "a", "a")
     }))
 
-  it.live("a reset is Unreachable and is over with the next request", () =>
+  it.live("a reset fails the request with Unreachable, and the next request works", () =>
     Effect.gen(function*() {
       const { backend, proxy } = yield* throughProxy
       const handle = yield* grant(backend, "key", "a")
@@ -351,7 +351,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       assert.strictEqual(yield* renew(backend, "key", "a", handle), "Renewed")
     }))
 
-  it.live("a refused connection is Unreachable, with the system's code", () =>
+  it.live("a refused connection fails with Unreachable and the system's code", () =>
     Effect.gen(function*() {
       const { backend, proxy } = yield* throughProxy
       yield* proxy.refuse
@@ -379,7 +379,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       assert.strictEqual(proxy.connections(), 1)
     }))
 
-  it.live("closing the scope closes the connection, an idle one, a busy one and one that is being opened", () =>
+  it.live("closing the scope closes the connection, whether it is idle, busy or being opened", () =>
     Effect.gen(function*() {
       const { direct, proxy } = yield* throughProxy
       for (const kind of ["idle", "busy", "opening"]) {
@@ -400,7 +400,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       yield* until("the server has no other", Effect.map(stat(proxy.port, "curr_connections"), (count) => count <= 3))
     }))
 
-  it.live("an acquire that failed with its connection is made again over another one, and finds what it has taken", () =>
+  it.live("an attempt that fails with its connection is resent over another one, and finds its grant", () =>
     Effect.gen(function*() {
       const { backend, direct, proxy } = yield* throughProxy
       yield* holderOf(backend, "key")
@@ -415,7 +415,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       assert.strictEqual(yield* holderOf(direct, "key"), "")
     }))
 
-  it.live("with a closed layer nothing is sent any more", () =>
+  it.live("a closed layer fails calls with Unreachable", () =>
     Effect.gen(function*() {
       const { server } = yield* throughProxy
       const backend = yield* Effect.scoped(Memcached.make({ host, port: server.port }))
@@ -423,32 +423,32 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
     }))
 })
 
-describe("Memcached and what is no memcached", { concurrent: true }, () => {
+describe("servers that don't behave like memcached", { concurrent: true }, () => {
   const cases: ReadonlyArray<readonly [what: string, answer: string, tag: string, detail: RegExp]> = [
     ["a web server", "HTTP/1.1 400 Bad Request\r\n\r\n", "Protocol", /HTTP/],
     ["a Redis", "-ERR unknown command 'mn'\r\n", "Protocol", /Redis/],
     ["a memcached before meta commands", "ERROR\r\nERROR\r\n", "Misconfigured", /1\.6/],
-    ["one that can't give locks back", "MN\r\nVERSION 1.6.12\r\n", "Misconfigured", /is memcached 1\.6\.12.*1\.6\.13/],
+    ["a memcached before 1.6.13", "MN\r\nVERSION 1.6.12\r\n", "Misconfigured", /is memcached 1\.6\.12.*1\.6\.13/],
     ["a memcached that is full", "ERROR Too many open connections\r\n", "Throttled", /-c/],
     ["a memcached that wants a password", "CLIENT_ERROR unauthenticated\r\n", "Unauthorized", /auth/],
     ["a line without end", "x".repeat(5000), "Protocol", /not a memcached/],
     ["binary noise", "\x81\0\r\n\x01\r\n", "Protocol", /not a memcached/],
-    ["an answer to something else", "HD\r\n", "Protocol", /something else/]
+    ["a reply to another command", "HD\r\n", "Protocol", /something else/]
   ]
   for (const [what, answer, tag, detail] of cases) {
-    it.live(`${what} is ${tag}, at once`, () =>
+    it.live(`the call fails with ${tag} at once if the other end is ${what}`, () =>
       Effect.gen(function*() {
         const { heard, port } = yield* fakeServer((_, socket) => void socket.write(answer))
         const backend = yield* Memcached.make({ host, port })
         const reason = yield* reasonOf(tryAcquire(backend, "key", "a"))
         assert.strictEqual(reason._tag, tag)
         assert.match(reason.detail, detail)
-        assert.notInclude(heard(), "ms ", "no data is sent to whoever is no memcached")
+        assert.notInclude(heard(), "ms ", "no data is sent to a server that is not memcached")
       }))
   }
 
-  // Some say why they turn a client away, and some only do.
-  it.live("one that hangs up before it has answered anything may be a memcached that is full", () =>
+  // Some servers close without giving a reason.
+  it.live("if the server closes before its first answer, the error suggests the connection limit", () =>
     Effect.gen(function*() {
       const { port } = yield* fakeServer((_, socket) => resetConnection(socket))
       const reason = yield* reasonOf(tryAcquire(yield* Memcached.make({ host, port }), "key", "a"))
@@ -468,7 +468,7 @@ describe("Memcached and what is no memcached", { concurrent: true }, () => {
     ["a record that is too large", "SERVER_ERROR object too large for cache\r\n", "Misconfigured"]
   ]
   for (const [what, answer, tag] of replies) {
-    it.live(`${what}, in answer to an acquire, is ${tag} and no grant`, () =>
+    it.live(`an attempt fails with ${tag} if it meets ${what}`, () =>
       Effect.gen(function*() {
         const { port } = yield* fakeServer((said, socket) => {
           const greeted = greeting(said)
@@ -480,8 +480,9 @@ describe("Memcached and what is no memcached", { concurrent: true }, () => {
       }))
   }
 
-  // Those before 1.6.18 want a flag; what is refused here has the length that it had, and gets their answer.
-  it.live("one that refuses a question without a flag keeps locks, and lets them drain", () =>
+  // Versions before 1.6.18 require a flag. The proxy turns such a request into an invalid one of the same length, which
+  // gets their answer.
+  it.live("locks and draining work on a server that refuses mg without a flag", () =>
     Effect.gen(function*() {
       const server = yield* memcachedServer("-M")
       const servers = new Map<Socket, Socket>()
@@ -504,7 +505,7 @@ describe("Memcached and what is no memcached", { concurrent: true }, () => {
       assert.strictEqual(yield* release(backend, "key", "a"), "Released")
     }))
 
-  it.live("a name that somebody has just claimed is looked at until it is known whose it is", () =>
+  it.live("a caller that finds a name claimed but still empty polls until the claim is resolved", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       const backend = yield* Memcached.make({ host, port })
@@ -516,7 +517,7 @@ describe("Memcached and what is no memcached", { concurrent: true }, () => {
       yield* Fiber.join(asked)
     }))
 
-  it.live("where a server does not tell whether it evicts, the name is claimed before a record is written", () =>
+  it.live("if a server does not report whether it evicts, the layer claims the name before it writes a record", () =>
     Effect.gen(function*() {
       const { heard, port } = yield* fakeServer((said, socket) => {
         const greeted = `${/^mn *\r$/m.test(said) ? "MN\r\nERROR\r\n" : ""}${said.includes("stats") ? "ERROR\r\n" : ""}`
@@ -527,7 +528,7 @@ describe("Memcached and what is no memcached", { concurrent: true }, () => {
       assert.match(heard(), /^mn *\r\nversion\r\nstats settings\r\nmg effect-lock::key N\d+ v c t\r\n$/)
     }))
 
-  it.live("an answer that comes byte by byte is one answer", () =>
+  it.live("the layer reads a reply that arrives byte by byte", () =>
     Effect.gen(function*() {
       const record = JSON.stringify({
         ...{ v: 1, namespace: "", key: "key", ownerId: "héritière", grant: "1", since: 0, metadata: {} }
@@ -549,7 +550,7 @@ describe("Memcached and what is no memcached", { concurrent: true }, () => {
       assert.strictEqual(yield* holderOf(backend, "key", patience), "héritière")
     }))
 
-  it.live("the beginning of an answer that comes with the one before it is kept until the rest comes", () =>
+  it.live("the layer keeps the start of a reply that arrives with the previous one until the rest comes", () =>
     Effect.gen(function*() {
       let asked = 0
       let left = ""
@@ -574,7 +575,7 @@ describe("Memcached and what is no memcached", { concurrent: true }, () => {
       assert.strictEqual(yield* Fiber.join(second), "owner-of-b")
     }))
 
-  it.live("whoever listens and does not even greet was sent nothing", () =>
+  it.live("if the server never answers the handshake, the outcome is none", () =>
     Effect.gen(function*() {
       const { port } = yield* fakeServer(() => {})
       const backend = yield* Memcached.make({ host, port })
@@ -615,7 +616,7 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
       assert.include(yield* tcpAnswer(port, "get canary\r\n"), "\r\n1\r\n")
     }))
 
-  it.live("the longest keys in the longest namespaces are locks of their own", () =>
+  it.live("the longest keys in the longest namespaces are separate locks", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       const namespaces = ["", "n".repeat(512), "N".repeat(512), `${"n".repeat(511)}m`, "語".repeat(170)]
@@ -658,8 +659,8 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
     }))
 })
 
-describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => {
-  it.live("with a user and a password, and says so when they are wrong or missing", () =>
+describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, () => {
+  it.live("the layer logs in with a user and a password, and fails with Unauthorized if they are wrong or missing", () =>
     Effect.gen(function*() {
       const { port } = yield* serverProcess({
         name: "memcached",
@@ -681,7 +682,7 @@ describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => 
     }))
 
   // As 1.6.44 does: a line that is too short ends the connection, and with it what was not sent yet.
-  it.live("also with a server that hangs up on short lines before the login", () =>
+  it.live("login errors are also reported by a server that closes on short lines before the login", () =>
     Effect.gen(function*() {
       const { port } = yield* fakeServer((said, socket) => {
         const commands = said.replace(/^set .*\r\n.*\r\n/, "")
@@ -698,14 +699,14 @@ describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => 
       assert.match(yield* said(), /wants a user and a password/)
     }))
 
-  it.live("with a user and a password for a server that does not ask for them, which does not keep them", () =>
+  it.live("credentials work on a server that needs none, and are not stored there", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       yield* grant(yield* Memcached.make({ url: `memcached://user:s3cret@${host}:${port}` }), "key", "a")
       assert.strictEqual(yield* tcpAnswer(port, "mg effect-lock-auth v\r\n"), "EN\r\n")
     }))
 
-  it.live("not with a server that has no compare-and-swap, before anything is written", () =>
+  it.live("the layer refuses a server without compare-and-swap before it writes anything", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-C")
       const reason = yield* reasonOf(tryAcquire(yield* Memcached.make({ host, port }), "key", "a"))
@@ -714,7 +715,7 @@ describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => 
       assert.strictEqual(yield* stat(port, "total_items"), 0)
     }))
 
-  it.live("on a Unix socket", () =>
+  it.live("the layer works on a Unix socket", () =>
     Effect.gen(function*() {
       let socket = ""
       yield* serverProcess({
@@ -736,7 +737,7 @@ describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => 
       assert.strictEqual(yield* holderOf(other, "key"), "a")
     }))
 
-  it.live("on a Unix socket, where silence is TimedOut too", () =>
+  it.live("silence on a Unix socket fails with TimedOut", () =>
     Effect.gen(function*() {
       const { path } = yield* fakeServer((said, socket) => void socket.write(greeting(said)), "socket")
       const backend = yield* Memcached.make({ path })
@@ -748,7 +749,7 @@ describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => 
       assert.strictEqual((yield* silence)._tag, "TimedOut")
     }))
 
-  it.live("over TLS, and not with a server that it can't trust", () =>
+  it.live("the layer works over TLS, and refuses a server that it can't trust", () =>
     Effect.gen(function*() {
       let ca = ""
       const { port } = yield* serverProcess({
@@ -783,7 +784,7 @@ describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => 
       }
     }))
 
-  it.live("with options from configuration", () =>
+  it.live("layerConfig reads the options from configuration", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       const layer = Memcached.layerConfig({
@@ -800,15 +801,15 @@ describe.skipIf(withoutServer)("Memcached sets up", { concurrent: true }, () => 
     }))
 })
 
-describe("Memcached options that can't work are Misconfigured before anything is sent", () => {
+describe("invalid options of Memcached", () => {
   const secret = "s3cret"
   const wrong: ReadonlyArray<readonly [what: string, options: Memcached.Options, detail: RegExp]> = [
     ["no server", {}, /pass one of url.*each of them is undefined/],
     ["a url that is not set", { url: undefined }, /url is undefined/],
     ["two servers", { host, url: "memcached://x" }, /got url and host/],
-    ["a url of something else", { url: `redis://user:${secret}@x` }, /url must look like/],
+    ["a url with another scheme", { url: `redis://user:${secret}@x` }, /url must look like/],
     ["a url with a path", { url: `memcached://user:${secret}@x/1` }, /url must look like/],
-    ["a url that is none", { url: secret }, /url must look like/],
+    ["a malformed url", { url: secret }, /url must look like/],
     ["a url with a bad escape", { url: `memcached://u:${secret}%zz@x` }, /%25/],
     [
       "a url and auth",
@@ -821,12 +822,12 @@ describe("Memcached options that can't work are Misconfigured before anything is
     ["a socket without a name", { path: "" }, /path/],
     ["a password of two words", { host, auth: { username: "u", password: `${secret} 2` } }, /spaces/],
     ["a password of two lines", { host, auth: { username: "u", password: `${secret}\r\nx` } }, /spaces/],
-    ["a certificate that is none", { host, tls: { cert: secret, key: secret } }, /PEM/],
+    ["a malformed certificate", { host, tls: { cert: secret, key: secret } }, /PEM/],
     ["a bad namespace", { host, namespace: "line\nbreak" }, /namespace/],
     ["a ttl below the floor", { host, defaults: { operationTimeout: "1 minute", ttl: "1 minute" } }, /defaults/]
   ]
   for (const [what, options, detail] of wrong) {
-    it.effect(what, () =>
+    it.effect(`building the layer with ${what} fails with Misconfigured`, () =>
       Effect.gen(function*() {
         const error = yield* Effect.flip(Memcached.make(options))
         assert.strictEqual(error.operation, "build")
@@ -838,7 +839,7 @@ describe("Memcached options that can't work are Misconfigured before anything is
 })
 
 describe("Memcached options", () => {
-  it.effect("of the wrong kind are Misconfigured", () =>
+  it.effect("options of the wrong type fail with Misconfigured", () =>
     Effect.gen(function*() {
       const at = (options: Memcached.Options, names: ReadonlyArray<string>, takes = {}) =>
         wrongTypesAccepted(options, Memcached.make, names, takes)

@@ -32,7 +32,7 @@ if (!isInstalled("memcached")) {
 
   await testLaws("Memcached keeps the laws", await start(), { concurrent: true })
 
-  // It is asked in another order there; what waits for the end of leases is the same.
+  // The layer sends other commands to such a server. The laws that wait for expiry would show nothing new.
   const laws = BackendLaws.portLaws.filter(({ id }) => !/^expiry|^renewal|ttl|never-takes|late|takeover/.test(id))
   await testLaws("Memcached keeps the laws on a server that does not evict", await start("-M"), {
     concurrent: true,

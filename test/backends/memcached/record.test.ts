@@ -3,8 +3,8 @@ import { Duration, Option } from "effect"
 import { BackendLaws } from "effect-lock/testing"
 import * as Record from "../../../src/backends/memcached/record.ts"
 
-describe("memcachedRecord", () => {
-  it("no two pairs of namespace and key have one name, and each is one that memcached takes", () => {
+describe("the record of a lock in Memcached", () => {
+  it("each pair of namespace and key has a distinct name that memcached accepts", () => {
     const texts = ["", ...BackendLaws.hostileKeys]
     const names = texts.flatMap((namespace) => texts.map((key) => Record.nameOf(namespace, key)))
     assert.strictEqual(new Set(names).size, texts.length ** 2)
@@ -17,7 +17,7 @@ describe("memcachedRecord", () => {
     assert.isBelow(Record.expiryOf(Duration.days(1)), Record.longestExpiry)
   })
 
-  it("a handle comes back as it was, for its owner id only", () => {
+  it("a handle decodes to what was encoded, but only for its owner id", () => {
     const text = JSON.stringify({ metadata: { note: "two words\u2028and } a brace" } })
     for (const ownerId of ["abc", "two words", "{\"", "é%"]) {
       const handle = { session: "s.1", cas: "18446744073709551615", expiry: 31, grant: "s.7", ownerId, text }
@@ -29,7 +29,7 @@ describe("memcachedRecord", () => {
     }
   })
 
-  it("what is no record is none", () => {
+  it("decodeRecord keeps a __proto__ key, and refuses text that is not a record", () => {
     const record: Record.MemcachedRecord = {
       ...{ v: 1, namespace: "n", key: "k", ownerId: "o", grant: "g", since: 1, metadata: { ["__proto__"]: "x" } }
     }

@@ -3,7 +3,7 @@ import * as Reply from "../../../src/backends/memcached/replyParser.ts"
 
 const parse = (text: string, expected: Reply.Expected = "Line") => Reply.parse(Buffer.from(text), 0, expected)
 
-describe("memcachedReply", () => {
+describe("the parser of memcached's replies", () => {
   const whole: ReadonlyArray<readonly [text: string, reply: Reply.Reply, expected?: Reply.Expected]> = [
     ["HD\r\n", { line: "HD", value: undefined }],
     ["HD c12 t-1\r\n", { line: "HD c12 t-1", value: undefined }],
@@ -35,10 +35,10 @@ describe("memcachedReply", () => {
   for (
     const text of ["\r\n", "\n", "HD\n", "hd\r\n", "VA\r\n", "VA x\r\n", "VA 1\r\nabc", "VA 99999999\r\n", "OK\r\n"]
   ) {
-    it(`${JSON.stringify(text)} is no reply`, () => assert.strictEqual(parse(text)?._tag, "Garbage"))
+    it(`${JSON.stringify(text)} is not a reply`, () => assert.strictEqual(parse(text)?._tag, "Garbage"))
   }
 
-  it("a line without end is not waited for", () => {
+  it("the parser gives up on a line that is too long", () => {
     assert.isUndefined(parse("S".repeat(Reply.longestLine)))
     assert.strictEqual(parse("S".repeat(Reply.longestLine + 1))?._tag, "Garbage")
   })
@@ -49,7 +49,7 @@ describe("memcachedReply", () => {
     assert.strictEqual(Reply.codeOf(reply), "VA")
   })
 
-  it("only refusals after which the server has read the whole request leave the connection in order", () => {
+  it("a connection stays usable only after refusals for which the server has read the whole request", () => {
     const inOrder = (line: string) => Reply.refusalOf({ line, value: undefined }).inOrder
     assert.isTrue(inOrder("SERVER_ERROR out of memory storing object"))
     assert.isTrue(inOrder("SERVER_ERROR object too large for cache"))

@@ -1,4 +1,4 @@
-/** Locks over the `Redis` service of a program, on real servers: what the service does not promise, they do without. */
+/** Locks over a program's `Redis` service, on real servers. They don't rely on what that service does not promise. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
@@ -25,7 +25,7 @@ const open = (options: ServiceOptions) =>
   })
 
 describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () => {
-  it.live("and those of layers/Redis exclude each other, and take turns", () =>
+  it.live("holders on this layer and on layers/Redis exclude each other and take turns", () =>
     Effect.gen(function*() {
       const { open: direct, server, visitor } = yield* start()
       const [one, two] = [yield* direct(), yield* open({ url: server.url })]
@@ -51,14 +51,14 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       assert.strictEqual(counter, 120)
     }))
 
-  it.live("are not taken by an attempt that arrives when its connection is long dead", () =>
+  it.live("an attempt that arrives long after its connection has died takes no lock", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const balancer = yield* redisBalancer(() => server.port)
       const locks = yield* open({ url: balancer.url })
       yield* locks.release("warm", { handle: some((yield* locks.acquire("warm")).handle) })
       yield* balancer.holdUpOne
-      // Asked once more, over another connection.
+      // The layer resends it over another connection.
       const { handle } = yield* locks.acquire("a")
       assert.strictEqual(balancer.heldUp(), 1)
       yield* locks.release("a", { handle: some(handle) })
@@ -68,7 +68,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       assert.isUndefined(yield* locks.holder)
     }))
 
-  it.live("fail in time while nothing gets through, and nothing that was given up is sent later", () =>
+  it.live("a call fails in time on a silent network, and an abandoned attempt is not sent later", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const proxy = yield* faultProxy(server.port)
@@ -87,7 +87,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       assert.notInclude(yield* visitor.keys, "lock::{k}")
     }))
 
-  it.live("outlive a connection that was closed", () =>
+  it.live("a lease can be renewed after its connection was closed", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const locks = yield* open({ url: server.url })
@@ -99,7 +99,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
     }))
 
-  it.live("leave a master that was demoted for the one that its address leads to", () =>
+  it.live("the layer leaves a demoted master for the one that its address now leads to", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
@@ -114,7 +114,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       assert.strictEqual(yield* locks.holder, "a")
     }))
 
-  it.live("listen anew where the service has given a subscription up", () =>
+  it.live("the layer subscribes again if the service gives a subscription up", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const locks = yield* open({ url: server.url, socket: { reconnectStrategy: false } })
@@ -125,7 +125,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       yield* inTime("it is called when it is back", Fiber.join(called))
     }))
 
-  it.live("need one connection of Redis.reserve, and give it back", () =>
+  it.live("the layer needs one connection from Redis.reserve, and gives it back", () =>
     Effect.gen(function*() {
       const { server } = yield* start()
       const context = yield* service({ url: server.url, maxConnections: 1 })
@@ -146,11 +146,11 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
     }))
 
   const changes: ReadonlyArray<readonly [what: string, before: ReadonlyArray<string>, said: RegExp]> = [
-    ["is another one by now", ["--requirepass", "one"], /WRONGPASS/],
-    ["is asked for by now", [], /NOAUTH/]
+    ["has changed", ["--requirepass", "one"], /WRONGPASS/],
+    ["is now required", [], /NOAUTH/]
   ]
   for (const [what, args, said] of changes) {
-    it.live(`are Unauthorized where the password ${what}`, () =>
+    it.live(`a call fails with Unauthorized if the password ${what}`, () =>
       Effect.gen(function*() {
         const { server } = yield* start(...args)
         const password = args[1]

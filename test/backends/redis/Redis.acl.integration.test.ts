@@ -25,7 +25,7 @@ const prepare = (words: ReadonlyArray<string>) =>
     }
   })
 
-/** Everything that the backend does. */
+/** Uses every operation on plain locks. */
 const everything = (one: Verbs, two: Verbs) =>
   Effect.gen(function*() {
     const { handle } = yield* one.acquire("a", { willWait: true })
@@ -43,7 +43,7 @@ const everything = (one: Verbs, two: Verbs) =>
     assert.strictEqual(yield* two.release("b", { handle: Option.some(next.handle), unanswered: true }), "Released")
   })
 
-/** Everything that it does with parts. */
+/** Uses every operation on parts. */
 const allOfParts = (one: Verbs, two: Verbs) =>
   Effect.gen(function*() {
     const part = { permits: 1, limit: 2 }
@@ -59,8 +59,8 @@ const allOfParts = (one: Verbs, two: Verbs) =>
     assert.strictEqual(yield* one.break("r", true), "Broken")
   })
 
-describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () => {
-  it.live("suffices for everything", () =>
+describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
+  it.live("the rule allows every operation", () =>
     Effect.gen(function*() {
       assert.isAbove(rule.length, 10)
       const { open } = yield* prepare(rule)
@@ -68,7 +68,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       yield* allOfParts(yield* open(), yield* open())
     }))
 
-  it.live("of an earlier version gives no part, leaves nothing of one, and still breaks locks", () =>
+  it.live("an earlier version's rule refuses parts without leaving keys, and still allows plain locks and breaks", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* prepare(rule.filter((word) => !ofQueues.includes(word)))
       const locks = yield* open()
@@ -79,7 +79,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       assert.strictEqual(yield* locks.break("b", true), "NotHeld")
     }))
 
-  it.live("without +pubsub|numsub counts every part that it gives, although a script is refused half way", () =>
+  it.live("without +pubsub|numsub, the sum of permits stays right although a script is refused halfway", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* prepare(rule.filter((word) => word !== "+pubsub|numsub"))
       yield* visitor.call("ACL", "SETUSER", "whole", "reset", ">secret", ...rule)
@@ -88,15 +88,15 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       yield* whole.acquire("a", { part })
       yield* whole.acquire("b", { part })
       yield* whole.queue("c", { part })
-      // It frees the part, and then may not ask who listens.
+      // The script frees the part, and is then refused the count of subscribers.
       yield* locks.release("a", { part })
       assert.include(String(yield* visitor.call("GET", "lock:app:{k}")), `"1 of 2"`)
       yield* whole.acquire("c", { part, willWait: true })
       yield* locks.queue("d", { part })
     }))
 
-  // From 6.2 on servers check channels, unless they are told that everybody may use all.
-  it.live("suffices without what the page leaves out for Redis 6.0, where channels are not checked", () =>
+  // From 6.2 on, servers check channels unless all channels are allowed by default.
+  it.live("the shorter rule for Redis 6.0 is enough on a server that does not check channels", () =>
     Effect.gen(function*() {
       const [, left = ""] = /Redis 6\.0 takes the rule without `(.*?)`/.exec(page) ?? []
       assert.include(documented, ` ${left} `)
@@ -108,7 +108,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       yield* everything(yield* open(options), yield* open(options))
     }))
 
-  it.live("keeps the user to its namespace and to locks", () =>
+  it.live("the rule confines the user to the locks of its namespace", () =>
     Effect.gen(function*() {
       const { open, user, visitor } = yield* prepare(rule)
       const other = yield* open("other")
@@ -133,12 +133,12 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       ) assert.match(yield* told(name, ...args), /^NOPERM/, name)
     }))
 
-  // What only tidies up, or names a connection, is not missed by anybody.
+  // Nothing fails without the commands that only clean up or name a connection.
   const courtesies = ["+unsubscribe", "+client|setname"]
   const spared = [...courtesies, "+subscribe", "+pubsub|numsub"]
   const needed = rule.filter((word) => word.startsWith("+") && !spared.includes(word))
   for (const permission of needed) {
-    it.live(`needs ${permission}: without it, what fails is Unauthorized`, () =>
+    it.live(`without ${permission}, an operation fails with Unauthorized`, () =>
       Effect.gen(function*() {
         const { open } = yield* prepare(rule.filter((word) => word !== permission))
         const error = yield* failureOf(everything(yield* open(), yield* open()))
@@ -146,9 +146,9 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       }))
   }
 
-  // What only queues need; a rule that has the others may lack the last.
+  // Only queues need these permissions. A rule may also lack just the last one.
   for (const lacking of [ofQueues, ofQueues.slice(-1)]) {
-    it.live(`without ${lacking.join(" ")} everything works beside users who have it, but by polls, and the grant says why`, () =>
+    it.live(`without ${lacking.join(" ")}, waiters poll beside users that have it, and the grant reports why`, () =>
       Effect.gen(function*() {
         const { open, visitor } = yield* prepare(rule.filter((word) => !lacking.includes(word)))
         yield* visitor.call("ACL", "SETUSER", "whole", "reset", ">secret", ...rule)
@@ -186,7 +186,8 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
           }
         }
 
-        // Whom nobody listens for is not given the lock by guess; and who knows that it can't ask leaves the queue as it is.
+        // The lock is never reserved for a waiter that may be dead. A layer that knows that it can't check leaves the
+        // queue alone.
         const passerBy = yield* open()
         const queueGone = visitor.call("ZADD", `${record}:q`, 1, "gone|20000|dead|{}")
         const takeAndFree = Effect.gen(function*() {
@@ -202,7 +203,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       }))
   }
 
-  it.live("without them a process asks once for each poll, and learns of them over its next connection", () =>
+  it.live("without the queue's permissions a poll is one request, and the layer notices new permissions after a reconnect", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* prepare(rule.filter((word) => !ofQueues.includes(word)))
       const [one, two] = [yield* open(), yield* open()]
@@ -226,8 +227,8 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
       assert.isUndefined((yield* two.acquire("b", { willWait: true })).degraded)
     }))
 
-  // Else what is missing would be found out by the first contention, long after the program was tried.
-  it.live("without +subscribe waiters poll, and the grant says why", () =>
+  // Otherwise the missing permission would cause failures at the first contention, long after the program was tested.
+  it.live("without +subscribe, waiters poll and the grant reports why", () =>
     Effect.gen(function*() {
       const { open } = yield* prepare(rule.filter((word) => word !== "+subscribe"))
       const [one, two] = [yield* open(), yield* open()]
@@ -241,11 +242,11 @@ describe.skipIf(!isInstalled("redis-server"))("the documented access rule", () =
     }))
 })
 
-// Hosted ones have some renamed.
+// Hosted servers rename some commands.
 describe.skipIf(!isInstalled("redis-server"))("a server that lacks a command", () => {
   const without = (...names: ReadonlyArray<string>) => start(...names.flatMap((name) => ["--rename-command", name, ""]))
 
-  it.live("serves without INFO if it may evict locks for all that one knows, and is Misconfigured else", () =>
+  it.live("without INFO, a call fails with Misconfigured unless acceptEviction is set", () =>
     Effect.gen(function*() {
       const { open } = yield* without("INFO")
       const asking = yield* open()
@@ -257,7 +258,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that lacks a command", (
       assert.strictEqual(yield* accepting.release("a", { handle: Option.some(handle) }), "Released")
     }))
 
-  it.live("serves without SUBSCRIBE: waiters poll", () =>
+  it.live("without SUBSCRIBE, waiters poll", () =>
     Effect.gen(function*() {
       const { open } = yield* without("SUBSCRIBE")
       const [one, two] = [yield* open(), yield* open()]

@@ -35,8 +35,8 @@ const startNode = (from: number, to: number) =>
     return { ...started, cluster }
   })
 
-describe.skipIf(!installed)("a cluster", () => {
-  it.live("keeps all that belongs to a lock in one slot, however the key is spelled", () =>
+describe.skipIf(!installed)("a Cluster", () => {
+  it.live("all Redis keys of a lock are in one slot, however its key is spelled", () =>
     Effect.gen(function*() {
       const { cluster, visitor } = yield* startNode(0, 16_383)
       const spaces = [["", "{n}"], ["", "{}"], ["", ""], ["{app}:", "}"], ["a{", "n"], ["}", "{"]] as const
@@ -59,13 +59,13 @@ describe.skipIf(!installed)("a cluster", () => {
       }
     }))
 
-  it.live("refuses a keyPrefix whose empty braces would spread a lock over several slots", () =>
+  it.live("the layer refuses a keyPrefix whose empty braces would spread a lock over several slots", () =>
     Effect.gen(function*() {
       const error = yield* failureOf(Redis.make({ client: new Cluster([], { lazyConnect: true, keyPrefix: "a{}:" }) }))
       assert.match(error.message, /Misconfigured: .* keyPrefix with empty braces/)
     }))
 
-  it.live("a slot that nobody serves is an outage, not contention", () =>
+  it.live("a slot that no node serves is an outage, not contention", () =>
     Effect.gen(function*() {
       const { cluster, visitor } = yield* startNode(0, 16_000)
       const client = yield* cluster()
@@ -81,7 +81,7 @@ describe.skipIf(!installed)("a cluster", () => {
       assert.isTrue(error.isRetryable, error.message)
     }))
 
-  it.live("a node of one is not a server of its own: a plain client is told so, or finds its slots", () =>
+  it.live("a plain client can use a node that serves all slots", () =>
     Effect.gen(function*() {
       const { open } = yield* startNode(0, 16_383)
       const locks = yield* open()

@@ -24,7 +24,7 @@ const of = (permits: number, limit: number): Part => ({ permits, limit })
 const backendAt = (url: string) =>
   Effect.map(Layer.build(FromUrl.layer(Redacted.make(url))), (context) => Context.get(context, LockBackend))
 
-/** One process, and its verbs on one key. No part is the whole lock. */
+/** One process, and its operations on one key. Without a part they are for the whole lock. */
 const processOn = Effect.fnUntraced(function*(key: string, url?: string) {
   const backend = yield* backendAt(url ?? (yield* cluster).url)
   const locks = verbsWithin(Duration.minutes(1), backend)
@@ -68,9 +68,9 @@ const reserve = <E>(key: string, ownerId: string, attempt: Effect.Effect<unknown
   return Effect.repeat(isKept, { until: (isKept) => isKept })
 }
 
-describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000 }, () => {
-  describe("a reservation", () => {
-    it.live("keeps later readers behind a writer, and ends with the writer's grant", () =>
+describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", { timeout: 600_000 }, () => {
+  describe("reservations", () => {
+    it.live("a writer's reservation keeps later readers out, and ends with the writer's grant", () =>
       Effect.gen(function*() {
         const [one, other] = [yield* processOn("writer"), yield* processOn("writer")]
         const reading = yield* one.take("reader", reader)
@@ -83,7 +83,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
         assert.isNull(yield* on("writer", ":r")("GET"))
       }))
 
-    it.live("keeps only what its waiter needs, and ends when that gives up", () =>
+    it.live("a reservation keeps only the permits that its waiter needs, and ends when the waiter gives up", () =>
       Effect.gen(function*() {
         const [one, other] = [yield* processOn("large"), yield* processOn("large")]
         const two = yield* one.take("two", of(2, 4))
@@ -102,7 +102,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
         yield* one.take("third", of(1, 4))
       }))
 
-    it.live("goes to the waiter that came first, when that was passed", () =>
+    it.live("the first waiter gets the reservation once it has been passed", () =>
       Effect.gen(function*() {
         const [busy, early, late] = [yield* processOn("first"), yield* processOn("first"), yield* processOn("first")]
         const before = yield* busy.take("before", of(2, 2))
@@ -116,7 +116,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
         granted(yield* early.ask("early", of(1, 2), true))
       }))
 
-    it.live("does not refuse a free lock to a caller that tries once", () =>
+    it.live("a reservation does not keep a free lock from a caller that tries once", () =>
       Effect.gen(function*() {
         const one = yield* processOn("once")
         const reading = yield* one.take("reader", reader)
@@ -125,7 +125,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
         yield* one.take("once")
       }))
 
-    it.live("is not made for an owner id that was given up", () =>
+    it.live("an owner id that has given up gets no reservation", () =>
       Effect.gen(function*() {
         const one = yield* processOn("dead")
         yield* one.take("reader", reader)
@@ -135,14 +135,14 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
       }))
   })
 
-  describe("while a slot moves", () => {
+  describe("a slot that is moving", () => {
     // The record, the counter, the set and the two parts.
     const orders = sized({
       whole: [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [2, 0, 4, 1, 3], [3, 1, 0, 4, 2], [1, 4, 0, 2, 3]],
       sample: [[3, 1, 0, 4, 2]]
     })
     for (const order of orders) {
-      it.live(`holders of parts renew after each key, in the order ${order}, and a waiter is served afterwards`, () =>
+      it.live(`holders of parts can renew after each key moves, in the order ${order}, and a waiter is served afterwards`, () =>
         Effect.gen(function*() {
           const key = `moving ${order.join("")}`
           const [one, other] = [yield* processOn(key), yield* processOn(key)]
@@ -168,7 +168,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
               assert.isAbove(Number(millis), Duration.toMillis(ttl) - 600_000, name)
             }
             if (step !== 3) continue
-            // Nobody acts on half a lock, and one holder stands for all parts.
+            // No caller acts on half a lock, and inspect shows one holder for all parts.
             const [refusals, holders, status] = yield* Effect.all([
               Effect.forEach([other.ask("c", of(3, 3)), other.ask("d")], failureOf, { concurrency: "unbounded" }),
               Effect.eventually(other.holders),
@@ -192,7 +192,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
     it.live("the holder of a whole lock renews without its counter, and the next token is larger", () =>
       Effect.gen(function*() {
         const one = yield* processOn("whole")
-        // Only the counter knows of such a token.
+        // Only the counter can lead to such a high token.
         yield* on("whole", ":f")("SET", String((Date.now() + 86_400_000) * 1000))
         const held = yield* one.take("a")
         const move = yield* (yield* cluster).move("whole")
@@ -208,7 +208,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
         assert.isTrue((yield* one.take("b")).token > held.token)
       }))
 
-    it.live("a part that was broken or drains is not renewed", () =>
+    it.live("a part that was broken or is draining is not renewed", () =>
       Effect.gen(function*() {
         const one = yield* processOn("broken")
         const [broken, drains, kept] = yield* Effect.forEach(["a", "b", "c"], (name) => one.take(name, reader))
@@ -221,7 +221,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
       }))
   })
 
-  it.live("a killed master's replica keeps the parts that it has heard of, and the others are lost", () =>
+  it.live("after a failover, replicated parts are still held and the others are lost", () =>
     Effect.gen(function*() {
       const [one, other] = [yield* processOn("killed"), yield* processOn("killed")]
       const kept = yield* one.take("kept", of(1, 2))
@@ -239,7 +239,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
       yield* comeBack
     }))
 
-  it.live("the documented access rule suffices, also while a slot moves", () =>
+  it.live("the documented ACL rule is enough, also while a slot moves", () =>
     Effect.gen(function*() {
       const { move, nodes, url } = yield* cluster
       const page = readFileSync(path.join(root, "docs/backends/redis.md"), "utf8")
@@ -257,7 +257,7 @@ describe.skipIf(!isInstalled("redis-server"))("on a Cluster", { timeout: 600_000
       for (const { call } of nodes) assert.notInclude(JSON.stringify(yield* call("ACL", "LOG")), `"lua"`)
     }))
 
-  it.live("a failed ASKING of the client that a URL makes fails the call, and is no unhandled rejection", () =>
+  it.live("with a client made from a URL, a failed ASKING fails the call without an unhandled rejection", () =>
     Effect.gen(function*() {
       const { move, nodes, url } = yield* cluster
       for (const { call } of nodes) yield* call("ACL", "SETUSER", "shy", "on", ">secret", "~*", "+@all", "-asking")

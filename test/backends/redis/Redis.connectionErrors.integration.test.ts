@@ -1,6 +1,6 @@
 /**
- * What a call is told at each stage at which a connection, or a server's goodwill, can end: which kind of error, that
- * nothing was applied where nothing was, and that nobody waits for a timeout where nothing could be sent.
+ * The error at each stage at which a connection can fail or a server can refuse a call: its reason, its outcome, and
+ * that no caller waits for a timeout when nothing could be sent.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, type Scope } from "effect"
@@ -16,7 +16,7 @@ import { failureOf, inTime, isInstalled, start, until, verbs } from "./redisLock
 const installed = isInstalled("redis-server")
 const now = { startImmediately: true } as const
 
-/** A server that says one thing to whoever says something. */
+/** A server that answers everything with one error. */
 const turningAway = (words: string) =>
   Effect.map(
     tcpServer((bytes, peer) => {
@@ -28,7 +28,7 @@ const turningAway = (words: string) =>
 
 const urlOf = ({ port }: { readonly port: number }) => `redis://127.0.0.1:${port}`
 
-/** What keeps a call from the lock, as the url that leads there; and the reason that it is told. */
+/** Each fault, a url that leads to it, and the error that the caller gets. */
 const stages: ReadonlyArray<
   readonly [
     what: string,
@@ -37,7 +37,7 @@ const stages: ReadonlyArray<
     RegExp
   ]
 > = [
-  ["nobody listens", Effect.map(closedPort, (port) => urlOf({ port })), "Unreachable", /ECONNREFUSED/],
+  ["nothing listens on the port", Effect.map(closedPort, (port) => urlOf({ port })), "Unreachable", /ECONNREFUSED/],
   ["there is no such host", Effect.succeed(`redis://${"a".repeat(63)}.invalid`), "Unreachable", /ENOTFOUND|EAI_AGAIN/],
   [
     "the server speaks no TLS",
@@ -45,16 +45,16 @@ const stages: ReadonlyArray<
     "Misconfigured",
     /no TLS connection.*does this port use TLS/
   ],
-  ["it hangs up", Effect.map(respServer(() => undefined), urlOf), "Unreachable", /nothing was sent|ECONNRESET/],
+  ["the server closes the connection", Effect.map(respServer(() => undefined), urlOf), "Unreachable", /nothing was sent|ECONNRESET/],
   [
-    "it is no Redis",
+    "the server is not Redis",
     Effect.map(respServer(() => "HTTP/1.1 400 Bad Request\r\n\r\n"), urlOf),
     "Unreachable",
     /does not speak the Redis protocol/
   ],
-  ["it is in protected mode", turningAway("DENIED Redis is running in protected mode"), "Misconfigured", /protected/],
+  ["the server is in protected mode", turningAway("DENIED Redis is running in protected mode"), "Misconfigured", /protected/],
   [
-    "it has too many clients",
+    "the server has too many clients",
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       yield* visitor.call("CONFIG", "SET", "maxclients", 1)
@@ -63,7 +63,7 @@ const stages: ReadonlyArray<
     "Throttled",
     /maxclients/
   ],
-  ["it asks for a password", Effect.map(redisServer("--requirepass", "x"), urlOf), "Unauthorized", /NOAUTH.*password/],
+  ["the server requires a password", Effect.map(redisServer("--requirepass", "x"), urlOf), "Unauthorized", /NOAUTH.*password/],
   [
     "the password is wrong",
     Effect.map(redisServer("--requirepass", "x"), ({ port }) => `redis://:y@127.0.0.1:${port}`),
@@ -71,7 +71,7 @@ const stages: ReadonlyArray<
     /WRONGPASS/
   ],
   [
-    "the user is unknown, though nobody needs to be one",
+    "the user is unknown to a server that needs no login",
     Effect.map(redisServer(), ({ port }) => `redis://who:y@127.0.0.1:${port}`),
     "Unauthorized",
     /WRONGPASS/
@@ -88,14 +88,14 @@ const stages: ReadonlyArray<
     /may not run SELECT/
   ],
   [
-    "it is a node of a cluster",
+    "the server is a node of a Cluster",
     Effect.map(redisServer("--cluster-enabled", "yes"), ({ url }) => `${url}/1`),
     "Misconfigured",
     // Valkey 9 may have more databases than one on a cluster.
     /new Cluster|no database with that number/
   ],
   [
-    "it loads its data",
+    "the server is loading its data",
     Effect.map(
       respServer((words) =>
         /^eval/i.test(words[0] ?? "")
@@ -108,7 +108,7 @@ const stages: ReadonlyArray<
     /is loading its data/
   ],
   [
-    "it is a replica",
+    "the server is a replica",
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       yield* visitor.call("REPLICAOF", "127.0.0.1", "1")
@@ -118,7 +118,7 @@ const stages: ReadonlyArray<
     /READONLY.*replica/
   ],
   [
-    "it evicts keys",
+    "the server evicts keys",
     Effect.map(redisServer("--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"), ({ url }) => url),
     "Misconfigured",
     /evict/
@@ -134,14 +134,14 @@ const stages: ReadonlyArray<
     /other data/
   ],
   [
-    "it has no scripts",
+    "the server has no scripting",
     Effect.map(redisServer("--rename-command", "EVALSHA", "", "--rename-command", "EVAL", ""), ({ url }) => url),
     "Misconfigured",
     /lacks EVALSHA/
   ]
 ]
 
-/** By a client of ours, and by one of the user's. */
+/** The layer's own client, and the user's. */
 const ways: Readonly<Record<string, (url: string) => Effect.Effect<Redis.Options, never, Scope.Scope>>> = {
   "by url": (url) => Effect.succeed({ url }),
   "by a client of the user's": (url) =>
@@ -165,15 +165,15 @@ const ways: Readonly<Record<string, (url: string) => Effect.Effect<Redis.Options
     )
 }
 
-/** ioredis keeps to itself what a server has said that turns it away. */
-const untold = ["it is in protected mode", "it has too many clients"]
+/** With the user's client, ioredis does not pass on why the server refused the connection. */
+const untold = ["the server is in protected mode", "the server has too many clients"]
 
-/** Longer than any test runs: whoever waited for it would not be back. */
+/** Longer than any test runs, so a caller that waited for the timeout would fail the test. */
 const hour = { ttl: "24 hours", operationTimeout: "1 hour" } as const
 
-describe.skipIf(!installed).concurrent("a call that is kept from the lock, because", () => {
+describe.skipIf(!installed).concurrent("calls that can't reach the lock", () => {
   for (const [what, stage, reason, detail] of stages) {
-    it.live(`${what}: ${reason} at once, and nothing is left to release`, () =>
+    it.live(`if ${what}, the call fails with ${reason} at once and leaves nothing to release`, () =>
       Effect.gen(function*() {
         const url = yield* stage
         for (const [way, optionsOf] of Object.entries(ways)) {
@@ -181,7 +181,7 @@ describe.skipIf(!installed).concurrent("a call that is kept from the lock, becau
           const { backend, tryAcquire } = verbs(yield* Effect.orDie(Redis.make(yield* optionsOf(url))))
           const logged: Array<string> = []
           const errors = [yield* inTime(`it is told ${way}`, failureOf(tryAcquire("a", { budget: Duration.hours(1) })))]
-          // Who asks to be asked again is, for as long as an answer would be waited for.
+          // A throttled call is retried until the operation's timeout.
           if (reason !== "Throttled") {
             const guarded = failureOf(Lock.guardIfAvailable(Effect.void, "k", hour)).pipe(
               Effect.provideService(LockBackend, backend),
@@ -202,7 +202,7 @@ describe.skipIf(!installed).concurrent("a call that is kept from the lock, becau
   }
 })
 
-describe.skipIf(!installed)("a connection that ends", () => {
+describe.skipIf(!installed)("a connection that fails during a call", () => {
   const proxied = Effect.gen(function*() {
     const { open, server, visitor } = yield* start()
     const proxy = yield* faultProxy(server.port)
@@ -210,12 +210,12 @@ describe.skipIf(!installed)("a connection that ends", () => {
     return { locks, proxy, visitor }
   })
 
-  it.live("after the request was written leaves the outcome open, and so does silence", () =>
+  it.live("a reset or silence after the request was written leaves the outcome unknown", () =>
     Effect.gen(function*() {
       const { locks, proxy, visitor } = yield* proxied
       yield* locks.acquire("before", { key: "other" })
       yield* proxy.set({ loseReplies: true })
-      // Who waits: nobody else is told before it was tried over another connection.
+      // A waiter sees the first failure. Any other attempt is first resent over another connection.
       const asked = locks.tryAcquire("a", { willWait: true, budget: Duration.hours(1) })
       const asking = yield* Effect.forkChild(failureOf(asked), now)
       yield* until("it is granted", Effect.map(visitor.keys, (keys) => keys.includes("lock::{k}")))
@@ -229,7 +229,7 @@ describe.skipIf(!installed)("a connection that ends", () => {
       assert.deepStrictEqual([silent.reason._tag, silent.outcome], ["TimedOut", "unknown"])
     }))
 
-  it.live("a server that accepts and says nothing was not asked for the lock", () =>
+  it.live("if the server accepts the connection and never answers, the outcome is none", () =>
     Effect.gen(function*() {
       const { port } = yield* tcpServer(() => 0)
       const locks = verbs(yield* Effect.orDie(Redis.make({ url: urlOf({ port }) })))

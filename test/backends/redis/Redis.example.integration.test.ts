@@ -26,16 +26,16 @@ const outputOf = (code: string, env: Readonly<Record<string, string>>) =>
 const sold = { code: 0, stdout: "30 buyers, 10 tickets, 10 sold\n", stderr: "" }
 
 describe("the example that changes one line", () => {
-  it.live("works in memory", () => Effect.map(outputOf(original, {}), (output) => assert.deepInclude(output, sold)))
+  it.live("the example sells each ticket once in memory", () => Effect.map(outputOf(original, {}), (output) => assert.deepInclude(output, sold)))
 
-  it.live("oversells without the lock", () =>
+  it.live("the example oversells without the lock", () =>
     Effect.map(
       outputOf(original.replace(/}, Lock\.guard\(.*\)\)/, "})"), {}),
       ({ stdout }) => assert.match(stdout, /30 sold/)
     ))
 
   it.skipIf(!isInstalled("redis-server"))(
-    "works with Redis after that one line was changed",
+    "the example works on Redis after one line is changed",
     () =>
       Effect.runPromise(Effect.scoped(Effect.gen(function*() {
         const { server, visitor } = yield* start()

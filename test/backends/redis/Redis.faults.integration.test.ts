@@ -35,8 +35,8 @@ const usersClient = (port: number) =>
     (client) => Effect.sync(() => client.disconnect())
   )
 
-describe.skipIf(!isInstalled("redis-server"))("an answer that is lost", () => {
-  it.live("with the connection is asked for over another one, which recognises our own grant", () =>
+describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
+  it.live("after a reset, the layer resends the attempt and recognises its own grant", () =>
     Effect.gen(function*() {
       const { open, proxy, visitor } = yield* startProxied
       const locks = yield* open()
@@ -49,12 +49,12 @@ describe.skipIf(!isInstalled("redis-server"))("an answer that is lost", () => {
       const [, , fence] = String(yield* visitor.call("GET", "lock::{k}")).split("|")
       const { handle } = granted(yield* Fiber.join(asking))
       assert.strictEqual(handle, fence)
-      // The first copy may come yet, and nobody would give back what it took.
+      // The first copy may still arrive, and would take a lock that no holder releases.
       yield* locks.release("a", { handle: some(handle) })
       assert.include(yield* visitor.keys, "lock::{k}:d:a")
     }))
 
-  it.live("because the connection was forgotten, and nobody said so, too", () =>
+  it.live("after a connection goes silent, the layer resends the attempt and recognises its own grant", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const proxy = yield* faultProxy(server.port, "eval")
@@ -68,7 +68,7 @@ describe.skipIf(!isInstalled("redis-server"))("an answer that is lost", () => {
       assert.include(yield* visitor.keys, "lock::{k}:d:a")
     }))
 
-  it.live("of the user's client, which sends again by itself: one grant, one token", () =>
+  it.live("if the user's client resends the attempt, there is one grant and one token", () =>
     Effect.gen(function*() {
       const { proxy, visitor } = yield* startProxied
       const client = yield* usersClient(proxy.port)
@@ -86,7 +86,7 @@ describe.skipIf(!isInstalled("redis-server"))("an answer that is lost", () => {
       assert.strictEqual(yield* visitor.call("GET", "lock::{k}:f"), String(Number(fence) + 63))
     }))
 
-  it.live("of a release: the second one finds nothing, and the lock is free", () =>
+  it.live("after a release whose reply was lost, a second release returns NotHeld and the lock is free", () =>
     Effect.gen(function*() {
       const { open, proxy, visitor } = yield* startProxied
       const locks = yield* open()
@@ -103,8 +103,8 @@ describe.skipIf(!isInstalled("redis-server"))("an answer that is lost", () => {
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("an attempt that was given up", () => {
-  it.live("while there is no connection is never sent", () =>
+describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
+  it.live("an attempt that fails for lack of a connection is never sent later", () =>
     Effect.gen(function*() {
       const { open, proxy, visitor } = yield* startProxied
       const locks = yield* open()
@@ -117,7 +117,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that was given up", ()
       assert.notInclude(yield* visitor.keys, "lock::{k}")
     }))
 
-  it.live("and that the user's client will send again is taken back behind itself", () =>
+  it.live("if the user's client resends the attempt, its release follows", () =>
     Effect.gen(function*() {
       const { proxy, visitor } = yield* startProxied
       const client = yield* usersClient(proxy.port)
@@ -137,7 +137,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that was given up", ()
       assert.isAtLeast(Number(yield* visitor.call("PTTL", tombstone)), 60_000)
     }))
 
-  it.live("leaves nothing in the queue of the user's client, where it was never sent", () =>
+  it.live("an attempt that was never sent leaves nothing in the offline queue of the user's client", () =>
     Effect.gen(function*() {
       const { proxy } = yield* startProxied
       const client = yield* usersClient(proxy.port)
@@ -154,7 +154,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that was given up", ()
       yield* until("it answers again", Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false }))
     }))
 
-  it.live("and arrives late is refused, also as a waiter", () =>
+  it.live("an attempt that arrives after its release is refused, and does not join the queue", () =>
     Effect.gen(function*() {
       const { openDirect, visitor } = yield* startProxied
       const [one, two] = [yield* openDirect(), yield* openDirect()]
@@ -165,7 +165,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that was given up", ()
       assert.notInclude(yield* visitor.keys, "lock::{k}:q")
     }))
 
-  it.live("an answered one needs no tombstone", () =>
+  it.live("the release of an answered attempt leaves no tombstone", () =>
     Effect.gen(function*() {
       const { openDirect, visitor } = yield* startProxied
       const locks = yield* openDirect()
@@ -176,7 +176,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that was given up", ()
 })
 
 describe.skipIf(!isInstalled("redis-server"))("a network that drops everything", () => {
-  it.live("fails in time, and is left for a new connection, also in the middle of a handshake", () =>
+  it.live("calls fail in time, and the layer opens a new connection, also in the middle of a handshake", () =>
     Effect.gen(function*() {
       const { open, proxy } = yield* startProxied
       const locks = yield* open()
@@ -187,7 +187,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
         assert.isTrue(error.isRetryable)
       }
       yield* proxy.heal
-      // What hangs in its handshake has lost what it said: only another connection can help.
+      // A connection that hangs in its handshake has lost its request, so only a new one can help.
       const answers = Effect.matchEffect(locks.tryAcquire("a", short), {
         onSuccess: () => Effect.succeed(true),
         onFailure: () => Effect.succeed(false)
@@ -195,7 +195,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       yield* until("it answers again", answers)
     }))
 
-  it.live("a call that hangs is interrupted at once, and so is the layer's end", () =>
+  it.live("a hanging call can be interrupted at once, and ends when the layer closes", () =>
     Effect.gen(function*() {
       const { proxy, url } = yield* startProxied
       const scope = yield* Scope.make()
@@ -210,7 +210,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       assert.isTrue(Exit.isFailure(yield* inTime("what hangs ends with it", Fiber.join(others))))
     }))
 
-  it.live("a holder is told while the server is still frozen", () =>
+  it.live("the holder loses its lease while the server is still frozen", () =>
     Effect.gen(function*() {
       const { open, server } = yield* start()
       const locks = yield* open()
@@ -224,8 +224,8 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("a server that", () => {
-  it.live("was restarted without its data: the holder learns that its lock is gone, and the fence goes on", () =>
+describe.skipIf(!isInstalled("redis-server"))("faults of the server", () => {
+  it.live("after a restart without data, the renewal returns Lost and tokens keep growing", () =>
     Effect.gen(function*() {
       const { open, server } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -242,7 +242,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that", () => {
       assert.isTrue(tokenOf(yield* two.acquire("b")) > tokenOf(first))
     }))
 
-  it.live("forgot its scripts is told them again", () =>
+  it.live("the layer sends its scripts again after SCRIPT FLUSH", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -253,7 +253,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that", () => {
       assert.strictEqual(yield* locks.release("a", { handle: some(handle) }), "Released")
     }))
 
-  it.live("closes connections again and again does not lose a lease", () =>
+  it.live("a holder keeps its lease although the server closes its connections repeatedly", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -270,7 +270,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that", () => {
       assert.isUndefined(yield* locks.holder)
     }))
 
-  it.live("was demoted says so, and is asked again when it is master", () =>
+  it.live("a demoted server fails calls with Unreachable, and grants again once it is master", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -284,7 +284,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that", () => {
       yield* until("it grants", Effect.match(locks.tryAcquire("a"), { onSuccess: () => true, onFailure: () => false }))
     }))
 
-  it.live("is kept by somebody's script is busy, not held", () =>
+  it.live("a server that is busy with another client's script fails calls with Throttled", () =>
     Effect.gen(function*() {
       const { open, server, visitor } = yield* start("--lua-time-limit", "50")
       const locks = yield* open()

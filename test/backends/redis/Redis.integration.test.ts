@@ -39,8 +39,8 @@ const misconfigured = (error: LockBackendError, about: RegExp) => {
   assert.match(error.reason.detail, about)
 }
 
-describe.skipIf(!isInstalled("redis-server"))("one round trip", () => {
-  it.live("each verb is one request", () =>
+describe.skipIf(!isInstalled("redis-server"))("the cost of a lock", () => {
+  it.live("each operation is one request", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -66,7 +66,7 @@ describe.skipIf(!isInstalled("redis-server"))("one round trip", () => {
       assert.deepStrictEqual(counts, [1, 1, 1, 1, 1, 1])
     }))
 
-  it.live("what is left of a lock that was released is its token's counter, and that expires", () =>
+  it.live("a released lock leaves only its token counter, which expires", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -79,7 +79,7 @@ describe.skipIf(!isInstalled("redis-server"))("one round trip", () => {
 })
 
 describe.skipIf(!isInstalled("redis-server"))("fencing tokens", () => {
-  it.live("grow over the loss of all data", () =>
+  it.live("tokens keep growing after the server loses all data", () =>
     Effect.gen(function*() {
       const { open, server } = yield* start()
       const locks = yield* open()
@@ -90,7 +90,7 @@ describe.skipIf(!isInstalled("redis-server"))("fencing tokens", () => {
       assert.isTrue(second > first, `${second} after ${first}`)
     }))
 
-  it.live("grow by a grant's tokens where the server's clock is behind the counter, digit by digit", () =>
+  it.live("if the server's clock is behind the counter, each grant raises the token by exactly 64", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -104,7 +104,7 @@ describe.skipIf(!isInstalled("redis-server"))("fencing tokens", () => {
       }
     }))
 
-  it.live("are the same for a replay", () =>
+  it.live("a repeated attempt gets the same token", () =>
     Effect.gen(function*() {
       const locks = yield* (yield* start()).open()
       const first = yield* locks.acquire("a")
@@ -113,7 +113,7 @@ describe.skipIf(!isInstalled("redis-server"))("fencing tokens", () => {
 })
 
 describe.skipIf(!isInstalled("redis-server"))("a draining lock", () => {
-  it.live("is not kept longer by its own holder's replay, nor by its waiting", () =>
+  it.live("a draining holder can't extend its lease by a repeated attempt or by waiting", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -126,8 +126,8 @@ describe.skipIf(!isInstalled("redis-server"))("a draining lock", () => {
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("what else is in the database", () => {
-  it.live("other data at a lock's key is reported, and kept", () =>
+describe.skipIf(!isInstalled("redis-server"))("other data in the database", () => {
+  it.live("other data at a lock's key causes Misconfigured and is left unchanged", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -149,7 +149,7 @@ describe.skipIf(!isInstalled("redis-server"))("what else is in the database", ()
       }
     }))
 
-  it.live("keys that are not locks are not listed, and the wildcards of a prefix stand for themselves", () =>
+  it.live("list skips keys that are not locks, and takes wildcards in a prefix literally", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open({ namespace: "n*" })
@@ -168,7 +168,7 @@ describe.skipIf(!isInstalled("redis-server"))("what else is in the database", ()
       assert.lengthOf(yield* list(""), 6)
     }))
 
-  it.live("more locks than a page are listed, each once", () =>
+  it.live("list returns each lock once when there is more than a page of them", () =>
     Effect.gen(function*() {
       const locks = yield* (yield* start()).open()
       const keys = Array.from({ length: 1300 }, (_, index) => `key-${index}`).sort()
@@ -179,10 +179,10 @@ describe.skipIf(!isInstalled("redis-server"))("what else is in the database", ()
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("a server that evicts keys", () => {
+describe.skipIf(!isInstalled("redis-server"))("eviction and full memory", () => {
   const evicting = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]
 
-  it.live("is refused, with the way to mend it", () =>
+  it.live("the layer refuses a server that evicts, and the error names the remedies", () =>
     Effect.gen(function*() {
       const locks = yield* (yield* start(...evicting)).open()
       const error = yield* failureOf(locks.tryAcquire("a"))
@@ -190,13 +190,13 @@ describe.skipIf(!isInstalled("redis-server"))("a server that evicts keys", () =>
       assert.isFalse(error.isRetryable)
     }))
 
-  it.live("is accepted with acceptEviction", () =>
+  it.live("acceptEviction lets the layer use a server that evicts", () =>
     Effect.gen(function*() {
       const locks = yield* (yield* start(...evicting)).open({ acceptEviction: true })
       yield* locks.acquire("a")
     }))
 
-  it.live("is found when it comes to stand behind a new connection", () =>
+  it.live("the layer checks for eviction again on each new connection", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
@@ -213,19 +213,19 @@ describe.skipIf(!isInstalled("redis-server"))("a server that evicts keys", () =>
       yield* until("the new connection is checked", refused)
     }))
 
-  it.live("without a limit of memory evicts nothing, whatever its policy", () =>
+  it.live("the layer accepts any eviction policy if the server has no memory limit", () =>
     Effect.gen(function*() {
       const locks = yield* (yield* start("--maxmemory-policy", "allkeys-lru")).open()
       yield* locks.acquire("a")
     }))
 
-  it.live("a server whose memory is full does for locks all that it does otherwise", () =>
+  it.live("every operation works on a server whose memory is full", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start("--maxmemory-policy", "noeviction")
       const locks = yield* open()
       const waits = { willWait: true }
       const { handle } = yield* locks.acquire("a")
-      // Whom it calls, nobody hears of it before.
+      // Subscribes first, because a full server may refuse a subscription.
       yield* locks.queue("b")
       yield* locks.release("b")
       yield* visitor.call("CONFIG", "SET", "maxmemory", "1")
@@ -238,7 +238,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that evicts keys", () =>
       const given = yield* locks.acquire("b", waits)
       assert.strictEqual((yield* locks.renew("b", given.handle))._tag, "Renewed")
       assert.isAbove(Number(yield* visitor.call("PTTL", "lock::{k}")), 15_000)
-      // What may still arrive is dead, and a lock stays closed.
+      // A tombstone and a cooldown.
       assert.strictEqual(yield* locks.release("b", { unanswered: true }), "Released")
       refused(yield* locks.tryAcquire("b"))
       const last = yield* locks.acquire("c")
@@ -250,13 +250,13 @@ describe.skipIf(!isInstalled("redis-server"))("a server that evicts keys", () =>
       assert.strictEqual(yield* backend.break!({ key: "drained", ownerId: "a", now: false, budget }), "Draining")
     }))
 
-  it.live("also for a user who may not use queues", () =>
+  it.live("a user without the queue's permissions also gets locks from a full server", () =>
     Effect.gen(function*() {
       const { open, server, visitor } = yield* start("--maxmemory-policy", "noeviction")
       yield* visitor.call("ACL", "SETUSER", "old", "on", ">secret", "~*", "&*", "+@all", "-pubsub")
       const locks = yield* open({ url: `redis://old:secret@127.0.0.1:${server.port}` })
       yield* locks.acquire("a")
-      // That it may not is learnt here.
+      // Here the layer learns that it lacks the permissions.
       yield* locks.queue("b")
       yield* visitor.call("CONFIG", "SET", "maxmemory", "1")
       yield* locks.acquire("a", { key: "other" })
@@ -264,7 +264,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that evicts keys", () =>
 })
 
 describe("options", () => {
-  it.effect("the default schedule looks at no refusal", () =>
+  it.effect("the default schedule ignores its input", () =>
     Effect.gen(function*() {
       const { defaults } = yield* Redis.make({ url: "redis://127.0.0.1:1" })
       assert(defaults?.schedule !== undefined)
@@ -283,26 +283,26 @@ describe("options", () => {
     ["no server", {}, /one of url, options or client: each of them is undefined/],
     ["a variable that is not set", { url: undefined }, /one of url, options or client: url is undefined/],
     ["two servers", { url: "redis://localhost", options: {} }, /got url and options/],
-    ["a port that is none", { options: { port: 70_000 } }, /options\.port must be a whole number up to 65535/],
+    ["a port out of range", { options: { port: 70_000 } }, /options\.port must be a whole number up to 65535/],
     [
       "Sentinels without a name",
       { options: { sentinels: [{ host: "h" }] } },
       /options\.name must be the master's name/
     ],
-    ["a url that is none", { url: "localhost" }, /url must be redis:/],
-    ["a url of something else", { url: "http://localhost" }, /url must be redis:/],
+    ["a malformed url", { url: "localhost" }, /url must be redis:/],
+    ["a url with another scheme", { url: "http://localhost" }, /url must be redis:/],
     ["a url of several servers", { url: "redis+sentinel://a,b/main" }, /url must be redis:.*fromUrl/],
     ["a database that is no number", { url: "redis://localhost/x" }, /url must be redis:/],
     ["options in a url", { url: "redis://localhost?enableOfflineQueue=true" }, /query/],
     ["a password that is not encoded", { url: "redis://:100%@localhost" }, /percent-encode the user/],
-    ["a client that is none", { client: {} }, /Redis or Cluster of ioredis/],
+    ["a client that is not from ioredis", { client: {} }, /Redis or Cluster of ioredis/],
     ["a bad namespace", { url: "redis://localhost", namespace: "\n" }, /namespace/],
     ["bad defaults", { url: "redis://localhost", defaults: { ttl: 0 } }, /the layer's defaults: ttl/]
   ]
-  // What a program without types may pass. A url may carry a password, so none is shown.
+  // Values that a program without types may pass.
   const wrong: ReadonlyArray<unknown> = [null, 5, "wat", true, [], {}, () => {}, Symbol("wat"), 5n, Number.NaN]
   for (const option of ["url", "options", "client", "namespace", "acceptEviction", "defaults"]) {
-    it.live(`${option} of the wrong kind: Misconfigured, which names it`, () =>
+    it.live(`${option} of the wrong type fails with Misconfigured, which names the option`, () =>
       Effect.gen(function*() {
         const isRight = { options: [{}], namespace: ["wat"], acceptEviction: [true], defaults: [{}] }[option] ?? []
         const server = ["url", "options", "client"].includes(option) ? {} : { url: "redis://localhost" }
@@ -313,25 +313,25 @@ describe("options", () => {
       }))
   }
 
-  it.live("options that are none are Misconfigured", () =>
+  it.live("anything but a valid options object fails with Misconfigured", () =>
     Effect.gen(function*() {
       for (const options of [undefined, ...wrong]) misconfigured(yield* build(options), /options|url/)
     }))
 
   for (const [what, options, about] of refused) {
-    it.live(`${what}: Misconfigured before anything is sent`, () =>
+    it.live(`building the layer with ${what} fails with Misconfigured`, () =>
       Effect.map(build(options), (error) => {
         assert.strictEqual(error.operation, "build")
         misconfigured(error, about)
       }))
   }
 
-  it.live("a url is read as it should be", () =>
+  it.live("the layer reads the password and the database from a url", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServer("--requirepass", "p@ss/word")
       const visitor = yield* visitorOf(port, { password: "p@ss/word" })
       const place = `:p%40ss%2Fword@127.0.0.1:${port}`
-      // The last as a file or a secret of the environment may have it.
+      // The last is written as a file or an environment variable may contain it.
       const urls = [`redis://${place}/3?family=4`, `valkey://${place}/4`, ` "REDIS://${place}/5/"\n`]
       for (const [index, url] of urls.entries()) {
         const backend = yield* Redis.make({ url: Redacted.make(url) })
@@ -392,22 +392,22 @@ const withClient = (options: RedisOptions) =>
     return { client, visitor, server }
   })
 
-describe.skipIf(!isInstalled("redis-server"))("a client of the user's", () => {
+describe.skipIf(!isInstalled("redis-server"))("the user's own client", () => {
   const hostile: ReadonlyArray<readonly [what: string, options: RedisOptions]> = [
     ["with ioredis' own defaults", {}],
     ["that speaks RESP2", { protocol: 2 }],
-    ["that waits for ever for a server", { maxRetriesPerRequest: null }],
-    ["that sends nothing again", { autoResendUnfulfilledCommands: false, enableOfflineQueue: false }],
+    ["that waits forever for a server", { maxRetriesPerRequest: null }],
+    ["that resends nothing", { autoResendUnfulfilledCommands: false, enableOfflineQueue: false }],
     ["that connects late", { lazyConnect: true }],
     ["that pipelines by itself", { enableAutoPipelining: true }],
     ["with a key prefix", { keyPrefix: "pre*{x}:" }],
     ["with numbers as strings", { stringNumbers: true }],
     ["with the shapes of RESP3", { replyMapping: "resp3" } as RedisOptions],
     ["of another database", { db: 5 }],
-    ["with a timeout of its own", { commandTimeout: 2000 }]
+    ["with a commandTimeout", { commandTimeout: 2000 }]
   ]
   for (const [what, options] of hostile) {
-    it.live(`${what}: grants, refuses, queues, renews, lists, releases`, () =>
+    it.live(`every operation works on a client ${what}`, () =>
       Effect.gen(function*() {
         const { client } = yield* withClient(options)
         const backend = yield* Redis.make({ client })
@@ -435,7 +435,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client of the user's", () => {
       }))
   }
 
-  it.live("is neither closed nor changed, and its subscription connection is", () =>
+  it.live("the layer neither closes nor changes the client, and closes its own subscriber connection", () =>
     Effect.gen(function*() {
       const { client, visitor } = yield* withClient({})
       yield* Effect.promise(() => client.ping())
@@ -464,23 +464,23 @@ describe.skipIf(!isInstalled("redis-server"))("a client of the user's", () => {
 
   const refused: ReadonlyArray<readonly [what: string, options: RedisOptions, about: RegExp]> = [
     [
-      "sends again what was given up, with no way to take it back",
+      "resends abandoned requests but has no offline queue for their releases",
       { enableOfflineQueue: false },
       /autoResendUnfulfilledCommands.*maxRetriesPerRequest: 0/
     ],
     ["is for replicas", { role: "slave" }, /replicas.*role: "master"/],
-    ["monitors", { monitor: true }, /monitor mode.*monitor: false/],
+    ["is in monitor mode", { monitor: true }, /monitor mode.*monitor: false/],
     ["does not reconnect", { retryStrategy: null }, /does not reconnect.*retryStrategy/]
   ]
   for (const [what, options, about] of refused) {
-    it.live(`that ${what} is refused, with the option to change`, () =>
+    it.live(`the layer refuses a client that ${what}, and names the option to change`, () =>
       Effect.gen(function*() {
         const client = new Driver({ ...options, lazyConnect: true, replyMapping: "legacy" })
         misconfigured(yield* failureOf(Redis.make({ client })), about)
       }))
   }
 
-  it.live("that is subscribed, and that was closed, fail as such", () =>
+  it.live("a call fails with Misconfigured on a subscribed client, and with Unreachable on a closed one", () =>
     Effect.gen(function*() {
       const { client } = yield* withClient({ protocol: 2 })
       yield* Effect.promise(() => client.subscribe("x"))
@@ -492,7 +492,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client of the user's", () => {
       assert.match(reasonOf(yield* failureOf(ask)), /^Unreachable: .*closed/)
     }))
 
-  it.live("that is a Cluster has no fair queue", () =>
+  it.live("a Cluster client has no fair queue", () =>
     Effect.gen(function*() {
       const client = new Cluster([{ port: 1, host: "127.0.0.1" }], { lazyConnect: true })
       const backend = yield* Redis.make({ client })
@@ -509,7 +509,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       return { client, locks: verbs(yield* Redis.make({ client })), ...rest }
     })
   const ofClient = (what: () => Promise<unknown>) => Effect.promise(what)
-  /** Where the lock is. */
+  /** The databases that contain the lock. */
   const databases = (visitor: Effect.Success<ReturnType<typeof visitorOf>>) =>
     Effect.filter(Array.from({ length: 16 }, (_, index) => index), (index) =>
       Effect.map(
@@ -518,12 +518,12 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       ))
 
   for (const home of [0, 3]) {
-    it.live(`and that was made for database ${home} has its locks there, and says so elsewhere`, () =>
+    it.live(`a client made for database ${home} keeps its locks there, and calls fail while another database is selected`, () =>
       Effect.gen(function*() {
         const { client, locks, visitor } = yield* shared({ db: home })
         const about = new RegExp(`made for database ${home}.* has selected database 8.*client\\.duplicate\\(\\)`)
         const { handle } = yield* locks.acquire("a")
-        // Written, and not answered.
+        // The SELECT is sent, but not yet answered.
         const chosen = client.select(8)
         misconfigured(yield* failureOf(locks.tryAcquire("b")), about)
         yield* ofClient(() => chosen)
@@ -537,14 +537,14 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
         assert.deepStrictEqual(yield* databases(visitor), [])
       }))
 
-    it.live(`is refused where it had left database ${home} before the layer was built, until it is back`, () =>
+    it.live(`a client that left database ${home} before the layer was built is refused until it returns`, () =>
       Effect.gen(function*() {
         const { client, visitor } = yield* withClient({ db: home })
         yield* ofClient(() => client.select(8))
         const locks = verbs(yield* Redis.make({ client }))
         for (let index = 0; index < 2; index++) {
           misconfigured(yield* failureOf(locks.tryAcquire("a")), /has selected database 8\./)
-          // It goes back to where it was.
+          // After a reconnect the client selects database 8 again.
           yield* visitor.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
           yield* ofClient(() => client.ping())
         }
@@ -554,7 +554,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       }))
   }
 
-  it.live("and that pipelines by itself sends a lock's commands before a SELECT that comes later", () =>
+  it.live("with auto-pipelining, a lock's commands are sent before a later SELECT", () =>
     Effect.gen(function*() {
       const { client, locks, visitor } = yield* shared({ enableAutoPipelining: true })
       yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
@@ -564,7 +564,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       assert.deepStrictEqual(yield* databases(visitor), [0])
     }))
 
-  it.live("whose SELECT was refused takes no lock, until the server accepts it on the same connection", () =>
+  it.live("a client whose SELECT was refused takes no lock until the server accepts it on the same connection", () =>
     Effect.gen(function*() {
       const { client } = yield* withClient({ db: 3 })
       yield* ofClient(() => client.acl("SETUSER", "default", "-select"))
@@ -574,7 +574,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       yield* lock
     }))
 
-  it.live("whose keyPrefix is changed says so", () =>
+  it.live("a call fails with Misconfigured after the client's keyPrefix has changed", () =>
     Effect.gen(function*() {
       const { client, locks } = yield* shared({ keyPrefix: "one:" })
       yield* locks.acquire("a")
@@ -582,7 +582,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       misconfigured(yield* failureOf(locks.tryAcquire("b")), /keyPrefix .* has changed.*client\.duplicate\(\)/)
     }))
 
-  it.live("in a transaction of that code says so, and nothing is left of what took effect with it", () =>
+  it.live("a call during other code's MULTI fails with Misconfigured, and leaves no lock after EXEC", () =>
     Effect.gen(function*() {
       const { client, locks, visitor } = yield* shared()
       yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
@@ -596,7 +596,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       yield* lock
     }))
 
-  it.live("and that waits for an answer to BLPOP says what a lock stands behind", () =>
+  it.live("a call that times out behind other code's BLPOP names that command", () =>
     Effect.gen(function*() {
       const { client, locks, visitor } = yield* shared()
       yield* locks.acquire("a")
@@ -608,7 +608,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       assert.strictEqual((yield* locks.tryAcquire("c"))._tag, "Held")
     }))
 
-  it.live("and that follows its server to another one, without a word, is asked anew what it is", () =>
+  it.live("the layer checks for eviction again when the client silently moves to another server", () =>
     Effect.gen(function*() {
       const { client, locks } = yield* shared()
       yield* locks.acquire("a")
@@ -623,7 +623,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       before.destroy()
     }))
 
-  it.live("and that has just subscribed is told as such, though it does not know yet", () =>
+  it.live("a call fails with Misconfigured even before the client's SUBSCRIBE is confirmed", () =>
     Effect.gen(function*() {
       const { client, locks } = yield* shared({ protocol: 2 })
       yield* locks.acquire("a")
@@ -637,7 +637,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
 describe.skipIf(!isInstalled("redis-server"))("secrets", () => {
   const canary = "canary-5f1c"
 
-  it.live("a password reaches no error, in no state of the server", () =>
+  it.live("no error contains the password, whatever the state of the server", () =>
     Effect.gen(function*() {
       const { server } = yield* start("--requirepass", "right")
       const tell = (url: string) =>
@@ -681,8 +681,8 @@ describe.skipIf(!isInstalled("redis-server"))("secrets", () => {
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("what is logged and traced", () => {
-  it.live("of a lease that is lost with its server carries no password", () =>
+describe.skipIf(!isInstalled("redis-server"))("logs and traces", () => {
+  it.live("the logs and spans of a lease that is lost with its server contain no password", () =>
     Effect.gen(function*() {
       const canary = "canary-93bd"
       const server = yield* redisServer("--requirepass", canary)
@@ -719,7 +719,7 @@ describe.skipIf(!isInstalled("redis-server"))("what is logged and traced", () =>
 })
 
 describe.skipIf(!isInstalled("redis-server"))("the layer", () => {
-  it.live("closes its connections", () =>
+  it.live("closing the layer closes its connections", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const program = Effect.scoped(Effect.andThen(withLock("k"), Effect.void))
@@ -733,6 +733,6 @@ describe.skipIf(!isInstalled("redis-server"))("the layer", () => {
       assert.notInclude(yield* visitor.keys, "lock::{k}")
     }))
 
-  it.live("is a layer", () =>
+  it.live("Redis.layer returns a Layer", () =>
     Effect.sync(() => assert.isTrue(Layer.isLayer(Redis.layer({ url: "redis://localhost" })))))
 })

@@ -1,4 +1,6 @@
-/** Messages that come late, twice, from a replica or not at all, on real servers: they only make their hearer ask. */
+/**
+ * Wake-ups that come late, twice, from a replica or never, on real servers. A wake-up only makes a waiter try again.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Logger, Option } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
@@ -58,8 +60,8 @@ const astray = (master: number, replica: number, key: string, isAstray: (connect
 
 const connectionsAstray = [6, 7, 8, 9, 10, 11]
 
-describe.skipIf(!isInstalled("redis-server"))("a subscription that stands on a replica", () => {
-  it.live("makes nobody work beside the holder, whichever connection went astray", () =>
+describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a replica", () => {
+  it.live("holders never overlap, whichever connection lands on the replica", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
@@ -74,7 +76,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that stands on a r
         }), { concurrency: 3, discard: true })
     }))
 
-  it.live("is made anew until it stands where the commands go, and is called there then", () =>
+  it.live("the layer resubscribes until it reaches the master, and the waiter is then woken", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
@@ -96,7 +98,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that stands on a r
     }))
 
   it.live(
-    "for good leaves a waiter to its polls, which is said once, and does not connect again and again",
+    "if it always lands there, the waiter polls, the layer warns once, and it does not keep reconnecting",
     () =>
       Effect.gen(function*() {
         const pair = yield* redisPair()
@@ -126,8 +128,8 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that stands on a r
   )
 })
 
-describe.skipIf(!isInstalled("redis-server"))("after a failover behind one address", () => {
-  it.live("nobody works beside the holder, nothing is lost, and turns are pushed again", () =>
+describe.skipIf(!isInstalled("redis-server"))("a failover behind one address", () => {
+  it.live("holders never overlap, no increment is lost, and wake-ups resume", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
@@ -153,8 +155,8 @@ describe.skipIf(!isInstalled("redis-server"))("after a failover behind one addre
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("a connection for messages", () => {
-  it.live("that is dead and does not say so costs one hand-over a poll, and is made anew then", () =>
+describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () => {
+  it.live("a silently dead subscription costs one poll, and is then replaced", () =>
     Effect.gen(function*() {
       const { open: direct, server, visitor } = yield* start()
       const balancer = yield* redisBalancer(() => server.port)
@@ -185,7 +187,7 @@ describe.skipIf(!isInstalled("redis-server"))("a connection for messages", () =>
       assert.strictEqual(yield* round, 1)
     }))
 
-  it.live("that brings a message after what it tells of has ended only makes its hearer look", () =>
+  it.live("a wake-up that arrives after its reservation has expired grants nothing", () =>
     Effect.gen(function*() {
       const { open: direct, server } = yield* start()
       const balancer = yield* redisBalancer(() => server.port)
@@ -207,7 +209,7 @@ describe.skipIf(!isInstalled("redis-server"))("a connection for messages", () =>
       yield* two.acquire("b")
     }))
 
-  it.live("that was made anew between a refusal and a message makes its hearer look", () =>
+  it.live("a waiter is woken when its subscription reconnects", () =>
     Effect.gen(function*() {
       const { open: direct, server, visitor } = yield* start()
       const balancer = yield* redisBalancer(() => server.port)
@@ -222,7 +224,7 @@ describe.skipIf(!isInstalled("redis-server"))("a connection for messages", () =>
       yield* two.acquire("b", { willWait: true })
     }))
 
-  it.live("is made with the password that the user's client has by then", () =>
+  it.live("the subscription reconnects with the current password of the user's client", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       yield* visitor.call("ACL", "SETUSER", "app", "on", ">one", "~*", "&*", "+@all")
@@ -246,8 +248,8 @@ describe.skipIf(!isInstalled("redis-server"))("a connection for messages", () =>
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("waiters that died", () => {
-  it.live("are passed over at once although somebody listens to all channels", () =>
+describe.skipIf(!isInstalled("redis-server"))("dead waiters", () => {
+  it.live("a release skips dead waiters at once, even if another client subscribes to all channels", () =>
     Effect.gen(function*() {
       const { open: direct, visitor } = yield* start()
       const one = yield* direct()
@@ -271,7 +273,7 @@ describe.skipIf(!isInstalled("redis-server"))("waiters that died", () => {
       assert.strictEqual(yield* one.holder, "b")
     }))
 
-  it.live("in thousands keep nobody waiting: who frees the lock goes on until a living one is called", () =>
+  it.live("a release or a break skips thousands of dead waiters and wakes the first live one", () =>
     Effect.gen(function*() {
       const { open: direct, visitor } = yield* start()
       const [one, two] = [yield* direct(), yield* direct()]
@@ -288,7 +290,7 @@ describe.skipIf(!isInstalled("redis-server"))("waiters that died", () => {
       }
     }))
 
-  it.live("in thousands are looked at by whoever asks when the holder is gone", () =>
+  it.live("a caller that finds the lock free removes thousands of dead waiters and gets the lock", () =>
     Effect.gen(function*() {
       const { open: direct, visitor } = yield* start()
       const one = yield* direct()
@@ -300,8 +302,8 @@ describe.skipIf(!isInstalled("redis-server"))("waiters that died", () => {
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("what was handed over between processes", () => {
-  it.live("is whole on the server although its holder keeps its thread from the first moment", () =>
+describe.skipIf(!isInstalled("redis-server"))("a lock that passes between processes", () => {
+  it.live("the lease has its full ttl on the server, even if the new holder blocks its thread at once", () =>
     Effect.gen(function*() {
       const { open: direct, server, visitor } = yield* start()
       const [one, two] = [yield* direct(), yield* direct()]
@@ -326,10 +328,10 @@ describe.skipIf(!isInstalled("redis-server"))("what was handed over between proc
       const exit = yield* inTime("it ends", Fiber.await(waiting))
       if (Exit.isSuccess(exit)) assert.isAbove(exit.value, 20_000)
       else yield* until("it is released", Effect.map(one.holder, (holder) => holder === undefined))
-      assert.isTrue(Exit.isSuccess(exit), "the look took longer than the trust there was")
+      assert.isTrue(Exit.isSuccess(exit), "the holder lost its lease while it blocked the thread")
     }))
 
-  it.live("comes by a message nearly always, and costs three requests", () =>
+  it.live("the next holder is nearly always woken by a message, at a cost of three requests", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const balancer = yield* redisBalancer(() => server.port)
@@ -339,7 +341,7 @@ describe.skipIf(!isInstalled("redis-server"))("what was handed over between proc
       const play = (program: (typeof programs)[number], left: number) =>
         Effect.repeat(
           Lock.guard(
-            // The other one is in line before this one ends, so each hold begins with a hand-over.
+            // The other process is in the queue before this one releases, so each turn begins with a wake-up.
             Effect.suspend(() => --remaining > 0 ? until("the other one is in line", inLine) : Effect.void),
             "k",
             { ttl: "20 seconds" }
@@ -347,7 +349,7 @@ describe.skipIf(!isInstalled("redis-server"))("what was handed over between proc
           { times: left - 1 }
         )
       let remaining = Infinity
-      // The subscriptions are made, and the scripts known.
+      // Warms up the subscriptions and the script cache.
       yield* Effect.forEach(programs, (program) =>
         Effect.repeat(
           Lock.guard(Effect.sleep("20 millis"), "k").pipe(Effect.provideService(LockBackend, program.backend)),
@@ -363,7 +365,7 @@ describe.skipIf(!isInstalled("redis-server"))("what was handed over between proc
       )
       const handOvers = 2 * rounds - 1
       assert.isAtLeast(balancer.messages() - before.messages, handOvers * 0.99)
-      // The first acquisition, and the last release, are no hand-over's.
+      // The first acquisition and the last release don't count.
       assert.isAtMost((balancer.scripts() - before.scripts - 2) / handOvers, 3.1)
     }))
 })
@@ -382,14 +384,14 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
     const { open: direct, server, visitor } = yield* start()
     const balancer = yield* redisBalancer(() => server.port)
     const client = yield* usersClient(balancer.port)
-    // Nothing is asked before an attempt, also not after a reconnect.
+    // acceptEviction keeps the layer from sending anything before an attempt, also after a reconnect.
     const locks = verbs(yield* RedisLock.make({ client, acceptEviction: true }))
     const warm = yield* locks.acquire("warm", { key: "warm" })
     yield* locks.release("warm", { key: "warm", handle: some(warm.handle) })
     return { balancer, locks, visitor, other: yield* direct() }
   })
 
-  it.live("does not take the lock when its first copy comes after the release", () =>
+  it.live("a first copy that arrives after the release takes no lock", () =>
     Effect.gen(function*() {
       const { balancer, locks, other, visitor } = yield* resent
       yield* balancer.holdUpOne
@@ -403,7 +405,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
       assert.isUndefined(yield* other.holder)
     }))
 
-  it.live("nor one that was refused and gave up, waiting or not", () =>
+  it.live("the late copy of a refused attempt takes no lock and no place in the queue", () =>
     Effect.gen(function*() {
       const { balancer, locks, other, visitor } = yield* resent
       const holder = yield* other.acquire("holder")
@@ -423,7 +425,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
       assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
     }))
 
-  it.live("leaves no trace where nothing was sent twice", () =>
+  it.live("an attempt that was sent only once leaves no tombstone", () =>
     Effect.gen(function*() {
       const { locks, visitor } = yield* resent
       const { handle } = yield* locks.acquire("a")
@@ -433,7 +435,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
 })
 
 describe.skipIf(!isInstalled("redis-server"))("layers on one client", () => {
-  it.live("listen to it once, and not at all when they are closed", () =>
+  it.live("the layers share one set of event listeners, and remove it when they close", () =>
     Effect.gen(function*() {
       const { server } = yield* start()
       const client = yield* Effect.acquireRelease(
@@ -451,7 +453,7 @@ describe.skipIf(!isInstalled("redis-server"))("layers on one client", () => {
           yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, backend))
         }
         assert.isTrue(listeners().every((count, index) => count <= before[index]! + 1), String(listeners()))
-        // Each is told all the same.
+        // Each layer still notices a reconnect.
         yield* Effect.promise(() => client.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "no").catch(() => {}))
         for (const backend of backends) {
           yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, backend))

@@ -1,4 +1,4 @@
-/** One of three servers of a Cluster, or one of three Sentinels, stops under a holder and a waiter that came by URL. */
+/** One of three Cluster nodes or Sentinels stops while a holder and a waiter use it through a URL. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Layer, Option, Redacted } from "effect"
 import { Lock, LockBackend } from "effect-lock"
@@ -78,9 +78,9 @@ const stops: Readonly<Record<string, (server: ServerProcess) => Effect.Effect<vo
   freezes: (server) => server.signal("SIGSTOP")
 }
 
-describe.skipIf(!isInstalled("redis-server")).concurrent("a lock survives if", () => {
+describe.skipIf(!isInstalled("redis-server")).concurrent("the failure of one node", () => {
   for (const [how, stop] of Object.entries(stops)) {
-    it.live(`the node of a Cluster that the URL names ${how}, and has other keys; a new process gets locks too`, () =>
+    it.live(`a lock survives if the Cluster node in the URL, which has other keys, ${how}; a new process gets locks too`, () =>
       Effect.gen(function*() {
         const { first, second, third } = yield* cluster
         const open = processAt("redis+cluster", [second])
@@ -91,7 +91,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a lock survives if", (
         yield* late.acquire("late", { budget: Duration.seconds(9) })
       }))
 
-    it.live(`the node of a Cluster that the URL names and that has the lock ${how}, and its replica takes over`, () =>
+    it.live(`a lock survives if the Cluster node in the URL, which has the lock, ${how} and its replica takes over`, () =>
       Effect.gen(function*() {
         const { first, replica } = yield* cluster
         const open = processAt("redis+cluster", [first])
@@ -105,7 +105,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a lock survives if", (
         )
       }))
 
-    it.live(`the Sentinel that the URL names first ${how}, and the connections to the master end; a new process gets locks too`, () =>
+    it.live(`a lock survives if the first Sentinel in the URL ${how} and the master's connections close; a new process gets locks too`, () =>
       Effect.gen(function*() {
         const master = yield* redisServer()
         const { call } = yield* visitor(master.port)
@@ -124,7 +124,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a lock survives if", (
       }))
   }
 
-  it.live("the only Sentinel that the URL names is killed, after it has named the others", () =>
+  it.live("a lock survives if the only Sentinel in the URL is killed after it has named the others", () =>
     Effect.gen(function*() {
       const master = yield* redisServer()
       const { call } = yield* visitor(master.port)
@@ -140,8 +140,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a lock survives if", (
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster", () => {
-  it.live("names the node that has the key and is down, and refuses it if it comes back and evicts", () =>
+describe.skipIf(!isInstalled("redis-server")).concurrent("errors of a Cluster", () => {
+  it.live("the error names the key's node if that is down, and the layer refuses the node if it comes back evicting", () =>
     Effect.gen(function*() {
       const { first, second } = yield* cluster
       const locks = verbsWithin(Duration.seconds(30), yield* processAt("redis+cluster", [first]))
@@ -164,7 +164,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster", () => {
       yield* until("it is refused", isRefused)
     }))
 
-  it.live("names the address that its node announces, where nobody listens", () =>
+  it.live("the error names the address that a node announces if nothing listens there", () =>
     Effect.gen(function*() {
       const announced = yield* closedPort
       const { call, port, says } = yield* node("--cluster-announce-port", String(announced))

@@ -1,4 +1,4 @@
-/** What the holder of a part may trust on real servers: with late messages, a replica, a dead connection, a lost write. */
+/** The lease of a part on real servers, with late wake-ups, a replica, a dead connection and a lost write. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, Option, Schedule } from "effect"
 import { LockBackend, Permits } from "effect-lock"
@@ -24,14 +24,14 @@ const holdersOf = ({ backend }: Verbs) =>
 
 const turnOf = ({ backend }: Verbs, ownerId: string) => backend.awaitTurn!({ key: "k", ownerId, part: one })
 
-/** Again until a server answers. */
+/** Retries until a server answers. */
 const patiently = <A, E extends { readonly _tag: string }, R>(self: Effect.Effect<A, E, R>) =>
   Effect.retry(self, { schedule: Schedule.spaced(20), while: ({ _tag }) => _tag === "LockBackendError" })
 
-describe.skipIf(!isInstalled("redis-server"))("a part on Redis", { concurrent: true }, () => {
+describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { concurrent: true }, () => {
   // The script of a plain lock keeps all of the lock for the waiter, and the script of a part keeps a part.
   for (const [before, part] of [["all of the lock", undefined], ["all permits", both]] as const) {
-    it.live(`is not given by a message that comes late, after a holder of ${before}`, () =>
+    it.live(`a late wake-up grants no part, after a holder of ${before}`, () =>
       Effect.gen(function*() {
         const { open: direct, server } = yield* start()
         const balancer = yield* redisBalancer(() => server.port)
@@ -55,7 +55,7 @@ describe.skipIf(!isInstalled("redis-server"))("a part on Redis", { concurrent: t
       }))
   }
 
-  it.live("is not kept for a waiter that listens on the replica, and that waiter hears nothing", () =>
+  it.live("no part is reserved for a waiter that subscribes on the replica, and no wake-up is published", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
@@ -79,7 +79,7 @@ describe.skipIf(!isInstalled("redis-server"))("a part on Redis", { concurrent: t
       assert.deepStrictEqual(yield* holdersOf(others), ["c", "stays"])
     }))
 
-  it.live("is trusted no more when the server gives its permit to another, after its connection has died", () =>
+  it.live("a holder with a dead connection stops trusting its part before the server grants the permit again", () =>
     Effect.gen(function*() {
       const { open: direct, server } = yield* start()
       const way = yield* relay(server.port)
@@ -100,7 +100,7 @@ describe.skipIf(!isInstalled("redis-server"))("a part on Redis", { concurrent: t
       assert.deepStrictEqual(yield* holdersOf(others), ["next", "stays"])
     }))
 
-  it.live("that a failover has lost is told so at its next renewal, which does not bring it back", () =>
+  it.live("a part that is lost in a failover fails its next renewal, which does not restore it", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const balancer = yield* redisBalancer(() => pair.master().port)

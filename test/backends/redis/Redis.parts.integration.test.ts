@@ -1,5 +1,5 @@
 /**
- * Parts on a real server: what the laws don't ask, because it is about keys, the queue, and the number of commands.
+ * Parts on a real server. These tests cover what the laws can't: the keys, the queue and the number of commands.
  */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Option, Schedule, Scope } from "effect"
@@ -30,7 +30,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
     yield* call("FLUSHALL")
     const value = Effect.map(call("GET", record), String)
     const set = Effect.map(value, (text) => `${record}:s:${text.split("|")[3]}`)
-    /** The commands that scripts run meanwhile. */
+    /** Counts the commands that the server runs during `effect`. */
     const commandsOf = <A, E>(effect: Effect.Effect<A, E>) =>
       Effect.gen(function*() {
         yield* call("CONFIG", "RESETSTAT")
@@ -38,7 +38,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
         const counts = [...String(yield* call("INFO", "commandstats")).matchAll(/cmdstat_(\w+):calls=(\d+)/g)]
         return Object.fromEntries(counts.map(([, name, calls]) => [name!, Number(calls)]))
       })
-    /** So many more readers, whose leases end at that millisecond; the lock is read already. */
+    /** Adds `count` readers whose leases expire at `end`. The lock must have a reader already. */
     const addReaders = (count: number, end: number) =>
       Effect.gen(function*() {
         const [text, key] = [yield* value, yield* set]
@@ -53,7 +53,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
     return { one: yield* open(), two: yield* open(), visitor, call, value, set, commandsOf, addReaders }
   })
 
-  it.live("have the keys that the page names, and leave only the last token", () =>
+  it.live("parts use the documented keys, and leave only the token counter", () =>
     Effect.gen(function*() {
       const { call, one, value, visitor } = yield* fresh
       const first = yield* one.acquire("a", { ...of(2, 10), metadata: { who: "a" } })
@@ -69,14 +69,14 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       assert.deepStrictEqual(yield* visitor.keys, [`${record}:f`])
     }))
 
-  it.live("of dead holders end by themselves, although nobody looks", () =>
+  it.live("the keys of dead holders expire without any further request", () =>
     Effect.gen(function*() {
       const { one, visitor } = yield* fresh
       for (const owner of ["a", "b"]) yield* one.acquire(owner, { ...reading, ttl: Duration.millis(100) })
       yield* until("only the last token is left", Effect.map(visitor.keys, (keys) => keys.join() === `${record}:f`))
     }))
 
-  it.live("cost two requests alone, and three where a permit changes process", () =>
+  it.live("a permit costs two requests, and three if it passes to another process", () =>
     Effect.gen(function*() {
       const { commandsOf, one, two } = yield* fresh
       // It never polls.
@@ -95,7 +95,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       assert.strictEqual((yield* commandsOf(passOn)).evalsha, 2 + 3)
     }))
 
-  it.live("cost the same commands beside 10,000 readers as beside one, and inspect tells of 1,000", () =>
+  it.live("a reader costs the same commands beside 10,000 readers as beside one, and inspect returns 1,000", () =>
     Effect.gen(function*() {
       const { addReaders, commandsOf, one } = yield* fresh
       yield* one.acquire("first", { ...reading, ttl: Duration.hours(1) })
@@ -111,7 +111,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       assert.lengthOf(yield* one.backend.inspect({ key: "k", budget }), mostInspected)
     }))
 
-  it.live("that have ended are removed 500 in a script, and a waiting writer gets the lock after the last", () =>
+  it.live("one script removes 500 expired parts, and a waiting writer gets the lock after the last", () =>
     Effect.gen(function*() {
       const { addReaders, call, one, set, two, visitor } = yield* fresh
       yield* one.acquire("a", reading)
@@ -128,7 +128,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       assert.deepStrictEqual(yield* visitor.keys, [record, `${record}:f`])
     }))
 
-  it.live("count once for an owner id that comes again before its old part was removed", () =>
+  it.live("an owner id that returns before its expired part was removed counts once", () =>
     Effect.gen(function*() {
       const { addReaders, call, one, set, value } = yield* fresh
       yield* one.acquire("a", reading)
@@ -141,7 +141,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
     }))
 
   for (const [what, free] of [["a break", "break"], ["a release", "release"], ["a claim", "claim"]] as const) {
-    it.live(`after ${what} a caller is called that stands behind more dead ones than one script passes over`, () =>
+    it.live(`${what} wakes a waiter that is behind more dead waiters than one script skips`, () =>
       Effect.gen(function*() {
         const { call, one, two } = yield* fresh
         yield* one.acquire("a", free === "claim" ? {} : of(2, 2))
@@ -156,7 +156,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       }))
   }
 
-  it.live("a plain caller is told the last token and the longest lease; a caller for a part sleeps until the shortest", () =>
+  it.live("a refusal reports the last token and the longest lease, and a caller for a part retries after the shortest", () =>
     Effect.gen(function*() {
       const { one, two } = yield* fresh
       yield* one.acquire("long", { ...of(1, 3), ttl: Duration.hours(2) })
@@ -172,7 +172,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       }
     }))
 
-  it.live("a plain caller that finds the record gone calls the first caller for a part, whose claim lets the next in", () =>
+  it.live("a plain caller that finds the record gone wakes the first waiter for a part, whose claim wakes the next", () =>
     Effect.gen(function*() {
       const { call, one, two } = yield* fresh
       yield* one.acquire("a", of(2, 2))
@@ -197,7 +197,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* inTime("the reader is called", two.awaitTurn("b"))
     }))
 
-  it.live("a waiting caller of a released version makes the lock its own by a renewal, after the last part", () =>
+  it.live("a waiter of a released version claims the lock by a renewal after the last part is released", () =>
     Effect.gen(function*() {
       const { call, one, two, value } = yield* fresh
       yield* one.acquire("a", reading)
@@ -217,7 +217,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       assert.strictEqual(yield* call("GET", `${record}:f`), String(BigInt(token!) + BigInt(Scripts.block)))
     }))
 
-  it.live("count no more when the record is gone, and their holders learn that", () =>
+  it.live("if the record is deleted, its parts no longer count and their renewals return Lost", () =>
     Effect.gen(function*() {
       const { call, one } = yield* fresh
       const { handle } = yield* one.acquire("a", of(1, 2))
@@ -228,7 +228,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       refused(yield* one.tryAcquire("c", of(1, 2)))
     }))
 
-  it.live("a part that is kept for a caller that has gone is declined", () =>
+  it.live("the layer declines a part that was reserved for a waiter that has left", () =>
     Effect.gen(function*() {
       const { call, commandsOf, one, two, value } = yield* fresh
       yield* one.acquire("stays", of(1, 2))
@@ -238,13 +238,13 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       // As if its release had been lost.
       yield* two.release("b", of(1, 2))
       yield* call("ZADD", queue, arrival, member)
-      // Nothing but a script changes the sums: not the end of the two seconds.
+      // Only a script changes the sums. The expiry of the two-second reservation does not.
       const isFree = Effect.map(value, (text) => text.includes(`"1 of 2"`))
       const { publish } = yield* commandsOf(Effect.andThen(one.release("a", of(1, 2)), until("it is free", isFree)))
       assert.strictEqual(publish, 1)
     }))
 
-  it.live("a second place of a holder in the queue leaves its part as it is", () =>
+  it.live("a holder's duplicate place in the queue leaves its part unchanged", () =>
     Effect.gen(function*() {
       const { call, one, two } = yield* fresh
       yield* one.acquire("a", of(3, 3))
@@ -257,7 +257,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       assert.strictEqual((yield* two.renew("b", handle, of(1, 3)))._tag, "Renewed")
     }))
 
-  it.live("without their set nobody gets one and none is renewed, so the record ends", () =>
+  it.live("if the set of parts is deleted, no part is granted or renewed, so the record expires", () =>
     Effect.gen(function*() {
       const { call, one, set } = yield* fresh
       const { handle } = yield* one.acquire("a", of(1, 5))
@@ -278,7 +278,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
     "the queue is a string": () => [["SET", queue, "x"]]
   }
   for (const [damage, commands] of Object.entries(damages)) {
-    it.live(`fail with Misconfigured where ${damage}`, () =>
+    it.live(`calls fail with Misconfigured if ${damage}`, () =>
       Effect.gen(function*() {
         const { call, one, set } = yield* fresh
         yield* one.acquire("a", of(1, 5))
@@ -291,7 +291,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       }))
   }
 
-  it.live("go on where the server's memory is full", () =>
+  it.live("every operation on parts works on a server whose memory is full", () =>
     Effect.gen(function*() {
       const { call, one, two } = yield* fresh
       // A full server may refuse a subscription.

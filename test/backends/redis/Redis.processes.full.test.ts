@@ -22,8 +22,8 @@ const go = (children: ReadonlyArray<Child>) => Effect.forEach(children, (child) 
 const done = (children: ReadonlyArray<Child>) =>
   Effect.forEach(children, (child) => child.expect("done"), { discard: true })
 
-describe.skipIf(!isInstalled("redis-server"))("processes", () => {
-  it.live("8 of them with 10 waiters each: one holder at a time, tokens in order, at most 4 requests for each", () =>
+describe.skipIf(!isInstalled("redis-server"))("several processes on Redis", () => {
+  it.live("8 processes with 10 callers each hold the lock one at a time, with tokens in order and at most 4 requests a turn", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const children = yield* workers(8, server.port, 10, 5, 30_000)
@@ -38,7 +38,7 @@ describe.skipIf(!isInstalled("redis-server"))("processes", () => {
       yield* until("nothing is left but the token's counter", Effect.map(left, (keys) => keys.length === 0))
     }).pipe(Effect.provide(NodeServices.layer)))
 
-  it.live("when waiters and holders are killed, the others go on, one at a time and in order", () =>
+  it.live("when waiters and holders are killed, the others continue, one at a time and with tokens in order", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const survivors = yield* workers(2, server.port, 4, 10, 1000)

@@ -11,7 +11,7 @@ const inLine = ({ call }: Effect.Success<ReturnType<typeof visitorOf>>, count: n
   Effect.map(call("ZCARD", "lock::{k}:q"), (length) => length === count)
 
 describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
-  it.live("serves waiters of different processes first come first, and asks three requests for each", () =>
+  it.live("waiters in different processes are served in order of arrival, for three requests each", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const processes = yield* Effect.forEach(Array.from({ length: 6 }), () => open())
@@ -39,7 +39,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.deepStrictEqual((yield* visitor.keys).filter((key) => key.endsWith(":q")), [])
     }))
 
-  it.live("sees callers of one process once: they pass the lock on, each with a token of its own", () =>
+  it.live("callers of one process share one grant by hand-over, each with its own token", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const { backend } = yield* open()
@@ -64,7 +64,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.isAtLeast(Number(Option.getOrThrow(next.fencingToken) - tokens[0]!), 64)
     }))
 
-  it.live("lets loops that don't wait for their releases pass the lock on, and excludes those of other processes", () =>
+  it.live("loops with awaitRelease: false use hand-overs and still exclude other processes", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const processes = yield* Effect.forEach(Array.from({ length: 3 }), () => open())
@@ -87,7 +87,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       for (let i = 1; i < tokens.length; i++) assert.isTrue(tokens[i]! > tokens[i - 1]!)
     }))
 
-  it.live("nobody overtakes it: not who does not wait, nor who comes when the holder has died", () =>
+  it.live("a caller that does not wait can't pass the queue, even after the holder has died", () =>
     Effect.gen(function*() {
       const { open } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -100,7 +100,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* two.acquire("waiter")
     }))
 
-  it.live("who is given the lock has it for two seconds until it renews, then the next one", () =>
+  it.live("a release reserves the lock for the first waiter for two seconds, and then the next waiter gets it", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const [one, two, three] = [yield* open(), yield* open(), yield* open()]
@@ -114,11 +114,11 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.isAtMost(left, 2000)
       yield* until("that is over", Effect.map(one.holder, (holder) => holder === undefined))
       yield* three.acquire("b")
-      // It has lost its turn, and queues again.
+      // The first waiter has missed its turn, and queues again.
       yield* two.queue("sleeper")
     }))
 
-  it.live("with a short ttl it has it for no longer than that", () =>
+  it.live("a reservation lasts no longer than the waiter's ttl", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -143,7 +143,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.deepStrictEqual(holder?.metadata, { job: "x" })
     }))
 
-  it.live("what is kept for a waiter that does not ask for it is free after two seconds, or after its ttl", () =>
+  it.live("a reservation that its waiter does not claim expires", () =>
     Effect.gen(function*() {
       const { open } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -155,7 +155,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* one.acquire("c")
     }))
 
-  it.live("a hand-over between processes takes two requests, and the lease lasts its whole ttl at once", () =>
+  it.live("passing the lock to another process takes two requests, and the lease has its whole ttl at once", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const processes = yield* Effect.forEach(Array.from({ length: 4 }), () => open())
@@ -174,7 +174,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const before = yield* visitor.scripts
       yield* Deferred.succeed(first, undefined)
       yield* until("the last one has it", inLine(visitor, 0))
-      // Three releases, and a try of each who was called; a server is asked for its first release twice.
+      // Three releases and one attempt by each woken waiter. The first release is sent twice, to load its script.
       const requests = (yield* visitor.scripts) - before
       assert.isAtMost(requests, 3 + 3 + 1)
       assert.isAbove(Number(yield* visitor.call("PTTL", "lock::{k}")), 15_000)
@@ -182,7 +182,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* inTime("all have had it", Effect.forEach(fibers, Fiber.join))
     }))
 
-  it.live("a process that is gone is skipped at once", () =>
+  it.live("a release skips the waiters of closed processes at once", () =>
     Effect.gen(function*() {
       const { open } = yield* start()
       const one = yield* open()
@@ -198,7 +198,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.strictEqual(yield* one.holder, "b")
     }))
 
-  it.live("processes that listen and do not come cost a window each, and no more", () =>
+  it.live("each subscribed waiter that never claims the lock delays the next by one reservation", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const one = yield* open()
@@ -215,19 +215,19 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const before = BigInt(handle)
       yield* one.release("a", { handle: some(handle) })
       yield* inTime("the one that comes is served", Fiber.join(waiting))
-      // A token for each of them and one for the waiter: none was called twice, none left in the queue.
+      // Each silent waiter was woken once, and none is left in the queue.
       assert.isTrue(BigInt(String(yield* visitor.call("GET", "lock::{k}:f"))) > before)
       assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
       assert.isUndefined(yield* one.holder)
     }))
 
-  it.live("a call that reaches nobody who waits is given back at once", () =>
+  it.live("the layer declines a wake-up for a waiter that has left, which frees the lock at once", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b")
-      // As if a release of that waiter had been lost on its way: its member is there, and it is not.
+      // As if the waiter's release had been lost: its place is in the queue, but it no longer waits.
       const [member] = (yield* visitor.call("ZRANGE", "lock::{k}:q", 0, -1)) as Array<string>
       yield* two.release("b")
       yield* visitor.call("ZADD", "lock::{k}:q", 1, String(member))
@@ -237,7 +237,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.notInclude(left, "lock::{k}")
     }))
 
-  it.live("a call that is late does not give back what was claimed meanwhile", () =>
+  it.live("a late wake-up does not free a lock that was claimed meanwhile", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -252,7 +252,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.strictEqual((yield* two.renew("b", claim.handle))._tag, "Renewed")
     }))
 
-  it.live("a waiter that leaves when the holder has died calls the next one", () =>
+  it.live("a waiter that leaves after the holder has died wakes the next one", () =>
     Effect.gen(function*() {
       const { open } = yield* start()
       const [one, two, three] = [yield* open(), yield* open(), yield* open()]
@@ -264,7 +264,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.strictEqual(yield* one.holder, "c")
     }))
 
-  it.live("asking again keeps one's place", () =>
+  it.live("a waiter that tries again keeps its place", () =>
     Effect.gen(function*() {
       const { open } = yield* start()
       const [one, two, three] = [yield* open(), yield* open(), yield* open()]
@@ -276,7 +276,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       assert.strictEqual(yield* one.holder, "b")
     }))
 
-  it.live("a lost message costs one poll", () =>
+  it.live("a lost wake-up costs one poll", () =>
     Effect.gen(function*() {
       const { open, server, visitor } = yield* start()
       const proxy = yield* faultProxy(server.port)
@@ -298,7 +298,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* inTime("the waiter is served", Fiber.join(waiting))
     }))
 
-  it.live("whoever lost the subscription asks again as soon as it is back", () =>
+  it.live("a waiter is woken as soon as its lost subscription is back", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -314,7 +314,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* two.acquire("b")
     }))
 
-  it.live("breaking with now calls the first waiter", () =>
+  it.live("a break with now wakes the first waiter", () =>
     Effect.gen(function*() {
       const { open } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -327,7 +327,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
 })
 
 describe.skipIf(!isInstalled("redis-server"))("a subscription", () => {
-  it.live("is made when somebody is refused, once for all keys and waiters", () =>
+  it.live("the layer subscribes at the first refusal, once for all keys and waiters", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -345,8 +345,8 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription", () => {
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("interruption of who waits", () => {
-  it.live("at any point leaves no lock and no place in the queue", () =>
+describe.skipIf(!isInstalled("redis-server"))("an interrupted waiter", () => {
+  it.live("an interruption at any point leaves no lock and no place in the queue", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
@@ -371,7 +371,7 @@ describe.skipIf(!isInstalled("redis-server"))("interruption of who waits", () =>
             Effect.provideService(Scheduler.Scheduler, interrupting)
           )
         }).pipe(Effect.forkChild(now))
-        // Some are interrupted while they are called.
+        // Some are interrupted while they are being woken.
         if (position % 3 === 0) yield* one.release("a", { key, handle: some(holder.handle) })
         if (position % 2 === 0) yield* Effect.sleep(position % 7)
         yield* inTime("the interrupted waiter ends", Fiber.interrupt(waiting))

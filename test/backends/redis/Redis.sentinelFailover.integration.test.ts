@@ -13,7 +13,7 @@ const startPair = Effect.gen(function*() {
   const look = yield* visitor(replica.port)
   const linked = Effect.map(look.call("INFO", "replication"), (info) => /master_link_status:up/.test(String(info)))
   yield* until("the replica follows", linked)
-  // Eight seconds after it has met the replica, it would have it follow the master itself, past the proxy.
+  // Eight seconds after Sentinel meets the replica, it would point the replica straight at the master, past the proxy.
   const { port } = yield* sentinel(master.port)
   const watcher = yield* visitor(port)
   const knows = Effect.map(
@@ -26,7 +26,7 @@ const startPair = Effect.gen(function*() {
 })
 
 describe.skipIf(!isInstalled("redis-server"))("a failover by Sentinel", { concurrent: true }, () => {
-  it.live("a lock that was replicated is still held, and renewed on the new master", () =>
+  it.live("a replicated lock is still held, and is renewed on the new master", () =>
     Effect.gen(function*() {
       const { master, options, visitor } = yield* startPair
       const backend = yield* Redis.make({ options })
@@ -43,7 +43,7 @@ describe.skipIf(!isInstalled("redis-server"))("a failover by Sentinel", { concur
       assert.strictEqual((yield* locks.tryAcquire("b"))._tag, "Held")
     }))
 
-  it.live("a lock that was not replicated is gone: its holder learns it, and the next token is larger", () =>
+  it.live("a lock that was not replicated is lost at its next renewal, and the next token is larger", () =>
     Effect.gen(function*() {
       const { master, options, replication, visitor } = yield* startPair
       const locks = verbs(yield* Redis.make({ options }))

@@ -1,4 +1,4 @@
-/** Places in the queue on real servers: those of waiters that have gone lapse, and those of living ones do not. */
+/** Places in the queue on real servers: a stale waiter loses its place, and a live waiter keeps it. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Duration, Effect, Fiber, Layer, Logger, Option, Schedule, Stream } from "effect"
@@ -20,7 +20,7 @@ const record = "lock:app:{k}"
 const queue = `${record}:q`
 const ttl = Duration.hours(1)
 const reading = { part: reader, ttl }
-/** It asks again only when it is woken. So its first attempt must have the time to subscribe. */
+/** The waiter retries only when it is woken, so its first attempt must have the time to subscribe. */
 const tireless = { ttl, schedule: Schedule.spaced("1 hour"), operationTimeout: "1 minute" } as const
 /** It also gives up at its third refusal. */
 const patient = { ...tireless, schedule: Schedule.max([tireless.schedule, Schedule.recurs(2)]) }
@@ -46,7 +46,7 @@ const lookAt = Effect.fnUntraced(function*(port: number) {
     visitor.call("ZRANGE", queue, 0, -1),
     (members) => (members as Array<string>).map((member) => member.split("|")[2]!)
   )
-  /** Starts a caller. Answers when it stands in the queue. */
+  /** Starts a caller, and returns when it is in the queue. */
   const waiting = Effect.fnUntraced(function*<A, E>(backend: Verbs, call: Effect.Effect<A, E, LockBackend>) {
     const before = yield* waiters
     const newcomer = Effect.map(waiters, (all) => all.find((owner) => !before.includes(owner)))
@@ -54,7 +54,7 @@ const lookAt = Effect.fnUntraced(function*(port: number) {
     yield* until("it waits", Effect.map(newcomer, (owner) => owner !== undefined))
     return { fiber, owner: (yield* newcomer)! }
   })
-  /** Answers when the owner has confirmed its place so many more times. `meanwhile` runs again and again. */
+  /** Returns when the owner has confirmed its place `times` more times. `meanwhile` runs repeatedly. */
   const confirmed = <E>(owner: string, times: number, meanwhile: Effect.Effect<unknown, E> = Effect.void) =>
     Effect.suspend(() => {
       const seen = new Set<string>()
@@ -75,9 +75,10 @@ const withClock = Effect.gen(function*() {
   return { step, ...yield* start(environment) }
 })
 
-describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", { concurrent: true }, () => {
-  // A waiter that is queued by the bare verb confirms nothing, and its process listens: so it is with a frozen one.
-  it.live("lapses, and so do the silent ones behind it, whatever they want", () =>
+describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { concurrent: true }, () => {
+  // A waiter that the backend queues directly never confirms its place, but its process stays subscribed. A frozen
+  // waiter looks the same.
+  it.live("twenty silent waiters lose their places together, whatever they wait for", () =>
     Effect.gen(function*() {
       const { call, one, two, waiters } = yield* start()
       yield* one.acquire("backup", reading)
@@ -88,7 +89,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       assert.deepStrictEqual(yield* call("ACL", "LOG"), [])
     }))
 
-  it.live("lapses behind a plain holder, whose release then goes to the living waiter", () =>
+  it.live("silent waiters behind a plain holder lose their places, and the release wakes the live waiter", () =>
     Effect.gen(function*() {
       const { one, two, waiters, waiting } = yield* start()
       yield* one.acquire("holder", { ttl })
@@ -99,7 +100,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       yield* inTime("it gets the lock", Fiber.join(fiber))
     }))
 
-  it.live("lapses if its waiter has given up while the server was out of reach", () =>
+  it.live("a waiter that gave up while the server was unreachable loses its place", () =>
     Effect.gen(function*() {
       const { one, port, two, waiters, waiting } = yield* start()
       const way = yield* relay(port)
@@ -114,7 +115,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
     }))
 
   for (const layer of ["Redis", "EffectRedis"]) {
-    it.live(`stays with a waiter of ${layer} that is 20 ms away, and does not step its slow schedule`, () =>
+    it.live(`a waiter on ${layer} that is 20 ms away keeps its place without stepping its slow schedule`, () =>
       Effect.gen(function*() {
         const { confirmed, one, port, two, waiting } = yield* start()
         const way = yield* relay(port, { distance: 20 })
@@ -133,7 +134,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       }))
   }
 
-  it.live("is taken up again by a waiter whose place has lapsed, which then gets one permit", () =>
+  it.live("a waiter whose place has lapsed regains it, and then gets one permit", () =>
     Effect.gen(function*() {
       const { confirmed, one, port, two, waiters, waiting } = yield* start()
       const way = yield* relay(port)
@@ -160,7 +161,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       assert.deepStrictEqual(yield* waiters, [])
     }))
 
-  it.live("is taken up again after a failover, in which the others have come back first", () =>
+  it.live("the first waiter regains its place after a failover, although the others reconnect first", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const [before, after] = [yield* lookAt(pair.master().port), yield* lookAt(pair.replica().port)]
@@ -176,7 +177,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       yield* pair.crash
       const visitor = yield* open(pair.master().port)
       const isAlone = Effect.map(after.waiters, (owners) => owners.join() === second.owner)
-      // Such a caller drops the waiters that do not listen. It takes no permit from the reader.
+      // Such a caller removes the waiters that are not subscribed. It takes no permit from the reader.
       const ask = visitor.tryAcquire("visitor", { part: { permits: 1, limit: 1 } })
       yield* until("the first has lost its place", Effect.andThen(ask, isAlone))
       way.accept()
@@ -184,7 +185,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       yield* until("it is first again", Effect.map(after.waiters, (owners) => owners.join() === order))
     }))
 
-  it.live("is not taken up again by a waiter that has let its turn pass", () =>
+  it.live("a waiter that has missed its turn goes to the end of the queue", () =>
     Effect.gen(function*() {
       const { call, confirmed, one, port, two, waiters, waiting } = yield* start()
       yield* one.acquire("holder", { ttl })
@@ -201,7 +202,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
     }))
 
   it.live.skipIf(!isInstalled("cc"))(
-    "outlasts a jump of the server's clock, forward or back",
+    "a live waiter keeps its place when the server's clock jumps forward or back",
     () =>
       Effect.gen(function*() {
         const { confirmed, one, step, two, waiting } = yield* withClock
@@ -214,7 +215,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       })
   )
 
-  it.live.skipIf(!isInstalled("cc"))("lapses although the server's clock was set back", () =>
+  it.live.skipIf(!isInstalled("cc"))("a silent waiter loses its place although the server's clock was set back", () =>
     Effect.gen(function*() {
       const { one, step, two } = yield* withClock
       yield* one.acquire("backup", reading)
@@ -224,7 +225,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
     }))
 
   it.live.skipIf(!isInstalled("cc"))(
-    "refuses nobody after a long silence, and leaves no key",
+    "after a long silence a waiter blocks no caller and leaves no key",
     () =>
       Effect.gen(function*() {
         const { call, keys, one, step, two } = yield* withClock
@@ -244,7 +245,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
   )
 
   it.live.skipIf(!isInstalled("cc"))(
-    "is doubted and confirmed where the server's memory is full",
+    "a live waiter can confirm its place on a server whose memory is full",
     () =>
       Effect.gen(function*() {
         const { call, confirmed, one, step, two, waiting } = yield* withClock
@@ -258,7 +259,7 @@ describe.skipIf(!isInstalled("redis-server"))("a place in the queue of Redis", {
       })
   )
 
-  it.live("is not passed by 128 callers that do not wait, and they leave nothing", () =>
+  it.live("128 callers that don't wait can't pass a waiter, and leave no keys", () =>
     Effect.gen(function*() {
       const { confirmed, keys, one, two, waiters, waiting } = yield* start()
       yield* one.acquire("holder", { part: { permits: 1, limit: 200 }, ttl })

@@ -25,7 +25,7 @@ const ground = Effect.gen(function*() {
 })
 
 describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurrent: true }, () => {
-  it.live("leaves out the waiters that are dead or silent, and writes nothing", () =>
+  it.live("the status leaves out dead and silent waiters, and writes nothing", () =>
     Effect.gen(function*() {
       const { call, locks, now } = yield* ground
       yield* locks.acquire("holder", { ttl })
@@ -61,7 +61,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
       )
     }))
 
-  it.live("lists 100 waiters of a long queue and the asker's own, and does not guess the length of a longer one", () =>
+  it.live("the status lists 100 waiters and the caller's own place, and does not guess the length of a very long queue", () =>
     Effect.gen(function*() {
       const { call, locks } = yield* ground
       yield* locks.acquire("holder", { ttl })
@@ -78,7 +78,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
       assert.match(Status.format(longer), /^held; at least 100 waiting/)
     }))
 
-  it.live("counts the holders beyond those that it lists, and no expired part", () =>
+  it.live("the status counts holders beyond those that it lists, but no expired part", () =>
     Effect.gen(function*() {
       const { call, locks } = yield* ground
       const line = Effect.map(statusOn(locks.backend), Status.format)
@@ -98,7 +98,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
       assert.strictEqual(yield* line, "2 of 5000 permits held and 1100 readers")
     }))
 
-  it.live("has the holder and no waiters for a user that may not read the queue", () =>
+  it.live("a user that may not read the queue sees the holder and no waiters", () =>
     Effect.gen(function*() {
       const { call, locks, open, server } = yield* ground
       yield* locks.acquire("holder", { ttl })
@@ -113,7 +113,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
       }
     }))
 
-  it.live("on a Cluster has the holders and the reservation, and no queue", () =>
+  it.live("on a Cluster the status has the holders and the reservation, and no queue", () =>
     Effect.gen(function*() {
       const { server: { port }, visitor: { call } } = yield* start(
         ...["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"]

@@ -1,4 +1,4 @@
-/** Why there is no connection, as whoever asks for a lock is told: by a single server, a Cluster and Sentinels alike. */
+/** The errors that a caller gets when TLS fails, or when a Cluster or Sentinel can't name the server of a lock. */
 import { assert, describe, it, vi } from "@effect/vitest"
 import { Duration, Effect, type Scope } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
@@ -19,7 +19,7 @@ const host = "127.0.0.1"
 const closing = <Client extends { disconnect(): void }>(make: () => Client) =>
   Effect.acquireRelease(Effect.sync(make), (client) => Effect.sync(() => client.disconnect()))
 
-/** What somebody is told who asks for a lock. */
+/** The reason and the detail of the error that an attempt fails with. */
 const told = (options: Redis.Options) =>
   Effect.gen(function*() {
     const locks = verbs(yield* Effect.orDie(Redis.make(options)))
@@ -36,14 +36,14 @@ const printed = Effect.acquireRelease(
   (spy) => Effect.sync(() => spy.mockRestore())
 )
 
-describe.skipIf(!installed)("a client of the user's to whose errors", () => {
+describe.skipIf(!installed)("the error events of the user's client", () => {
   const makes: Readonly<Record<string, (port: number, password: string) => Driver | Cluster>> = {
     "one server": (port, password) => new Driver({ host, port, password, lazyConnect: true }),
     "a Cluster": (port, password) => new Cluster([{ host, port }], { lazyConnect: true, redisOptions: { password } })
   }
   for (const [what, make] of Object.entries(makes)) {
     for (const [who, listens] of [["nobody", false], ["the user", true]] as const) {
-      it.live(`${who} listens: that of ${what} is told of a wrong password, and ${listens ? "nothing" : "what ioredis prints"} is printed`, () =>
+      it.live(`if ${who} listens to the client of ${what}, a wrong password fails the call and ${listens ? "nothing" : "ioredis' warning"} is printed`, () =>
         Effect.gen(function*() {
           const { port } = yield* redisServer(
             "--requirepass",
@@ -92,21 +92,21 @@ const sentinelOptions = (port: number, { password, tls }: Login) => ({
 })
 
 // One at a time: starting a server stops this process for a moment, and a connection of another test would time out.
-describe.skipIf(!installed)("why nobody tells where the locks are, is told by", () => {
+describe.skipIf(!installed)("a Cluster or Sentinel that can't name the server", () => {
   const guarded = (name: string) =>
     name.includes("Sentinel")
       ? sentinel(1, "requirepass x")
       : redisServer("--cluster-enabled", "yes", "--requirepass", "x")
 
   for (const [name, way] of Object.entries(ways)) {
-    it.live(`${name}: a password that is missing or wrong`, () =>
+    it.live(`with ${name}, a missing or wrong password fails with Unauthorized`, () =>
       Effect.gen(function*() {
         const { port } = yield* guarded(name)
         assert.match(yield* told(yield* way(port, {})), /^Unauthorized: the (node|Sentinel) .*NOAUTH.*password/)
         assert.match(yield* told(yield* way(port, { password: "y" })), /^Unauthorized: .*WRONGPASS/)
       }))
 
-    it.live(`${name}: that nobody listens there`, () =>
+    it.live(`with ${name}, a refused connection fails with Unreachable and names the address`, () =>
       Effect.gen(function*() {
         const port = yield* closedPort
         const words = yield* told(yield* way(port, {}))
@@ -114,26 +114,26 @@ describe.skipIf(!installed)("why nobody tells where the locks are, is told by", 
         assert.include(words, `${host}:${port}`)
       }))
 
-    it.live.skipIf(!withTls)(`${name}: a certificate of an authority that is not known`, () =>
+    it.live.skipIf(!withTls)(`with ${name}, a certificate from an unknown authority fails with Misconfigured`, () =>
       Effect.gen(function*() {
         const { tlsPort } = yield* redisServerWithTls(yield* certificate)
         assert.match(yield* told(yield* way(tlsPort, { tls: {} })), /^Misconfigured: no TLS.*not trusted here/)
       }))
   }
 
-  it.live("a server that is no Cluster", () =>
+  it.live("a Cluster client on a plain server fails with Misconfigured", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServer()
       assert.match(yield* told(yield* ways["a Cluster"]!(port, {})), /^Misconfigured: .*not a Redis Cluster/)
     }))
 
-  it.live("a Cluster that does not serve all slots", () =>
+  it.live("a Cluster that does not serve all slots fails with Unreachable", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServer("--cluster-enabled", "yes", "--cluster-announce-ip", host)
       assert.match(yield* told(yield* ways["a Cluster"]!(port, {})), /^Unreachable: .*cluster_state:ok/)
     }))
 
-  it.live("Sentinel: the address of a master that can't be reached", () =>
+  it.live("with Sentinel, the error names the address of a master that refuses connections", () =>
     Effect.gen(function*() {
       const master = yield* closedPort
       const { port } = yield* sentinel(master)
@@ -144,7 +144,7 @@ describe.skipIf(!installed)("why nobody tells where the locks are, is told by", 
       }
     }))
 
-  it.live("Sentinel: the address of a master that says nothing", () =>
+  it.live("with Sentinel, the error names the address of a master that never answers", () =>
     Effect.gen(function*() {
       const master = yield* tcpServer(() => 0)
       const { port } = yield* sentinel(master.port)
@@ -155,42 +155,42 @@ describe.skipIf(!installed)("why nobody tells where the locks are, is told by", 
     }))
 })
 
-describe.skipIf(!withTls)("a server that is spoken to in vain", () => {
+describe.skipIf(!withTls)("TLS errors", () => {
   type Server = Effect.Success<ReturnType<typeof redisServerWithTls>>
   const cases: ReadonlyArray<
     readonly [what: string, name: string, more: ReadonlyArray<string>, (server: Server) => Redis.Options, told: RegExp]
   > = [
     [
-      "because its certificate is of an authority that nobody here knows",
+      "the server's certificate is from an unknown authority",
       "IP:127.0.0.1",
       [],
       ({ tlsPort }) => ({ url: `valkeys://${host}:${tlsPort}` }),
       /^Misconfigured: no TLS.*not trusted here.*\bca\b/
     ],
     [
-      "because its certificate has other names",
+      "the server's certificate is for another host",
       "DNS:localhost",
       [],
       ({ ca, tlsPort }) => ({ options: { host, port: tlsPort, tls: { ca: readFileSync(ca) } } }),
       /^Misconfigured: no TLS.*does not match this host name/
     ],
     [
-      // It says so after it was written to, and hangs up, so that this may be all that is heard.
-      "because it wants a certificate of the client",
+      // The server sends its alert after the first write and closes, so the client may see only the close.
+      "the server requires a client certificate",
       "IP:127.0.0.1",
       ["--tls-auth-clients", "yes"],
       ({ ca, tlsPort }) => ({ options: { host, port: tlsPort, tls: { ca: readFileSync(ca) } } }),
       /^(Misconfigured: no TLS|Unreachable: no answer).*requires? a client certificate/
     ],
     [
-      "with TLS, which it does not speak",
+      "the client uses TLS and the server does not",
       "IP:127.0.0.1",
       [],
       ({ port }) => ({ options: { host, port, tls: {}, connectTimeout: 500 } }),
       /^Unreachable: .*Does the port use TLS/
     ],
     [
-      "without TLS, which it speaks",
+      "the server uses TLS and the client does not",
       "IP:127.0.0.1",
       [],
       ({ tlsPort }) => ({ url: `redis://${host}:${tlsPort}` }),
@@ -198,14 +198,14 @@ describe.skipIf(!withTls)("a server that is spoken to in vain", () => {
     ]
   ]
   for (const [what, name, more, optionsOf, expected] of cases) {
-    it.live(`${what}, is told from others`, () =>
+    it.live(`the error names the cause if ${what}`, () =>
       Effect.gen(function*() {
         const server = yield* redisServerWithTls(yield* certificateFor(name), ...more)
         assert.match(yield* told(optionsOf(server)), expected)
       }))
   }
 
-  it.live("with TLS, which it does not speak, is told to who does not wait that long", () =>
+  it.live("a caller that times out before the TLS handshake does also gets the hint about TLS", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServerWithTls(yield* certificate)
       const locks = verbs(yield* Effect.orDie(Redis.make({ url: `rediss://${host}:${port}` })))

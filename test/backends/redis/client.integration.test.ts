@@ -11,7 +11,7 @@ const now = { startImmediately: true } as const
 const timeout = Duration.seconds(5)
 const echo = script("return {KEYS[1], ARGV[1]}")
 
-/** How often sockets of this process wrote to `port` since the last look. */
+/** Returns a function that counts this process's writes to `port` since its last call. */
 const writesTo = (port: number) =>
   Effect.map(
     Effect.acquireRelease(
@@ -39,7 +39,7 @@ const writesTo = (port: number) =>
   )
 
 describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
-  it.live("connects at the first command, and counts its connections", () =>
+  it.live("the client connects at the first command, and counts its connections", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const client = yield* connect({ url: server.url }, "port-test")
@@ -59,7 +59,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       assert.strictEqual(client.connections(), 2)
     }))
 
-  it.live("many commands at once, before there is a connection, are all answered", () =>
+  it.live("the client answers all commands that were sent before it had connected", () =>
     Effect.gen(function*() {
       const { server } = yield* start()
       const client = yield* connect({ url: server.url }, "port-test")
@@ -71,7 +71,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       assert.deepStrictEqual(answers, answers.map((_, index) => ["k", String(index)]))
     }))
 
-  it.live("of the commands of one turn, the first is written at once and the others in batches of 32", () =>
+  it.live("the client writes the first command of an event-loop turn at once, and the others in batches of 32", () =>
     Effect.gen(function*() {
       const { server } = yield* start()
       const client = yield* connect({ url: server.url }, "port-test")
@@ -86,7 +86,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       }
     }))
 
-  it.live("a subscription is told when the connection for commands was made anew", () =>
+  it.live("a subscriber is notified when the command connection reconnects", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const client = yield* connect({ url: server.url }, "port-test")
@@ -98,7 +98,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       assert.strictEqual(client.connections(), 2)
     }))
 
-  it.live("a subscription is made anew where it is told to be, once however often, and later each time", () =>
+  it.live("several calls of resubscribe cause one reconnect, and the delay grows each time", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const client = yield* connect({ url: server.url }, "port-test")
@@ -118,7 +118,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       assert.strictEqual(reconnects, 5)
     }))
 
-  it.live("a subscription hears messages, says when it may have missed some, and ends with its scope", () =>
+  it.live("a subscription receives messages, reports reconnects, and ends with its scope", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const client = yield* connect({ url: server.url }, "port-test")
@@ -139,7 +139,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       assert.deepStrictEqual([heard, reconnects], [["one", "two"], 1])
     }))
 
-  it.live("a subscription that hangs in its handshake is made over another connection", () =>
+  it.live("a subscription that hangs in its handshake is retried over another connection", () =>
     Effect.gen(function*() {
       const { server } = yield* start()
       const proxy = yield* faultProxy(server.port)
@@ -151,7 +151,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       yield* inTime("it is confirmed", Fiber.join(subscribing))
     }))
 
-  it.live("what a client of the user's has in flight fails when the layer ends", () =>
+  it.live("commands in flight on the user's client fail when the layer closes", () =>
     Effect.gen(function*() {
       const { server } = yield* start()
       const proxy = yield* faultProxy(server.port)

@@ -30,7 +30,7 @@ const cases: ReadonlyArray<readonly [error: unknown, tag: string, retryable: boo
   [replyError(`NOPERM User ${canary} has no permissions to run the 'select' command`), "Unauthorized", false, /SELECT/],
   [replyError("DENIED Redis is running in protected mode because"), "Misconfigured", false, /protected-mode/],
   [replyError("ERR SELECT is not allowed in cluster mode"), "Misconfigured", false, /new Cluster/],
-  // Redis 6 puts words of its own before what a command in a script was refused with.
+  // Redis 6 adds a prefix to the error of a command in a script.
   [inScript("READONLY You can't write against a read only replica."), "Unreachable", true, /replica/],
   [inScript("OOM command not allowed when used memory > 'maxmemory'."), "Throttled", true, /memory is full/],
   [inScript("WRONGTYPE Operation against a key holding the wrong kind of value"), "Misconfigured", false, /other data/],
@@ -123,10 +123,10 @@ const cases: ReadonlyArray<readonly [error: unknown, tag: string, retryable: boo
   [undefined, "Unreachable", true, /no answer/]
 ]
 
-describe("what Redis and its driver complain about", () => {
+describe("the errors of Redis and ioredis", () => {
   for (const [error, tag, retryable, detail] of cases) {
     const message = error instanceof Error ? error.message.replaceAll(canary, "…") : "something that is no error"
-    it(`${tag}: ${message}`, () => {
+    it(`'${message}' becomes ${tag}`, () => {
       const reason = reasonOf(error, "server:1")
       assert.strictEqual(reason._tag, tag, reason.detail)
       assert.strictEqual(reason.isRetryable, retryable)
@@ -136,7 +136,7 @@ describe("what Redis and its driver complain about", () => {
     })
   }
 
-  it("what a server says before it does anything leaves nothing, unless the client may have sent it twice", () => {
+  it("a refusal before the script runs has the outcome none, unless the client may have sent it twice", () => {
     const outcomes = (error: unknown) =>
       (["never", "once", "again"] as const).map((sent) => reasonOf(error, "server:1", sent).outcome)
     const refusals = [
@@ -160,8 +160,8 @@ describe("what Redis and its driver complain about", () => {
     }
   })
 
-  it("a connection that was closed leaves the outcome open", () => assert.isTrue(closed("server:1").isRetryable))
-  it("NOSCRIPT is told from everything else", () => {
+  it("a closed connection is retryable", () => assert.isTrue(closed("server:1").isRetryable))
+  it("isNoScript recognises only NOSCRIPT", () => {
     assert.isTrue(isNoScript(replyError("NOSCRIPT No matching script.")))
     assert.isFalse(isNoScript(replyError("ERR NOSCRIPT")))
   })

@@ -1,4 +1,4 @@
-/** An ioredis that lacks a field which it does not document. */
+/** The layer on an ioredis that lacks one of the undocumented fields that the layer reads. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
@@ -13,7 +13,7 @@ import { failureOf, isInstalled, start, until, verbs } from "./redisLocks.ts"
 const timeout = Duration.seconds(20)
 const set = script("return redis.call('SET', KEYS[1], 1)")
 
-/** The driver as we see it without `fields`, also in its duplicates. It still has them for itself. */
+/** Hides `fields` of the driver and its duplicates from the layer. The driver itself still has them. */
 const without = <Client extends object>(fields: ReadonlyArray<string>, driver: Client): Client =>
   new Proxy(driver, {
     get: (target, name) => {
@@ -26,8 +26,8 @@ const without = <Client extends object>(fields: ReadonlyArray<string>, driver: C
     set: (_, name) => assert.fail(`${String(name)} was written`)
   })
 
-describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis", () => {
-  it.live("without any of them serves as our own client, also after it has reconnected", () =>
+describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis without its undocumented fields", () => {
+  it.live("the layer's own client works without any of the fields, also after a reconnect", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const fields = ["stream", "condition", "commandQueue", "isCluster"]
@@ -51,7 +51,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis", () => {
     }))
 
   for (const field of ["stream", "condition"]) {
-    it.live(`without ${field} is refused as the user's client, and takes no lock`, () =>
+    it.live(`the layer refuses a user's client without ${field}, and takes no lock`, () =>
       Effect.gen(function*() {
         const { visitor } = yield* start()
         yield* visitor.call("PING")
@@ -63,7 +63,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis", () => {
       }))
   }
 
-  it.live("without commandQueue does not say which command of the user's is in the way", () =>
+  it.live("without commandQueue, a timeout does not name the user's blocking command", () =>
     Effect.gen(function*() {
       const { visitor } = yield* start()
       const locks = verbs(yield* Redis.make({ client: without(["commandQueue"], visitor.driver) }))
@@ -74,7 +74,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis", () => {
       assert.notInclude(reason.detail, "BLPOP")
     }))
 
-  it.live("without isCluster is still told from a Cluster", () =>
+  it.live("without isCluster, the layer still recognises a Cluster", () =>
     Effect.gen(function*() {
       for (const driver of [new Cluster([], { lazyConnect: true }), new Driver({ port: 1, lazyConnect: true })]) {
         const { kind } = yield* connect({ client: without(["isCluster"], driver) }, "")
@@ -83,7 +83,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis", () => {
     }))
 })
 
-it("only one file uses those fields", () => {
+it("only one source file reads the undocumented fields of ioredis", () => {
   const folder = path.join(import.meta.dirname, "../../../src")
   const users = readdirSync(folder, { recursive: true, encoding: "utf8" }).filter((name) =>
     /red(is|lock).*\.ts$/i.test(name)

@@ -21,8 +21,8 @@ const awkward = [
   "\u{1F512}"
 ]
 
-describe("the names in Redis", () => {
-  it("are as documented", () => {
+describe("the key names in Redis", () => {
+  it("the names match the documentation", () => {
     const names = Keys.make("billing", "")
     assert.deepStrictEqual(names.keysOf("invoices/2026-11"), {
       record: "lock:billing:{invoices/2026-11}",
@@ -31,11 +31,12 @@ describe("the names in Redis", () => {
     })
     assert.strictEqual(names.tombstone("k", "o"), "lock:billing:{k}:d:o")
     assert.strictEqual(names.channels, "lock:billing:i:")
-    // A client puts its prefix before keys, not before channels: one prefix is to cover both.
+    // A client puts its prefix before keys but not channels. The layer adds it to channels, so one ACL prefix covers
+    // both.
     assert.strictEqual(Keys.make("billing", "app:").channels, "app:lock:billing:i:")
   })
 
-  it("lead back to the key, and to no other", () => {
+  it("keyOf returns the lock's key for a record's name, and undefined for any other name", () => {
     for (const namespace of awkward) {
       for (const clientPrefix of ["", "app:", "{x}"]) {
         const names = Keys.make(namespace, clientPrefix)
@@ -50,7 +51,7 @@ describe("the names in Redis", () => {
     }
   })
 
-  it("of two (namespace, key) pairs are never the same", () => {
+  it("different pairs of namespace and key have different names", () => {
     const records = awkward.flatMap((namespace) =>
       awkward.filter((key) => key !== "").map((key) => Keys.make(namespace, "").keysOf(key).record)
     )
@@ -58,7 +59,7 @@ describe("the names in Redis", () => {
   })
 
   // Redis hashes what is between the first brace and the next closing one.
-  it("of one lock are in one slot", () => {
+  it("all names of one lock are in one slot", () => {
     const tag = (name: string) => /\{([^}]+)\}/.exec(name)?.[1]
     for (const namespace of awkward) {
       for (const key of awkward.filter((key) => key !== "")) {
@@ -71,12 +72,12 @@ describe("the names in Redis", () => {
     }
   })
 
-  it.prop("any key leads back to itself", { key: Schema.NonEmptyString }, ({ key }) => {
+  it.prop("keyOf reverses keysOf for any key", { key: Schema.NonEmptyString }, ({ key }) => {
     const names = Keys.make("n", "")
     assert.strictEqual(names.keyOf(names.keysOf(key).record), key)
   })
 
-  it("an owner id keeps its parts together", () => {
+  it("an escaped owner id contains no separator, and can be unescaped", () => {
     for (const ownerId of ["a|b", "%", "|%7C|", "plain"]) {
       const owner = Keys.escapeOwner(ownerId)
       assert.notInclude(owner, "|")

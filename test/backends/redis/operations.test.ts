@@ -1,4 +1,4 @@
-/** What the verbs make of a client that is made of functions. */
+/** The backend's operations on a fake client. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, type Scope } from "effect"
 import type { RedisClient, RedisScript } from "../../../src/backends/redis/client.ts"
@@ -53,8 +53,8 @@ const request = { key: "k", ownerId: "o", ttl, metadata: {}, budget }
 const release = { key: "k", ownerId: "o", handle: Option.none(), unanswered: false, budget }
 const held = [0, 1000, "1|other|7|1|h|{}", 0]
 
-describe("the verbs of redis", () => {
-  it.effect("end, however long a server says that there are more to look at", () =>
+describe("the operations of the Redis backend", () => {
+  it.effect("an operation ends even if the server keeps reporting more dead waiters", () =>
     Effect.gen(function*() {
       const { locks } = yield* start((script) => script === Scripts.acquire ? [2] : script === Scripts.callNext ? 1 : 3)
       const reply = yield* Operations.tryAcquire(locks, { ...request, willWait: false })
@@ -63,7 +63,7 @@ describe("the verbs of redis", () => {
       assert.strictEqual(yield* Operations.breakLock(locks, { ...request, now: true }), "Broken")
     }))
 
-  it.effect("keep nothing of a waiter whose release failed", () =>
+  it.effect("the layer forgets a waiter whose release failed", () =>
     Effect.gen(function*() {
       const { locks } = yield* start((script) =>
         script === Scripts.acquire ? held : new Unreachable({ detail: "down" })
@@ -74,7 +74,7 @@ describe("the verbs of redis", () => {
       assert.strictEqual(locks.inbox?.size, 0)
     }))
 
-  it.effect("keep nothing of callers that are refused and do not wait, and send nothing more for them", () =>
+  it.effect("the layer keeps no state and sends no further request for refused callers that don't wait", () =>
     Effect.gen(function*() {
       const { locks, server } = yield* start(() => held)
       const asked = { ...request, part: { permits: 1, limit: 2 } }
@@ -91,7 +91,7 @@ describe("the verbs of redis", () => {
     return args[3]
   }
 
-  it.effect("mark an owner id as dead whose attempt was sent twice, until a release of it is answered", () =>
+  it.effect("after an attempt was sent twice, its releases ask for a tombstone until one is answered", () =>
     Effect.gen(function*() {
       let down = false
       const { locks, server } = yield* start((script) => {
@@ -110,7 +110,7 @@ describe("the verbs of redis", () => {
       assert.strictEqual(locks.duplicated.size, 0)
     }))
 
-  it.effect("mark who only looked as dead at once, because nobody will release it", () =>
+  it.effect("a refused caller that does not wait gets its tombstone at once, because no release follows", () =>
     Effect.gen(function*() {
       const { locks, server } = yield* start((script) => {
         if (script === Scripts.release) return 0

@@ -6,7 +6,7 @@ import { type BackendReason, Unauthorized, Unreachable } from "../../../src/Lock
 
 const refused = new Unauthorized({ detail: "the user lacks a permission" })
 
-/** A connection that answers `PUBSUB NUMSUB` so, after a while. */
+/** A connection that gives `answer` to `PUBSUB NUMSUB` after a delay. */
 const start = (answer: Effect.Effect<unknown, BackendReason>, clock: Clock.Clock) => {
   const connection = { made: 1 }
   const asked: Array<readonly [channels: string, timeout: number]> = []
@@ -35,8 +35,8 @@ const start = (answer: Effect.Effect<unknown, BackendReason>, clock: Clock.Clock
   return { asked, connection, exit, queues }
 }
 
-describe("the queues of a user who may not ask who listens", () => {
-  it.effect("are left alone: that is learned once for a connection, within the time of one call", () =>
+describe("a user that may not run PUBSUB NUMSUB", () => {
+  it.effect("the layer stops using queues, and learns this once per connection within one call's timeout", () =>
     Effect.gen(function*() {
       const { asked, connection, exit, queues } = start(Effect.fail(refused), yield* Clock.Clock)
       assert.isUndefined(queues.problem)
@@ -51,7 +51,7 @@ describe("the queues of a user who may not ask who listens", () => {
       assert.deepStrictEqual(asked.slice(4), learning)
     }))
 
-  it.effect("are not what is amiss where the user may ask, or where that can't be found out", () =>
+  it.effect("the layer does not blame the queue's permissions if the check succeeds or can't be made", () =>
     Effect.gen(function*() {
       for (const [answer, reason] of [[Effect.succeed([]), "Unauthorized"], [down, "Unreachable"]] as const) {
         const { exit, queues } = start(answer, yield* Clock.Clock)

@@ -1,4 +1,4 @@
-/** A backend on a real server, its verbs in short, and a look behind its back. */
+/** A backend on a real server, short forms of its operations, and a direct client of the server. */
 import { assert } from "@effect/vitest"
 import { type Cause, Duration, Effect, Exit, Option, type Scope } from "effect"
 import type { LockBackend } from "effect-lock"
@@ -12,7 +12,7 @@ export { isInstalled } from "../../support/servers/ServerProcess.ts"
 export const budget = Duration.seconds(3)
 export const ttl = Duration.seconds(20)
 
-/** A client that looks at the server and does to it what others might. */
+/** A direct client, for inspecting and changing the server. */
 export const visitor = (port: number, login: { readonly username?: string; readonly password?: string } = {}) =>
   Effect.map(
     Effect.acquireRelease(
@@ -54,7 +54,7 @@ export const start = (...args: ReadonlyArray<string>) =>
 
 export type Verbs = ReturnType<typeof verbs>
 
-/** The verbs of a backend on the key `k`, unless another is named. */
+/** The operations of a backend, on the key `k` unless another is named. */
 export const verbs = (backend: LockBackend["Service"]) => verbsWithin(budget, backend)
 
 /** The same with another budget. */
@@ -95,7 +95,7 @@ export const refused = (reply: Acquired | Held): Held => {
 }
 export const tokenOf = (reply: Acquired): bigint => Option.getOrThrow(reply.fencingToken)
 
-/** Looks again and again until it is so. */
+/** Polls until `isSo` returns true. */
 export const until = <E, R>(what: string, isSo: Effect.Effect<boolean, E, R>) =>
   Effect.gen(function*() {
     const deadline = performance.now() + 20_000
@@ -105,7 +105,7 @@ export const until = <E, R>(what: string, isSo: Effect.Effect<boolean, E, R>) =>
     }
   })
 
-/** Within a generous bound, so that what hangs is told by name. */
+/** Fails with `what` in the message if `self` hangs. */
 export const inTime = <A, E, R>(what: string, self: Effect.Effect<A, E, R>) =>
   Effect.timeoutOrElse(self, {
     duration: "20 seconds",

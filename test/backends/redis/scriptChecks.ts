@@ -1,6 +1,5 @@
 /**
- * What the scripts must do, asked of a real server by the scripts' own texts: nothing of ours is in between, so a text
- * that is wrong on purpose is noticed here or nowhere.
+ * Checks that run the scripts' source on a real server, with none of the library in between.
  */
 import { assert } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
@@ -8,7 +7,7 @@ import type { Redis as Driver } from "ioredis"
 import * as Scripts from "../../../src/backends/redis/scripts.ts"
 import { until } from "./redisLocks.ts"
 
-/** The texts, by name. */
+/** The source of each script. */
 export type Texts = Readonly<Record<"acquire" | "renew" | "release" | "close" | "callNext" | "breakLock", string>>
 
 export const texts: Texts = {
@@ -20,7 +19,7 @@ export const texts: Texts = {
   breakLock: Scripts.breakLock.source
 }
 
-/** A master, and what follows it. */
+/** A master and its replica. */
 export interface Ground {
   readonly master: Driver
   readonly replica: Driver
@@ -46,7 +45,7 @@ while true do
   if now() == before then return before + left end
 end`
 
-/** One lock on the master, under a name of its own. */
+/** One lock on the master, with a unique name. */
 const lockOn = ({ master }: Ground, { acquire, breakLock, callNext, close, release, renew }: Texts, name: string) => {
   const record = `lock::{${name}}`
   const [fence, queue] = [`${record}:f`, `${record}:q`]
@@ -81,7 +80,7 @@ const lockOn = ({ master }: Ground, { acquire, breakLock, callNext, close, relea
     }),
     counter: Effect.map(call("GET", fence), String),
     waiting: Effect.map(call("ZRANGE", queue, 0, -1), (members) => members as ReadonlyArray<string>),
-    /** Waiters whose processes ended without a word. */
+    /** Queues waiters whose processes have died. */
     queueDead: (count: number) =>
       call("ZADD", queue, ...Array.from({ length: count }, (_, i) => [i, memberOf(`dead-${i}`, `gone-${i}`)]).flat())
   }
@@ -89,7 +88,7 @@ const lockOn = ({ master }: Ground, { acquire, breakLock, callNext, close, relea
 
 type TestLock = ReturnType<typeof lockOn>
 
-/** What a connection of its own hears. */
+/** Subscribes over a new connection, and collects the messages. */
 const listen = (driver: Driver, how: "subscribe" | "psubscribe", channel: string) =>
   Effect.map(
     Effect.acquireRelease(
@@ -106,7 +105,7 @@ const listen = (driver: Driver, how: "subscribe" | "psubscribe", channel: string
     ({ heard }) => heard
   )
 
-/** Waits until whoever hears `heard` has heard all that was said so far. */
+/** Waits until `heard` has every message that was published so far. */
 const hearsAll = ({ call }: TestLock, heard: Array<string>, channel: string) =>
   Effect.gen(function*() {
     yield* call("PUBLISH", channel, "the end")
@@ -116,14 +115,14 @@ const hearsAll = ({ call }: TestLock, heard: Array<string>, channel: string) =>
 
 type Free = (lock: TestLock, token: string) => Effect.Effect<unknown>
 
-/** All ways in which what `a` held comes to the first in line. */
+/** Every way in which the lock of `a` passes to the first waiter. */
 const handOvers: Readonly<Record<string, Free>> = {
   "a release": (lock, token) => lock.release("a", token),
   "a release of any grant": (lock) => lock.release("a"),
   "a break": (lock) => lock.break("a"),
   "an attempt after the holder died": (lock) =>
     Effect.andThen(lock.call("DEL", lock.record), lock.acquire("passer-by")),
-  "a look for the next one": (lock) => Effect.andThen(lock.call("DEL", lock.record), lock.callNext)
+  "callNext": (lock) => Effect.andThen(lock.call("DEL", lock.record), lock.callNext)
 }
 
 const byEach = (
@@ -143,7 +142,7 @@ const byEach = (
     { discard: true }
   )
 
-/** What a check stands on: somebody listens to the inbox `here` on the master, and to `there` on the replica only. */
+/** The setting of a check. The inbox `here` has a subscriber on the master, and `there` only on the replica. */
 export interface On {
   readonly ground: Ground
   readonly lock: (name: string) => TestLock
@@ -151,7 +150,7 @@ export interface On {
 
 let runs = 0
 
-/** Checks of these texts: each lock has a name that no other check has had. */
+/** The setting for these scripts. Its locks have names that no other check has used. */
 export const on = (ground: Ground, changed: Texts): On => {
   const run = ++runs
   return { ground, lock: (name) => lockOn(ground, changed, `${run} ${name}`) }
@@ -163,9 +162,9 @@ const hold = (lock: TestLock) =>
     return String(token)
   })
 
-/** What must be so. */
+/** The checks, by title. */
 export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, never, Scope.Scope>>> = {
-  "what is given lasts as long as clients trust it": (on) =>
+  "a reservation lasts as long as clients trust it": (on) =>
     byEach(on, (lock, free, name) =>
       Effect.gen(function*() {
         for (const ttl of [20_000, 700]) {
@@ -180,7 +179,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
         }
       })),
 
-  "every grant's tokens are larger than the last one's, whatever the clock says, and the counter keeps them": (on) =>
+  "each grant's tokens are larger than the last one's, whatever the clock says, and the counter stores them": (on) =>
     byEach(on, (lock, free, name) =>
       Effect.gen(function*() {
         yield* lock.call("SET", lock.fence, String(ahead))
@@ -192,13 +191,13 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
         assert.strictEqual((yield* lock.look).token, String(ahead + 65n), name)
         assert.strictEqual(yield* lock.counter, String(ahead + 128n), name)
         yield* lock.release("b")
-        // Who takes a lock that only the dead wait for.
+        // A caller takes a lock whose waiters are all dead.
         yield* lock.queueDead(1)
         assert.deepStrictEqual((yield* lock.acquire("c")).slice(0, 2), [1, String(ahead + 129n)], name)
         assert.strictEqual(yield* lock.counter, String(ahead + 192n), name)
       })),
 
-  "the first renewal makes what was given a lease like any other": (on) =>
+  "the first renewal turns a reservation into a lease": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("renewed")
       const token = yield* hold(lock)
@@ -209,7 +208,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       const { lasts, state } = yield* lock.look
       assert.strictEqual(state, "h")
       assert.isAtLeast(lasts, 20_000)
-      // Who declines what was not claimed does not end it.
+      // Declining the reservation now does not end the lease.
       assert.strictEqual(yield* lock.release("b", `${given}w`), 0)
       assert.strictEqual((yield* lock.look).owner, "b")
     }),
@@ -223,7 +222,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.isAbove(Number(yield* lock.call("PTTL", lock.fence)), 24 * 60 * 60 * 1000)
     }),
 
-  "what is declined is this very grant": (on) =>
+  "a release that declines a reservation must name its token": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("declined")
       const token = yield* hold(lock)
@@ -237,7 +236,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.strictEqual((yield* lock.look).owner, "")
     }),
 
-  "what its last holder sends late leaves a closed lock closed": (on) =>
+  "a late release by the last holder does not end a cooldown": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("closed")
       const token = yield* hold(lock)
@@ -247,11 +246,11 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.strictEqual((yield* lock.acquire("b"))[0], 0)
     }),
 
-  "what is closed is nobody's for as long as was asked": (on) =>
+  "no caller gets the lock during a cooldown": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("closed")
       const token = yield* hold(lock)
-      // The answer may get lost, and it is asked again.
+      // The reply may be lost, and the request resent.
       for (let asked = 0; asked < 2; asked++) assert.strictEqual(yield* lock.close("a", token, 50_000), 1)
       assert.strictEqual(yield* lock.renew("a", token), -1)
       assert.strictEqual(yield* lock.release("a", token), 0)
@@ -262,7 +261,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       }
     }),
 
-  "who asks for what it was given is told that it had been": (on) =>
+  "the reply to an attempt reports whether it claimed a reservation": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("claimed")
       const token = yield* hold(lock)
@@ -274,7 +273,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.deepStrictEqual(yield* lock.acquire("b", "here"), [1, given, 0])
     }),
 
-  "a dead owner id takes nothing and waits for nothing": (on) =>
+  "an owner id with a tombstone gets no lock and no place in the queue": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("dead")
       yield* lock.release("dead", "", "60000")
@@ -289,7 +288,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.lengthOf(yield* lock.waiting, 1)
     }),
 
-  "who listens on a replica, or is heard of by a pattern only, is given nothing, and nobody hears that it was": (on) =>
+  "a waiter that subscribes only on a replica or by a pattern gets no reservation and no wake-up": (on) =>
     byEach(on, (lock, free, name) =>
       Effect.gen(function*() {
         const nosy = yield* listen(on.ground.master, "psubscribe", "*")
@@ -311,7 +310,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
         )
       })),
 
-  "who is not heard of here takes no place, and is told so": (on) =>
+  "a waiter without a subscription on this server is not queued, and the reply reports that": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("deaf")
       yield* listen(on.ground.master, "psubscribe", "*")
@@ -328,7 +327,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.strictEqual((yield* lock.look).owner, "c")
     }),
 
-  "one script passes over so many of the dead and no more; asked again, it goes on": (on) =>
+  "one script skips at most 500 dead waiters, and the next continues": (on) =>
     byEach(on, (lock, free, name) =>
       Effect.gen(function*() {
         const token = yield* hold(lock)
@@ -344,7 +343,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
         assert.deepStrictEqual(yield* lock.waiting, [], name)
       })),
 
-  "who frees a lock is told that there are more to look at": (on) =>
+  "a release or a break reports that more dead waiters remain": (on) =>
     Effect.gen(function*() {
       for (const [name, more, free] of [["a release", 3, "release"], ["a break", 3, "break"]] as const) {
         const lock = on.lock(`more ${name}`)
@@ -361,7 +360,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.deepStrictEqual(yield* lock.waiting, [])
     }),
 
-  "the dead do not outnumber the living for long": (on) =>
+  "new waiters remove dead waiters from the queue": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("trimmed")
       yield* hold(lock)
@@ -372,7 +371,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
       assert.isBelow(waiting.filter((member) => member.startsWith("gone-")).length, 30)
     }),
 
-  "asking again keeps one's place": (on) =>
+  "a waiter that tries again keeps its place": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("place")
       yield* hold(lock)
@@ -381,7 +380,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
     })
 }
 
-/** Those who listen while checks run. */
+/** The subscribers that the checks need. */
 export const listeners = ({ master, replica }: Ground) =>
   Effect.all([listen(master, "subscribe", `${channels}here`), listen(replica, "subscribe", `${channels}there`)], {
     discard: true

@@ -1,5 +1,5 @@
 /**
- * Ways to write the scripts wrong: the test of whatever tests them.
+ * Deliberate bugs in the scripts, which the tests must detect.
  */
 import { assert } from "@effect/vitest"
 import { type Texts, texts } from "./scriptChecks.ts"
@@ -212,7 +212,7 @@ export const mutants: ReadonlyArray<ScriptMutant> = [
   }
 ]
 
-/** The texts with the change. */
+/** The scripts with the mutant's change. */
 export const changed = (mutant: ScriptMutant): Texts => {
   let places = 0
   const result = Object.fromEntries(

@@ -6,8 +6,8 @@ import { isInstalled, until, visitor } from "./redisLocks.ts"
 import { checks, type Ground, listeners, on, texts } from "./scriptChecks.ts"
 import { changed, mutants } from "./scriptMutants.ts"
 
-// Processes of several versions run them on one server. Whoever changes one has to show that they still exclude each other.
-it("the scripts of a plain lock are the released ones", () => {
+// Processes of several versions run these scripts on one server. A changed script must still exclude the released ones.
+it("the scripts of a plain lock are unchanged since their release", () => {
   const hashes = Object.entries(Scripts).flatMap(([name, each]) => typeof each === "object" ? [[name, each.sha1]] : [])
   assert.deepStrictEqual(Object.fromEntries(hashes), {
     acquire: "9399bef1b66dce8cf487578f7c6df184812d13c0",
@@ -20,7 +20,7 @@ it("the scripts of a plain lock are the released ones", () => {
   })
 })
 
-describe.skipIf(!isInstalled("redis-server"))("the scripts", () => {
+describe.skipIf(!isInstalled("redis-server"))("the Lua scripts", () => {
   const scope = Scope.makeUnsafe()
   let ground: Ground
   beforeAll(() =>
@@ -44,7 +44,7 @@ describe.skipIf(!isInstalled("redis-server"))("the scripts", () => {
   }
 
   for (const mutant of mutants) {
-    it.live(`are noticed to be wrong where ${mutant.name}`, () =>
+    it.live(`a check fails if ${mutant.name}`, () =>
       Effect.gen(function*() {
         const wrong = changed(mutant)
         for (const check of Object.values(checks)) {

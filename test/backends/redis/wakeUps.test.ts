@@ -7,7 +7,7 @@ import { Unreachable } from "../../../src/LockError.ts"
 
 const now = { startImmediately: true } as const
 
-/** An inbox on a server that is made of functions. */
+/** An inbox on a fake client. */
 const start = (subscribe?: Effect.Effect<void, Unreachable>) =>
   Effect.gen(function*() {
     const server = {
@@ -42,8 +42,8 @@ const start = (subscribe?: Effect.Effect<void, Unreachable>) =>
 const isOver = (fiber: Fiber.Fiber<unknown, unknown>) =>
   Effect.map(Effect.yieldNow, () => fiber.pollUnsafe() !== undefined)
 
-describe("an inbox", () => {
-  it.effect("subscribes once, however many ask for it at once", () =>
+describe("the inbox for wake-ups", () => {
+  it.effect("concurrent calls of open subscribe once", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start(Effect.yieldNow)
       yield* Effect.all([inbox.open, inbox.open, inbox.open], { concurrency: "unbounded", discard: true })
@@ -52,7 +52,7 @@ describe("an inbox", () => {
       assert.isTrue(inbox.isOpen)
     }))
 
-  it.effect("who is interrupted while it subscribes does not take the subscription away from the others", () =>
+  it.effect("a caller that is interrupted while it subscribes does not cancel the subscription for the others", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start(Effect.sleep(0).pipe(Effect.andThen(Effect.yieldNow)))
       const one = yield* Effect.forkChild(inbox.open, now)
@@ -62,7 +62,7 @@ describe("an inbox", () => {
       assert.lengthOf(server.subscriptions, 1)
     }))
 
-  it.effect("a subscription that failed is tried anew", () =>
+  it.effect("the next open retries a failed subscription", () =>
     Effect.gen(function*() {
       let failing = true
       const { inbox } = yield* start(
@@ -75,14 +75,14 @@ describe("an inbox", () => {
       assert.isTrue(inbox.isOpen)
     }))
 
-  it.effect("a call that comes before anybody listens to it is not missed", () =>
+  it.effect("a wake-up that arrives before the waiter awaits it is not missed", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start()
       yield* inbox.open
       inbox.enter("a", "1000", "{}")
       server.send("a|7|lock:n:{k}")
       yield* inbox.awaitWakeUp("a")
-      // Another try asks for another call.
+      // A new attempt needs a new wake-up.
       inbox.enter("a", "1000", "{}")
       const turn = yield* Effect.forkChild(inbox.awaitWakeUp("a"), now)
       assert.isFalse(yield* isOver(turn))
@@ -90,7 +90,7 @@ describe("an inbox", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.effect("who listens before it was queued is called all the same", () =>
+  it.effect("a waiter that awaits its wake-up before it is queued is still woken", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start()
       const turn = yield* Effect.forkChild(inbox.awaitWakeUp("a"), now)
@@ -100,7 +100,7 @@ describe("an inbox", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.effect("a call for nobody is declined, and for one that gave up", () =>
+  it.effect("the inbox declines wake-ups for unknown waiters and for those that gave up", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start()
       yield* inbox.open
@@ -113,7 +113,7 @@ describe("an inbox", () => {
       assert.deepStrictEqual(server.declined, ["nobody 7 lock:n:{k}", "quitter 7 lock:n:{k}"])
     }))
 
-  it.effect("a refusal by a server that does not count the inbox makes the inbox anew", () =>
+  it.effect("the inbox resubscribes if the server that refused an attempt does not see its subscription", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start()
       yield* inbox.open
@@ -131,7 +131,7 @@ describe("an inbox", () => {
       assert.deepStrictEqual(server.resubscribed, [false, true, true, false])
     }))
 
-  it.effect("what is claimed and was never told of makes the inbox anew; a message that is a little late does not", () =>
+  it.effect("the inbox resubscribes if a claimed reservation's wake-up never comes, but not if it is slightly late", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start()
       yield* inbox.open
@@ -140,20 +140,20 @@ describe("an inbox", () => {
         inbox.delete(owner)
       }
       const later = TestClock.adjust("150 millis")
-      // Told before it asked.
+      // The wake-up comes before the claim.
       inbox.enter("a", "1000", "{}")
       server.send("a|7|lock:n:{k}")
       inbox.enter("a", "1000", "{}")
       claim("a", "7")
       yield* later
-      // Told a little later.
+      // The wake-up comes just after the claim.
       inbox.enter("c", "1000", "{}")
       claim("c", "9")
       server.send("c|9|lock:n:{k}")
       yield* later
       assert.deepStrictEqual(server.resubscribed, [])
       assert.deepStrictEqual(server.declined, [])
-      // Never told.
+      // The wake-up never comes.
       inbox.enter("d", "1000", "{}")
       server.send("d|9|lock:n:{k}")
       inbox.enter("d", "1000", "{}")
@@ -162,7 +162,7 @@ describe("an inbox", () => {
       assert.deepStrictEqual(server.resubscribed, [false])
     }))
 
-  it.effect("after a reconnect everybody asks again, and those that gave up are forgotten", () =>
+  it.effect("a reconnect wakes all waiters, and forgets those that gave up", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start()
       yield* inbox.open
@@ -177,7 +177,7 @@ describe("an inbox", () => {
       assert.strictEqual(inbox.size, 0)
     }))
 
-  it.effect("its end interrupts whoever subscribes", () =>
+  it.effect("closing the inbox interrupts a pending subscription", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const { inbox } = yield* Scope.provide(start(Effect.never), scope)

@@ -1,4 +1,4 @@
-/** What went wrong on the way to a master, and whether anything can have been taken: at each stage of a connection. */
+/** The error and its outcome at each stage at which the connection to a master can fail. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as Redlock from "effect-lock/layers/Redlock"
@@ -14,10 +14,10 @@ import {
 } from "../../support/servers/connectionFailures.ts"
 
 const short = Duration.millis(900)
-// A busy machine is to greet before that is over.
+// Leaves a busy machine the time for the handshake.
 const longer = Duration.millis(2500)
 
-/** Greets as a Redis does, and answers scripts so; `undefined` hangs up. */
+/** Completes the handshake of Redis, and gives `answer` to scripts. `undefined` closes the connection. */
 const greeting = (answer: string | undefined): Stage =>
   Effect.map(
     respServer((words) => words[0]?.startsWith("eval") === true ? answer : handshakeReply(words)),
@@ -28,26 +28,26 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
   ["refuses the connection", refuses, "Unreachable, none"],
   ["has no address", hasNoAddress, "Unreachable, none"],
   ["hangs up at once", server((socket) => socket.destroy()), "Unreachable, none"],
-  ["cuts the greeting", cutsWhenAsked, "Unreachable, none"],
-  ["does not greet", saysNothing, "Unreachable, none", short],
+  ["closes during the handshake", cutsWhenAsked, "Unreachable, none"],
+  ["does not answer the handshake", saysNothing, "Unreachable, none", short],
   [
     "wants a password",
     Effect.map(respServer(() => "-NOAUTH Authentication required.\r\n"), ({ port }) => ({ host: "127.0.0.1", port })),
     "Unauthorized, none"
   ],
   ["allows no scripts", greeting("-NOPERM this user has no permissions\r\n"), "Unauthorized, none"],
-  // Its release is sent again and again for twice that.
+  // The release is retried for twice the timeout.
   [
     "cuts the connection when it is asked for a lock",
     greeting(undefined),
     "Unreachable, unknown, release logged",
     longer
   ],
-  ["says nothing when it is asked for a lock", greeting(""), "TimedOut, unknown, release logged", longer]
+  ["does not answer an attempt", greeting(""), "TimedOut, unknown, release logged", longer]
 ]
 
-describe("a master that", { concurrent: true }, () => {
-  it.live.each(stages)("%s", ([, at, expected, patience]) =>
+describe("connection errors of a Redlock master", { concurrent: true }, () => {
+  it.live.each(stages)("the error has the right reason and outcome if the master %s", ([, at, expected, patience]) =>
     Effect.gen(function*() {
       const { host, port } = yield* at
       const backend = Redlock.make({

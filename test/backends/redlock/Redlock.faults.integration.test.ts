@@ -1,4 +1,4 @@
-/** Redlock on real masters that die, stand still, are cut off, and forget. */
+/** Redlock on real masters that are killed, frozen, cut off or restarted empty. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
@@ -22,7 +22,7 @@ import {
   until
 } from "./masters.ts"
 
-/** The ways to lose a master, and to have it back. */
+/** Ways to lose a master and to get it back. */
 const losses: ReadonlyArray<{
   readonly name: string
   readonly lose: (master: Master) => Effect.Effect<void>
@@ -33,9 +33,9 @@ const losses: ReadonlyArray<{
   { name: "behind a black hole", lose: ({ proxy }) => proxy.blackHole, heal: ({ proxy }) => proxy.heal }
 ]
 
-/** Takes, renews and gives back, so many times one after the other. */
+/** Numbers the owner ids. */
 let round = 0
-/** What a lost master keeps, because the release did not reach it, ends by its ttl. */
+/** A lost master misses the release, so it keeps the lock until this ttl ends. */
 const brief = Duration.seconds(8)
 const rounds = (backend: LockBackend["Service"], count: number) =>
   Effect.forEach(Array.from({ length: count }), () =>
@@ -48,7 +48,7 @@ const rounds = (backend: LockBackend["Service"], count: number) =>
 
 describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters that fail", () => {
   for (const { heal, lose, name } of losses) {
-    it.live(`with two of five masters ${name}, locks are taken as if nothing was, after they were noticed once`, () =>
+    it.live(`with two of five masters ${name}, the layer notices once and then takes locks without waiting for them`, () =>
       Effect.gen(function*() {
         const all = yield* masters(5)
         const lost = all.slice(0, 2)
@@ -85,7 +85,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       }))
   }
 
-  it.live("with three of five masters lost, nothing hangs, the error has each one's own, and nothing is left", () =>
+  it.live("with three of five masters lost, the attempt fails with each master's reason and leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(5)
       const backend = yield* backendOn(all)
@@ -118,7 +118,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       yield* allFree(all.slice(1))
     }))
 
-  it.live("contention is told as contention while two of five masters hang", () =>
+  it.live("a held lock is reported as contention while two of five masters hang", () =>
     Effect.gen(function*() {
       const all = yield* masters(5)
       const first = yield* backendOn(all)
@@ -132,14 +132,14 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       assert.strictEqual(yield* holderOf(second, "k"), "a")
     }))
 
-  it.live("a lock rests once a majority has closed it, and whoever asks again prolongs nothing", () =>
+  it.live("a cooldown needs a majority, and a repeated release does not extend it", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
       const { handle } = yield* grant(backend, "k", "a")
       const locks = Effect.map(Effect.forEach(all, ({ locks }) => locks), (each) => each.flat())
       yield* until("all have it", Effect.map(locks, ({ length }) => length === 3))
-      // One has lost it, and one does not answer: a single master's word is not enough.
+      // One master has lost the lock and one does not answer, so only one confirms.
       const [one, two, three] = all
       yield* Effect.promise(() => one!.client.flushall())
       yield* two!.signal("SIGSTOP")
@@ -179,7 +179,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
     }))
 
   it.live.skipIf(!isInstalled("cc"))(
-    "masters that were restarted empty do not give a lock away that is held, until maxTtl has passed",
+    "masters that restarted empty don't vote until maxTtl has passed, so a held lock is not granted twice",
     () =>
       Effect.gen(function*() {
         const clock = yield* serverClock
@@ -190,7 +190,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
         assert(young._tag === "Throttled")
         assert.isTrue(Option.isSome(young.retryAfter))
         assert.match(young.detail, /was restarted and may have forgotten leases.*restartGuard: false/)
-        // The masters grow old in a moment, and stay young after a restart for longer than the test takes.
+        // The step ages the masters at once. After a restart they stay too young for longer than the test takes.
         yield* clock.step(2 * Duration.toMillis(lives))
         const uptimeOf = async ({ client }: Master) =>
           Number(/^uptime_in_seconds:(\d+)/m.exec(await client.info("server"))?.[1])
@@ -210,14 +210,14 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
             return outcome._tag === "Failure" && outcome.failure.reason._tag === "Throttled"
           })
         )
-        // Without the guard, it is given twice: the tokens still order the two.
+        // Without the guard the lock is granted twice, but the tokens still order the two holders.
         const careless = yield* backendOn(all, { restartGuard: false })
         const twice = yield* grant(careless, "k", "careless")
         assert.isAbove(Number(Option.getOrThrow(twice.fencingToken)), Number(handle))
       })
   )
 
-  it.live("an acquisition that is interrupted, wherever it is, leaves nothing on any master", () =>
+  it.live("an acquisition that is interrupted at any point leaves no lock on any master", () =>
     Effect.gen(function*() {
       const all = yield* masters(5)
       const backend = yield* backendOn(all)
@@ -232,7 +232,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       yield* allFree(all)
     }))
 
-  it.live("a try that was never answered by some leaves nothing on them when they are back", () =>
+  it.live("an attempt that some masters never answered leaves no lock on them when they resume", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all, { perNodeTimeout: "2 seconds" })

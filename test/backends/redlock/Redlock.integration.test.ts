@@ -1,4 +1,4 @@
-/** Redlock on real masters: its options, what it promises and what it refuses, and what users of others miss. */
+/** Redlock on real masters: its options, its guarantees, and the servers and clients that it refuses. */
 import { assert, describe, it } from "@effect/vitest"
 import {
   Config,
@@ -53,8 +53,8 @@ const nodes = ["redis://one", "redis://two", "redis://three"]
 describe("the options of Redlock", () => {
   const wrong: ReadonlyArray<readonly [what: string, options: Redlock.Options, says: RegExp]> = [
     ["no nodes", { nodes: [] }, /nodes must name the masters/],
-    ["a node that is none", { nodes: [...nodes, 4 as never] }, /nodes\[3\] must be a url/],
-    ["a url that is none", { nodes: [...nodes, "http://four"] }, /nodes\[3\]: url must be redis:\/\//],
+    ["a node of the wrong type", { nodes: [...nodes, 4 as never] }, /nodes\[3\] must be a url/],
+    ["a url with another scheme", { nodes: [...nodes, "http://four"] }, /nodes\[3\]: url must be redis:\/\//],
     ["a node that is named twice", { nodes: [...nodes, "redis://two:6379"] }, /nodes\[1\] and nodes\[3\] are the same/],
     [
       "a node that is named twice, once by another user",
@@ -68,10 +68,10 @@ describe("the options of Redlock", () => {
       /nodes\[0\] is behind Sentinel, .*in a failover/
     ],
     ["a bad namespace", { nodes, namespace: "\n" }, /namespace/],
-    ["a maxTtl below the least ttl", { nodes, maxTtl: 10 }, /maxTtl must be at least 1s/],
-    ["a maxTtl that is none", { nodes, maxTtl: NaN }, /maxTtl/],
+    ["a maxTtl below the minimum ttl", { nodes, maxTtl: 10 }, /maxTtl must be at least 1s/],
+    ["a maxTtl that is NaN", { nodes, maxTtl: NaN }, /maxTtl/],
     ["a maxTtl of more than a day", { nodes, maxTtl: "2 days" }, /maxTtl/],
-    ["no time for a node", { nodes, perNodeTimeout: 0 }, /perNodeTimeout must be at least/],
+    ["a perNodeTimeout of 0", { nodes, perNodeTimeout: 0 }, /perNodeTimeout must be at least/],
     ["a negative drift", { nodes, drift: -0.1 }, /drift is -0\.1; allowed: a fraction of the ttl/],
     ["a drift that is no number", { nodes, drift: NaN }, /drift/],
     [
@@ -79,14 +79,14 @@ describe("the options of Redlock", () => {
       { nodes, maxTtl: "10 seconds", defaults: { ttl: "11 seconds" } },
       /not be more than maxTtl/
     ],
-    ["defaults that can't be", { nodes, defaults: { renewEvery: "1 hour" } }, /the layer's defaults: renewEvery/]
+    ["impossible defaults", { nodes, defaults: { renewEvery: "1 hour" } }, /the layer's defaults: renewEvery/]
   ]
   for (const [what, options, says] of wrong) {
-    it.effect(`refuse ${what}, before anything is sent`, () =>
+    it.effect(`building the layer with ${what} fails with Misconfigured`, () =>
       Effect.map(refusal(options), (detail) => assert.match(detail, says)))
   }
 
-  it.effect("never show a password when they are refused", () =>
+  it.effect("an error about the options never contains a password", () =>
     Effect.gen(function*() {
       const secret = "canary-in-the-url"
       const url = `redis://user:${secret}@one`
@@ -96,14 +96,14 @@ describe("the options of Redlock", () => {
       }
     }))
 
-  it.effect("of the wrong kind are Misconfigured", () =>
+  it.effect("options of the wrong type fail with Misconfigured", () =>
     Effect.gen(function*() {
       const names = ["nodes", "namespace", "maxTtl", "restartGuard", "perNodeTimeout", "drift", "defaults"]
       const takes = { restartGuard: ["boolean"] } as const
       assert.deepStrictEqual(yield* wrongTypesAccepted({ nodes }, Redlock.make, names, takes), [])
     }))
 
-  it.effect("lower the usual ttl where maxTtl is less", () =>
+  it.effect("a small maxTtl lowers the default ttl", () =>
     Effect.gen(function*() {
       const { defaults } = yield* Redlock.make({ nodes, maxTtl: "10 seconds" })
       assert.strictEqual(defaults?.ttl, 10_000)
@@ -111,7 +111,7 @@ describe("the options of Redlock", () => {
       assert.strictEqual(left.defaults?.ttl, 10_000)
     }))
 
-  it.effect("can come from configuration", () =>
+  it.effect("layerConfig reads the options from configuration", () =>
     Effect.gen(function*() {
       const layer = Redlock.layerConfig({
         nodes: Config.Array(Schema.Redacted(Schema.String), "MASTERS"),
@@ -124,7 +124,7 @@ describe("the options of Redlock", () => {
 })
 
 describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
-  it.live("one master that fails does not fail an acquire that has its majority, and nothing is left behind", () =>
+  it.live("an attempt with a majority succeeds although one master is down, and its release leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
@@ -139,7 +139,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* allFree([all[0]!, all[2]!])
     }))
 
-  it.live("a grant says for how long it is valid, of which key, and by which token", () =>
+  it.live("a lease has its key and remaining time, and the masters keep it for longer than the holder trusts it", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
@@ -164,7 +164,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       }
     }))
 
-  it.live("the number of tries and the delay between them are the caller's schedule", () =>
+  it.live("the caller's schedule sets the number of attempts", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
@@ -179,7 +179,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(error.holders[0]?.ownerId, "a")
     }))
 
-  it.live("who did not get the lock does not free it, and who had it does not free the next one's", () =>
+  it.live("a release by a caller without the lock, or by an earlier holder, frees nothing", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
@@ -193,7 +193,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(yield* holderOf(backend, "k"), "c")
     }))
 
-  it.live("a tie of two or of four masters is settled at once, for nobody, and leaves nothing", () =>
+  it.live("a tie among two or four masters is a refusal, and leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(4)
       const [one, two] = all
@@ -218,7 +218,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       )
     }))
 
-  it.live("one master alone works, and two work while both do", () =>
+  it.live("one master works alone, and two masters work while both are up", () =>
     Effect.gen(function*() {
       const [one, two] = yield* masters(2)
       const alone = yield* backendOn([one!], { namespace: "alone" })
@@ -233,7 +233,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* allFree([one!])
     }))
 
-  it.live("one server under two names is found out before it votes twice", () =>
+  it.live("the layer detects one server under two names before it votes twice", () =>
     Effect.gen(function*() {
       const all = yield* masters(2)
       const [one, two] = all
@@ -242,7 +242,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       const reason = yield* reasonOf(tryAcquire(twice, "k", "a"))
       assert(reason._tag === "Misconfigured")
       assert.match(reason.detail, /are one server: each node must be a separate master/)
-      // Two of three are still a majority, of servers too.
+      // Two of these three nodes are different servers, so they are a real majority.
       grantOf(yield* tryAcquire(backend, "k", "a"))
     }))
 
@@ -269,7 +269,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.isTrue(degraded === undefined || degraded.includes("maxmemory"))
     }))
 
-  it.live("who does not wait is served although all connections have just ended", () =>
+  it.live("a caller that does not wait gets the lock although all connections have just closed", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
@@ -283,7 +283,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* cut
       assert.strictEqual(yield* holderOf(backend, "k"), "b")
       yield* release(backend, "k", "b", held.handle)
-      // Of an outage it is told, and served again when that is over.
+      // The caller fails during an outage, and gets the lock afterwards.
       for (const { proxy } of all) yield* proxy.refuse
       assert.strictEqual((yield* reasonOf(once("c")))._tag, "Unreachable")
       for (const { proxy } of all) yield* proxy.listen
@@ -292,7 +292,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* allFree(all)
     }))
 
-  it.live("who was refused over new connections leaves nothing that the old ones could bring yet", () =>
+  it.live("an attempt that is refused over new connections leaves tombstones against its copies on the old ones", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
@@ -312,8 +312,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* release(backend, "k", "a", handle)
     }))
 
-  // As ioredis 6.2 does it when a server says MOVING: what was to be written meanwhile goes to the other one.
-  it.live("a client that follows its master to another one while it votes brings no vote", () =>
+  // ioredis 6.2 does this when a server sends MOVING: pending writes go to the new server.
+  it.live("a vote does not count if the client moves to another server during it", () =>
     Effect.gen(function*() {
       const [one, two] = [yield* master(), yield* master()]
       yield* Effect.promise(() => Promise.all([one.client.ping(), two.client.ping()]))
@@ -342,14 +342,14 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.notStrictEqual(outcome._tag, "Held")
     }))
 
-  it.live("a master whose memory is full does for locks all that it does otherwise", () =>
+  it.live("every operation works on a master whose memory is full", () =>
     Effect.gen(function*() {
       const full = yield* master("--maxmemory-policy", "noeviction")
       const backend = yield* backendOn([full])
       yield* Effect.promise(() => full.client.config("SET", "maxmemory", "1"))
       const { handle } = yield* grant(backend, "k", "a")
       assert.strictEqual(yield* renew(backend, "k", "a", handle), "Renewed")
-      // What may still arrive is dead from then on.
+      // This release writes a tombstone.
       assert.strictEqual(yield* release(backend, "k", "a"), "Released")
       const closing = { key: "k", ownerId: "b", unanswered: false, closedFor: ttl, budget: ttl }
       const last = yield* grant(backend, "k", "b")
@@ -359,7 +359,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(yield* backend.break!({ key: "drained", ownerId: "a", now: false, budget: ttl }), "Draining")
     }))
 
-  it.live("a node of a Redis Cluster does not vote, and is sent to the backend that is for it", () =>
+  it.live("a node of a Redis Cluster does not vote, and the error points to the Redis layer", () =>
     Effect.gen(function*() {
       const node = yield* master("--cluster-enabled", "yes")
       const reason = yield* reasonOf(tryAcquire(yield* backendOn([node]), "k", "a"))
@@ -368,7 +368,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.notInclude(reason.detail, "new Cluster")
     }))
 
-  it.live("a wrong password, and a server that is not there, are told without any secret", () =>
+  it.live("the errors for a wrong password and a missing server contain no secret", () =>
     Effect.gen(function*() {
       const secret = "canary-in-the-password"
       const locked = yield* master("--requirepass", "something else")
@@ -389,7 +389,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       }
     }))
 
-  it.live("masters that all refuse the password are no outage: nothing is tried again", () =>
+  it.live("if all masters refuse the password, the caller fails with Unauthorized and does not retry", () =>
     Effect.gen(function*() {
       const all = yield* masters(3, "--requirepass", "something else")
       const backend = yield* Redlock.make({ nodes: all.map(({ url }) => url), ...patient })
@@ -398,7 +398,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(error.reason._tag, "Unauthorized")
     }))
 
-  it.live("the rights that the documentation names suffice", () =>
+  it.live("the documented ACL rule allows every operation", () =>
     Effect.gen(function*() {
       const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/redlock.md"), "utf8")
       const rule = /^ACL SETUSER (.*)$/m.exec(page)?.[1] ?? ""
@@ -429,7 +429,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual((yield* reasonOf(tryAcquire(other, "k", "a")))._tag, "Unauthorized")
     }))
 
-  it.live("clients of the user's are used as they are, and left open", () =>
+  it.live("the layer uses the user's clients unchanged, and leaves them open", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const clients = all.map(({ port }) => new Redis(port, { keyPrefix: "mine:" }))
@@ -455,7 +455,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       }
     }))
 
-  it.live("a client of the user's has no vote while other code has it in another database", () =>
+  it.live("a user's client does not vote while other code has selected another database", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const clients = yield* Effect.acquireRelease(
@@ -479,7 +479,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const all = yield* masters(3)
       const locks = Redlock.layer({ nodes: all.map(({ proxied }) => proxied), ...patient })
-      // A master that is not reached any more when the layer closes keeps the lock for its ttl.
+      // A master that the release does not reach before the layer closes keeps the lock for its ttl.
       const used = yield* Effect.succeed("used").pipe(Lock.guard("k", { ttl: "10 seconds" }), Effect.provide(locks))
       assert.strictEqual(used, "used")
       yield* until("nothing is connected", Effect.sync(() => all.every(({ proxy }) => proxy.connections() === 0)))
@@ -501,7 +501,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       }
     }))
 
-  it.live("a token from the future does not poison a key for clients whose masters' clocks are right", () =>
+  it.live("a stored token that is an hour ahead of the masters' clocks does not block the key", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)

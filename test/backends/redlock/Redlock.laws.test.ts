@@ -23,7 +23,7 @@ describe.skipIf(!isInstalled("redis-server"))("five masters", async () => {
     Effect.gen(function*() {
       const first = yield* make()
       const second = yield* make()
-      // Connected: the laws have short leases.
+      // Connects first, because the laws have short leases.
       const budget = Duration.seconds(30)
       yield* Effect.forEach([first, second], (backend) => backend.inspect({ key: "k", budget }))
       return LawEnvironment.make({

@@ -10,7 +10,7 @@ import { redisServerIn } from "../../support/servers/RedisServer.ts"
 
 export type Service = LockBackend["Service"]
 
-/** A master behind a proxy, and what it has. `locks`: the holders of the locks that it keeps, by Redis key. */
+/** A master behind a proxy. `locks` returns the owner ids of the locks that it keeps. */
 export const master = (...args: ReadonlyArray<string>) => masterIn({}, ...args)
 
 const masterIn = (environment: Readonly<Record<string, string>>, ...args: ReadonlyArray<string>) =>
@@ -35,7 +35,7 @@ const masterIn = (environment: Readonly<Record<string, string>>, ...args: Readon
 
 export type Master = Effect.Success<ReturnType<typeof master>>
 
-/** So many of them. */
+/** `count` masters. */
 export const masters = (count: number, ...args: ReadonlyArray<string>) => mastersIn({}, count, ...args)
 
 /** With these variables in their environment. */
@@ -58,7 +58,7 @@ const budget = Duration.seconds(30)
 export const tryAcquire = (backend: Service, key: string, ownerId: string, lives = ttl) =>
   backend.tryAcquire({ key, ownerId, ttl: lives, metadata: {}, willWait: true, budget })
 
-/** For what has to be answered, by masters that may be kept from running for longer than a node is waited for. */
+/** Retries a call that must succeed, because a busy machine may stall a master for longer than `perNodeTimeout`. */
 export const asOftenAsItTakes = <A, R>(self: Effect.Effect<A, LockBackendError, R>) =>
   Effect.retry(self, { times: 9, while: ({ isRetryable }) => isRetryable })
 
@@ -88,7 +88,7 @@ export const holderOf = (backend: Service, key: string) =>
 export const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) =>
   Effect.map(Effect.flip(self), ({ reason }) => reason)
 
-/** Asks until it is so. */
+/** Polls until `check` returns true. */
 export const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =>
   Effect.gen(function*() {
     const deadline = performance.now() + 20_000
@@ -98,7 +98,7 @@ export const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =
     }
   })
 
-/** Nothing of anybody is left on these. */
+/** Waits until none of these masters keeps a lock. */
 export const allFree = (of: ReadonlyArray<Master>) =>
   until(
     "all masters are free",

@@ -1,4 +1,4 @@
-/** The quorum on nodes that answer what a test tells them to: the rules of deciding, each by itself. */
+/** The rules of the quorum, one by one, on fake nodes. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Deferred, Duration, Effect, Fiber, Option, Scope } from "effect"
 import { TestClock } from "effect/testing"
@@ -23,7 +23,7 @@ type Answer = "ok" | "held" | "dead" | "too high" | "down" | "silent" | BackendR
 
 const record: NodeRecord = { ownerId: "other", fence: 7, since: 0, remaining: 5000, metadata: { who: "other" } }
 
-/** A node that answers so to every attempt: a number is the token that it has seen. */
+/** A node that gives `answer` to every attempt. A number is the token that it has stored. */
 const nodeOf = (name: string, answer: Answer) => {
   const takes: Array<Take> = []
   const releases: Array<NodeRelease> = []
@@ -70,7 +70,7 @@ const quorumOf = (answers: ReadonlyArray<Answer>, options: Partial<Quorum.Settin
     return { nodes, quorum }
   })
 
-/** One node that answers, and two that are silent since they were connected anew; what time it is is known. */
+/** One node that answers and two that are silent since they reconnected. The quorum knows their clocks. */
 const fallenSilent = Effect.gen(function*() {
   const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"])
   yield* tryAcquire(quorum, "before")
@@ -92,7 +92,7 @@ const renew = (quorum: Quorum.Quorum, handle: string) =>
 const release = (quorum: Quorum.Quorum, unanswered = false, ownerId = "me") =>
   RenewAndRelease.release(quorum, { key: "k", ownerId, handle: Option.none(), unanswered, budget })
 
-/** Lets the nodes' time be up for whoever waits for them. */
+/** Advances the clock past the nodes' timeouts until `self` ends. */
 const settled = <A, E>(self: Effect.Effect<A, E>) =>
   Effect.gen(function*() {
     const fiber = yield* Effect.forkChild(Effect.exit(self), { startImmediately: true })
@@ -109,15 +109,15 @@ const outcomeOf = (quorum: Quorum.Quorum) =>
 const refused = new Unauthorized({ detail: "no" })
 const broken = new Unreachable({ detail: "reset" })
 
-describe("what a quorum decides", () => {
+describe("the decision of a quorum", () => {
   const table: ReadonlyArray<readonly [answers: ReadonlyArray<Answer>, outcome: string, why: string]> = [
     [["ok"], "Acquired", "one is a majority of one"],
     [["ok", "ok", "ok", "ok", "ok"], "Acquired", "all agree"],
     [["ok", "ok", "ok", "held", "held"], "Acquired", "a majority agrees"],
     [["ok", "ok", "ok", broken, "silent"], "Acquired", "a majority agrees, whatever the others do"],
     [["ok", "ok", "ok", "down", "down"], "Acquired", "a majority agrees, whatever the others do"],
-    [["ok", "ok", "held", "held"], "Held", "a tie is nobody's"],
-    [["ok", "held"], "Held", "a tie of two is nobody's"],
+    [["ok", "ok", "held", "held"], "Held", "a tie has no winner"],
+    [["ok", "held"], "Held", "a tie of two has no winner"],
     [["held", "held", "held", "silent", "silent"], "Held", "others have a majority"],
     [["ok", "ok", "held", broken, broken], "Held", "enough take part, and another is in the way"],
     [["ok", "held", "held", "down", "down"], "Held", "enough take part, and another is in the way"],
@@ -134,14 +134,14 @@ describe("what a quorum decides", () => {
   ]
   for (const [answers, outcome, why] of table) {
     const told = answers.map((answer) => typeof answer === "object" ? answer._tag : answer).join(", ")
-    it.effect(`${outcome} of ${told}: ${why}`, () =>
+    it.effect(`the answers ${told} give ${outcome}: ${why}`, () =>
       Effect.gen(function*() {
         const { quorum } = yield* quorumOf(answers)
         assert.strictEqual(yield* outcomeOf(quorum), outcome)
       }))
   }
 
-  it.effect("needs no more time than the answers take", () =>
+  it.effect("the quorum decides as soon as the answers allow", () =>
     Effect.gen(function*() {
       for (
         const answers of [
@@ -157,7 +157,7 @@ describe("what a quorum decides", () => {
       }
     }))
 
-  it.effect("the error has each node's own reason, in words too", () =>
+  it.effect("the error has each node's reason, in its cause and in its message", () =>
     Effect.gen(function*() {
       const { quorum } = yield* quorumOf(["ok", "held", broken, "silent", "down"])
       const reason = yield* Effect.flip(settled(tryAcquire(quorum)))
@@ -176,7 +176,7 @@ describe("what a quorum decides", () => {
       )
     }))
 
-  it("the kind of the error is what most stands in the way", () => {
+  it("the error's reason is the one that most prevents a majority", () => {
     const late = new TimedOut({ detail: "late", after: Duration.seconds(1) })
     const wait = (seconds: number) =>
       new Throttled({ detail: "wait", retryAfter: Option.some(Duration.seconds(seconds)) })
@@ -193,7 +193,7 @@ describe("what a quorum decides", () => {
     assert.deepStrictEqual(throttled.retryAfter, Option.some(Duration.seconds(3)))
   })
 
-  it.effect("a refusal tells who has it, and when a majority can be had", () =>
+  it.effect("a refusal reports the holder, and when a majority will be free", () =>
     Effect.gen(function*() {
       const { quorum } = yield* quorumOf(["ok", "held", "held", "held", "silent"])
       const reply = yield* settled(tryAcquire(quorum))
@@ -205,8 +205,8 @@ describe("what a quorum decides", () => {
     }))
 })
 
-describe("how a quorum asks", () => {
-  it.effect("nodes are asked for more than the ttl, so that it lasts however clocks drift", () =>
+describe("the requests of a quorum", () => {
+  it.effect("nodes get a longer ttl than the holder, to allow for clock drift", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"], { drift: 0.05 })
       const reply = yield* tryAcquire(quorum)
@@ -215,7 +215,7 @@ describe("how a quorum asks", () => {
       assert.deepStrictEqual(nodes.map(({ takes }) => takes.at(-1)?.ttl), [10_502, 10_502, 10_502])
     }))
 
-  it.effect("a grant of which less than half is left is given back", () =>
+  it.effect("a grant with less than half of its ttl left is released", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"])
       const slow = yield* Deferred.make<void>()
@@ -245,7 +245,7 @@ describe("how a quorum asks", () => {
       assert.strictEqual(quorum.claims.size, 0)
     }))
 
-  it.effect("that nothing was applied is said only if no node can have got anything", () =>
+  it.effect("the outcome is none only if no node can have received the attempt", () =>
     Effect.gen(function*() {
       for (const [answer, outcome] of [["down", "none"], ["silent", undefined], ["ok", undefined]] as const) {
         const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"])
@@ -256,7 +256,7 @@ describe("how a quorum asks", () => {
       }
     }))
 
-  it.effect("tries of one owner id are numbered, and one that failed is freed everywhere, unanswered or not", () =>
+  it.effect("attempts of one owner id are numbered, and a failed one is released on every node", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* fallenSilent
       yield* Effect.flip(settled(tryAcquire(quorum)))
@@ -274,12 +274,12 @@ describe("how a quorum asks", () => {
       assert.strictEqual(reply._tag, "Acquired")
       assert.deepStrictEqual(nodes.map(({ takes }) => takes.at(-1)?.attempt), [2, 2, 2])
       yield* release(quorum)
-      // The second has answered meanwhile: what it was sent before has arrived.
+      // The second node has answered meanwhile, so its earlier requests have arrived.
       assert.deepStrictEqual(nodes.map(({ releases }) => releases.at(-1)?.tombstone), [false, false, true])
       assert.strictEqual(quorum.claims.size, 0)
     }))
 
-  it.effect("what was released between two rounds is not asked for again", () =>
+  it.effect("an attempt that is released between two rounds sends no second round", () =>
     Effect.gen(function*() {
       const gate = yield* Deferred.make<void>()
       const { node, takes } = nodeOf("n0", clock + 5)
@@ -296,7 +296,7 @@ describe("how a quorum asks", () => {
       assert.deepStrictEqual(takes.map(({ mode }) => mode), ["propose"])
     }))
 
-  it.effect("what was interrupted is freed", () =>
+  it.effect("an interrupted attempt is released on every node", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* fallenSilent
       const fiber = yield* Effect.forkChild(tryAcquire(quorum), { startImmediately: true })
@@ -308,7 +308,7 @@ describe("how a quorum asks", () => {
       ])
     }))
 
-  it.effect("an owner id that was granted keeps its lock when it is asked for again and too few answer", () =>
+  it.effect("a holder keeps its lock if its repeated attempt gets too few answers", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"])
       yield* tryAcquire(quorum)
@@ -318,7 +318,7 @@ describe("how a quorum asks", () => {
       assert.deepStrictEqual(nodes.map(({ releases }) => releases.length), [0, 0, 0])
     }))
 
-  it.effect("one that did not answer is not waited for until it does, and asked for its vote ten times a second", () =>
+  it.effect("the quorum does not wait for a silent node, and asks it at most ten times a second until it answers", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "silent"])
       const waits = ["held", "ok", "silent"] as const
@@ -339,8 +339,8 @@ describe("how a quorum asks", () => {
     }))
 })
 
-describe("a process that stood still", () => {
-  it.effect("and took all nodes for silent waits for them the next time", () =>
+describe("a process that was paused", () => {
+  it.effect("if all nodes are suspected, the next attempt waits for them", () =>
     Effect.gen(function*() {
       const { quorum } = yield* quorumOf(["ok", "ok", "ok"])
       for (const member of quorum.members) member.isSuspect = true
@@ -349,7 +349,7 @@ describe("a process that stood still", () => {
       assert.isFalse(quorum.members.some(({ isSuspect }) => isSuspect))
     }))
 
-  it.effect("while it asked gives the nodes their whole time, from when all were asked", () =>
+  it.effect("a pause while sending does not shorten the nodes' timeout", () =>
     Effect.gen(function*() {
       let now = 0
       const naps: Array<number> = []
@@ -378,8 +378,8 @@ describe("a process that stood still", () => {
     }))
 })
 
-describe("masters that may have forgotten", () => {
-  it.effect("do not vote until the longest lease is over", () =>
+describe("restarted masters", () => {
+  it.effect("a restarted master does not vote until maxTtl has passed", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"], { maxTtl: 20_000 })
       for (const { state } of nodes.slice(0, 2)) state.uptime = 5000
@@ -394,7 +394,7 @@ describe("masters that may have forgotten", () => {
       assert.strictEqual(yield* outcomeOf(quorum), "Acquired")
     }))
 
-  it.effect("are asked anew when they are connected anew, and a vote over a new connection does not count", () =>
+  it.effect("the quorum checks a master's uptime after each reconnect, and ignores a vote that spans one", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok"])
       assert.strictEqual(yield* outcomeOf(quorum), "Acquired")
@@ -415,7 +415,7 @@ describe("masters that may have forgotten", () => {
       assert.strictEqual(yield* outcomeOf(quorum), "Throttled")
     }))
 
-  it.effect("and say to have been running for longer than that is possible count for how long they were seen", () =>
+  it.effect("if a master reports an impossible uptime, only the time since it was first seen counts", () =>
     Effect.gen(function*() {
       const { nodes: [node], quorum } = yield* quorumOf(["ok"], { maxTtl: 20_000 })
       const { state } = node!
@@ -427,20 +427,20 @@ describe("masters that may have forgotten", () => {
       state.life++
       state.uptime = 61_000
       assert.strictEqual(yield* outcomeOf(quorum), "Throttled")
-      // Connected anew, it is still that life of it.
+      // After a reconnect it is still the same run of the server.
       yield* TestClock.adjust("15 seconds")
       state.connections++
       assert.strictEqual(yield* outcomeOf(quorum), "Throttled")
       yield* TestClock.adjust("6 seconds")
       assert.strictEqual(yield* outcomeOf(quorum), "Acquired")
-      // Possible: it was not heard of for so long.
+      // This uptime is possible, because the master was not seen for that long.
       yield* TestClock.adjust("2 minutes")
       state.connections++
       state.life++
       assert.strictEqual(yield* outcomeOf(quorum), "Acquired")
     }))
 
-  it.effect("vote at once where they are said to forget nothing", () =>
+  it.effect("with restartGuard: false, a restarted master votes at once", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"], { restartGuard: false })
       for (const { state } of nodes) state.uptime = 0
@@ -449,7 +449,7 @@ describe("masters that may have forgotten", () => {
 })
 
 describe("a lease on a quorum", () => {
-  it.effect("is renewed by a majority, lost when a majority does not have it, and else unknown", () =>
+  it.effect("a renewal succeeds with a majority, is Lost if a majority lacks the lease, and fails otherwise", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok", "ok", "ok"])
       const reply = yield* tryAcquire(quorum)
@@ -474,7 +474,7 @@ describe("a lease on a quorum", () => {
       }
     }))
 
-  it.effect("is given to masters that lack it, after a renewal, and not after its release", () =>
+  it.effect("a renewal restores the lease on masters that lack it, but not after its release", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"])
       const reply = yield* tryAcquire(quorum)
@@ -494,7 +494,7 @@ describe("a lease on a quorum", () => {
       assert.strictEqual(nodes[2]!.takes.length, joins)
     }))
 
-  it.effect("is released if a majority answers; what is still under way then ends with the layer", () =>
+  it.effect("a release needs a majority of answers, and pending requests end with the layer", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* quorumOf(["ok", "ok", "ok"])
       yield* tryAcquire(quorum)

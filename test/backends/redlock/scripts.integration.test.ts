@@ -1,4 +1,4 @@
-/** What one master does with the fencing tokens that a grant comes with, and ways to write that wrong. */
+/** Checks of how one master treats the fencing tokens of a grant. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit } from "effect"
 import * as Scripts from "../../../src/backends/redlock/scripts.ts"
@@ -7,7 +7,7 @@ import { master } from "./masters.ts"
 
 type Take = (owner: string, token: number, mode?: "raise" | "join") => Effect.Effect<ReadonlyArray<string>>
 
-/** One lock of a master. `now`: a token that its clock explains. */
+/** One lock on a master. `now` is a token that fits the master's clock. */
 interface On {
   readonly now: number
   readonly take: Take
@@ -15,7 +15,7 @@ interface On {
 }
 
 const checks: Readonly<Record<string, (on: On) => Effect.Effect<void>>> = {
-  "the next grant's token is beyond all that the last one came with": ({ forget, now, take }) =>
+  "the next grant's token must be above all tokens of the last grant": ({ forget, now, take }) =>
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* take("a", now), ["Ok", `${now}`])
       yield* forget
@@ -23,7 +23,7 @@ const checks: Readonly<Record<string, (on: On) => Effect.Effect<void>>> = {
       assert.deepStrictEqual(yield* take("b", now + 64), ["Ok", `${now + 64}`])
     }),
 
-  "a master that has lost the lock, but not its tokens, is given it again": ({ forget, now, take }) =>
+  "a master that has lost the lock but kept its tokens accepts the holder again": ({ forget, now, take }) =>
     Effect.gen(function*() {
       yield* take("a", now)
       for (let time = 0; time < 3; time++) {
@@ -34,7 +34,7 @@ const checks: Readonly<Record<string, (on: On) => Effect.Effect<void>>> = {
       assert.strictEqual((yield* take("b", now + 63))[0], "TooLow")
     }),
 
-  "but not if it has given the lock to somebody else since": ({ forget, now, take }) =>
+  "a master refuses the earlier holder once it has granted the lock to another": ({ forget, now, take }) =>
     Effect.gen(function*() {
       yield* take("a", now)
       yield* forget
@@ -75,7 +75,7 @@ describe.skipIf(!isInstalled("redis-server"))("a master of Redlock", () => {
       yield* check(yield* on(client, Scripts.take.source))
     }))
 
-  it.live("is noticed to be wrong where it is", () =>
+  it.live("a check fails for each deliberate bug in the script", () =>
     Effect.gen(function*() {
       const { client } = yield* master()
       for (const [name, find, replace] of mutants) {

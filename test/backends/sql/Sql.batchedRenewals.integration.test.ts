@@ -30,7 +30,7 @@ const setUp = (instead: (text: string, send: Sent) => Sent = (_, send) => send) 
   })
 
 describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concurrent: true }, () => {
-  it.live("share one statement, keep their ttls, and shorten no lease", () =>
+  it.live("the renewals share one statement, keep their ttls, and shorten no lease", () =>
     Effect.gen(function*() {
       const { renew, root, sent, take } = yield* setUp()
       const keys = ["short", "long", "was long", "\"'\\ü😀,]", ...Array.from({ length: 124 }, (_, n) => `k${n}`)]
@@ -46,7 +46,7 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
       assert.deepStrictEqual(left, ["long", "was long"])
     }))
 
-  it.live("fail only for a lock that has expired, drains, was released or taken, or is another grant", () =>
+  it.live("a renewal fails only if its lock has expired, is draining, was released or taken, or has another grant", () =>
     Effect.gen(function*() {
       const { backend, renew, root, take } = yield* setUp()
       const [held, drains, broken, taken, again, pruned] = yield* Effect.forEach(
@@ -69,7 +69,7 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
     }))
 
   it.live.each([["metadata = '{}'", "Renewed"], ["draining = true", "Gone"]])(
-    "do not wait for a row that another transaction changes to %s, and its own renewal sees the change",
+    "the others don't wait for a row that a transaction changes to %s, and that row's renewal sees the change",
     ([change, outcome]) =>
       Effect.gen(function*() {
         const { open, renew, root, take } = yield* setUp()
@@ -89,7 +89,7 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
       })
   )
 
-  it.live("all fail if the statement gets no answer, and its late arrival revives no released lock", () =>
+  it.live("all renewals fail if the statement gets no answer, and its late arrival revives no released lock", () =>
     Effect.gen(function*() {
       const late: Array<Sent> = []
       const { backend, renew, take } = yield* setUp((text, send) =>

@@ -1,5 +1,5 @@
 /**
- * What a lock costs PostgreSQL, counted: statements, what is written to the disk, and tries for a hand-over.
+ * The cost of a lock on PostgreSQL: statements, disk writes, and attempts for each change of holder.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
@@ -12,10 +12,10 @@ import { locksOn, on, postgresClient } from "./clients.ts"
 
 const server = oncePerFile(postgresServer())
 
-/** A third of it is there for the connection that listens. */
+/** A third of it is for opening the connection that listens. */
 const patience = Duration.minutes(3)
 
-/** Each has names of its own. */
+/** Each test has its own namespace. */
 const ground = (namespace: string) =>
   Effect.gen(function*() {
     const { port } = yield* server
@@ -35,8 +35,8 @@ const statementsOf = <A, E>(self: Effect.Effect<A, E>) =>
     return sent
   })
 
-describe.skipIf(!hasPostgres)("what PostgreSQL does", () => {
-  it.live("for a lock that nobody waits for, or that is held, is one statement each time", () =>
+describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
+  it.live("a grant, a refusal, a renewal and a release are one statement each", () =>
     Effect.gen(function*() {
       const { locks } = yield* ground("statements")
       yield* locks.holder
@@ -51,7 +51,7 @@ describe.skipIf(!hasPostgres)("what PostgreSQL does", () => {
       }
     }))
 
-  it.live("for the next one in line is one statement, where there was a line before", () =>
+  it.live("joining an existing queue is one statement, and so is the grant to the first waiter", () =>
     Effect.gen(function*() {
       const { locks, port } = yield* ground("line")
       const waiter = verbs(yield* locksOn(yield* postgresClient(port), { namespace: "line", wakeUp: "listen" }))
@@ -62,7 +62,7 @@ describe.skipIf(!hasPostgres)("what PostgreSQL does", () => {
       assert.strictEqual(yield* statementsOf(waiter.acquire("b", { willWait: true })), 1)
     }))
 
-  it.live("for a refusal writes nothing", () =>
+  it.live("a refusal writes nothing", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground("writes")
       const written = Effect.map(
@@ -82,7 +82,7 @@ describe.skipIf(!hasPostgres)("what PostgreSQL does", () => {
       assert.isFalse(yield* writesNothing(locks.acquire("a")))
     }))
 
-  it.live("for 50 waiters that are told is one try a hand-over", () =>
+  it.live("50 waiters with wake-ups need about one attempt each", () =>
     Effect.gen(function*() {
       const { locks: holder, port } = yield* ground("tries")
       const count = 50

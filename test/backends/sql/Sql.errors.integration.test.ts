@@ -1,5 +1,5 @@
 /**
- * What a database says is wrong, and what the lock makes of it: each on a real server.
+ * How the errors of real databases become errors of the lock.
  */
 import type { PgClient } from "@effect/sql-pg"
 import { assert, describe, it } from "@effect/vitest"
@@ -22,13 +22,13 @@ import { failureOf, until, verbs } from "../redis/redisLocks.ts"
 import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "./clients.ts"
 import { mysqls, postgresDatabase } from "./databases.ts"
 
-/** What is done to the server first, by its superuser, and how a client comes then. */
+/** `before` has the superuser's statements that prepare the fault, and `client` connects afterwards. */
 interface Case {
   readonly reason: string
   readonly detail: RegExp
   readonly before?: ReadonlyArray<string>
   readonly client: (port: number) => Open
-  /** Nothing can have been taken. */
+  /** Set if the attempt can't have taken the lock. */
   readonly outcome?: "none"
 }
 
@@ -44,7 +44,7 @@ const postgres = oncePerFile(postgresServer())
 
 const check = (cases: Readonly<Record<string, Case>>) => {
   for (const [name, { before = [], client, detail, outcome, reason }] of Object.entries(cases)) {
-    it.live(`${name}: ${reason}`, () =>
+    it.live(`an attempt fails with ${reason} on: ${name}`, () =>
       Effect.gen(function*() {
         const { port } = yield* postgres
         const visitor = yield* postgresClient(port)
@@ -58,7 +58,7 @@ const check = (cases: Readonly<Record<string, Case>>) => {
   }
 }
 
-/** The locks outlive their client. */
+/** Checks the error of a layer whose client was closed. */
 const assertClosed = (open: Open, detail = /^the SqlClient was closed/) =>
   Effect.gen(function*() {
     const scope = yield* Scope.fork(yield* Effect.scope)
@@ -76,7 +76,7 @@ const assertClosed = (open: Open, detail = /^the SqlClient was closed/) =>
     assert.match(reason.detail, detail)
   })
 
-it("mysql2's other ways to lose a connection are Unreachable", () => {
+it("mysql2's other errors for a lost connection become Unreachable", () => {
   const causes = [
     ...["EADDRNOTAVAIL", "EHOSTDOWN", "ENETDOWN", "EMFILE"].map((code) => ({ code, errno: -1 })),
     ...[1152, 1158, 1159, 1160, 1161, 1184].map((errno) => ({ errno })),
@@ -95,8 +95,8 @@ it("mysql2's other ways to lose a connection are Unreachable", () => {
 
 const none = { outcome: "none" } as const
 
-describe.skipIf(!hasPostgres)("what PostgreSQL says", () => {
-  it.live("a client that is closed: Unreachable", () =>
+describe.skipIf(!hasPostgres)("the errors of PostgreSQL", () => {
+  it.live("a closed client fails with Unreachable", () =>
     Effect.flatMap(postgres, ({ port }) => assertClosed(postgresClient(port), /interrupted its own call/)))
 
   const as = (username: string) => (port: number) => postgresClient(port, { username })
@@ -173,7 +173,7 @@ describe.skipIf(!hasPostgres)("what PostgreSQL says", () => {
   )
 })
 
-describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("what PgBouncer says, always by 08P01:", () => {
+describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("the errors of PgBouncer, which all have the code 08P01", () => {
   const told = (options: PgClient.PgPoolConfig, ...settings: ReadonlyArray<string>) =>
     Effect.flatMap(
       postgres,
@@ -181,14 +181,14 @@ describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("what PgBouncer says,
         Effect.flatMap(pgbouncerServer(port, ...settings), (pooler) => complaint(postgresClient(pooler.port, options)))
     )
 
-  it.live("a login is refused", () =>
+  it.live("a refused login fails with Unauthorized", () =>
     Effect.gen(function*() {
       const { message, outcome, reason } = yield* told({ password: Redacted.make("wrong") }, "auth_type = md5")
       assert.deepStrictEqual([reason, outcome], ["Unauthorized", "none"])
       assert.match(message, /refused the login \(08P01\)/)
     }))
 
-  it.live("a parameter of the connection is refused", () =>
+  it.live("a refused connection parameter fails with Misconfigured", () =>
     Effect.gen(function*() {
       const { message, reason } = yield* told({ startupParameters: { search_path: "locks" } })
       assert.strictEqual(reason, "Misconfigured")
@@ -196,7 +196,7 @@ describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("what PgBouncer says,
     }))
 })
 
-it("what else PgBouncer says by 08P01 is understood by its words, of each of its versions", () => {
+it("PgBouncer's other 08P01 errors are classified by their text, for each of its versions", () => {
   const told = (message: string, routine?: string) => {
     const cause = Object.assign(new Error(message), { code: "08P01", routine })
     const { _tag, outcome = "unknown" } = reasonOf(new SqlError({ reason: new UnknownError({ cause }) }), "effect_lock")
@@ -229,10 +229,10 @@ it("what else PgBouncer says by 08P01 is understood by its words, of each of its
   assert.strictEqual(told("Bind-Nachricht …", "exec_bind_message"), "Misconfigured, none")
 })
 
-describe.skipIf(!hasPostgres)("a user with the rights that suffice, and a client that renames columns,", () => {
+describe.skipIf(!hasPostgres)("a user with the minimal rights, on a client that renames columns", () => {
   const database = postgresDatabase()
 
-  it.live("does all there is to do", () =>
+  it.live("every operation works", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* open
@@ -265,12 +265,12 @@ describe.skipIf(!hasPostgres)("a user with the rights that suffice, and a client
     }))
 })
 
-// Its client connects when it is made, so what a connection is refused for is the client's to say.
+// The MySQL client connects when it is made, so the client reports a refused connection, not the layer.
 for (const one of mysqls) {
-  describe.skipIf(!one.isThere)(`what ${one.name} says`, () => {
+  describe.skipIf(!one.isThere)(`the errors of ${one.name}`, () => {
     const server = oncePerFile(one.server)
 
-    it.live("no rights (1142): Unauthorized", () =>
+    it.live("missing rights (1142) fail with Unauthorized", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         const root = yield* mysqlClient(port)
@@ -282,7 +282,7 @@ for (const one of mysqls) {
         assert.match(message, /lacks a right on effect_lock \(1142\)/)
       }))
 
-    it.live("a statement for a connection that is closed, which has no code: Unreachable", () =>
+    it.live("a statement on a closed connection, whose error has no code, fails with Unreachable", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         const connection = yield* (yield* mysqlClient(port)).reserve
@@ -296,11 +296,11 @@ for (const one of mysqls) {
         assert.deepStrictEqual([_tag, outcome], ["Unreachable", "unknown"])
       }))
 
-    it.live("a client that is closed: Unreachable", () =>
+    it.live("a closed client fails with Unreachable", () =>
       Effect.flatMap(server, ({ port }) => assertClosed(mysqlClient(port))))
 
     for (const poolConfig of [{ waitForConnections: false }, { queueLimit: 1 }]) {
-      it.live(`a pool that is full, with ${Object.keys(poolConfig)}: Throttled`, () =>
+      it.live(`a full pool with ${Object.keys(poolConfig)} fails with Throttled`, () =>
         Effect.gen(function*() {
           const client = yield* mysqlClient((yield* server).port, { maxConnections: 1, poolConfig })
           yield* client.reserve
@@ -310,7 +310,7 @@ for (const one of mysqls) {
         }))
     }
 
-    it.live("an account that is locked: Unauthorized", () =>
+    it.live("a locked account is reported as a refused login", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         yield* (yield* mysqlClient(port))`CREATE USER barred ACCOUNT LOCK`
@@ -318,7 +318,7 @@ for (const one of mysqls) {
         assert.match(reasonOf(failure, "effect_lock").detail, /^the database refused the login \((3118|4151)\)/)
       }))
 
-    it.live("no table (1146): Misconfigured", () =>
+    it.live("a missing table (1146) fails with Misconfigured", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         const root = yield* mysqlClient(port)
@@ -328,7 +328,7 @@ for (const one of mysqls) {
         assert.match(message, /effect_lock is missing, .* \(1146\): run migrate/)
       }))
 
-    it.live("no database (1049): Misconfigured, also by URL, where the client can't be made", () =>
+    it.live("a URL with a missing database (1049) fails with Misconfigured", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         const { message, reason } = yield* failureOf(
@@ -338,7 +338,7 @@ for (const one of mysqls) {
         assert.match(message, /no such database \(1049\)/)
       }))
 
-    it.live("killed (ECONNREFUSED): Unreachable", () =>
+    it.live("a killed server fails with Unreachable until it is back", () =>
       Effect.gen(function*() {
         const running = yield* server
         const client = yield* mysqlClient(running.port)
@@ -357,7 +357,7 @@ for (const one of mysqls) {
         yield* until("it is back", Effect.map(Effect.option(locks.holder), (holder) => Option.contains(holder, "a")))
       }))
 
-    it.live("read-only: Unreachable, with what to do", () =>
+    it.live("a read-only server fails with Unreachable and advice", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         const root = yield* mysqlClient(port)
@@ -371,7 +371,7 @@ for (const one of mysqls) {
         assert.match(message, /read-only server.*the client's pool must follow the primary/)
       }))
 
-    it.live("connections without TLS that it does not take", () =>
+    it.live("the error mentions TLS if the server refuses connections without it", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         const root = yield* mysqlClient(port)
@@ -384,7 +384,7 @@ for (const one of mysqls) {
           () => Effect.orDie(root`SET GLOBAL require_secure_transport = 0`)
         )
         assert.strictEqual(outcome, "none")
-        // MariaDB has no words of its own for it.
+        // MariaDB has no separate error for it.
         assert.match(
           `${reason}: ${message}`,
           one.name === "MySQL"
@@ -393,7 +393,7 @@ for (const one of mysqls) {
         )
       }))
 
-    it.live("sessions that never commit: Misconfigured", () =>
+    it.live("sessions with autocommit off fail with Misconfigured", () =>
       Effect.gen(function*() {
         const { port } = yield* server
         const root = yield* mysqlClient(port)
@@ -409,7 +409,7 @@ for (const one of mysqls) {
   })
 }
 
-describe("what SQLite says", () => {
+describe("the errors of SQLite", () => {
   const file = Effect.map(
     Effect.acquireRelease(
       Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-sqlite-"))),
@@ -418,9 +418,9 @@ describe("what SQLite says", () => {
     (folder) => path.join(folder, "locks.db")
   )
 
-  it.live("a client that is closed: Unreachable", () => assertClosed(sqliteClient(":memory:")))
+  it.live("a closed client fails with Unreachable", () => assertClosed(sqliteClient(":memory:")))
 
-  it.live("another writer (5): Throttled", () =>
+  it.live("a database that another writer has locked (5) fails with Throttled", () =>
     Effect.gen(function*() {
       const filename = yield* file
       const writer = yield* sqliteClient(filename)
@@ -432,7 +432,7 @@ describe("what SQLite says", () => {
       assert.match(said.message, /another writer has locked the row or the database \(SQLITE_5\)/)
     }))
 
-  it.live("is waited for by who asks, and not by the whole process, whatever the client is set to", () =>
+  it.live("a caller waits for another writer without blocking the process, whatever the client's busyTimeout", () =>
     Effect.gen(function*() {
       const filename = yield* file
       const writer = yield* sqliteClient(filename)
@@ -446,7 +446,7 @@ describe("what SQLite says", () => {
           Effect.provideService(Effect.scoped(withLock("other")), LockBackend, locks.backend),
           locks.break("dead", true)
         ], (ask) => Effect.forkDetach(ask, { startImmediately: true }))
-        // Else they have stood still until they gave up, and this transaction with them.
+        // If they blocked the thread, they would have given up before this line.
         for (const fiber of asking) assert.isUndefined(fiber.pollUnsafe())
         return asking
       }))
@@ -454,7 +454,7 @@ describe("what SQLite says", () => {
       assert.deepStrictEqual(yield* client.unsafe("PRAGMA busy_timeout").unprepared, [{ timeout: 5000 }])
     }))
 
-  it.live("a file that can't be written (8): Misconfigured", () =>
+  it.live("a read-only file (8) fails with Misconfigured", () =>
     Effect.gen(function*() {
       const filename = yield* file
       yield* on(yield* sqliteClient(filename))(Sql.migrate())

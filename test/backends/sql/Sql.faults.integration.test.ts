@@ -21,8 +21,8 @@ const migrated = (port: number) => Effect.tap(postgresClient(port), (root) => on
 const guards = (port: number, ownerId: string, fencingToken: Option.Option<bigint>) =>
   Effect.flatMap(postgresClient(port), (user) => on(user)(Sql.fenced({ key: "k", ownerId, fencingToken })(Effect.void)))
 
-describe.skipIf(!hasPostgres)("PostgreSQL", () => {
-  it.live("keeps a lease over a restart and a crash, and serves who waits after it", () =>
+describe.skipIf(!hasPostgres)("restarts and failovers of PostgreSQL", () => {
+  it.live("a lease survives a crash and a restart, and the waiter is served afterwards", () =>
     Effect.gen(function*() {
       // A grant waits for the disk, whatever the server is set to.
       const server = yield* postgresServer("synchronous_commit=off", "wal_writer_delay=10s")
@@ -52,7 +52,7 @@ describe.skipIf(!hasPostgres)("PostgreSQL", () => {
       assert.isTrue(Option.getOrThrow(next.fencingToken) > Option.getOrThrow(lease.fencingToken))
     }))
 
-  it.live("that is read-only says so; promoted without the last commits, it gives no token twice, and guards", () =>
+  it.live("a replica fails with Unreachable; promoted without the last commits, it repeats no token and its guard works", () =>
     Effect.gen(function*() {
       const primary = yield* postgresServer()
       yield* migrated(primary.port)
@@ -68,7 +68,7 @@ describe.skipIf(!hasPostgres)("PostgreSQL", () => {
         "detail" in reason ? reason.detail ?? "" : "",
         /read-only server \(a replica, or .*25006\): the client's pool must follow the primary/
       )
-      // It follows no more, and what is committed now is lost.
+      // The replica stops following, so the next commits are lost.
       const root = yield* postgresClient(replica.port)
       yield* root`ALTER SYSTEM SET primary_conninfo = ''`
       yield* root`SELECT pg_reload_conf()`
@@ -86,7 +86,7 @@ describe.skipIf(!hasPostgres)("PostgreSQL", () => {
     }))
 })
 
-describe.skipIf(!hasPostgres || !isInstalled("cc"))("PostgreSQL whose clock is set", () => {
+describe.skipIf(!hasPostgres || !isInstalled("cc"))("jumps of PostgreSQL's clock", () => {
   const skewed = Effect.gen(function*() {
     const clock = yield* serverClock
     const { port } = yield* postgresServerIn(clock.environment)
@@ -94,7 +94,7 @@ describe.skipIf(!hasPostgres || !isInstalled("cc"))("PostgreSQL whose clock is s
     return { port, step: clock.step, one: yield* process(port), two: yield* process(port) }
   })
 
-  it.live("an hour forward has a second holder, whom the first one's guard and renewal know of", () =>
+  it.live("a jump an hour forward admits a second holder, and the first one's guard and renewal fail", () =>
     Effect.gen(function*() {
       const { one, port, step, two } = yield* skewed
       const first = yield* one.acquire("a")
@@ -105,7 +105,7 @@ describe.skipIf(!hasPostgres || !isInstalled("cc"))("PostgreSQL whose clock is s
       assert.deepStrictEqual(yield* one.renew("a", first.handle), { _tag: "Lost", reason: "Taken" })
     }))
 
-  it.live("an hour back keeps a dead holder's lease for longer, gives no token twice, and a break helps", () =>
+  it.live("a jump an hour back extends a dead holder's lease until it is broken, and repeats no token", () =>
     Effect.gen(function*() {
       const { one, port, step, two } = yield* skewed
       const first = yield* one.acquire("dead")

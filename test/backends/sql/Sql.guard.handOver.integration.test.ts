@@ -1,8 +1,8 @@
 /**
  * Guards of holders that had one grant in turn. They share its owner id, and the database has not seen the hand-over.
  *
- * Most tests count the tokens up themselves, as a hand-over does. What should not wait for a transaction is done inside
- * of it, where it would wait for ever.
+ * Most tests count the tokens up themselves, as a hand-over does. An operation that must not wait for a transaction
+ * runs inside it, where waiting would hang.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Latch, Option, type Scope } from "effect"
@@ -149,7 +149,7 @@ const everywhere = (database: Database) => {
       assert.strictEqual(yield* balance(ann), 0)
     }))
 
-  it.live("tokens pass in their order, up to the last of the grant, and the next grant starts anew", () =>
+  it.live("the guard accepts a grant's tokens only in rising order up to its last, and the next grant starts afresh", () =>
     Effect.gen(function*() {
       const { ann, grant, holder, nth } = yield* ground(database)
       const ends = yield* Effect.forEach([0, 2, 1, 0, 2, 64, 2, 63, 62, -1], (count) => fenced(ann, nth(count)))
@@ -163,7 +163,7 @@ const everywhere = (database: Database) => {
       assert.strictEqual(yield* fenced(ann, { ...next, key: "k", ownerId: "b" }), ok)
     }))
 
-  it.live("a later transaction that is rolled back leaves the next one guarded", () =>
+  it.live("the earlier holder stays refused after a transaction of the later one is rolled back", () =>
     Effect.gen(function*() {
       const { ann, bob, holder, nth } = yield* ground(database)
       const undone = Effect.fail({ reason: { _tag: "undone" } })
@@ -218,7 +218,7 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
         assert.strictEqual(yield* Deferred.await(read), 1)
       }))
 
-    it.live(`the first transactions of the later holder run side by side under ${name}, and renewals go on`, () =>
+    it.live(`the later holder's first transactions run side by side under ${name}, and renewals continue`, () =>
       Effect.gen(function*() {
         const { ann, bob, holder, nth, renewed } = yield* ground(database)
         const isRefused = Effect.map(fenced(ann, nth(0)), (end) => assert.strictEqual(end, taken))
@@ -281,7 +281,7 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
 
 /** `restricted` opens one connection, as a user that has only the rights which the page names. */
 const withLittle = (database: Database, restricted: (root: SqlClient) => Open) =>
-  it.live("one connection and the rights of the page are enough", () =>
+  it.live("the guard needs only one connection and the documented rights", () =>
     Effect.gen(function*() {
       const { ann, holder, nth, renewed } = yield* ground(database)
       const worker = yield* restricted(ann)
@@ -352,7 +352,7 @@ for (const mysql of mysqls) {
         assert.strictEqual(yield* fenced(ann, nth(1)), taken)
       }))
 
-    it.live("assertHeld goes by the row as it is, whatever the transaction's snapshot shows", () =>
+    it.live("assertHeld checks the current row, whatever the transaction's snapshot shows", () =>
       Effect.gen(function*() {
         const { ann, bob, holder, nth, renewed } = yield* ground(database)
         if (mysql.name === "MariaDB") yield* astray(bob, "SET SESSION innodb_snapshot_isolation = ON")
@@ -365,7 +365,7 @@ for (const mysql of mysqls) {
         assert.strictEqual(yield* after(granted), "committed")
       }))
 
-    it.live("a transaction that only reads can be the first", () =>
+    it.live("the later holder's first transaction can be read-only", () =>
       Effect.gen(function*() {
         const { ann, bob, nth } = yield* ground(database)
         const reading = Effect.provideService(fenced(bob, nth(1)), BeginTransaction, "SET TRANSACTION READ ONLY")
@@ -393,7 +393,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
       return yield* postgresClient(port, { username: "worker", database, maxConnections: 1 })
     }))
 
-  it.live("while the later holder waits, renewals go on and the earlier one begins nothing new", () =>
+  it.live("while the later holder waits, renewals continue and the earlier holder's new transactions are refused", () =>
     Effect.gen(function*() {
       const { ann, bob, nth, renewed } = yield* ground(database)
       const commit = yield* leftOpen(ann, nth(0))
@@ -412,7 +412,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
 
   // It takes 30 seconds.
   if (sized({ whole: true, sample: false })) {
-    it.live("a transaction that has guarded with the earlier token does not wait for itself for ever", () =>
+    it.live("a transaction that has guarded with the earlier token does not wait for itself forever", () =>
       Effect.gen(function*() {
         const { ann, bob, nth } = yield* ground(database)
         const both = Effect.forEach([0, 1], (count) => Sql.assertHeld(nth(count)))
@@ -451,7 +451,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
       }))
   }
 
-  it.live("a recording that is cut off lets no work through, and a dead transaction of the earlier holder is waited out", () =>
+  it.live("no work runs if recording the token is cut off, and the later holder outwaits a dead transaction", () =>
     Effect.gen(function*() {
       const { ann, bob, nth } = yield* ground(database)
       const { database: name, port } = yield* placeOf(ann)

@@ -1,8 +1,8 @@
 /**
- * The guard of a lease in a transaction: what it refuses, and what goes on beside it.
+ * The guard of a lease in a transaction: what it refuses, and what can continue beside it.
  *
- * Nothing here waits for a time to pass but for a lease to end: what should not wait for a transaction is done inside of
- * it, where it would wait for ever.
+ * These tests wait for real time only to let a lease expire. An operation that must not wait for a transaction runs
+ * inside it, where waiting would hang.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Fiber, Latch, Metric, Option, type Scope } from "effect"
@@ -48,7 +48,7 @@ const ground = (database: Database) =>
   })
 
 const everywhere = (database: Database) => {
-  it.live("a late transaction is refused, says why, and leaves nothing", () =>
+  it.live("a late transaction fails with LockLost and the reason, and writes nothing", () =>
     Effect.gen(function*() {
       const { fenced, isOver, mine, note, notes, others, take } = yield* ground(database)
       const held = yield* take("a")
@@ -74,7 +74,7 @@ const everywhere = (database: Database) => {
       assert.strictEqual(yield* fenced(second)(note("second")), "committed")
     }))
 
-  it.live("a lease knows where its lock is, and a guard that is told of another place says both", () =>
+  it.live("the guard takes the table and namespace from the lease, and a conflicting option fails with both values", () =>
     Effect.gen(function*() {
       const { fenced, note, notes, open, user } = yield* ground(database)
       const locks = yield* locksOn(yield* open, { namespace: "billing" })
@@ -83,13 +83,13 @@ const everywhere = (database: Database) => {
         assert.strictEqual(yield* fenced(lease)(note("untold")), "committed")
         const same = { table: "effect_lock", namespace: "billing" }
         assert.strictEqual(yield* fenced(lease, same)(note("told the same")), "committed")
-        // Outside of a transaction it would die if it went on.
+        // Outside a transaction the guard would die if it got past this check.
         const told = (options: Sql.GuardOptions) => Effect.flip(on(user)(Sql.assertHeld(lease, options)))
         const { message: namespace } = yield* told({ namespace: "app" })
         assert.match(namespace, /lock "k" is in the namespace "billing", but the guard was given "app"/)
         const { message: table } = yield* told({ table: "locks" })
         assert.match(table, /in the table "(\w+\.)?effect_lock", but the guard was given "locks"/)
-        // As another process has it.
+        // The fields that another process would receive.
         const { fencingToken, key, ownerId } = lease
         const known = { fencingToken, key, ownerId }
         const gone = yield* Effect.flip(on(user)(Sql.fenced(known)(note("in no namespace"))))
@@ -99,7 +99,7 @@ const everywhere = (database: Database) => {
       assert.deepStrictEqual(yield* notes, ["untold", "told the same", "by hearsay"])
     }))
 
-  it.live("it dies outside of a transaction, where it would prove nothing", () =>
+  it.live("assertHeld dies outside a transaction, where it would prove nothing", () =>
     Effect.gen(function*() {
       const { assertHeld, take } = yield* ground(database)
       const exit = yield* Effect.exit(assertHeld(yield* take("a")))
@@ -108,7 +108,7 @@ const everywhere = (database: Database) => {
 }
 
 const endsWithItsSavepoint = (database: Database) =>
-  it.live("it ends with its savepoint: outermost it lasts until the end", () =>
+  it.live("a guard ends with its savepoint, and lasts until the commit if it is outermost", () =>
     Effect.gen(function*() {
       const { assertHeld, isOver, others, take, user } = yield* ground(database)
       const lease = yield* take("a", brief)
@@ -133,9 +133,9 @@ const endsWithItsSavepoint = (database: Database) =>
       yield* others.acquire("d")
     }))
 
-/** Where the transaction's client does not look for tables by itself. */
+/** The transaction's client does not have the lock table on its search path. */
 const findsItsTable = (database: Database) =>
-  it.live("it looks where the layer has found its table, however the table is called here", () =>
+  it.live("the guard uses the table that the layer found, however the caller names it", () =>
     Effect.gen(function*() {
       const { fenced, note, open, user } = yield* ground(database)
       yield* user`CREATE SCHEMA jobs`
@@ -155,8 +155,8 @@ const findsItsTable = (database: Database) =>
     }))
 
 /**
- * The lease ends in the middle of a transaction that goes on to see it held: a guard that went by what the transaction sees
- * would commit it. With `innodb_snapshot_isolation` MariaDB would undo it, but also one in which the lease was only renewed.
+ * The lease ends during a transaction whose snapshot still shows it as held, so a guard that read the snapshot would
+ * commit. With `innodb_snapshot_isolation` MariaDB would roll that back, but also one whose lease was only renewed.
  */
 const goesByTheRowAsItIs = (database: Database, level: string, setting?: string) =>
   it.live(`with ${setting === undefined ? level : `${level}, ${setting},`} a renewal passes, and a grant that the transaction does not see is noticed`, () =>
@@ -173,7 +173,7 @@ const goesByTheRowAsItIs = (database: Database, level: string, setting?: string)
           user.withTransaction,
           outcome
         )
-      // Not over when the guard comes, which waits for it.
+      // A grant that is still uncommitted when the guard runs, so the guard waits for it.
       const grant = (end: Effect.Effect<void, string>) =>
         Effect.gen(function*() {
           const isTaken = yield* Latch.make()
@@ -206,7 +206,7 @@ const goesByTheRowAsItIs = (database: Database, level: string, setting?: string)
 describe("a guard on SQLite", () => {
   everywhere(sqliteDatabase)
 
-  it.live("a lease of another backend says so", () =>
+  it.live("a lease of another backend fails with Misconfigured", () =>
     Effect.gen(function*() {
       const { user } = yield* ground(sqliteDatabase)
       const lease = yield* withLock("k")
@@ -217,7 +217,7 @@ describe("a guard on SQLite", () => {
       }
     }).pipe(Effect.scoped, Effect.provide(Memory.layer())))
 
-  it.live("it leaves no fiber behind, however often the lease is looked up", () =>
+  it.live("the guard leaves no fiber behind, however often the lease is looked up", () =>
     Effect.gen(function*() {
       const { fenced, mine } = yield* ground(sqliteDatabase)
       let fibers = 0
@@ -234,7 +234,7 @@ describe("a guard on SQLite", () => {
       assert.deepStrictEqual(left, { outcomes: new Set(["committed"]), fibers: 0 })
     }))
 
-  it.live("one whose savepoint was rolled back lets others in, but nothing is written behind their backs", () =>
+  it.live("after the guard's savepoint is rolled back another caller can take the lock, and the late write does not commit", () =>
     Effect.gen(function*() {
       const { assertHeld, isOver, note, notes, others, take, user } = yield* ground(sqliteDatabase)
       const lease = yield* take("a", brief)
@@ -249,7 +249,7 @@ describe("a guard on SQLite", () => {
       assert.deepStrictEqual(yield* notes, [])
     }))
 
-  it.live("nobody takes the lock while the transaction is open, though the lease is over", () =>
+  it.live("no caller gets an expired lock while its guarded transaction is open", () =>
     Effect.gen(function*() {
       const { fenced, isOver, note, others, take } = yield* ground(sqliteDatabase)
       const lease = yield* take("a", brief)
@@ -279,7 +279,7 @@ for (const server of mysqls) {
       }
     }
 
-    it.live("a server that does not know a setting which matters to others is asked without it", () =>
+    it.live("the guard retries without innodb_snapshot_isolation if the server does not know it", () =>
       Effect.gen(function*() {
         const { note, notes, take, user } = yield* ground(database)
         const lease = yield* take("a")
@@ -293,7 +293,7 @@ for (const server of mysqls) {
         assert.lengthOf(asked, server.name === "MariaDB" ? 4 : 2)
       }))
 
-    it.live("renewals go on while the work runs, and the end of the lease is noticed at its end", () =>
+    it.live("renewals continue during the work, and an expired lease is detected before the commit", () =>
       Effect.gen(function*() {
         const { fenced, isOver, mine, note, notes, take } = yield* ground(database)
         const lease = yield* take("a")
@@ -305,7 +305,7 @@ for (const server of mysqls) {
         assert.deepStrictEqual(yield* notes, ["held"])
       }))
 
-    it.live("nobody takes the lock while the transaction is open, though the lease is over, and is told who has it", () =>
+    it.live("no caller gets an expired lock while its guarded transaction is open, and the refusal names the holder", () =>
       Effect.gen(function*() {
         const { assertHeld, isOver, others, take, user } = yield* ground(database)
         const lease = yield* take("a", brief)
@@ -332,7 +332,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
   everywhere(database)
   findsItsTable(database)
 
-  it.live("renewals go on while the transaction is open", () =>
+  it.live("renewals continue while the transaction is open", () =>
     Effect.gen(function*() {
       const { fenced, mine, take } = yield* ground(database)
       const lease = yield* take("a")
@@ -340,7 +340,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
       assert.strictEqual(yield* fenced(lease)(renewed), "committed")
     }))
 
-  it.live("nobody takes the lock while the transaction is open, though the lease is over, and is told who has it", () =>
+  it.live("no caller gets an expired lock while its guarded transaction is open, and the refusal names the holder", () =>
     Effect.gen(function*() {
       const { fenced, isOver, note, others, take } = yield* ground(database)
       const lease = yield* take("a", brief)
@@ -370,7 +370,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
       }
     }))
 
-  it.live("the next caller of the same process comes after the transaction too, whatever it is handed otherwise", () =>
+  it.live("the next caller of the same process also waits for the transaction", () =>
     Effect.gen(function*() {
       const { assertHeld, open, user } = yield* ground(database)
       const locks = yield* locksOn(yield* open, { wakeUp: "listen" })
@@ -398,8 +398,8 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
       assert.deepStrictEqual(order, ["transaction", "next"])
     }))
 
-  // A grant in the middle of its transaction, as the clock of a server that was set forward makes it: of a lease that is
-  // not over. `lock` is what it takes the row by.
+  // An uncommitted grant of a lock whose lease has not expired, as after a forward jump of the server's clock. `lock`
+  // is the clause with which it locks the row.
   const takeover = (lock: string, end: "COMMIT" | "ROLLBACK") =>
     Effect.gen(function*() {
       const { assertHeld, open, take, user } = yield* ground(database)
@@ -423,14 +423,14 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
       return { waited, ended: yield* Fiber.join(guard) }
     })
 
-  it.live("it waits for a grant that is under way, and goes by what became of it", () =>
+  it.live("the guard waits for an uncommitted grant, and follows its outcome", () =>
     Effect.gen(function*() {
       const committed = yield* takeover("FOR UPDATE", "COMMIT")
       assert.deepStrictEqual(committed, { waited: true, ended: "LockLost Taken" })
       assert.deepStrictEqual(yield* takeover("FOR UPDATE", "ROLLBACK"), { waited: true, ended: "committed" })
     }))
 
-  it.live("it would not see a grant that locks its row by a plain update: why a grant locks it FOR UPDATE", () =>
+  it.live("control: the guard would miss a grant that did not lock its row FOR UPDATE", () =>
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* takeover("", "COMMIT"), { waited: false, ended: "committed" })
     }))
@@ -455,7 +455,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
       }))
   }
 
-  it.live("a transaction that stands still does not keep the lock for ever", () =>
+  it.live("an idle transaction does not keep the lock forever", () =>
     Effect.gen(function*() {
       const { fenced, note, notes, others, take } = yield* ground(database)
       const lease = yield* take("a", brief)
@@ -465,7 +465,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
       assert.deepStrictEqual(yield* notes, [])
     }))
 
-  it.live("how long it may stand still is set for the transaction alone, and never raised", () =>
+  it.live("idleLimit applies to one transaction, and never raises the session's limit", () =>
     Effect.gen(function*() {
       const { take, user } = yield* ground(database)
       const lease = yield* take("a", Duration.seconds(90))

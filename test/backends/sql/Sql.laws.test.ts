@@ -1,6 +1,6 @@
 /**
- * The laws of the port, on real databases: all of them on PostgreSQL, and in `npm run test:full` on every
- * other one and without LISTEN too.
+ * The laws of the port on real databases. All of them run on PostgreSQL with LISTEN. The others get a sample, and all
+ * laws in `npm run test:full`.
  */
 import { describe, it } from "@effect/vitest"
 import { Duration, Effect, type Scope } from "effect"
@@ -51,7 +51,7 @@ const keeps = async (
   )
 }
 
-// Those that a statement of its own has to keep, and that don't wait for much.
+// The laws that depend on a dialect's statements and don't wait long.
 const some = /^(exclusion|replay|refusal|namespace|names|fencing|break|closed|limits|concurrency)\//
 const someOfParts = /^parts\/(plain-excludes|release-one|inspect-all|drain-one|keeps-room)/
 const sample = sized({

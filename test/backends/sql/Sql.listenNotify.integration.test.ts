@@ -1,5 +1,5 @@
 /**
- * Waiters on PostgreSQL that are told when their turn has come, and what happens when nobody can tell them.
+ * Waiters on PostgreSQL that are woken by NOTIFY, and how they fall back to polling.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
@@ -22,7 +22,7 @@ const listen = { wakeUp: "listen" } as const
 const migrated = (open: Open) => Effect.tap(open, (root) => on(root)(Sql.migrate()))
 const process = (open: Open) => Effect.map(Effect.flatMap(open, (client) => locksOn(client, listen)), verbs)
 
-/** Hears what is logged. */
+/** Collects what is logged. */
 const listener = (said: Array<string>) => Logger.layer([Logger.make(({ message }) => void said.push(String(message)))])
 
 /** How many connections of the database listen. */
@@ -32,7 +32,7 @@ const listeners = (root: SqlClient) =>
     ({ length }) => length
   )
 
-/** Whether a release ends the waiting of `waiter`, whose polls are ours. */
+/** Whether a release wakes `waiter`. It does not poll, because the test makes each attempt. */
 const isTold = (holder: Verbs, waiter: Verbs) =>
   Effect.gen(function*() {
     const { handle } = yield* holder.acquire("holder")
@@ -45,7 +45,7 @@ const isTold = (holder: Verbs, waiter: Verbs) =>
     return Option.isSome(told)
   })
 
-it.live("a client of one connection is refused: nothing would be left to renew with", () =>
+it.live("wakeUp listen refuses a client with one connection, which would leave none for renewals", () =>
   Effect.gen(function*() {
     const client = yield* postgresClient(1, { maxConnections: 1 })
     assert.match((yield* Effect.flip(locksOn(client, listen))).message, /Misconfigured: .*needs two or more/)
@@ -54,7 +54,7 @@ it.live("a client of one connection is refused: nothing would be left to renew w
 describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
   const database = postgresDatabase()
 
-  it.live("are served first come first, by one message each", () =>
+  it.live("waiters are served in order of arrival, with one wake-up each", () =>
     Effect.gen(function*() {
       const open = yield* database
       yield* migrated(open)
@@ -81,7 +81,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       }
     }))
 
-  it.live("one that died is passed over after two seconds, and one that leaves gives its turn on", () =>
+  it.live("a dead waiter is skipped after two seconds, and a waiter that leaves passes its turn on", () =>
     Effect.gen(function*() {
       const open = yield* database
       yield* migrated(open)
@@ -103,11 +103,11 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       yield* inTime("the second is told", leaving.awaitTurn("leaving"))
       yield* leaving.release("leaving")
       yield* inTime("the third is told", last.awaitTurn("last"))
-      // It does not come either.
+      // The third waiter never claims the lock either.
       yield* until("somebody else gets it", Effect.map(holder.tryAcquire("late"), ({ _tag }) => _tag === "Acquired"))
     }))
 
-  it.live("one that gives up while the database is away leaves the line when it is back", () =>
+  it.live("a waiter that gives up during an outage leaves the queue when the database is back", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* migrated(open)
@@ -127,7 +127,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       assert.strictEqual(yield* holder.holder, "holder")
     }))
 
-  it.live("share one connection for a layer, are served though it is cut again and again, and leave none", () =>
+  it.live("a layer's waiters share one listening connection, are served although it is cut repeatedly, and leave none open", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* migrated(open)
@@ -163,7 +163,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       yield* until("nobody listens", Effect.map(listeners(root), (count) => count === 0))
     }))
 
-  it.live("hold no transaction open, which an index that is built concurrently would wait for", () =>
+  it.live("waiters hold no transaction open, which CREATE INDEX CONCURRENTLY would wait for", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* migrated(open)
@@ -188,7 +188,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       yield* inTime("all are served", Effect.forEach(waiting, Fiber.join))
     }))
 
-  it.live("poll while PostgreSQL's queue of notifications is full, which keeps no lock from being freed", () =>
+  it.live("waiters poll while PostgreSQL's notification queue is full, and releases still work", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* migrated(open)
@@ -221,7 +221,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       for (const line of said) assert.match(line, /fall back to polling: .* is full/)
     }))
 
-  it.live("whose connection goes silent poll, and are told again before long", () =>
+  it.live("waiters poll while their listening connection is silent, and get wake-ups again afterwards", () =>
     Effect.gen(function*() {
       const { port } = yield* postgresServer()
       yield* migrated(postgresClient(port))
@@ -242,11 +242,11 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
 })
 
 describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
-  "waiters behind a pooler, where LISTEN hears nothing,",
+  "waiters behind a pooler, where LISTEN receives nothing",
   () => {
     const database = pgbouncerDatabase()
 
-    it.live("poll, and are told why", () =>
+    it.live("waiters poll, and the layer logs why", () =>
       Effect.gen(function*() {
         const open = yield* database
         yield* migrated(open)

@@ -1,5 +1,5 @@
 /**
- * What MySQL and MariaDB alone can do to a lock.
+ * Faults that only MySQL and MariaDB have.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Logger, Option } from "effect"
@@ -12,7 +12,7 @@ import { mysqlDatabase, mysqls } from "./databases.ts"
 
 const brief = Duration.seconds(1)
 
-/** A client whose every SELECT that locks nothing is answered by a replica that has stood still: another table. */
+/** A client whose plain SELECTs are answered by a stale replica, which another table stands in for. */
 const readingFrom = (replica: string, client: SqlClient): SqlClient =>
   rewriting(client, (text) => {
     const isRead = text.startsWith("SELECT") && !/FOR UPDATE|IN SHARE MODE/.test(text)
@@ -24,7 +24,7 @@ for (const server of mysqls) {
     // A client that counts the rows that were changed, and not those that were found.
     const database = mysqlDatabase(server, { poolConfig: { flags: ["-FOUND_ROWS"] } })
 
-    it.live("are never believed in because of a SELECT, which a replica may have answered", () =>
+    it.live("no grant or renewal relies on a SELECT, which a stale replica may have answered", () =>
       Effect.gen(function*() {
         const open = yield* database
         const root = yield* open
@@ -33,7 +33,7 @@ for (const server of mysqls) {
         const locks = verbs(yield* locksOn(readingFrom("stale", yield* open)))
         yield* others.acquire("warm")
         yield* others.release("warm")
-        // Free in the replica, and later its own there.
+        // The replica shows the lock as free, and later as held by this layer.
         yield* root`CREATE TABLE stale AS SELECT * FROM effect_lock`
         yield* others.acquire("a")
         for (let round = 0; round < 50; round++) refused(yield* locks.tryAcquire(`b${round}`))
@@ -50,7 +50,7 @@ for (const server of mysqls) {
         refused(yield* locks.tryAcquire("mine"))
       }))
 
-    it.live("are granted by a server that says in words whether it takes writes, as MariaDB 12 does", () =>
+    it.live("the layer understands read_only as a word, as MariaDB 12 reports it", () =>
       Effect.gen(function*() {
         const client = yield* yield* database
         yield* on(client)(Sql.migrate())
@@ -63,7 +63,7 @@ for (const server of mysqls) {
         }
       }))
 
-    it.live("are waited for while a proxy or the cluster has no server for them", () =>
+    it.live("a caller retries while a proxy or the cluster has no server", () =>
       Effect.gen(function*() {
         const client = yield* yield* database
         yield* on(client)(Sql.migrate())
@@ -82,7 +82,7 @@ for (const server of mysqls) {
         }
       }))
 
-    it.live("are renewed also with a ttl that changes nothing", () =>
+    it.live("a renewal succeeds even if its ttl changes nothing in the row", () =>
       Effect.gen(function*() {
         const client = yield* yield* database
         yield* on(client)(Sql.migrate())
@@ -94,7 +94,7 @@ for (const server of mysqls) {
         }
       }))
 
-    it.live("are the same ones after a connection was sent to another database", () =>
+    it.live("the layer keeps its table after a connection switches to another database", () =>
       Effect.gen(function*() {
         const open = yield* database
         const client = yield* open
@@ -112,12 +112,12 @@ for (const server of mysqls) {
         assert.lengthOf(yield* client`SELECT 1 FROM other.effect_lock`, 0)
       }))
 
-    it.live("are all given back, though a deadlock undoes some of the releases", () =>
+    it.live("all locks are released although deadlocks roll back some of the releases", () =>
       Effect.gen(function*() {
         const open = yield* database
         const root = yield* open
         yield* on(root)(Sql.migrate())
-        // Each release locks the rows of a table in an order of its own.
+        // The trigger makes releases lock two rows in opposite orders.
         yield* root`CREATE TABLE noise (id INT PRIMARY KEY, n INT)`
         yield* root`INSERT INTO noise VALUES (1, 0), (2, 0)`
         yield* root.unsafe(`CREATE TRIGGER crossed AFTER UPDATE ON effect_lock FOR EACH ROW BEGIN
@@ -133,7 +133,7 @@ for (const server of mysqls) {
           (key) => Effect.map(locks.acquire("a", { key }), ({ handle }) => ({ key, handle }))
         )
         const release = ({ handle, key }: { key: string; handle: string }) =>
-          // The core asks again what a backend calls Throttled.
+          // The core retries after Throttled.
           Effect.retry(locks.release("a", { key, handle: Option.some(handle) }), { times: 20 })
         assert.deepStrictEqual(
           yield* Effect.forEach(grants, release, { concurrency: "unbounded" }),

@@ -1,5 +1,5 @@
 /**
- * What a layer in SQL says of its options, its table and transactions; on SQLite where any database will do.
+ * The SQL layer's options, its table, and its use inside transactions, on SQLite.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Option, Result, Stream } from "effect"
@@ -13,7 +13,7 @@ import { sqliteDatabase } from "./databases.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/sql.md"), "utf8")
 
-/** A client of an empty database, and one more. */
+/** Two clients of an empty database. */
 const two = Effect.flatMap(sqliteDatabase, (open) => Effect.all([open, open]))
 
 describe("the options of locks in SQL", () => {
@@ -30,7 +30,7 @@ describe("the options of locks in SQL", () => {
     [{ connections: "2" }, /connections is "2"; allowed/],
     [{ defaults: { ttl: -1 } }, /the layer's defaults: ttl/]
   ]
-  it.live("that there are not are told, and have no effect, of a layer and of a guard; prune refuses them", () =>
+  it.live("an unknown option of a layer or a guard logs a warning and has no effect, and prune refuses it", () =>
     Effect.gen(function*() {
       const [client] = yield* two
       const misspelt = { namespace: "app", tabel: "locks" }
@@ -57,7 +57,7 @@ describe("the options of locks in SQL", () => {
     }))
 
   for (const [options, message] of refused) {
-    it.live(`${JSON.stringify(options).slice(0, 60)} is Misconfigured when the layer is built`, () =>
+    it.live(`building the layer with ${JSON.stringify(options).slice(0, 60)} fails with Misconfigured`, () =>
       Effect.gen(function*() {
         const [client] = yield* two
         const { operation, reason } = yield* Effect.flip(locksOn(client, options))
@@ -69,13 +69,13 @@ describe("the options of locks in SQL", () => {
 })
 
 describe("the lock table", () => {
-  it("is on the page as it is made", () => {
+  it("the documentation shows the statements that create the table", () => {
     for (const dialect of ["pg", "mysql", "sqlite"] as const) {
       for (const statement of Sql.ddl(dialect)) assert.include(page, `${statement};\n`)
     }
   })
 
-  it.live("is never made unasked: without it a lock is Misconfigured, which says how to make it", () =>
+  it.live("without the table, a call fails with Misconfigured and points to migrate", () =>
     Effect.gen(function*() {
       const [client] = yield* two
       const locks = yield* locksOn(client)
@@ -84,7 +84,7 @@ describe("the lock table", () => {
       assert.match(failure.message, /effect_lock is missing, .*: run migrate/)
     }))
 
-  it.live("has any name, and what is in it stays a name", () =>
+  it.live("the table can have any name, which is never read as SQL", () =>
     Effect.gen(function*() {
       const [client, other] = yield* two
       const table = "a \"quoted\"; DROP TABLE x; --"
@@ -99,8 +99,8 @@ describe("the lock table", () => {
     }))
 })
 
-describe("a transaction of the same client, of one connection,", () => {
-  it.live("is no place to take a lock, or to give it back: it would wait for itself", () =>
+describe("a transaction on the layer's only connection", () => {
+  it.live("an attempt or a release inside the transaction fails with Misconfigured instead of hanging", () =>
     Effect.gen(function*() {
       const [client] = yield* two
       yield* on(client)(Sql.migrate())

@@ -96,14 +96,14 @@ const attempts = (database: Database) => {
       assert.deepStrictEqual(yield* (yield* partsOn(ahead(root))).holders, ["b"])
     }))
 
-  it.live("a caller that stands in no line passes one that does not fit", () =>
+  it.live("a caller that follows no other passes one that does not fit", () =>
     Effect.gen(function*() {
       const { locks } = yield* ground(database)
       const got = yield* Effect.forEach([3, 3, 1], (permits, n) => locks.gets(`a${n}`, of(permits, 5)), all)
       assert.deepStrictEqual(got, [true, false, true])
     }))
 
-  it.live("a lower limit counts for those behind it, and 500 holders are the most", () =>
+  it.live("a lower limit applies to the attempts after it, and a lock has at most 500 holders", () =>
     Effect.gen(function*() {
       const { locks } = yield* ground(database)
       const gets = (parts: ReadonlyArray<Part>) => Effect.forEach(parts, (part, n) => locks.gets(`r${n}`, part), all)
@@ -182,7 +182,7 @@ const attempts = (database: Database) => {
 }
 
 const changes = (database: Database) => {
-  it.live("renewals keep their ttls, and only those fail whose part was broken, drained, over or another grant", () =>
+  it.live("renewals keep their ttls, and fail only for parts that are broken, draining, expired or of another grant", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       const ids = ["long", "broken", "drained", "over", "stale", "short"]
@@ -244,7 +244,7 @@ const changes = (database: Database) => {
       }
     }))
 
-  it.live("releases free only their own grants, each is told whether it held one, and the last frees the lock", () =>
+  it.live("each release frees only its own grant and reports whether it had one, and the last frees the lock", () =>
     Effect.gen(function*() {
       const { locks } = yield* ground(database)
       const [a, stays] = yield* Effect.forEach(["a", "stays", "b"], (id) => locks.take(id, reader))
@@ -278,7 +278,7 @@ it.live("a caller inside a transaction of the only connection fails alone", () =
   }))
 
 for (const database of sized({ whole: databases(), sample: databases().slice(0, 3) })) {
-  describe.skipIf(!database.isThere)(`requests together in ${database.name}`, { concurrent: true }, () => {
+  describe.skipIf(!database.isThere)(`batched requests in ${database.name}`, { concurrent: true }, () => {
     costs(database)
     if (!sized({ whole: true, sample: database.name === "SQLite" })) return
     attempts(database)

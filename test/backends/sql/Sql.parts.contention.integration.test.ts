@@ -1,5 +1,5 @@
 /**
- * Permits and readers in a lock table that many want at once, and beside a released version.
+ * Permits and readers in a lock table, under contention and beside a released version.
  */
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { assert, describe, it } from "@effect/vitest"
@@ -19,7 +19,7 @@ const all = { concurrency: "unbounded" } as const
 const times = (length: number) => Array.from({ length }, (_, index) => index)
 
 const crowd = (database: Database, options?: Sql.Options, session?: string) => {
-  /** Layers on clients of their own, and how many statements they have sent. */
+  /** Layers on separate clients, and the number of statements that they have sent. */
   const processes = (count: number) =>
     Effect.gen(function*() {
       const { open } = yield* ground(database)
@@ -54,7 +54,7 @@ const crowd = (database: Database, options?: Sql.Options, session?: string) => {
       assert.deepStrictEqual(yield* locks[0]!.holders, [])
     }))
 
-  it.live("readers that renew and leave all at once undo nothing of each other, and share statements", () =>
+  it.live("readers that renew and release at the same time don't undo each other's writes, and share statements", () =>
     Effect.gen(function*() {
       const { counts, locks } = yield* processes(sized({ whole: 8, sample: 3 }))
       const readers = times(sized({ whole: 100, sample: 30 }))
@@ -69,7 +69,7 @@ const crowd = (database: Database, options?: Sql.Options, session?: string) => {
       yield* on(0).take("writer")
     }))
 
-  it.live("a writer, and a caller that needs much, are served among readers that never leave the lock free", () =>
+  it.live("a writer and a caller for all permits are served although readers always overlap", () =>
     Effect.gen(function*() {
       const { locks: [first, second] } = yield* processes(2)
       let reads = 0
@@ -113,7 +113,7 @@ const versions = sized({ whole: released("tables.json"), sample: [] })
 for (const [commit, folder] of versions.filter(([commit]) => isEarly(commit))) {
   describe(`parts beside ${commit}`, () => {
     for (const place of urls.filter(({ isInstalled, scheme }) => isInstalled && schemes.includes(scheme))) {
-      it.live(`on ${place.scheme}: it finds the lock held, can't break it, and its own grant ends the parts`, () =>
+      it.live(`on ${place.scheme}, the old version sees a shared lock as held and can't break it, and its grant ends the parts`, () =>
         Effect.gen(function*() {
           const at = { url: yield* place.url, key: "k" }
           const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)

@@ -1,5 +1,5 @@
 /**
- * Permits and readers in a lock table: each history in which a holder's trust would be wrong, on every database.
+ * Permits and readers in a lock table, on every database: the races and faults that could admit too many holders.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, identity, Stream } from "effect"
@@ -34,7 +34,7 @@ import {
 
 const [one, two] = [of(1, 2), of(2, 2)]
 
-/** Entries of readers that nobody has asked for, until so many microseconds after 1970. */
+/** Entries of `count` made-up readers that expire at `until`, in microseconds since 1970. */
 const strangers = (count: number, until: number): string =>
   Array.from({ length: count }, (_, n) => `|s${n} 1 held ${String(until).padStart(18, "0")} 1 1000000 0 {}|`).join("")
 
@@ -71,7 +71,7 @@ const older = (database: Database) => {
 }
 
 const trust = (database: Database) => {
-  it.live("a grant that came between look and write is counted", () =>
+  it.live("a grant between the read and the write is counted", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       const late = (by: Effect.Effect<unknown, unknown>) => partsOn(overtaken(root, by))
@@ -82,10 +82,10 @@ const trust = (database: Database) => {
       assert.deepStrictEqual(yield* locks.holders, ["b", "c", "d"])
     }))
 
-  it.live("a part that looked over and was renewed before the write is counted", () =>
+  it.live("a part that looked expired but was renewed before the write is counted", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
-      // Alone, the whole lock looks free. Beside a longer one, only its entry looks over.
+      // Alone, the whole lock looks free. Beside a longer part, only its entry looks expired.
       for (const company of [[], ["long"]]) {
         for (const ownerId of company) yield* locks.take(ownerId, one, hours(5))
         const renewed = yield* locks.take(`short ${company.length}`, company.length === 0 ? two : one)
@@ -95,7 +95,7 @@ const trust = (database: Database) => {
       }
     }))
 
-  it.live("a look at a replica whose clock is ahead ends no part", () =>
+  it.live("a read from a replica whose clock is ahead ends no part", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       const misled = yield* partsOn(ahead(root, "reads"))
@@ -106,10 +106,10 @@ const trust = (database: Database) => {
       assert.isTrue(yield* locks.keeps(short))
     }))
 
-  it.live("parts of an earlier sharing never revive", () =>
+  it.live("a part never revives after the shared lock has ended", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
-      // Afterwards the clock is back, and the entry's own time is not over.
+      // Afterwards the clock is back, and the entry itself has not expired.
       const later = yield* partsOn(ahead(root))
       const endings = {
         "a plain holder": Effect.flatMap(later.take("plain"), later.gives),
@@ -176,7 +176,7 @@ const trust = (database: Database) => {
       }
     }))
 
-  it.live("a part that is over is not renewed, and a renewal shortens none", () =>
+  it.live("an expired part is not renewed, and a renewal never shortens a part", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       const later = yield* partsOn(ahead(root))
@@ -205,7 +205,7 @@ const trust = (database: Database) => {
 }
 
 const contents = (database: Database) => {
-  it.live("parts that are over keep nobody out, however many they are and however long the row says", () =>
+  it.live("expired parts block no caller, however many there are and whatever the row's expiry", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       for (const part of [two, undefined]) {
@@ -217,7 +217,7 @@ const contents = (database: Database) => {
       }
     }))
 
-  it.live("a refusal and the list tell the sums", () =>
+  it.live("a refusal and list report the sums of permits", () =>
     Effect.gen(function*() {
       const { locks } = yield* ground(database)
       yield* locks.take("a", of(2, 5))
@@ -243,7 +243,7 @@ const contents = (database: Database) => {
       yield* locks.take("more", reader)
     }))
 
-  it.live("a damaged list is a Protocol error, lets nobody in, and ends with the lock", () =>
+  it.live("a damaged list fails with Protocol, admits no caller, and ends with the lock", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       for (const damage of [append(root, "|é"), root`UPDATE effect_lock SET parts = ''`]) {
@@ -259,7 +259,7 @@ const contents = (database: Database) => {
       }
     }))
 
-  it.live("room is kept for a writer also after the last reader, until it is done or has not asked for long", () =>
+  it.live("a writer's reservation outlasts the last reader, until the writer is done or stops trying", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       const kept = Effect.map(
@@ -299,7 +299,7 @@ const waitingIn = (root: SqlClient) =>
     (rows) => rows.length
   )
 
-/** Runs `inside` in a transaction that stays open until the effect that is answered ends it. */
+/** Runs `inside` in a transaction that stays open until the returned effect commits it. */
 const opened = (client: SqlClient, inside: Effect.Effect<unknown, unknown>) =>
   Effect.gen(function*() {
     const [begun, over] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
@@ -334,7 +334,7 @@ const withRowLocks = (database: Database) => {
       }
     }))
 
-  it.live("nobody gets a part while a transaction is open that the holder before has guarded", () =>
+  it.live("no caller gets a part while a transaction that the previous holder guards is open", () =>
     Effect.gen(function*() {
       const { locks, open, root } = yield* ground(database)
       const user = yield* open
@@ -347,7 +347,7 @@ const withRowLocks = (database: Database) => {
       yield* later.take("reader", reader)
     }))
 
-  it.live("migrate only warns a user that may not add the columns, whose plain locks go on", () =>
+  it.live("migrate only warns a user that may not add the columns, and plain locks keep working", () =>
     Effect.gen(function*() {
       const open = yield* database.database
       const [root, client] = [yield* open, yield* open]
@@ -375,7 +375,7 @@ const withRowLocks = (database: Database) => {
 const inLine = (postgres: Database) => {
   const listen = { wakeUp: "listen" } as const
 
-  it.live("a first in line that has died keeps the others out only until its turn is over", () =>
+  it.live("a dead first waiter blocks the others only until its turn is over", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(postgres, listen)
       yield* locks.take("holder", reader, hours(5))
@@ -385,7 +385,7 @@ const inLine = (postgres: Database) => {
       assert.deepStrictEqual(yield* root`SELECT queue FROM effect_lock`, [{ queue: "" }])
     }))
 
-  it.live("a first in line that asks again keeps its turn", () =>
+  it.live("a first waiter that tries again keeps its turn", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(postgres, listen)
       yield* locks.take("holder", reader)
@@ -402,7 +402,7 @@ const inLine = (postgres: Database) => {
       }
     }))
 
-  it.live("a release between a caller's look and its place in the queue is not missed", () =>
+  it.live("a release between a caller's read and its joining the queue is not missed", () =>
     Effect.gen(function*() {
       const { locks, open } = yield* ground(postgres)
       const holder = yield* locks.take("holder", of(2, 2))
@@ -415,7 +415,7 @@ const inLine = (postgres: Database) => {
       yield* inTime("it is called", next.awaitTurn("next"))
     }))
 
-  it.live("readers in line are called when the writer before them gives up", () =>
+  it.live("queued readers are woken when the writer ahead of them gives up", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(postgres, listen)
       yield* locks.take("holder", reader)
@@ -448,7 +448,7 @@ const as = (username: string, root: SqlClient) =>
   )
 
 const ofMysql = (database: Database) => {
-  it.live("sessions that never commit get no part", () =>
+  it.live("a session with autocommit off gets no part", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(database)
       yield* astray(root, "SET autocommit = 0")

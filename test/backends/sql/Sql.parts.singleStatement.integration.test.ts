@@ -1,4 +1,4 @@
-/** PostgreSQL's one statement for a free permit: each history in which its grant would be wrong. */
+/** PostgreSQL grants a free permit in one statement. These are the races in which that grant could be wrong. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { notUnderstood } from "../../../src/backends/sql/record.ts"
@@ -19,7 +19,7 @@ const overtakers = [
 ] as const
 
 describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true }, () => {
-  it.live("takes one statement: of a new key, a released one, and beside other holders", () =>
+  it.live("a permit takes one statement for a new key, a released key, and beside other holders", () =>
     Effect.gen(function*() {
       const { root } = yield* ground(postgres)
       let sent = 0
@@ -41,7 +41,7 @@ describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true 
 
   for (const row of ["no row", "a released row"]) {
     it.live.each(overtakers)(
-      `counts what is committed after it has begun on ${row}: %s`,
+      `the statement counts grants that commit after it began on ${row}: %s`,
       ([, isFree, parts]) =>
         Effect.gen(function*() {
           const { locks, open, root } = yield* ground(postgres)
@@ -73,7 +73,7 @@ describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true 
     )
   }
 
-  it.live("is not taken by a statement that arrives twice, or after its caller has given up", () =>
+  it.live("a statement that arrives twice, or after its caller has given up, takes no extra permit", () =>
     Effect.gen(function*() {
       const { locks, root } = yield* ground(postgres)
       const takes: Array<Sent> = []
@@ -94,7 +94,7 @@ describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true 
       }
     }))
 
-  it.live("keeps its metadata, whatever characters that has", () =>
+  it.live("a permit keeps its metadata, whatever characters that has", () =>
     Effect.gen(function*() {
       const { locks } = yield* ground(postgres)
       const metadata = { "a|b": "\t ||| 9 9 % \\ ' ü" }

@@ -1,5 +1,5 @@
 /**
- * Waiters that poll, beside a process that asks again as it releases: who is served, and who is passed.
+ * Fairness for waiters that poll, beside a process that takes the lock again as soon as it releases.
  *
  * The database's clock moves only when a test moves it, so the machine's speed does not count.
  */
@@ -98,7 +98,7 @@ const leftovers = (database: Database) => {
       assert.lengthOf(sent, database.name === "PostgreSQL" ? 1 : 2, "the leftover costs a statement")
     }))
 
-  it.live("a standby that nobody passes writes nothing, and one that was passed keeps no lock after a cooldown or a crash", () =>
+  it.live("a standby that is never passed writes nothing, and a passed one reserves no lock after a cooldown or a crash", () =>
     Effect.gen(function*() {
       const { after, busy, grant, others, sent, starves } = yield* scene((yield* ground(database)).root)
       yield* others.waits("standby")
@@ -114,7 +114,7 @@ const leftovers = (database: Database) => {
       yield* busy.take("the tick after a crash")
     }))
 
-  it.live("a reservation that is damaged, or from before the clock was set back, keeps nobody out", () =>
+  it.live("a reservation that is damaged, or from before the clock was set back, blocks no caller", () =>
     Effect.gen(function*() {
       const { root } = yield* ground(database)
       const { after, again, starves } = yield* scene(root)
@@ -172,7 +172,7 @@ const places = urls.filter(({ isInstalled, scheme }) =>
 
 for (const [commit, folder] of released("tables.json")) {
   for (const place of places) {
-    it.live(`beside ${commit} on ${place.scheme}, a reservation gives nobody a second grant and blocks nobody for good`, () =>
+    it.live(`beside ${commit} on ${place.scheme}, a reservation causes no second grant and blocks no caller permanently`, () =>
       Effect.gen(function*() {
         const at = { url: (yield* place.url).replace("listen", "poll"), key: "k", ttl: 600_000 }
         const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)

@@ -42,10 +42,10 @@ it.live("SQLite has one connection, and a client of another package as many as t
     assert.deepStrictEqual([yield* declaredBy(other), yield* declaredBy(other, { connections: 5 })], [undefined, 5])
   }))
 
-describe.skipIf(!hasPostgres)("the connections of PostgreSQL", () => {
+describe.skipIf(!hasPostgres)("the pool size on PostgreSQL", () => {
   const server = oncePerFile(postgresServer())
 
-  it.live("are those of the pool, without the one that listens", () =>
+  it.live("the layer reports the pool's size, minus the connection that listens", () =>
     Effect.gen(function*() {
       const { port } = yield* server
       for (const config of [unset, { maxConnections: 3 }]) {
@@ -59,7 +59,7 @@ describe.skipIf(!hasPostgres)("the connections of PostgreSQL", () => {
       assert.strictEqual(yield* declaredBy(yield* postgresClient(port, { maxConnections: 2, multiplex: true })), 64)
     }))
 
-  it.live("are fewer by the option, and any number by URL", () =>
+  it.live("the connections option lowers the number, and a URL can set any number", () =>
     Effect.gen(function*() {
       const { port } = yield* server
       const client = yield* postgresClient(port, unset)
@@ -76,7 +76,7 @@ describe.skipIf(!hasPostgres)("the connections of PostgreSQL", () => {
 
 for (const { isThere, name, server } of mysqls) {
   it.live.skipIf(!isThere)(
-    `the connections of ${name} are those of the pool, however its size is set`,
+    `on ${name}, the layer reports the pool's size however that is set`,
     () =>
       Effect.gen(function*() {
         const { port } = yield* server

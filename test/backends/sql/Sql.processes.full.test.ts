@@ -62,7 +62,7 @@ const chosen = sized({ whole: Object.keys(grounds), sample: ["PostgreSQL", "SQLi
 
 for (const [name, { isThere, kind, place }] of Object.entries(grounds).filter(([name]) => chosen.includes(name))) {
   describe.skipIf(!isThere)(`processes on ${name}`, () => {
-    it.live("have the lock one at a time, and go on when others are killed", () =>
+    it.live("processes hold the lock one at a time, and continue when others are killed", () =>
       Effect.gen(function*() {
         const at = yield* place
         const root = yield* clientOf(kind, at, 10_000)
@@ -119,15 +119,15 @@ describe.skipIf(!hasPostgres)("a holder that is killed in the middle of a statem
       return yield* Effect.provideService(Lock.guard(isRunning, "k", { ttl: "1500 millis" }), LockBackend, backend)
     }).pipe(Effect.provide(NodeServices.layer))
 
-  it.live("is followed when that has ended, if it was fenced", () =>
+  it.live("with the guard, the next holder starts only after the statement has ended", () =>
     Effect.map(history("fenced"), (isRunning) => assert.isFalse(isRunning)))
 
-  it.live("is followed by somebody beside it, if it was not", () =>
+  it.live("control: without the guard, the next holder starts while the statement runs", () =>
     Effect.map(history("bare"), (isRunning) => assert.isTrue(isRunning)))
 })
 
 describe.skipIf(!hasPostgres)("a holder whose process is stopped for longer than its lease lasts", () => {
-  /** What becomes of its transaction once it goes on, while the next holder has the lock, and what was written. */
+  /** The outcome of its transaction when it resumes under the next holder, and the rows that were written. */
   const history = (kind: "bare" | "fenced" | "inside") =>
     Effect.gen(function*() {
       const place = yield* grounds["PostgreSQL"]!.place
@@ -155,19 +155,19 @@ describe.skipIf(!hasPostgres)("a holder whose process is stopped for longer than
       return { became, notes: notes.map(({ note }) => note) }
     }).pipe(Effect.provide(NodeServices.layer))
 
-  it.live("is refused by the guard, and nothing of it is written", () =>
+  it.live("the guard refuses the late transaction, and nothing of it is written", () =>
     Effect.map(
       history("fenced"),
       (seen) => assert.deepStrictEqual(seen, { became: "LockLost Taken", notes: ["next"] })
     ))
 
-  it.live("in the middle of its guarded transaction keeps the lock no longer than that may stand idle, and loses it", () =>
+  it.live("a holder that is stopped inside its guarded transaction loses the lock and the transaction after idleLimit", () =>
     Effect.map(history("inside"), ({ became, notes }) => {
       assert.notStrictEqual(became, "committed")
       assert.deepStrictEqual(notes, ["next"])
     }))
 
-  it.live("without the guard writes beside the next one", () =>
+  it.live("control: without the guard, the late holder writes beside the next one", () =>
     Effect.map(
       history("bare"),
       (seen) => assert.deepStrictEqual(seen, { became: "committed", notes: ["next", "late"] })

@@ -58,7 +58,7 @@ for (const database of [sqlite!, postgres!]) {
 
 describe.skipIf(!postgres!.isThere)("PostgreSQL's queue", () => {
   for (const [name, part] of [["a lock", undefined], ["permits", of(2, 2)]] as const) {
-    it.live(`shows the waiters for ${name} that keep asking, which costs them no statement`, () =>
+    it.live(`the status shows the waiters for ${name} that keep trying, which costs them no extra statement`, () =>
       Effect.gen(function*() {
         const { client, clock, line, locks, root, sent } = yield* scene(postgres!, "listen")
         const held = part === undefined ? "held" : "2 of 2 permits held"
@@ -92,7 +92,7 @@ describe.skipIf(!postgres!.isThere)("PostgreSQL's queue", () => {
       }))
   }
 
-  it.live("has an earlier version's waiters until they leave a free lock untaken, and is read only so far", () =>
+  it.live("the status shows an earlier version's waiters until they leave a free lock untaken, and reads only part of a long queue", () =>
     Effect.gen(function*() {
       const { clock, line, locks, root } = yield* scene(postgres!, "listen")
       const holder = yield* locks.take("holder")
@@ -106,7 +106,7 @@ describe.skipIf(!postgres!.isThere)("PostgreSQL's queue", () => {
     }))
 })
 
-it("a damaged queue has places with an owner, and with a possible part or none", () => {
+it("placesOf returns only valid owners and parts, even from a damaged queue", () => {
   const queue = "|old||new%-01800000015-1800000000000-2-3|"
   assert.deepStrictEqual(placesOf(queue), [
     { owner: "old" },

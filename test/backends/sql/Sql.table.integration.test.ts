@@ -1,6 +1,5 @@
 /**
- * The lock table and what others do with it, on every database: it is made at once from everywhere, found once, cleared
- * of what nobody can miss, and damaged.
+ * The lock table on every database: creating it concurrently, migrating, finding, pruning and damaging it.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
@@ -47,7 +46,7 @@ const changeWaits = (root: SqlClient) =>
   )
 
 const everywhere = (database: Database, options?: Sql.Options) => {
-  it.live("is made at once from everywhere, and as a step of a migration", () =>
+  it.live("migrate works from many clients at once, and as a step of a Migrator", () =>
     Effect.gen(function*() {
       const open = yield* database
       const clients = yield* Effect.all(Array.from({ length: 8 }, () => open))
@@ -64,7 +63,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
     }))
 
   for (const [version, { locks: tables }] of releases) {
-    it.live(`of the version ${version} gains a column while processes that don't know it work on it`, () =>
+    it.live(`a table of ${version} gains a column while processes that don't know the column use it`, () =>
       Effect.gen(function*() {
         const open = yield* database
         const some = Effect.all(Array.from({ length: sized({ whole: 8, sample: 3 }) }, () => open))
@@ -88,7 +87,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
         })
         const locks = verbs(yield* locksOn(root))
         const { fencingToken } = yield* locks.acquire("a")
-        // On SQLite nobody else does anything while a transaction writes.
+        // On SQLite a writing transaction blocks all others.
         const migrating = dialect === "sqlite"
           ? yield* Effect.forkDetach(migration)
           : yield* on(user)(Sql.fenced({ key: "k", ownerId: "a", fencingToken })(guarded))
@@ -96,7 +95,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
         yield* processes.getOn("after the column has come")
         const columns = Effect.map(root`SELECT * FROM effect_lock`.unprepared, ([row = {}]) => Object.keys(row))
         const all = yield* columns
-        assert.include(all, later.name, "who needs the column finds none after migrate")
+        assert.include(all, later.name, "the column is missing after migrate")
         yield* on(root)(Sql.migrate())
         assert.deepStrictEqual(yield* columns, all, "migrate of an earlier version changes the table of a later one")
         assert.strictEqual(yield* locks.release("a", { unanswered: true }), "Released")
@@ -105,7 +104,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
       }))
   }
 
-  it.live("that lacks a column says so, and what to do", () =>
+  it.live("a table that lacks a column fails with Misconfigured and points to migrate", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* open
@@ -116,7 +115,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
       assert.match(message, /out of date.*: run migrate of effect-lock\/layers\/Sql/)
     }))
 
-  it.live("loses only rows that nobody can miss", () =>
+  it.live("prune removes only old rows without a holder or a tombstone", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* open
@@ -132,11 +131,11 @@ const everywhere = (database: Database, options?: Sql.Options) => {
       assert.strictEqual(yield* prune(root), 1)
       assert.strictEqual(yield* prune(root), 0)
       assert.isTrue(tokenOf(yield* locks.acquire("e", { key: "free" })) > tokenOf(old))
-      // The attempt that its tombstone is for comes at last.
+      // The attempt that the tombstone is for finally arrives.
       refused(yield* locks.tryAcquire("b", { key: "has a tombstone" }))
     }))
 
-  it.live("may have anything in it where a lock has its metadata, and may lose a row", () =>
+  it.live("the layer tolerates invalid metadata and a deleted row", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* open
@@ -155,7 +154,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
 
 describe("a lock table in SQLite", () => everywhere(sqliteDatabase))
 
-/** A client before whose every statement that locks what it found, that has changed. */
+/** A client that runs `change` before each statement that locks the rows that it found. */
 const late = (client: SqlClient, change: Effect.Effect<unknown, SqlError>): SqlClient => {
   const unsafe: SqlClient["unsafe"] = (text, params) => {
     const statement = client.unsafe<never>(text, params)
@@ -173,7 +172,7 @@ for (const each of mysqls) {
     const database = mysqlDatabase(each)
     everywhere(database)
 
-    it.live("loses rows that were changed while they were looked for", () =>
+    it.live("prune removes rows that were changed after it found them", () =>
       Effect.gen(function*() {
         const open = yield* database
         const [root, user] = yield* Effect.all([open, open])
@@ -200,7 +199,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
   const database = postgresDatabase()
   everywhere(database, { wakeUp: "listen" })
 
-  it.live("is the one that was found first, wherever a connection looks for tables later", () =>
+  it.live("the layer keeps the table that it found first, whatever a connection's search_path is later", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* open
@@ -219,7 +218,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
       assert.lengthOf(yield* root`SELECT 1 FROM other.effect_lock`, 0)
     }))
 
-  it.live("gains a column in the caller's transaction, whose own limit stays, and asks for no right once it has it", () =>
+  it.live("migrate adds a column in the caller's transaction, keeps its lock_timeout, and needs no ownership afterwards", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* open
@@ -240,7 +239,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
       yield* migrate(client)
     }))
 
-  it.live("keeps a row that a transaction is guarded by, and is not held up by it", () =>
+  it.live("prune keeps a row that guards a transaction, and does not wait for it", () =>
     Effect.gen(function*() {
       const open = yield* database
       const [root, user] = yield* Effect.all([open, open])
@@ -259,7 +258,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
   // It takes minutes.
   if (sized({ whole: true, sample: false })) {
     it.live(
-      "is slow while an old snapshot is open, but answers in time, and is as fast as before after it",
+      "an old snapshot slows the table but calls answer in time, and VACUUM restores its speed",
       () =>
         Effect.gen(function*() {
           const open = yield* database
@@ -291,7 +290,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
     )
   }
 
-  it.live("that loses its row, held and with three in line, serves them all", () =>
+  it.live("three waiters are all served after the row of their held lock is deleted", () =>
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* open
@@ -311,7 +310,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
       yield* inTime("all are served", Effect.forEach(waiting, Fiber.join))
     }))
 
-  it.live("a lock is no part of the transaction that it is taken in: a ROLLBACK leaves it, and it is renewed later", () =>
+  it.live("a lock that is taken in a transaction survives its ROLLBACK, and can be renewed", () =>
     Effect.gen(function*() {
       const open = yield* database
       const client = yield* open
@@ -337,7 +336,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
       assert.isUndefined(yield* other.holder)
     }))
 
-  it.live("a lock that is waited for inside a transaction is warned of, once: its holder may wait for that", () =>
+  it.live("the layer warns once about waiting for a lock inside a transaction, which can deadlock", () =>
     Effect.gen(function*() {
       const open = yield* database
       const client = yield* open

@@ -1,6 +1,6 @@
 /**
- * Holders that stand still for longer than their leases last, and then write: is the write of an older holder ever
- * committed after one of a newer?
+ * Holders that pause for longer than their leases last, and then write. No write of an older holder may commit after
+ * one of a newer.
  *
  * A witness row has the largest fencing token that was committed, and counts smaller ones that came later. Without the
  * guard it has to find some, or the torture would prove nothing.
@@ -29,7 +29,7 @@ interface Seen {
   readonly violations: number
 }
 
-/** What the witness has seen when `isEnough` of it: how many commits, how many out of order, how many were refused. */
+/** Runs until `isEnough`, and returns how many writes were committed, out of order, or refused. */
 const torture = (
   database: Effect.Effect<Open, SqlError, Scope.Scope>,
   isGuarded: boolean,
@@ -89,7 +89,7 @@ const torture = (
 const lateOnes = sized({ whole: 300, sample: 4 })
 
 const holdsOn = (database: Effect.Effect<Open, SqlError, Scope.Scope>) => {
-  it.live("no late transaction is committed that is guarded", () =>
+  it.live("no late guarded transaction commits", () =>
     Effect.gen(function*() {
       const { violations } = yield* torture(
         database,
@@ -99,11 +99,11 @@ const holdsOn = (database: Effect.Effect<Open, SqlError, Scope.Scope>) => {
       assert.strictEqual(violations, 0)
     }))
 
-  it.live("one that is not guarded is", () => torture(database, false, ({ violations }) => violations > 0))
+  it.live("control: without the guard, a late transaction commits", () => torture(database, false, ({ violations }) => violations > 0))
 }
 
-describe("holders that stand still, on SQLite", () => holdsOn(sqliteDatabase))
+describe("paused holders on SQLite", () => holdsOn(sqliteDatabase))
 for (const each of mysqls) {
-  describe.skipIf(!each.isThere)(`holders that stand still, on ${each.name}`, () => holdsOn(mysqlDatabase(each)))
+  describe.skipIf(!each.isThere)(`paused holders on ${each.name}`, () => holdsOn(mysqlDatabase(each)))
 }
-describe.skipIf(!hasPostgres)("holders that stand still, on PostgreSQL", () => holdsOn(postgresDatabase()))
+describe.skipIf(!hasPostgres)("paused holders on PostgreSQL", () => holdsOn(postgresDatabase()))

@@ -2,7 +2,7 @@
  * A process with some callers of one lock: `worker.ts DATABASE PLACE CALLERS ROUNDS TTL`, where the place is a port and a
  * database's name, or a file, and times are in milliseconds.
  *
- * Its journal is a table of the same database, written in transactions of their own.
+ * Its journal is a table in the same database, written in separate transactions.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"

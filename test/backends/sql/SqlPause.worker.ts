@@ -1,6 +1,6 @@
 /**
- * A holder that stands still until it is told to go on, and then writes to PostgreSQL: `worker.ts PLACE bare|fenced|inside`,
- * the last of them in the middle of its guarded transaction. It says what became of that.
+ * A holder that pauses until it reads a line, and then writes to PostgreSQL: `worker.ts PLACE bare|fenced|inside`. With
+ * `inside` it pauses in its guarded transaction. It prints the transaction's outcome.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
@@ -29,7 +29,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   )
 })
 
-// What is logged would stand between its answers.
+// Log lines would mix with its answers.
 const services = Layer.merge(NodeServices.layer, Logger.layer([]))
 
 obey(worker).pipe(Effect.scoped, Effect.provide(services), NodeRuntime.runMain)

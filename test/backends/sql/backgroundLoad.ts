@@ -7,12 +7,12 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { until } from "../redis/redisLocks.ts"
 import { locksOn } from "./clients.ts"
 
-// Else SQLite, where one writes at a time, has no time for anybody else.
+// SQLite has one writer at a time, so without a pause no other client would get a turn.
 const pause = Effect.sleep("20 millis")
 
 /**
- * One process on each client: it holds a lock, which it must never lose, takes others, and now and then the one that all
- * want. `getOn` waits until each has got on, and fails with what one of them failed with.
+ * One process on each client. It holds a lock that it must never lose, takes others, and competes for a shared one.
+ * `awaitProgress` waits until each has made progress, and fails if one of them has failed.
  */
 export const backgroundLoad = (clients: ReadonlyArray<SqlClient>, options?: Sql.Options) =>
   Effect.gen(function*() {

@@ -1,5 +1,5 @@
 /**
- * Requests that share rounds: who is in which round, and what becomes of the others when one of them leaves.
+ * Requests that share rounds: which request is in which round, and what happens to the others when one leaves.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Exit, Fiber } from "effect"
@@ -44,7 +44,7 @@ const ground = (most = 10) => {
 }
 
 describe("a round", () => {
-  it.effect("answers only those of its key that waited when it began", () =>
+  it.effect("a round answers only the requests for its key that waited when it began", () =>
     Effect.gen(function*() {
       const { answer, join, keys, members } = ground()
       const fibers = [...yield* join("ab"), ...yield* join("cd"), ...yield* join("e", "other")]
@@ -54,7 +54,7 @@ describe("a round", () => {
       assert.strictEqual(keys(), 0)
     }))
 
-  it.effect("has a limit, has no owner id twice, and leaves those without a reply first in line", () =>
+  it.effect("a round has a size limit, has no owner id twice, and leaves unanswered members first in line", () =>
     Effect.gen(function*() {
       const { answer, join, members } = ground(3)
       yield* join("aabcde")
@@ -62,7 +62,7 @@ describe("a round", () => {
       assert.deepStrictEqual(members(), ["abc", "acd"])
     }))
 
-  it.effect("that fails fails all its members, and nobody behind them", () =>
+  it.effect("a failed round fails all its members, but no request behind them", () =>
     Effect.gen(function*() {
       const { answer, join, keys, rounds } = ground()
       const [members, behind] = [yield* join("ab"), yield* join("c")]
@@ -73,7 +73,7 @@ describe("a round", () => {
       assert.deepStrictEqual([yield* Fiber.joinAll(behind), keys()], [[1], 0])
     }))
 
-  it.effect("goes on without its first member, and is interrupted with its last", () =>
+  it.effect("a round continues without its first member, and is interrupted with its last", () =>
     Effect.gen(function*() {
       const { answer, join, keys, members, rounds } = ground()
       const [[a, b], [c, d, e]] = [yield* join("ab"), yield* join("cde")]
@@ -88,7 +88,7 @@ describe("a round", () => {
       assert.deepStrictEqual([members(), keys()], [["ab", "de", "f"], 0])
     }))
 
-  it.effect("that hangs keeps those behind it for a third of their budget, and still answers its own", () =>
+  it.effect("a hanging round delays later requests for a third of their budget, and still answers its members", () =>
     Effect.gen(function*() {
       const { answer, join, keys, members } = ground()
       const fibers = [...yield* join("a"), ...yield* join("bc", "k", Duration.seconds(3))]
@@ -102,7 +102,7 @@ describe("a round", () => {
     }))
 })
 
-describe("after many lone requests", () => {
+describe("rounds after many lone requests", () => {
   const afterLone = Effect.gen(function*() {
     const all = ground()
     for (let round = 0; round < 20; round++) yield* Effect.andThen(all.join("z"), () => all.answer(round))

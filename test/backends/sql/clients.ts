@@ -12,7 +12,7 @@ const maxConnections = 4
 // On a busy machine the default is too short.
 const connectTimeout = Duration.minutes(1)
 
-/** A client of its own for whoever opens it, as another process has. */
+/** Opens a separate client, as another process would have. */
 export type Open = Effect.Effect<SqlClient, SqlError, Scope.Scope>
 
 export const postgresClient = (
@@ -32,7 +32,7 @@ export const mysqlClient = (port: number, options?: MysqlClient.MysqlClientConfi
     MysqlClient.make({ host: "127.0.0.1", port, username: "root", database: "mysql", maxConnections, ...options }),
     Reactivity.layer
   ).pipe(
-    // It gives a server five seconds, whatever it is told.
+    // The client waits five seconds for a server, whatever its options say.
     Effect.retry({ times: 12, while: ({ reason }) => reason.message === "MysqlClient: Connection timeout" })
   )
 
@@ -42,7 +42,7 @@ export const sqliteClient = (filename: string, options?: Partial<SqliteClient.Sq
 export const on = (client: SqlClient) => <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.provideService(self, SqlClient, client)
 
-/** The same client, whose statements are written anew before they are sent. */
+/** The same client, whose statements are rewritten before they are sent. */
 export const rewriting = (client: SqlClient, rewrite: (text: string) => string): SqlClient => {
   const unsafe: SqlClient["unsafe"] = (text, params) => client.unsafe(rewrite(text), params)
   const own: SqlClient = new Proxy(client, {
@@ -56,8 +56,7 @@ export const rewriting = (client: SqlClient, rewrite: (text: string) => string):
 export const locksOn = (client: SqlClient, options?: Sql.Options) => on(client)(Sql.make(options))
 
 /**
- * The same once it is connected and its statements are planned, which takes longer than what is left of a lease in some
- * of the laws.
+ * A backend that is connected and has its statements planned, which takes longer than some laws' leases last.
  */
 export const warmLocksOn = (client: SqlClient, options?: Sql.Options) =>
   Effect.tap(locksOn(client, options), (locks) => {
@@ -69,7 +68,7 @@ export const warmLocksOn = (client: SqlClient, options?: Sql.Options) =>
     )
   })
 
-/** Some other code leaves each connection of the pool so. */
+/** Runs `statement` on each connection of the pool, as other code might. */
 export const astray = (client: SqlClient, statement: string) =>
   Effect.scoped(
     Effect.forEach(
@@ -78,7 +77,7 @@ export const astray = (client: SqlClient, statement: string) =>
     )
   )
 
-/** A client by words, for a process that is told them: the place is `PORT/DATABASE`, or a file. */
+/** A client from a worker's arguments. `place` is `PORT/DATABASE`, or a file. */
 export const clientOf = (kind: string, place: string, busyTimeout: number): Open => {
   const [port = "", database = ""] = place.split("/")
   switch (kind) {

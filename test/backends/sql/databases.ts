@@ -19,7 +19,7 @@ import { mysqlClient, type Open, postgresClient, sqliteClient } from "./clients.
 
 let databases = 0
 
-/** Makes a database on a server that lasts as long as the file, and answers how to open it. */
+/** Makes a database on a server that lasts as long as the file, and returns how to open it. */
 const fresh = (
   server: Effect.Effect<{ readonly port: number }>,
   client: (port: number, options?: { readonly database?: string }) => Open,
@@ -52,7 +52,7 @@ export interface Mysql {
 }
 
 const mariadb: Mysql = { name: "MariaDB", isThere: isInstalled("mariadbd"), server: mariadbServer() }
-// Where there is none it is not skipped, but not there: no machine needs to have it.
+// MySQL is optional, so its tests are left out rather than skipped where it is missing.
 const mysql: ReadonlyArray<Mysql> = hasMysql ? [{ name: "MySQL", isThere: true, server: mysqlServer() }] : []
 
 export const allMysqls: ReadonlyArray<Mysql> = [mariadb, ...mysql]
@@ -60,11 +60,11 @@ export const allMysqls: ReadonlyArray<Mysql> = [mariadb, ...mysql]
 /** MariaDB alone in `npm test`, as the two differ in little. */
 export const mysqls = sized({ whole: allMysqls, sample: [mariadb] })
 
-/** The same of one of them. */
+/** An empty database of MariaDB or MySQL. */
 export const mysqlDatabase = ({ server }: Mysql, options?: MysqlClient.MysqlClientConfig) =>
   fresh(oncePerFile(server), (port, own) => mysqlClient(port, { ...options, ...own }))
 
-/** The same of SQLite: a file that goes with the scope. */
+/** An empty database of SQLite, in a file that is removed with the scope. */
 export const sqliteDatabase: Effect.Effect<Open, never, Scope.Scope> = Effect.map(
   Effect.acquireRelease(
     Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-sqlite-"))),
@@ -73,7 +73,7 @@ export const sqliteDatabase: Effect.Effect<Open, never, Scope.Scope> = Effect.ma
   (folder) => sqliteClient(path.join(folder, "locks.db"))
 )
 
-/** PostgreSQL in this process. Its one connection is everybody's. */
+/** PostgreSQL in this process. All clients share its one connection. */
 export const pgliteDatabase: Effect.Effect<Open, SqlError, Scope.Scope> = Effect.map(
   Effect.provide(PgliteClient.make(), Reactivity.layer),
   Effect.succeed

@@ -36,7 +36,7 @@ const draw = (seed: number) => {
 }
 
 describe("the list of parts in a row", () => {
-  it("has the format that tables contain", () => {
+  it("the list has the stored format", () => {
     const text = "|a%20b 1797986213913000 held 001797986243913000 2 5 1797986213913000 {\"job\":\"x\\u007cy\"}|"
     const tail = List.afterUntil({ permits: 2, limit: 5 }, 1797986213913000, { job: "x|y" }, 0)
     assert.strictEqual(`${List.beforeUntil(ownerOf("a b"), "1797986213913000")}001797986243913000${tail}`, text)
@@ -45,7 +45,7 @@ describe("the list of parts in a row", () => {
     assert.deepStrictEqual(List.parseReservation("|a 7 2 5|"), { ...kept, firstGrant: undefined })
   })
 
-  it("is read as it was written, and a statement finds each entry by its head alone", () => {
+  it("a list is read as it was written, and a statement finds each entry by its head alone", () => {
     for (let seed = 0; seed < seeds; seed++) {
       const { holders, list, texts } = draw(seed)
       const entries = Result.getOrThrow(List.entriesOf(list))
@@ -60,7 +60,7 @@ describe("the list of parts in a row", () => {
     }
   })
 
-  it("that is damaged is a Protocol error, or else every character belongs to a possible part", () => {
+  it("a damaged list fails with Protocol, unless every character belongs to a valid part", () => {
     let refused = 0
     for (let seed = 0; seed < seeds; seed++) {
       const { damaged, list } = draw(seed)
@@ -78,14 +78,14 @@ describe("the list of parts in a row", () => {
     assert.isTrue(Result.isFailure(List.entriesOf("")), "a shared lock has no holder")
   })
 
-  it("takes no more metadata when it is long", () => {
+  it("a long list takes no more metadata", () => {
     const tail = (length: number) => List.afterUntil({ permits: 1, limit: 2 }, 3, { a: "b" }, length)
     assert.deepStrictEqual([tail(0), tail(List.maxLengthWithMetadata)], [" 1 2 3 {\"a\":\"b\"}|", " 1 2 3 {}|"])
   })
 })
 
-describe("the room that a row keeps", () => {
-  it("is read as it was written; if it is damaged, it is a possible part or nothing", () => {
+describe("the reservation in a row", () => {
+  it("a reservation is read as it was written, and a damaged one is a valid part or nothing", () => {
     for (let seed = 0; seed < seeds; seed++) {
       const { damaged, holders: [first] } = draw(seed)
       const firstGrant = seed % 4 === 0 ? undefined : BigInt(first!.token)

@@ -1,4 +1,4 @@
-/** Parts of a lock in a database: the verbs in short, and clients whose statements a test can delay, double or lose. */
+/** Parts of a lock in a database: short forms of the operations, and clients that delay, double or lose statements. */
 import { Duration, Effect, Option, type Scope } from "effect"
 import type { LockBackend } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
@@ -31,7 +31,7 @@ export const instant = Duration.millis(1)
 
 export const of = (permits: number, limit: number): Part => ({ permits, limit })
 
-/** The verbs on the key `k`. Without a part they are those of a plain lock. */
+/** The operations on the key `k`. Without a part they are those of a plain lock. */
 export const partsOf = (backend: LockBackend["Service"]) => {
   const plain = verbs(backend)
   const attempt = (ownerId: string, part?: Part, ttl = hours(1), willWait = false) =>
