@@ -44,10 +44,13 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
 ]
 
 describe("connection errors of Memcached", { concurrent: true }, () => {
-  it.live.each(stages)("the error has the right reason and outcome if the server %s", ([, at, expected, patience]) =>
-    Effect.gen(function*() {
-      assert.strictEqual(yield* outcomeOfOneAttempt(Memcached.make(yield* at), patience), expected)
-    }))
+  it.live.each(stages)(
+    "the error has the right reason and outcome if the server %s",
+    ([, at, expected, patience]) =>
+      Effect.gen(function*() {
+        assert.strictEqual(yield* outcomeOfOneAttempt(Memcached.make(yield* at), patience), expected)
+      })
+  )
 
   it.live("the call fails with Misconfigured if the server does not speak TLS", () =>
     Effect.gen(function*() {

@@ -511,7 +511,7 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
       const backend = yield* Memcached.make({ host, port })
       yield* tcpAnswer(port, "ms effect-lock::k 0 T60\r\n\r\n")
       const asked = yield* Effect.forkChild(grant(backend, "k", "a"), { startImmediately: true })
-      yield* until("it has looked", Effect.map(stat(port, "cmd_get"), (looks) => looks > 0))
+      yield* until("the caller has read the item", Effect.map(stat(port, "cmd_get"), (looks) => looks > 0))
       yield* Effect.sleep("20 millis")
       assert.strictEqual(yield* tcpAnswer(port, "md effect-lock::k\r\n"), "HD\r\n")
       yield* Fiber.join(asked)

@@ -34,7 +34,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
         yield* waiter.queue("b")
         assert.strictEqual(yield* waiter.holder, "a")
         yield* holder.release("a", { handle: some(handle) })
-        yield* inTime("the waiter is called", waiter.awaitTurn("b"))
+        yield* inTime("the waiter is woken", waiter.awaitTurn("b"))
         yield* waiter.release("b", { handle: some((yield* waiter.acquire("b")).handle) })
         yield* visitor.call("FLUSHALL")
       }
@@ -64,7 +64,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       yield* locks.release("a", { handle: some(handle) })
       const before = yield* visitor.scripts
       yield* balancer.arrive
-      yield* until("it arrives", Effect.map(visitor.scripts, (count) => count > before))
+      yield* until("the late copy arrives", Effect.map(visitor.scripts, (count) => count > before))
       assert.isUndefined(yield* locks.holder)
     }))
 
@@ -75,14 +75,17 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       const locks = yield* open({ url: `redis://127.0.0.1:${proxy.port}` })
       yield* locks.release("warm", { handle: some((yield* locks.acquire("warm")).handle) })
       yield* proxy.blackHole
-      const lost = yield* inTime("it fails", failureOf(locks.tryAcquire("a", { budget: Duration.millis(1200) })))
+      const lost = yield* inTime("the call fails", failureOf(locks.tryAcquire("a", { budget: Duration.millis(1200) })))
       assert.deepStrictEqual([lost.reason._tag, lost.outcome], ["TimedOut", "unknown"])
       yield* proxy.refuse
-      const unsent = yield* inTime("it fails", failureOf(locks.tryAcquire("b", short)))
+      const unsent = yield* inTime("the call fails", failureOf(locks.tryAcquire("b", short)))
       assert.deepStrictEqual([unsent.reason._tag, unsent.outcome], ["Unreachable", "none"])
       yield* proxy.heal
       yield* proxy.listen
-      yield* until("it answers again", Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false }))
+      yield* until(
+        "a call succeeds again",
+        Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false })
+      )
       yield* locks.acquire("c", { key: "other" })
       assert.notInclude(yield* visitor.keys, "lock::{k}")
     }))
@@ -110,7 +113,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       yield* balancer.route(() => replica.port)
       yield* pair.switchOver
       const taken = Effect.match(locks.acquire("b", { key: "b" }), { onSuccess: () => true, onFailure: () => false })
-      yield* until("it asks the new one", taken)
+      yield* until("the layer uses the new master", taken)
       assert.strictEqual(yield* locks.holder, "a")
     }))
 
@@ -122,7 +125,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       yield* locks.queue("b")
       const called = yield* Effect.forkChild(locks.awaitTurn("b"), now)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
-      yield* inTime("it is called when it is back", Fiber.join(called))
+      yield* inTime("the waiter is woken after the reconnect", Fiber.join(called))
     }))
 
   it.live("the layer needs one connection from Redis.reserve, and gives it back", () =>

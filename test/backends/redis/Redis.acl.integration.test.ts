@@ -37,7 +37,7 @@ const everything = (one: Verbs, two: Verbs) =>
     assert(one.backend.list !== undefined)
     assert.lengthOf(yield* Stream.runCollect(one.backend.list("")), 1)
     yield* one.release("a", { handle: Option.some(handle) })
-    yield* inTime("the waiter is called", two.awaitTurn("b"))
+    yield* inTime("the waiter is woken", two.awaitTurn("b"))
     const next = yield* two.acquire("b", { willWait: true })
     assert.strictEqual(yield* one.break("b", false), "Draining")
     assert.strictEqual(yield* two.release("b", { handle: Option.some(next.handle), unanswered: true }), "Released")
@@ -53,7 +53,7 @@ const allOfParts = (one: Verbs, two: Verbs) =>
     yield* two.queue("r", { part })
     assert.oneOf(yield* one.holder, ["p", "q"])
     assert.strictEqual(yield* one.release("p", { part, unanswered: true }), "Released")
-    yield* inTime("the waiter is called", two.awaitTurn("r"))
+    yield* inTime("the waiter is woken", two.awaitTurn("r"))
     yield* two.acquire("r", { part, willWait: true })
     assert.strictEqual(yield* one.break("q", false), "Draining")
     assert.strictEqual(yield* one.break("r", true), "Broken")
@@ -116,7 +116,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       assert.strictEqual(error.reason._tag, "Unauthorized", error.message)
       assert.match(error.reason.detail, /permission.*documentation/)
       assert.deepStrictEqual(yield* visitor.keys, [])
-      const told = (name: string, ...args: ReadonlyArray<string>) =>
+      const replyTo = (name: string, ...args: ReadonlyArray<string>) =>
         Effect.promise(() => user.driver.call(name, ...args).then(String, (error: Error) => error.message))
       for (
         const [name, ...args] of [
@@ -130,12 +130,12 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
           ["SCRIPT", "FLUSH"],
           ["ACL", "LIST"]
         ] as const
-      ) assert.match(yield* told(name, ...args), /^NOPERM/, name)
+      ) assert.match(yield* replyTo(name, ...args), /^NOPERM/, name)
     }))
 
   // Nothing fails without the commands that only clean up or name a connection.
-  const courtesies = ["+unsubscribe", "+client|setname"]
-  const spared = [...courtesies, "+subscribe", "+pubsub|numsub"]
+  const optional = ["+unsubscribe", "+client|setname"]
+  const spared = [...optional, "+subscribe", "+pubsub|numsub"]
   const needed = rule.filter((word) => word.startsWith("+") && !spared.includes(word))
   for (const permission of needed) {
     it.live(`without ${permission}, an operation fails with Unauthorized`, () =>
@@ -154,7 +154,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
         yield* visitor.call("ACL", "SETUSER", "whole", "reset", ">secret", ...rule)
         const record = "lock:app:{k}"
         const [whole, next] = [yield* open("app", "whole"), yield* open("app", "whole")]
-        const isToldIn = ({ degraded = "" }: Acquired) =>
+        const assertReportsPolling = ({ degraded = "" }: Acquired) =>
           assert.match(degraded, /fall back to polling.*Add \+zcard \+zrange \+pubsub\|numsub/)
 
         const waiter = yield* open()
@@ -163,7 +163,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
         yield* waiter.queue("b")
         yield* whole.release("a", { handle: Option.some(handle) })
         const second = yield* waiter.acquire("b", { willWait: true })
-        isToldIn(second)
+        assertReportsPolling(second)
         assert.strictEqual((yield* waiter.renew("b", second.handle))._tag, "Renewed")
         assert.strictEqual(yield* waiter.holder, "b")
         assert.lengthOf(yield* Stream.runCollect(waiter.backend.list!("")), 1)
@@ -223,7 +223,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
         )
       )
       yield* one.release("a", { handle: Option.some(handle) })
-      yield* inTime("the waiter is called", two.awaitTurn("b"))
+      yield* inTime("the waiter is woken", two.awaitTurn("b"))
       assert.isUndefined((yield* two.acquire("b", { willWait: true })).degraded)
     }))
 

@@ -45,14 +45,24 @@ const stages: ReadonlyArray<
     "Misconfigured",
     /no TLS connection.*does this port use TLS/
   ],
-  ["the server closes the connection", Effect.map(respServer(() => undefined), urlOf), "Unreachable", /nothing was sent|ECONNRESET/],
+  [
+    "the server closes the connection",
+    Effect.map(respServer(() => undefined), urlOf),
+    "Unreachable",
+    /nothing was sent|ECONNRESET/
+  ],
   [
     "the server is not Redis",
     Effect.map(respServer(() => "HTTP/1.1 400 Bad Request\r\n\r\n"), urlOf),
     "Unreachable",
     /does not speak the Redis protocol/
   ],
-  ["the server is in protected mode", turningAway("DENIED Redis is running in protected mode"), "Misconfigured", /protected/],
+  [
+    "the server is in protected mode",
+    turningAway("DENIED Redis is running in protected mode"),
+    "Misconfigured",
+    /protected/
+  ],
   [
     "the server has too many clients",
     Effect.gen(function*() {
@@ -63,7 +73,12 @@ const stages: ReadonlyArray<
     "Throttled",
     /maxclients/
   ],
-  ["the server requires a password", Effect.map(redisServer("--requirepass", "x"), urlOf), "Unauthorized", /NOAUTH.*password/],
+  [
+    "the server requires a password",
+    Effect.map(redisServer("--requirepass", "x"), urlOf),
+    "Unauthorized",
+    /NOAUTH.*password/
+  ],
   [
     "the password is wrong",
     Effect.map(redisServer("--requirepass", "x"), ({ port }) => `redis://:y@127.0.0.1:${port}`),
@@ -166,7 +181,7 @@ const ways: Readonly<Record<string, (url: string) => Effect.Effect<Redis.Options
 }
 
 /** With the user's client, ioredis does not pass on why the server refused the connection. */
-const untold = ["the server is in protected mode", "the server has too many clients"]
+const hiddenByDriver = ["the server is in protected mode", "the server has too many clients"]
 
 /** Longer than any test runs, so a caller that waited for the timeout would fail the test. */
 const hour = { ttl: "24 hours", operationTimeout: "1 hour" } as const
@@ -177,17 +192,19 @@ describe.skipIf(!installed).concurrent("calls that can't reach the lock", () => 
       Effect.gen(function*() {
         const url = yield* stage
         for (const [way, optionsOf] of Object.entries(ways)) {
-          if (way !== "by url" && untold.includes(what)) continue
+          if (way !== "by url" && hiddenByDriver.includes(what)) continue
           const { backend, tryAcquire } = verbs(yield* Effect.orDie(Redis.make(yield* optionsOf(url))))
           const logged: Array<string> = []
-          const errors = [yield* inTime(`it is told ${way}`, failureOf(tryAcquire("a", { budget: Duration.hours(1) })))]
+          const errors = [
+            yield* inTime(`the call fails ${way}`, failureOf(tryAcquire("a", { budget: Duration.hours(1) })))
+          ]
           // A throttled call is retried until the operation's timeout.
           if (reason !== "Throttled") {
             const guarded = failureOf(Lock.guardIfAvailable(Effect.void, "k", hour)).pipe(
               Effect.provideService(LockBackend, backend),
               Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(String(message)))]))
             )
-            const error = yield* inTime(`it is told ${way} again`, guarded)
+            const error = yield* inTime(`the call fails ${way} again`, guarded)
             assert(error._tag === "LockBackendError")
             errors.push(error)
           }
@@ -220,10 +237,13 @@ describe.skipIf(!installed)("a connection that fails during a call", () => {
       const asking = yield* Effect.forkChild(failureOf(asked), now)
       yield* until("it is granted", Effect.map(visitor.keys, (keys) => keys.includes("lock::{k}")))
       yield* proxy.reset
-      const cut = yield* inTime("it is told", Fiber.join(asking))
+      const cut = yield* inTime("the call fails", Fiber.join(asking))
       assert.deepStrictEqual([cut.reason._tag, cut.outcome], ["Unreachable", "unknown"])
       yield* proxy.heal
-      yield* until("it answers again", Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false }))
+      yield* until(
+        "a call succeeds again",
+        Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false })
+      )
       yield* proxy.set({ loseReplies: true })
       const silent = yield* failureOf(locks.tryAcquire("a", { budget: Duration.millis(300) }))
       assert.deepStrictEqual([silent.reason._tag, silent.outcome], ["TimedOut", "unknown"])

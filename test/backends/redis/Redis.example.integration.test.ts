@@ -26,7 +26,8 @@ const outputOf = (code: string, env: Readonly<Record<string, string>>) =>
 const sold = { code: 0, stdout: "30 buyers, 10 tickets, 10 sold\n", stderr: "" }
 
 describe("the example that changes one line", () => {
-  it.live("the example sells each ticket once in memory", () => Effect.map(outputOf(original, {}), (output) => assert.deepInclude(output, sold)))
+  it.live("the example sells each ticket once in memory", () =>
+    Effect.map(outputOf(original, {}), (output) => assert.deepInclude(output, sold)))
 
   it.live("the example oversells without the lock", () =>
     Effect.map(

@@ -151,7 +151,10 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
       }
       assert.strictEqual(Reflect.get(client, "offlineQueue").length, 0)
       yield* proxy.listen
-      yield* until("it answers again", Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false }))
+      yield* until(
+        "a call succeeds again",
+        Effect.match(locks.holder, { onSuccess: () => true, onFailure: () => false })
+      )
     }))
 
   it.live("an attempt that arrives after its release is refused, and does not join the queue", () =>
@@ -183,7 +186,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       yield* ready(locks)
       yield* proxy.blackHole
       for (let round = 0; round < 6; round++) {
-        const error = yield* inTime("it fails", failureOf(locks.tryAcquire("a", short)))
+        const error = yield* inTime("the call fails", failureOf(locks.tryAcquire("a", short)))
         assert.isTrue(error.isRetryable)
       }
       yield* proxy.heal
@@ -192,7 +195,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
         onSuccess: () => Effect.succeed(true),
         onFailure: () => Effect.succeed(false)
       })
-      yield* until("it answers again", answers)
+      yield* until("a call succeeds again", answers)
     }))
 
   it.live("a hanging call can be interrupted at once, and ends when the layer closes", () =>
@@ -207,7 +210,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       yield* inTime("it is interrupted", Fiber.interrupt(asking))
       const others = yield* Effect.forkChild(Effect.exit(locks.tryAcquire("b", hour)), now)
       yield* inTime("the layer closes", Scope.close(scope, Exit.void))
-      assert.isTrue(Exit.isFailure(yield* inTime("what hangs ends with it", Fiber.join(others))))
+      assert.isTrue(Exit.isFailure(yield* inTime("the hanging call ends", Fiber.join(others))))
     }))
 
   it.live("the holder loses its lease while the server is still frozen", () =>
@@ -217,7 +220,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       const lost = yield* Effect.scoped(Effect.gen(function*() {
         const lease = yield* withLock("k", { ttl: "1 second" })
         yield* server.signal("SIGSTOP")
-        return yield* inTime("the loss is told", Effect.flip(lease.lost))
+        return yield* inTime("the lease is lost", Effect.flip(lease.lost))
       })).pipe(Effect.provideService(LockBackend, locks.backend))
       assert.strictEqual(lost.reason, "Expired")
       yield* server.signal("SIGCONT")
@@ -294,7 +297,7 @@ describe.skipIf(!isInstalled("redis-server"))("faults of the server", () => {
         onSuccess: () => false,
         onFailure: ({ reason }) => reason._tag === "Throttled" && /BUSY/.test(reason.detail)
       })
-      yield* until("it says so", busy)
+      yield* until("the call fails with Throttled", busy)
       assert.strictEqual(yield* tcpAnswer(server.port, "SCRIPT KILL\r\n"), "+OK\r\n")
       yield* Effect.promise(() => spinning)
       yield* locks.acquire("a")

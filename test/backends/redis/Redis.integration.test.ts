@@ -640,7 +640,7 @@ describe.skipIf(!isInstalled("redis-server"))("secrets", () => {
   it.live("no error contains the password, whatever the state of the server", () =>
     Effect.gen(function*() {
       const { server } = yield* start("--requirepass", "right")
-      const tell = (url: string) =>
+      const errorAt = (url: string) =>
         Effect.gen(function*() {
           const backend = yield* Redis.make({ url })
           const ask = backend.tryAcquire({
@@ -655,13 +655,13 @@ describe.skipIf(!isInstalled("redis-server"))("secrets", () => {
         }).pipe(Effect.scoped)
       const wrong = `redis://user-${canary}:pass-${canary}@127.0.0.1:${server.port}`
       const errors = [
-        yield* tell(wrong),
-        yield* tell(`redis://127.0.0.1:${server.port}`),
+        yield* errorAt(wrong),
+        yield* errorAt(`redis://127.0.0.1:${server.port}`),
         yield* failureOf(Effect.scoped(Redis.make({ url: `redis://:${canary}%@x` }))),
         yield* failureOf(Effect.scoped(Redis.make({ url: `${canary}://${canary}@x` })))
       ]
       yield* server.kill
-      errors.push(yield* tell(wrong))
+      errors.push(yield* errorAt(wrong))
       assert.deepStrictEqual(errors.map(({ reason }) => reason._tag), [
         "Unauthorized",
         "Unauthorized",
@@ -670,13 +670,13 @@ describe.skipIf(!isInstalled("redis-server"))("secrets", () => {
         "Unreachable"
       ])
       for (const error of errors) {
-        const told = [
+        const output = [
           String(error),
           JSON.stringify(error),
           error.stack,
           Redacted.isRedacted(error.cause) ? "" : error.cause
         ]
-        assert.notInclude(told.join("\n"), canary)
+        assert.notInclude(output.join("\n"), canary)
       }
     }))
 })
@@ -686,9 +686,9 @@ describe.skipIf(!isInstalled("redis-server"))("logs and traces", () => {
     Effect.gen(function*() {
       const canary = "canary-93bd"
       const server = yield* redisServer("--requirepass", canary)
-      const told: Array<string> = []
+      const output: Array<string> = []
       const logger = Logger.make<unknown, void>((entry) => {
-        told.push(inspect({ message: entry.message, cause: entry.cause }, { depth: 20, showHidden: true }))
+        output.push(inspect({ message: entry.message, cause: entry.cause }, { depth: 20, showHidden: true }))
       })
       const tracer = Tracer.make({
         span: (options) => {
@@ -708,13 +708,13 @@ describe.skipIf(!isInstalled("redis-server"))("logs and traces", () => {
         Effect.provideService(Tracer.Tracer, tracer),
         Effect.provide(Logger.layer([logger]))
       )
-      assert.isNotEmpty(told)
+      assert.isNotEmpty(output)
       assert.isNotEmpty(spans)
-      assert.match(told.join("\n"), /of lock "k" was lost/)
+      assert.match(output.join("\n"), /of lock "k" was lost/)
       for (const span of spans) {
-        told.push(inspect([span.name, span.attributes, span.events, span.status], { depth: 20 }))
+        output.push(inspect([span.name, span.attributes, span.events, span.status], { depth: 20 }))
       }
-      assert.notInclude(told.join("\n"), canary)
+      assert.notInclude(output.join("\n"), canary)
     }))
 })
 

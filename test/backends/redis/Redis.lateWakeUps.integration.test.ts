@@ -47,10 +47,15 @@ const contest = (backends: ReadonlyArray<LockBackend["Service"]>, key: string, r
     return seen
   })
 
-/** Six programs behind one address, with the connections that `isAstray` names on the replica. */
-const astray = (master: number, replica: number, key: string, isAstray: (connection: number) => boolean) =>
+/** Six programs behind one address, with the connections that `isOnReplica` names on the replica. */
+const contestWithReplica = (
+  master: number,
+  replica: number,
+  key: string,
+  isOnReplica: (connection: number) => boolean
+) =>
   Effect.scoped(Effect.gen(function*() {
-    const balancer = yield* redisBalancer((connection) => isAstray(connection) ? replica : master)
+    const balancer = yield* redisBalancer((connection) => isOnReplica(connection) ? replica : master)
     const programs = yield* Effect.forEach(
       Array.from({ length: 6 }),
       () => Effect.orDie(RedisLock.make({ url: balancer.url }))
@@ -58,7 +63,7 @@ const astray = (master: number, replica: number, key: string, isAstray: (connect
     return yield* contest(programs, key, 6, "15 millis")
   }))
 
-const connectionsAstray = [6, 7, 8, 9, 10, 11]
+const subscriberConnections = [6, 7, 8, 9, 10, 11]
 
 describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a replica", () => {
   it.live("holders never overlap, whichever connection lands on the replica", () =>
@@ -66,12 +71,12 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
       const ways = [
-        ...connectionsAstray.map((k) => [`connection ${k}`, (connection: number) => connection === k] as const),
+        ...subscriberConnections.map((k) => [`connection ${k}`, (connection: number) => connection === k] as const),
         ["every third", (connection: number) => connection % 3 === 2] as const
       ]
-      yield* Effect.forEach(ways, ([name, isAstray]) =>
+      yield* Effect.forEach(ways, ([name, isOnReplica]) =>
         Effect.gen(function*() {
-          const seen = yield* inTime(name, astray(master.port, replica.port, name, isAstray))
+          const seen = yield* inTime(name, contestWithReplica(master.port, replica.port, name, isOnReplica))
           assert.deepStrictEqual(seen, { counter: 36, acknowledged: 36, overlaps: 0 }, name)
         }), { concurrency: 3, discard: true })
     }))
@@ -90,10 +95,10 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
       yield* two.queue("b")
       const inLine = Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1)
       const asked = Effect.andThen(Effect.andThen(two.awaitTurn("b"), two.queue("b")), inLine)
-      yield* inTime("it is in line", Effect.repeat(asked, { until: (is) => is }))
+      yield* inTime("the waiter is queued", Effect.repeat(asked, { until: (is) => is }))
       assert.isAbove(balancer.connections(), 4)
       yield* one.release("a", { handle: some(handle) })
-      yield* inTime("it is called", two.awaitTurn("b"))
+      yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
 
@@ -116,7 +121,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
           )
           yield* Effect.sleep("7 seconds")
           yield* one.release("a", { handle: some(handle) })
-          yield* inTime("it is served", Fiber.join(waiting))
+          yield* inTime("the caller gets the lock", Fiber.join(waiting))
         })
         yield* round
         assert.isBelow(balancer.connections(), 20)
@@ -139,7 +144,7 @@ describe.skipIf(!isInstalled("redis-server"))("a failover behind one address", (
         () => Effect.orDie(RedisLock.make({ url: balancer.url }))
       )
       const running = yield* Effect.forkChild(contest(programs, "k", 60, "15 millis"), now)
-      yield* until("they work", Effect.sync(() => balancer.messages() > 30))
+      yield* until("the processes make progress", Effect.sync(() => balancer.messages() > 30))
       // Connections that are open stay with the old master, which follows the new one.
       yield* balancer.route(() => replica.port)
       yield* pair.switchOver
@@ -168,22 +173,22 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () =>
           Effect.provideService(LockBackend, two.backend),
           Effect.forkChild(now)
         )
-        yield* until("it is in line", inLine)
+        yield* until("the waiter is queued", inLine)
         const before = balancer.messages()
         yield* one.release("a", { handle: some(handle) })
-        yield* inTime("it is served", Fiber.join(waiting))
+        yield* inTime("the caller gets the lock", Fiber.join(waiting))
         return balancer.messages() - before
       })
       yield* round
       yield* balancer.freeze
       const connections = balancer.connections()
       yield* round
-      yield* until("it is made anew", Effect.sync(() => balancer.connections() > connections))
+      yield* until("the layer reconnects", Effect.sync(() => balancer.connections() > connections))
       const listening = Effect.map(
         visitor.call("PUBSUB", "CHANNELS", "*"),
         (channels) => (channels as ReadonlyArray<string>).length
       )
-      yield* until("it listens", Effect.map(listening, (count) => count > 0))
+      yield* until("the layer subscribes", Effect.map(listening, (count) => count > 0))
       assert.strictEqual(yield* round, 1)
     }))
 
@@ -196,7 +201,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () =>
       yield* two.queue("b", { ttl: Duration.millis(300) })
       yield* balancer.hold
       yield* one.release("a", { handle: some(first.handle) })
-      yield* until("what was given has ended", Effect.map(one.holder, (holder) => holder === undefined))
+      yield* until("the reservation has expired", Effect.map(one.holder, (holder) => holder === undefined))
       const second = yield* one.acquire("c")
       yield* two.queue("b", { ttl: Duration.millis(300) })
       const called = yield* Effect.forkChild(two.awaitTurn("b"), now)
@@ -205,7 +210,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () =>
       const reply = yield* two.tryAcquire("b", { willWait: true })
       assert.strictEqual(reply._tag, "Held")
       yield* one.release("c", { handle: some(second.handle) })
-      yield* inTime("it is called", two.awaitTurn("b"))
+      yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
 
@@ -218,7 +223,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () =>
       yield* two.queue("b")
       const called = yield* Effect.forkChild(two.awaitTurn("b"), now)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
-      yield* inTime("it is called when it is back", Fiber.join(called))
+      yield* inTime("the waiter is woken after the reconnect", Fiber.join(called))
       yield* one.release("a", { handle: some(handle) })
       yield* until("the message came", Effect.sync(() => balancer.messages() > 0))
       yield* two.acquire("b", { willWait: true })
@@ -240,11 +245,11 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () =>
       yield* locks.acquire("a")
       yield* locks.queue("b")
       const listening = Effect.map(visitor.call("CLIENT", "LIST", "TYPE", "pubsub"), (list) => String(list).length > 0)
-      yield* until("it listens", listening)
+      yield* until("the layer subscribes", listening)
       yield* visitor.call("ACL", "SETUSER", "app", "resetpass", ">two")
       client.options.password = "two"
       yield* visitor.call("CLIENT", "KILL", "USER", "app")
-      yield* until("it listens again", listening)
+      yield* until("the layer subscribes again", listening)
     }))
 })
 
@@ -266,7 +271,7 @@ describe.skipIf(!isInstalled("redis-server"))("dead waiters", () => {
         for (let index = 0; index < 5; index++) yield* (yield* direct()).queue(`gone-${index}`)
       }))
       const channels = Effect.map(visitor.call("PUBSUB", "CHANNELS", "*"), (list) => (list as Array<string>).length)
-      yield* until("they are gone", Effect.map(channels, (count) => count === 0))
+      yield* until("their subscriptions are gone", Effect.map(channels, (count) => count === 0))
       const two = yield* direct()
       yield* two.queue("b")
       yield* one.release("a", { handle: some(handle) })
@@ -284,7 +289,7 @@ describe.skipIf(!isInstalled("redis-server"))("dead waiters", () => {
         yield* two.queue(`b-${free}`)
         if (free === "release") yield* one.release(`a-${free}`, { handle: some(handle) })
         else yield* one.break(`a-${free}`, true)
-        yield* inTime("it is called", two.awaitTurn(`b-${free}`))
+        yield* inTime("the waiter is woken", two.awaitTurn(`b-${free}`))
         yield* two.release(`b-${free}`)
         assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
       }
@@ -323,7 +328,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lock that passes between proces
         "k",
         { ttl: "30 seconds" }
       ).pipe(Effect.provideService(LockBackend, two.backend), Effect.forkChild(now))
-      yield* until("it is in line", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
+      yield* until("the waiter is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
       yield* one.release("a", { handle: some(handle) })
       const exit = yield* inTime("it ends", Fiber.await(waiting))
       if (Exit.isSuccess(exit)) assert.isAbove(exit.value, 20_000)
@@ -401,7 +406,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
       assert.isAtLeast(Number(yield* visitor.call("PTTL", "lock::{k}:d:a")), 60_000)
       const before = yield* visitor.scripts
       yield* balancer.arrive
-      yield* until("it arrives", Effect.map(visitor.scripts, (count) => count > before))
+      yield* until("the late copy arrives", Effect.map(visitor.scripts, (count) => count > before))
       assert.isUndefined(yield* other.holder)
     }))
 
@@ -420,7 +425,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
       yield* other.release("holder", { handle: some(holder.handle) })
       const before = yield* visitor.scripts
       yield* balancer.arrive
-      yield* until("they arrive", Effect.map(visitor.scripts, (count) => count >= before + 2))
+      yield* until("the late copies arrive", Effect.map(visitor.scripts, (count) => count >= before + 2))
       assert.isUndefined(yield* other.holder)
       assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
     }))

@@ -41,16 +41,16 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
         yield* waiter.queue("b", asked)
         yield* balancer.hold
         yield* others.release("a", { part, handle: some(first.handle) })
-        yield* until("what was kept has ended", Effect.map(holdersOf(others), (holders) => holders.length === 0))
+        yield* until("the reservation has expired", Effect.map(holdersOf(others), (holders) => holders.length === 0))
         const second = yield* others.acquire("c", { part: both })
         const called = yield* Effect.forkChild(turnOf(waiter, "b"), now)
         yield* balancer.letGo
         yield* until("the message comes", Effect.sync(() => balancer.messages() > 0))
-        yield* inTime("the waiter is called", Fiber.join(called))
+        yield* inTime("the waiter is woken", Fiber.join(called))
         yield* waiter.queue("b", { part: one })
         assert.deepStrictEqual(yield* holdersOf(others), ["c"])
         yield* others.release("c", { part: both, handle: some(second.handle) })
-        yield* inTime("it is called again", turnOf(waiter, "b"))
+        yield* inTime("the waiter is woken again", turnOf(waiter, "b"))
         yield* waiter.acquire("b", { part: one })
       }))
   }
@@ -61,10 +61,10 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
       const [master, replica] = [pair.master(), pair.replica()]
       const [visitor, onReplica] = [yield* visit(master.port), yield* visit(replica.port)]
       const balancer = yield* redisBalancer(() => master.port)
-      const [others, astray] = [yield* open(master.url), yield* open(balancer.url)]
+      const [others, misrouted] = [yield* open(master.url), yield* open(balancer.url)]
       yield* others.acquire("stays", { part: one })
       const { handle } = yield* others.acquire("a", { part: one })
-      yield* astray.queue("b", { part: one })
+      yield* misrouted.queue("b", { part: one })
       assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 1)
       yield* balancer.route(() => replica.port)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
@@ -75,7 +75,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
       assert.deepStrictEqual(yield* holdersOf(others), ["stays"])
       assert.notMatch(String(yield* visitor.call("INFO", "commandstats")), /cmdstat_publish/)
       yield* others.acquire("c", { part: one })
-      yield* astray.queue("b", { part: one })
+      yield* misrouted.queue("b", { part: one })
       assert.deepStrictEqual(yield* holdersOf(others), ["c", "stays"])
     }))
 
@@ -95,7 +95,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
       assert.strictEqual(Duration.toMillis(yield* lease.remaining), 0)
       // The renewals that were on their way arrive now.
       way.heal("arrives")
-      yield* inTime("the holder is told", Effect.flip(lease.lost))
+      yield* inTime("the lease is lost", Effect.flip(lease.lost))
       yield* until("its requests have arrived", Effect.isSuccess(holdersOf(cutOff)))
       assert.deepStrictEqual(yield* holdersOf(others), ["next", "stays"])
     }))
@@ -118,8 +118,8 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
       for (const key of ["full", "anew"]) yield* others.acquire("next", { key, part: one, ttl: Duration.minutes(5) })
 
       for (const lease of lost) {
-        const told = yield* inTime("the renewal is answered", Effect.flip(patiently(lease.renew)))
-        assert.strictEqual(told._tag, "LockLost", lease.key)
+        const failure = yield* inTime("the renewal is answered", Effect.flip(patiently(lease.renew)))
+        assert.strictEqual(failure._tag, "LockLost", lease.key)
         assert.strictEqual(yield* lease.state, "Lost")
       }
       for (const lease of kept) yield* inTime("a part that was replicated is renewed", patiently(lease.renew))

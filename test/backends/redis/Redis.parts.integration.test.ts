@@ -123,7 +123,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* until("only one is left", Effect.map(call("ZCARD", key), (size) => size === 1))
       assert.isAtLeast((yield* visitor.scripts) - before, 4)
       yield* one.release("b", reading)
-      yield* inTime("the writer is called", two.awaitTurn("writer"))
+      yield* inTime("the writer is woken", two.awaitTurn("writer"))
       yield* two.acquire("writer", waits)
       assert.deepStrictEqual(yield* visitor.keys, [record, `${record}:f`])
     }))
@@ -152,7 +152,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
         yield* call("ZADD", queue, ...dead.flat())
         if (free === "claim") yield* one.acquire("first", { ...of(1, 2), ...waits })
         else yield* free === "break" ? one.break("a", true) : one.release("a", of(2, 2))
-        yield* inTime("the last one is called", two.awaitTurn("last"))
+        yield* inTime("the last one is woken", two.awaitTurn("last"))
       }))
   }
 
@@ -181,7 +181,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       const { holders } = refused(yield* one.tryAcquire("plain"))
       assert.deepInclude(holders[0], { ownerId: "b", ...of(1, 2) })
       for (const owner of ["b", "c"]) {
-        yield* inTime(`${owner} is called`, two.awaitTurn(owner))
+        yield* inTime(`${owner} is woken`, two.awaitTurn(owner))
         yield* two.acquire(owner, { ...of(1, 2), ...waits })
       }
       refused(yield* one.tryAcquire("d", of(1, 2)))
@@ -194,7 +194,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* one.queue("writer")
       yield* two.queue("b", reading)
       yield* one.release("writer")
-      yield* inTime("the reader is called", two.awaitTurn("b"))
+      yield* inTime("the reader is woken", two.awaitTurn("b"))
     }))
 
   it.live("a waiter of a released version claims the lock by a renewal after the last part is released", () =>
@@ -305,7 +305,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* two.queue("c", of(1, 2))
       assert.strictEqual(yield* one.break("b", false), "Draining")
       assert.strictEqual(yield* one.release("a", { ...of(1, 2), unanswered: true }), "Released")
-      yield* inTime("the waiter is called", two.awaitTurn("c"))
+      yield* inTime("the waiter is woken", two.awaitTurn("c"))
       yield* two.acquire("c", { ...of(1, 2), ...waits })
       assert.strictEqual(yield* one.break("b", true), "Broken")
     }))

@@ -47,7 +47,7 @@ describe.skipIf(!isInstalled("redis-server"))("several processes on Redis", () =
       const length = Effect.map(visitor.call("LLEN", "journal"), Number)
       for (const victim of victims) {
         const before = yield* length
-        yield* until("they work", Effect.map(length, (now) => now > before + 20))
+        yield* until("the processes make progress", Effect.map(length, (now) => now > before + 20))
         yield* kill([victim])
         if (victim === victims[0]) yield* go(survivors)
       }

@@ -29,7 +29,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       let holder = { process: first, ownerId: "owner-0" }
       for (const next of waiters) {
         yield* holder.process.release(holder.ownerId, { handle: some(handle) })
-        yield* inTime(`${next.ownerId} is called`, next.process.awaitTurn(next.ownerId))
+        yield* inTime(`${next.ownerId} is woken`, next.process.awaitTurn(next.ownerId))
         handle = (yield* next.process.acquire(next.ownerId)).handle
         holder = next
       }
@@ -96,7 +96,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* until("the lease has ended", Effect.map(one.holder, (holder) => holder === undefined))
       const reply = yield* one.tryAcquire("hasty")
       assert.strictEqual(reply._tag, "Held")
-      yield* inTime("the waiter is called", two.awaitTurn("waiter"))
+      yield* inTime("the waiter is woken", two.awaitTurn("waiter"))
       yield* two.acquire("waiter")
     }))
 
@@ -112,7 +112,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const left = Number(yield* visitor.call("PTTL", "lock::{k}"))
       assert.isAbove(left, 0)
       assert.isAtMost(left, 2000)
-      yield* until("that is over", Effect.map(one.holder, (holder) => holder === undefined))
+      yield* until("the reservation has expired", Effect.map(one.holder, (holder) => holder === undefined))
       yield* three.acquire("b")
       // The first waiter has missed its turn, and queues again.
       yield* two.queue("sleeper")
@@ -150,7 +150,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b", { ttl: Duration.millis(300) })
       yield* one.release("a", { handle: some(handle) })
-      yield* inTime("it is called", two.awaitTurn("b"))
+      yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* until("it has ended", Effect.map(one.holder, (holder) => holder === undefined))
       yield* one.acquire("c")
     }))
@@ -167,8 +167,8 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
             Effect.provideService(LockBackend, process.backend),
             Effect.forkChild(now)
           )
-          yield* until("it has come", Effect.map(process.holder, (holder) => holder !== undefined))
-          yield* until("it is in line", inLine(visitor, index))
+          yield* until("the lock is held", Effect.map(process.holder, (holder) => holder !== undefined))
+          yield* until("the waiter is queued", inLine(visitor, index))
           return fiber
         }))
       const before = yield* visitor.scripts
@@ -214,7 +214,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* until("it is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 4))
       const before = BigInt(handle)
       yield* one.release("a", { handle: some(handle) })
-      yield* inTime("the one that comes is served", Fiber.join(waiting))
+      yield* inTime("the live waiter is served", Fiber.join(waiting))
       // Each silent waiter was woken once, and none is left in the queue.
       assert.isTrue(BigInt(String(yield* visitor.call("GET", "lock::{k}:f"))) > before)
       assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
@@ -310,7 +310,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* two.queue("b")
       const { handle } = yield* one.acquire("a")
       yield* one.release("a", { handle: some(handle) })
-      yield* inTime("it is called over the new connection", two.awaitTurn("b"))
+      yield* inTime("the waiter is woken over the new connection", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
 
@@ -321,7 +321,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* one.acquire("a")
       yield* two.queue("b")
       assert.strictEqual(yield* one.break("a", true), "Broken")
-      yield* inTime("it is called", two.awaitTurn("b"))
+      yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
 })

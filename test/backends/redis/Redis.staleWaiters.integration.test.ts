@@ -21,9 +21,9 @@ const queue = `${record}:q`
 const ttl = Duration.hours(1)
 const reading = { part: reader, ttl }
 /** The waiter retries only when it is woken, so its first attempt must have the time to subscribe. */
-const tireless = { ttl, schedule: Schedule.spaced("1 hour"), operationTimeout: "1 minute" } as const
+const neverPolls = { ttl, schedule: Schedule.spaced("1 hour"), operationTimeout: "1 minute" } as const
 /** It also gives up at its third refusal. */
-const patient = { ...tireless, schedule: Schedule.max([tireless.schedule, Schedule.recurs(2)]) }
+const threeTries = { ...neverPolls, schedule: Schedule.max([neverPolls.schedule, Schedule.recurs(2)]) }
 
 const rights = readFileSync(path.join(import.meta.dirname, "../../released/6233748/rights.json"), "utf8")
 const rule: ReadonlyArray<string> = JSON.parse(rights).redis.split(" ").slice(1)
@@ -84,7 +84,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
       yield* one.acquire("backup", reading)
       const wanted = [undefined, { permits: 3, limit: 3 }, reader, undefined, { permits: 1, limit: 1 }]
       for (let index = 0; index < 20; index++) yield* one.queue(`silent ${index}`, { part: wanted[index % 5] })
-      yield* inTime("the reader gets in", on(two)(Lock.guardRead(Effect.void, "k", patient)))
+      yield* inTime("the reader gets in", on(two)(Lock.guardRead(Effect.void, "k", threeTries)))
       assert.deepStrictEqual(yield* waiters, [])
       assert.deepStrictEqual(yield* call("ACL", "LOG"), [])
     }))
@@ -94,8 +94,8 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
       const { one, two, waiters, waiting } = yield* start()
       yield* one.acquire("holder", { ttl })
       for (const owner of ["a", "b", "c"]) yield* one.queue(owner)
-      const { fiber, owner } = yield* waiting(two, Lock.guard(Effect.void, "k", patient))
-      yield* until("only the living one waits", Effect.map(waiters, (all) => all.join() === owner))
+      const { fiber, owner } = yield* waiting(two, Lock.guard(Effect.void, "k", threeTries))
+      yield* until("only the live waiter is queued", Effect.map(waiters, (all) => all.join() === owner))
       yield* one.release("holder")
       yield* inTime("it gets the lock", Fiber.join(fiber))
     }))
@@ -127,7 +127,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
           ? yield* open(way.port)
           : verbs(Context.get(yield* Layer.build(overEffect), LockBackend))
         yield* one.acquire("backup", reading)
-        const { fiber, owner } = yield* waiting(far, Lock.guard(Effect.void, "k", patient))
+        const { fiber, owner } = yield* waiting(far, Lock.guard(Effect.void, "k", threeTries))
         yield* confirmed(owner, 4, Effect.map(two.tryAcquire("reader", reading), refused))
         yield* one.release("backup", reading)
         yield* inTime("the writer gets the lock", Fiber.join(fiber))
@@ -140,7 +140,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
       const way = yield* relay(port)
       const all = { part: { permits: 2, limit: 2 }, ttl }
       yield* one.acquire("holder", all)
-      const hold = Permits.make("k", 2, tireless).withPermit(Effect.never)
+      const hold = Permits.make("k", 2, neverPolls).withPermit(Effect.never)
       const first = yield* waiting(yield* open(way.port), hold)
       const second = yield* waiting(two, hold)
       yield* confirmed(first.owner, 2)
@@ -168,7 +168,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
       const balancer = yield* redisBalancer(() => pair.master().port)
       const way = yield* relay(balancer.port)
       yield* (yield* open(balancer.port)).acquire("backup", reading)
-      const write = Lock.guard(Effect.void, "k", tireless)
+      const write = Lock.guard(Effect.void, "k", neverPolls)
       const first = yield* before.waiting(yield* open(way.port), write)
       const second = yield* before.waiting(yield* open(balancer.port), write)
       yield* before.confirmed(first.owner, 2)
@@ -189,7 +189,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
     Effect.gen(function*() {
       const { call, confirmed, one, port, two, waiters, waiting } = yield* start()
       yield* one.acquire("holder", { ttl })
-      const write = Lock.guard(Effect.void, "k", tireless)
+      const write = Lock.guard(Effect.void, "k", neverPolls)
       const slow = yield* waiting(two, write)
       const next = yield* waiting(yield* open(port), write)
       yield* confirmed(slow.owner, 2)
@@ -207,7 +207,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
       Effect.gen(function*() {
         const { confirmed, one, step, two, waiting } = yield* withClock
         yield* one.acquire("backup", reading)
-        const { owner } = yield* waiting(one, Lock.guard(Effect.void, "k", patient))
+        const { owner } = yield* waiting(one, Lock.guard(Effect.void, "k", threeTries))
         for (const millis of [4 * silentFor, -8 * silentFor]) {
           yield* step(millis)
           yield* confirmed(owner, 2, Effect.map(two.tryAcquire("reader", reading), refused))
@@ -215,14 +215,20 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
       })
   )
 
-  it.live.skipIf(!isInstalled("cc"))("a silent waiter loses its place although the server's clock was set back", () =>
-    Effect.gen(function*() {
-      const { one, step, two } = yield* withClock
-      yield* one.acquire("backup", reading)
-      yield* one.queue("silent")
-      yield* step(-600_000)
-      yield* until("a reader gets in", Effect.map(two.tryAcquire("reader", reading), ({ _tag }) => _tag === "Acquired"))
-    }))
+  it.live.skipIf(!isInstalled("cc"))(
+    "a silent waiter loses its place although the server's clock was set back",
+    () =>
+      Effect.gen(function*() {
+        const { one, step, two } = yield* withClock
+        yield* one.acquire("backup", reading)
+        yield* one.queue("silent")
+        yield* step(-600_000)
+        yield* until(
+          "a reader gets in",
+          Effect.map(two.tryAcquire("reader", reading), ({ _tag }) => _tag === "Acquired")
+        )
+      })
+  )
 
   it.live.skipIf(!isInstalled("cc"))(
     "after a long silence a waiter blocks no caller and leaves no key",
@@ -251,7 +257,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
         const { call, confirmed, one, step, two, waiting } = yield* withClock
         yield* one.acquire("backup", reading)
         yield* one.queue("silent")
-        const { owner } = yield* waiting(two, Lock.guard(Effect.void, "k", patient))
+        const { owner } = yield* waiting(two, Lock.guard(Effect.void, "k", threeTries))
         yield* call("CONFIG", "SET", "maxmemory", 1)
         yield* step(silentFor)
         assert.strictEqual(yield* one.release("nobody", reading), "NotHeld")
@@ -263,7 +269,7 @@ describe.skipIf(!isInstalled("redis-server"))("places in the queue on Redis", { 
     Effect.gen(function*() {
       const { confirmed, keys, one, two, waiters, waiting } = yield* start()
       yield* one.acquire("holder", { part: { permits: 1, limit: 200 }, ttl })
-      const { owner } = yield* waiting(two, Permits.make("k", 200, patient).withPermits(200)(Effect.void))
+      const { owner } = yield* waiting(two, Permits.make("k", 200, threeTries).withPermits(200)(Effect.void))
       yield* confirmed(owner, 1)
       const before = yield* keys
       const asks = Array.from(

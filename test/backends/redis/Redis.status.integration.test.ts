@@ -15,7 +15,7 @@ const queue = "lock::{k}:q"
 
 const statusOn = (backend: LockBackend["Service"]) => Effect.provideService(Lock.status("k"), LockBackend, backend)
 
-const ground = Effect.gen(function*() {
+const setUp = Effect.gen(function*() {
   const { open, server, visitor: { call } } = yield* start()
   const locks = verbsWithin(budget, (yield* open({ defaults: { ttl, operationTimeout: budget } })).backend)
   const { driver } = yield* visitor(server.port)
@@ -27,7 +27,7 @@ const ground = Effect.gen(function*() {
 describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurrent: true }, () => {
   it.live("the status leaves out dead and silent waiters, and writes nothing", () =>
     Effect.gen(function*() {
-      const { call, locks, now } = yield* ground
+      const { call, locks, now } = yield* setUp
       yield* locks.acquire("holder", { ttl })
       const at = yield* now
       const [past, ahead] = [at - 3_600_000, at + 3_600_000]
@@ -63,7 +63,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
 
   it.live("the status lists 100 waiters and the caller's own place, and does not guess the length of a very long queue", () =>
     Effect.gen(function*() {
-      const { call, locks } = yield* ground
+      const { call, locks } = yield* setUp
       yield* locks.acquire("holder", { ttl })
       yield* call("ZADD", queue, ...Array.from({ length: mostCounted }, (_, n) => [n, `old|1000|w${n}|{}`]).flat())
       const { waiters, waiting } = yield* locks.backend.status!({ key: "k", ownerId: "w777", budget })
@@ -80,7 +80,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
 
   it.live("the status counts holders beyond those that it lists, but no expired part", () =>
     Effect.gen(function*() {
-      const { call, locks } = yield* ground
+      const { call, locks } = yield* setUp
       const line = Effect.map(statusOn(locks.backend), Status.format)
       yield* locks.acquire("stays", { ttl, part: { permits: 2, limit: 5000 } })
       const expiring = Effect.fnUntraced(function*(owner: string) {
@@ -100,7 +100,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
 
   it.live("a user that may not read the queue sees the holder and no waiters", () =>
     Effect.gen(function*() {
-      const { call, locks, open, server } = yield* ground
+      const { call, locks, open, server } = yield* setUp
       yield* locks.acquire("holder", { ttl })
       yield* call("ZADD", queue, 1, "old|1000|waiter|{}")
       for (const [user, more] of [["plain", []], ["deaf", ["+time", "+zrange"]]] as const) {

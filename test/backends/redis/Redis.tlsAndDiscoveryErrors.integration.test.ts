@@ -20,11 +20,11 @@ const closing = <Client extends { disconnect(): void }>(make: () => Client) =>
   Effect.acquireRelease(Effect.sync(make), (client) => Effect.sync(() => client.disconnect()))
 
 /** The reason and the detail of the error that an attempt fails with. */
-const told = (options: Redis.Options) =>
+const errorOf = (options: Redis.Options) =>
   Effect.gen(function*() {
     const locks = verbs(yield* Effect.orDie(Redis.make(options)))
     const { outcome, reason } = yield* inTime(
-      "it is told",
+      "the call fails",
       failureOf(locks.tryAcquire("a", { budget: Duration.seconds(20) }))
     )
     assert.strictEqual(outcome, "none", reason.detail)
@@ -54,7 +54,7 @@ describe.skipIf(!installed)("the error events of the user's client", () => {
           const spy = yield* printed
           const client = yield* closing(() => make(port, "y"))
           if (listens) client.on("error", () => {})
-          assert.match(yield* told({ client }), /^Unauthorized: .*WRONGPASS/)
+          assert.match(yield* errorOf({ client }), /^Unauthorized: .*WRONGPASS/)
           const words = spy.mock.calls.map(([first, second]) => `${first} ${second}`)
           if (listens) assert.deepStrictEqual(words, [])
           else assert.match(words[0] ?? "", /^\[ioredis\] Unhandled error event: .*Error: .*\n +at /)
@@ -102,35 +102,38 @@ describe.skipIf(!installed)("a Cluster or Sentinel that can't name the server", 
     it.live(`with ${name}, a missing or wrong password fails with Unauthorized`, () =>
       Effect.gen(function*() {
         const { port } = yield* guarded(name)
-        assert.match(yield* told(yield* way(port, {})), /^Unauthorized: the (node|Sentinel) .*NOAUTH.*password/)
-        assert.match(yield* told(yield* way(port, { password: "y" })), /^Unauthorized: .*WRONGPASS/)
+        assert.match(yield* errorOf(yield* way(port, {})), /^Unauthorized: the (node|Sentinel) .*NOAUTH.*password/)
+        assert.match(yield* errorOf(yield* way(port, { password: "y" })), /^Unauthorized: .*WRONGPASS/)
       }))
 
     it.live(`with ${name}, a refused connection fails with Unreachable and names the address`, () =>
       Effect.gen(function*() {
         const port = yield* closedPort
-        const words = yield* told(yield* way(port, {}))
+        const words = yield* errorOf(yield* way(port, {}))
         assert.match(words, /^Unreachable: no answer from the (node|Sentinel) .*ECONNREFUSED/)
         assert.include(words, `${host}:${port}`)
       }))
 
-    it.live.skipIf(!withTls)(`with ${name}, a certificate from an unknown authority fails with Misconfigured`, () =>
-      Effect.gen(function*() {
-        const { tlsPort } = yield* redisServerWithTls(yield* certificate)
-        assert.match(yield* told(yield* way(tlsPort, { tls: {} })), /^Misconfigured: no TLS.*not trusted here/)
-      }))
+    it.live.skipIf(!withTls)(
+      `with ${name}, a certificate from an unknown authority fails with Misconfigured`,
+      () =>
+        Effect.gen(function*() {
+          const { tlsPort } = yield* redisServerWithTls(yield* certificate)
+          assert.match(yield* errorOf(yield* way(tlsPort, { tls: {} })), /^Misconfigured: no TLS.*not trusted here/)
+        })
+    )
   }
 
   it.live("a Cluster client on a plain server fails with Misconfigured", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServer()
-      assert.match(yield* told(yield* ways["a Cluster"]!(port, {})), /^Misconfigured: .*not a Redis Cluster/)
+      assert.match(yield* errorOf(yield* ways["a Cluster"]!(port, {})), /^Misconfigured: .*not a Redis Cluster/)
     }))
 
   it.live("a Cluster that does not serve all slots fails with Unreachable", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServer("--cluster-enabled", "yes", "--cluster-announce-ip", host)
-      assert.match(yield* told(yield* ways["a Cluster"]!(port, {})), /^Unreachable: .*cluster_state:ok/)
+      assert.match(yield* errorOf(yield* ways["a Cluster"]!(port, {})), /^Unreachable: .*cluster_state:ok/)
     }))
 
   it.live("with Sentinel, the error names the address of a master that refuses connections", () =>
@@ -138,7 +141,7 @@ describe.skipIf(!installed)("a Cluster or Sentinel that can't name the server", 
       const master = yield* closedPort
       const { port } = yield* sentinel(master)
       for (const name of ["Sentinel", "Sentinel and a client of the user's"]) {
-        const words = yield* told(yield* ways[name]!(port, {}))
+        const words = yield* errorOf(yield* ways[name]!(port, {}))
         assert.match(words, /^Unreachable: no answer from the master "main" of Sentinel at .*ECONNREFUSED/)
         assert.include(words, `${host}:${master}`)
       }
@@ -158,7 +161,13 @@ describe.skipIf(!installed)("a Cluster or Sentinel that can't name the server", 
 describe.skipIf(!withTls)("TLS errors", () => {
   type Server = Effect.Success<ReturnType<typeof redisServerWithTls>>
   const cases: ReadonlyArray<
-    readonly [what: string, name: string, more: ReadonlyArray<string>, (server: Server) => Redis.Options, told: RegExp]
+    readonly [
+      what: string,
+      name: string,
+      more: ReadonlyArray<string>,
+      (server: Server) => Redis.Options,
+      expected: RegExp
+    ]
   > = [
     [
       "the server's certificate is from an unknown authority",
@@ -201,7 +210,7 @@ describe.skipIf(!withTls)("TLS errors", () => {
     it.live(`the error names the cause if ${what}`, () =>
       Effect.gen(function*() {
         const server = yield* redisServerWithTls(yield* certificateFor(name), ...more)
-        assert.match(yield* told(optionsOf(server)), expected)
+        assert.match(yield* errorOf(optionsOf(server)), expected)
       }))
   }
 

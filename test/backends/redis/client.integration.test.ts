@@ -53,7 +53,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       yield* server.kill
       yield* server.start
       yield* until(
-        "it answers again",
+        "a call succeeds again",
         Effect.match(client.command("PING", [], timeout), { onSuccess: () => true, onFailure: () => false })
       )
       assert.strictEqual(client.connections(), 2)
@@ -91,10 +91,10 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       const { server, visitor } = yield* start()
       const client = yield* connect({ url: server.url }, "port-test")
       yield* client.command("PING", [], timeout)
-      let told = 0
-      yield* client.subscribe("c", () => {}, () => told++)
+      let notified = 0
+      yield* client.subscribe("c", () => {}, () => notified++)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
-      yield* until("it is told", Effect.sync(() => told === 1))
+      yield* until("the subscriber is notified", Effect.sync(() => notified === 1))
       assert.strictEqual(client.connections(), 2)
     }))
 
@@ -114,7 +114,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       }
       assert.isAbove(pauses[4]!, 50 * 2 ** 4 - 20)
       yield* visitor.call("PUBLISH", "c", "one")
-      yield* until("it is heard", Effect.sync(() => heard.length === 1))
+      yield* until("the message arrives", Effect.sync(() => heard.length === 1))
       assert.strictEqual(reconnects, 5)
     }))
 
@@ -129,11 +129,11 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       yield* Scope.provide(client.subscribe("c", (message) => heard.push(message), () => reconnects++), scope)
       assert.strictEqual(yield* listening, 1)
       yield* visitor.call("PUBLISH", "c", "one")
-      yield* until("it is heard", Effect.sync(() => heard.length === 1))
+      yield* until("the message arrives", Effect.sync(() => heard.length === 1))
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
       yield* until("it is back", Effect.sync(() => reconnects === 1))
       yield* visitor.call("PUBLISH", "c", "two")
-      yield* until("it is heard", Effect.sync(() => heard.length === 2))
+      yield* until("the message arrives", Effect.sync(() => heard.length === 2))
       yield* Scope.close(scope, Exit.void)
       yield* until("nobody listens", Effect.map(listening, (count) => count === 0))
       assert.deepStrictEqual([heard, reconnects], [["one", "two"], 1])
@@ -146,7 +146,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       const client = yield* connect({ url: `redis://127.0.0.1:${proxy.port}` }, "port-test")
       yield* proxy.blackHole
       const subscribing = yield* Effect.forkChild(Effect.eventually(client.subscribe("c", () => {}, () => {})), now)
-      yield* until("it has said hello", Effect.sync(() => proxy.sent() > 0))
+      yield* until("the handshake has begun", Effect.sync(() => proxy.sent() > 0))
       yield* proxy.heal
       yield* inTime("it is confirmed", Fiber.join(subscribing))
     }))
@@ -165,7 +165,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       yield* proxy.blackHole
       const asking = yield* Effect.forkChild(failureOf(client.command("PING", [], Duration.hours(1))), now)
       yield* Scope.close(scope, Exit.void)
-      assert.strictEqual((yield* inTime("it fails", Fiber.join(asking)))._tag, "Unreachable")
+      assert.strictEqual((yield* inTime("the call fails", Fiber.join(asking)))._tag, "Unreachable")
       assert.strictEqual((yield* failureOf(client.command("PING", [], timeout)))._tag, "Unreachable")
       assert.strictEqual(driver.status, "ready")
     }))

@@ -2,7 +2,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { optionsOf } from "../../../src/backends/redis/connectionOptions.ts"
 
-// `scripts/release/installs.ts` takes a lock through such a map with that version itself.
+// `scripts/release/checks/installs.ts` takes a lock through such a map with that version itself.
 it.effect("the layer's own client gets the user's natMap as an object, the only form that ioredis 5.4 reads", () =>
   Effect.gen(function*() {
     const mapped = { host: "127.0.0.1", port: 1 }

@@ -39,7 +39,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis without its
       let reconnects = 0
       yield* client.subscribe("c", () => {}, () => reconnects++)
       client.resubscribe(false)
-      yield* until("it listens again", Effect.sync(() => reconnects === 1))
+      yield* until("the layer subscribes again", Effect.sync(() => reconnects === 1))
       for (const round of [1, 2]) {
         yield* until("it is connected", Effect.isSuccess(client.command("PING", [], timeout)))
         const keys = Array.from({ length: 40 }, (_, nth) => `${round}-${nth}`)

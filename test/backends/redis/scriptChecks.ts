@@ -20,7 +20,7 @@ export const texts: Texts = {
 }
 
 /** A master and its replica. */
-export interface Ground {
+export interface Servers {
   readonly master: Driver
   readonly replica: Driver
 }
@@ -46,7 +46,7 @@ while true do
 end`
 
 /** One lock on the master, with a unique name. */
-const lockOn = ({ master }: Ground, { acquire, breakLock, callNext, close, release, renew }: Texts, name: string) => {
+const lockOn = ({ master }: Servers, { acquire, breakLock, callNext, close, release, renew }: Texts, name: string) => {
   const record = `lock::{${name}}`
   const [fence, queue] = [`${record}:f`, `${record}:q`]
   const call = (command: string, ...args: ReadonlyArray<string | number>) =>
@@ -106,10 +106,10 @@ const listen = (driver: Driver, how: "subscribe" | "psubscribe", channel: string
   )
 
 /** Waits until `heard` has every message that was published so far. */
-const hearsAll = ({ call }: TestLock, heard: Array<string>, channel: string) =>
+const flushMessages = ({ call }: TestLock, heard: Array<string>, channel: string) =>
   Effect.gen(function*() {
     yield* call("PUBLISH", channel, "the end")
-    yield* until("it has heard all", Effect.sync(() => heard.includes("the end")))
+    yield* until("all messages have arrived", Effect.sync(() => heard.includes("the end")))
     heard.splice(heard.indexOf("the end"), 1)
   })
 
@@ -144,16 +144,16 @@ const byEach = (
 
 /** The setting of a check. The inbox `here` has a subscriber on the master, and `there` only on the replica. */
 export interface On {
-  readonly ground: Ground
+  readonly servers: Servers
   readonly lock: (name: string) => TestLock
 }
 
 let runs = 0
 
 /** The setting for these scripts. Its locks have names that no other check has used. */
-export const on = (ground: Ground, changed: Texts): On => {
+export const on = (servers: Servers, changed: Texts): On => {
   const run = ++runs
-  return { ground, lock: (name) => lockOn(ground, changed, `${run} ${name}`) }
+  return { servers, lock: (name) => lockOn(servers, changed, `${run} ${name}`) }
 }
 
 const hold = (lock: TestLock) =>
@@ -291,8 +291,8 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
   "a waiter that subscribes only on a replica or by a pattern gets no reservation and no wake-up": (on) =>
     byEach(on, (lock, free, name) =>
       Effect.gen(function*() {
-        const nosy = yield* listen(on.ground.master, "psubscribe", "*")
-        const elsewhere = yield* listen(on.ground.replica, "subscribe", `${channels}there`)
+        const byPattern = yield* listen(on.servers.master, "psubscribe", "*")
+        const elsewhere = yield* listen(on.servers.replica, "subscribe", `${channels}there`)
         const token = yield* hold(lock)
         // Its subscription was here when it queued, and has moved since.
         yield* lock.call("ZADD", `${lock.record}:q`, 0, memberOf("b", "there"))
@@ -300,11 +300,11 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
         yield* free(token)
         const { owner, token: given } = yield* lock.look
         assert.strictEqual(owner, "c", name)
-        yield* hearsAll(lock, elsewhere, `${channels}there`)
-        yield* hearsAll(lock, nosy, "somewhere")
+        yield* flushMessages(lock, elsewhere, `${channels}there`)
+        yield* flushMessages(lock, byPattern, "somewhere")
         assert.deepStrictEqual(elsewhere, [], name)
         assert.deepStrictEqual(
-          nosy.filter((message) => message.endsWith(lock.record)),
+          byPattern.filter((message) => message.endsWith(lock.record)),
           [`c|${given}|${lock.record}`],
           name
         )
@@ -313,7 +313,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
   "a waiter without a subscription on this server is not queued, and the reply reports that": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("deaf")
-      yield* listen(on.ground.master, "psubscribe", "*")
+      yield* listen(on.servers.master, "psubscribe", "*")
       yield* hold(lock)
       const refused = yield* lock.acquire("b", "there")
       assert.deepStrictEqual([refused[0], refused[3]], [0, 1])
@@ -381,7 +381,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
 }
 
 /** The subscribers that the checks need. */
-export const listeners = ({ master, replica }: Ground) =>
+export const listeners = ({ master, replica }: Servers) =>
   Effect.all([listen(master, "subscribe", `${channels}here`), listen(replica, "subscribe", `${channels}there`)], {
     discard: true
   })

@@ -103,52 +103,52 @@ export const mutants: ReadonlyArray<ScriptMutant> = [
     replace: ""
   },
   {
-    name: "the dead may take a free lock",
+    name: "an owner id with a tombstone may take a free lock",
     in: "acquire",
     find: `  if redis.call("EXISTS", KEYS[4]) == 1 then return {0, -2, false, 0} end\n`,
     replace: ""
   },
   {
-    name: "a message counts whoever hears it, before anything is written",
+    name: "a message counts every subscriber, before anything is written",
     find: `    if inbox and ${heard} then`,
     replace: `    if inbox and redis.call("PUBLISH", channels .. inbox, owner .. "|1|" .. KEYS[1]) > 0 then`
   },
   {
-    name: "the usual release counts whoever hears its message, before anything is written",
+    name: "the usual release counts every subscriber of its message, before anything is written",
     in: "release",
     find: `    if inbox and last and ${heard} then`,
     replace: `    if inbox and last and redis.call("PUBLISH", channels .. inbox, next .. "|1|" .. KEYS[1]) > 0 then`
   },
   {
-    name: "who is given the lock is not told",
+    name: "a reservation sends no wake-up",
     find: `      redis.call("PUBLISH", channels .. inbox, `,
     replace: `      local _ = (`
   },
   {
-    name: "whoever waits is believed to listen",
+    name: "every waiter counts as subscribed",
     find: `    if inbox and ${heard} then`,
     replace: "    if inbox then"
   },
   {
-    name: "who is not heard of here may queue",
+    name: "a waiter without a subscription may queue",
     in: "acquire",
     find: "    deaf = 1\n  else",
     replace: "    deaf = 0\n  end\n  do"
   },
   {
-    name: "what is declined need not be this grant",
+    name: "declining a reservation ignores its token",
     in: "release",
     find: "which ~= held.fence .. held.state",
     replace: "string.sub(which, -1) ~= held.state"
   },
   {
-    name: "what is declined may have been claimed",
+    name: "declining a reservation ends a claimed lease",
     in: "release",
     find: "which ~= held.fence .. held.state",
     replace: `which ~= held.fence .. "w"`
   },
   {
-    name: "who claims is not told that it had been given",
+    name: "the reply to a claim does not report the reservation",
     in: "acquire",
     find: `since, claimed = string.format("%.0f", micros()), 1`,
     replace: `since = string.format("%.0f", micros())`
@@ -166,46 +166,46 @@ export const mutants: ReadonlyArray<ScriptMutant> = [
     replace: `held.metadata, "1")`
   },
   {
-    name: "a script passes over all of the dead",
+    name: "a script skips any number of dead waiters",
     find: "for _ = 1, 500 do",
     replace: "while true do"
   },
   {
-    name: "nobody is told that there are more",
+    name: "no reply reports remaining dead waiters",
     find: `return redis.call("EXISTS", KEYS[3]) == 1 and "" or nil`,
     replace: "return nil"
   },
   {
-    name: "everybody is told that there are more",
+    name: "every reply reports remaining dead waiters",
     find: `return redis.call("EXISTS", KEYS[3]) == 1 and "" or nil`,
     replace: `return ""`
   },
   {
-    name: "a lock stays held while the dead are passed over",
+    name: "a lock stays held while dead waiters are skipped",
     in: "release",
     find: `if value and (not turn or turn == "") then`,
     replace: "if value and not turn then"
   },
   {
-    name: "a broken lock stays held while the dead are passed over",
+    name: "a broken lock stays held while dead waiters are skipped",
     in: "breakLock",
     find: `if not turn or turn == "" then`,
     replace: "if not turn then"
   },
   {
-    name: "the dead stay in the queue",
+    name: "dead waiters stay in the queue",
     in: "acquire",
     find: `== 0 then redis.call("ZREM", KEYS[3], other) end`,
     replace: `== -1 then redis.call("ZREM", KEYS[3], other) end`
   },
   {
-    name: "the living are taken for dead",
+    name: "live waiters count as dead",
     in: "acquire",
     find: `== 0 then redis.call("ZREM", KEYS[3], other) end`,
     replace: `>= 0 then redis.call("ZREM", KEYS[3], other) end`
   },
   {
-    name: "asking again costs one's place",
+    name: "a waiter that tries again loses its place",
     in: "acquire",
     find: `redis.call("ZADD", KEYS[3], "NX", `,
     replace: `redis.call("ZADD", KEYS[3], `

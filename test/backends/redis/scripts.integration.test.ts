@@ -3,7 +3,7 @@ import { Effect, Exit, Scope } from "effect"
 import * as Scripts from "../../../src/backends/redis/scripts.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled, until, visitor } from "./redisLocks.ts"
-import { checks, type Ground, listeners, on, texts } from "./scriptChecks.ts"
+import { checks, listeners, on, type Servers, texts } from "./scriptChecks.ts"
 import { changed, mutants } from "./scriptMutants.ts"
 
 // Processes of several versions run these scripts on one server. A changed script must still exclude the released ones.
@@ -22,7 +22,7 @@ it("the scripts of a plain lock are unchanged since their release", () => {
 
 describe.skipIf(!isInstalled("redis-server"))("the Lua scripts", () => {
   const scope = Scope.makeUnsafe()
-  let ground: Ground
+  let servers: Servers
   beforeAll(() =>
     Effect.runPromise(Scope.provide(
       Effect.gen(function*() {
@@ -31,8 +31,8 @@ describe.skipIf(!isInstalled("redis-server"))("the Lua scripts", () => {
         const [one, two] = [yield* visitor(master.port), yield* visitor(replica.port)]
         const info = Effect.map(two.call("INFO", "replication"), String)
         yield* until("the replica follows", Effect.map(info, (text) => text.includes("master_link_status:up")))
-        ground = { master: one.driver, replica: two.driver }
-        yield* listeners(ground)
+        servers = { master: one.driver, replica: two.driver }
+        yield* listeners(servers)
       }),
       scope
     ))
@@ -40,7 +40,7 @@ describe.skipIf(!isInstalled("redis-server"))("the Lua scripts", () => {
   afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
 
   for (const [name, check] of Object.entries(checks)) {
-    it.live(name, () => check(on(ground, texts)))
+    it.live(name, () => check(on(servers, texts)))
   }
 
   for (const mutant of mutants) {
@@ -48,7 +48,7 @@ describe.skipIf(!isInstalled("redis-server"))("the Lua scripts", () => {
       Effect.gen(function*() {
         const wrong = changed(mutant)
         for (const check of Object.values(checks)) {
-          if (Exit.isFailure(yield* Effect.exit(Effect.scoped(check(on(ground, wrong)))))) return
+          if (Exit.isFailure(yield* Effect.exit(Effect.scoped(check(on(servers, wrong)))))) return
         }
         assert.fail(`all checks pass although ${mutant.name}`)
       }))

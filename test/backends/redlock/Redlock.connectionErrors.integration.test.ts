@@ -47,15 +47,18 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
 ]
 
 describe("connection errors of a Redlock master", { concurrent: true }, () => {
-  it.live.each(stages)("the error has the right reason and outcome if the master %s", ([, at, expected, patience]) =>
-    Effect.gen(function*() {
-      const { host, port } = yield* at
-      const backend = Redlock.make({
-        nodes: [`redis://${host}:${port}`],
-        restartGuard: false,
-        maxTtl: "1 day",
-        perNodeTimeout: "3 seconds"
+  it.live.each(stages)(
+    "the error has the right reason and outcome if the master %s",
+    ([, at, expected, patience]) =>
+      Effect.gen(function*() {
+        const { host, port } = yield* at
+        const backend = Redlock.make({
+          nodes: [`redis://${host}:${port}`],
+          restartGuard: false,
+          maxTtl: "1 day",
+          perNodeTimeout: "3 seconds"
+        })
+        assert.strictEqual(yield* outcomeOfOneAttempt(backend, patience), expected)
       })
-      assert.strictEqual(yield* outcomeOfOneAttempt(backend, patience), expected)
-    }))
+  )
 })

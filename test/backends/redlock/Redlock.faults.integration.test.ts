@@ -170,7 +170,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       assert.strictEqual(yield* renew(backend, "k", "a", handle), "Renewed")
       yield* Effect.forEach(all.slice(2), ({ kill, start }) => Effect.andThen(kill, start))
       yield* until(
-        "the masters that forgot it say so",
+        "the renewal returns Gone",
         Effect.map(
           Effect.orElseSucceed(renew(backend, "k", "a", handle), () => "unknown"),
           (outcome) => outcome === "Gone"
@@ -195,7 +195,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
         const uptimeOf = async ({ client }: Master) =>
           Number(/^uptime_in_seconds:(\d+)/m.exec(await client.info("server"))?.[1])
         yield* until(
-          "they know it",
+          "the masters report the new uptime",
           Effect.promise(async () => Math.min(...await Promise.all(all.map(uptimeOf))) >= 7200)
         )
         const first = yield* backendOn(all, guarded)

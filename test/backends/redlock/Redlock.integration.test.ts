@@ -287,7 +287,10 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       for (const { proxy } of all) yield* proxy.refuse
       assert.strictEqual((yield* reasonOf(once("c")))._tag, "Unreachable")
       for (const { proxy } of all) yield* proxy.listen
-      yield* until("it is served", Effect.match(once("d"), { onSuccess: () => true, onFailure: () => false }))
+      yield* until(
+        "the caller gets the lock",
+        Effect.match(once("d"), { onSuccess: () => true, onFailure: () => false })
+      )
       yield* release(backend, "k", "d")
       yield* allFree(all)
     }))
@@ -383,8 +386,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         Effect.flip(Stream.runCollect(backend.list!("")))
       ])
       for (const error of outcomes) {
-        const told = `${JSON.stringify(error)}${inspect(error, { depth: 20 })}${error.stack}${error.message}`
-        assert.notInclude(told, "canary")
+        const output = `${JSON.stringify(error)}${inspect(error, { depth: 20 })}${error.stack}${error.message}`
+        assert.notInclude(output, "canary")
         assert.include(error.message, `127.0.0.1:${nobody}: Unreachable`)
       }
     }))

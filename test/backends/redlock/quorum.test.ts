@@ -133,8 +133,8 @@ describe("the decision of a quorum", () => {
     [["ok", "ok", "too high", "too high", "too high"], "Misconfigured", "the clocks of a majority are behind"]
   ]
   for (const [answers, outcome, why] of table) {
-    const told = answers.map((answer) => typeof answer === "object" ? answer._tag : answer).join(", ")
-    it.effect(`the answers ${told} give ${outcome}: ${why}`, () =>
+    const described = answers.map((answer) => typeof answer === "object" ? answer._tag : answer).join(", ")
+    it.effect(`the answers ${described} give ${outcome}: ${why}`, () =>
       Effect.gen(function*() {
         const { quorum } = yield* quorumOf(answers)
         assert.strictEqual(yield* outcomeOf(quorum), outcome)
@@ -465,12 +465,12 @@ describe("a lease on a quorum", () => {
       for (const [renewals, outcome] of outcomes) {
         nodes.forEach(({ state }, index) => state.renewal = renewals[index]!)
         const result = yield* Effect.result(settled(renew(quorum, reply.handle)))
-        const told = result._tag === "Failure"
+        const described = result._tag === "Failure"
           ? result.failure._tag
           : result.success._tag === "Lost"
           ? result.success.reason
           : result.success._tag
-        assert.strictEqual(told, outcome, renewals.join())
+        assert.strictEqual(described, outcome, renewals.join())
       }
     }))
 

@@ -5,15 +5,15 @@ import { notUnderstood } from "../../../src/backends/sql/record.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
 import { granted, until } from "../redis/redisLocks.ts"
 import { postgresDatabase } from "./databases.ts"
-import { ahead, around, budget, ground, hours, instant, partsOn, type Sent } from "./parts.ts"
+import { ahead, around, budget, hours, instant, partsOn, type Sent, setUp } from "./parts.ts"
 
 const postgres = { database: postgresDatabase() }
 const all = { concurrency: "unbounded" } as const
 
 /** Locks whose statements go through `instead`, and are counted. */
-const setUp = (instead: (text: string, send: Sent) => Sent = (_, send) => send) =>
+const countedLocks = (instead: (text: string, send: Sent) => Sent = (_, send) => send) =>
   Effect.gen(function*() {
-    const { open, root } = yield* ground(postgres)
+    const { open, root } = yield* setUp(postgres)
     const sent: Array<string> = []
     const { backend } = yield* partsOn(around(root, (text, send) => Effect.suspend(() => {
       sent.push(text)
@@ -32,7 +32,7 @@ const setUp = (instead: (text: string, send: Sent) => Sent = (_, send) => send) 
 describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concurrent: true }, () => {
   it.live("the renewals share one statement, keep their ttls, and shorten no lease", () =>
     Effect.gen(function*() {
-      const { renew, root, sent, take } = yield* setUp()
+      const { renew, root, sent, take } = yield* countedLocks()
       const keys = ["short", "long", "was long", "\"'\\ü😀,]", ...Array.from({ length: 124 }, (_, n) => `k${n}`)]
       const grants = yield* Effect.forEach(keys, (key) => take(key, hours(key === "was long" ? 5 : 1)))
       sent.length = 0
@@ -48,7 +48,7 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
 
   it.live("a renewal fails only if its lock has expired, is draining, was released or taken, or has another grant", () =>
     Effect.gen(function*() {
-      const { backend, renew, root, take } = yield* setUp()
+      const { backend, renew, root, take } = yield* countedLocks()
       const [held, drains, broken, taken, again, pruned] = yield* Effect.forEach(
         ["held", "drains", "broken", "taken", "again", "pruned"] as const,
         (key) => take(key)
@@ -72,7 +72,7 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
     "the others don't wait for a row that a transaction changes to %s, and that row's renewal sees the change",
     ([change, outcome]) =>
       Effect.gen(function*() {
-        const { open, renew, root, take } = yield* setUp()
+        const { open, renew, root, take } = yield* countedLocks()
         const grants = yield* Effect.forEach(["a", "busy", "b"], (key) => take(key))
         const user = yield* open
         const waiting =
@@ -92,7 +92,7 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
   it.live("all renewals fail if the statement gets no answer, and its late arrival revives no released lock", () =>
     Effect.gen(function*() {
       const late: Array<Sent> = []
-      const { backend, renew, take } = yield* setUp((text, send) =>
+      const { backend, renew, take } = yield* countedLocks((text, send) =>
         text.startsWith("WITH wanted") && late.push(send) > 0 ? Effect.fail(notUnderstood) : send
       )
       const grants = yield* Effect.forEach(["a", "b"], (key) => take(key))

@@ -16,7 +16,7 @@ const server = oncePerFile(postgresServer())
 const patience = Duration.minutes(3)
 
 /** Each test has its own namespace. */
-const ground = (namespace: string) =>
+const setUp = (namespace: string) =>
   Effect.gen(function*() {
     const { port } = yield* server
     const root = yield* postgresClient(port)
@@ -38,7 +38,7 @@ const statementsOf = <A, E>(self: Effect.Effect<A, E>) =>
 describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
   it.live("a grant, a refusal, a renewal and a release are one statement each", () =>
     Effect.gen(function*() {
-      const { locks } = yield* ground("statements")
+      const { locks } = yield* setUp("statements")
       yield* locks.holder
       for (const round of ["of a new name", "of a known name"]) {
         let handle = ""
@@ -53,7 +53,7 @@ describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
 
   it.live("joining an existing queue is one statement, and so is the grant to the first waiter", () =>
     Effect.gen(function*() {
-      const { locks, port } = yield* ground("line")
+      const { locks, port } = yield* setUp("line")
       const waiter = verbs(yield* locksOn(yield* postgresClient(port), { namespace: "line", wakeUp: "listen" }))
       const { handle } = yield* locks.acquire("a", { ttl: Duration.hours(1) })
       yield* waiter.queue("b", { budget: patience })
@@ -64,7 +64,7 @@ describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
 
   it.live("a refusal writes nothing", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground("writes")
+      const { locks, root } = yield* setUp("writes")
       const written = Effect.map(
         root<{ at: string }>`SELECT pg_current_wal_insert_lsn()::text AS at`,
         ([row]) => row?.at
@@ -78,13 +78,13 @@ describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
         })
       yield* locks.acquire("a", { ttl: Duration.hours(1) })
       yield* until("a refusal writes nothing", writesNothing(Effect.map(locks.tryAcquire("b"), refused)))
-      yield* until("a look writes nothing", writesNothing(locks.holder))
+      yield* until("inspect writes nothing", writesNothing(locks.holder))
       assert.isFalse(yield* writesNothing(locks.acquire("a")))
     }))
 
   it.live("50 waiters with wake-ups need about one attempt each", () =>
     Effect.gen(function*() {
-      const { locks: holder, port } = yield* ground("tries")
+      const { locks: holder, port } = yield* setUp("tries")
       const count = 50
       // Each process has its LISTEN.
       const client = yield* postgresClient(port, { maxConnections: count + 10 })

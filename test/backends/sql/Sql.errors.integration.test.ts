@@ -173,31 +173,37 @@ describe.skipIf(!hasPostgres)("the errors of PostgreSQL", () => {
   )
 })
 
-describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("the errors of PgBouncer, which all have the code 08P01", () => {
-  const told = (options: PgClient.PgPoolConfig, ...settings: ReadonlyArray<string>) =>
-    Effect.flatMap(
-      postgres,
-      ({ port }) =>
-        Effect.flatMap(pgbouncerServer(port, ...settings), (pooler) => complaint(postgresClient(pooler.port, options)))
-    )
+describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
+  "the errors of PgBouncer, which all have the code 08P01",
+  () => {
+    const errorOf = (options: PgClient.PgPoolConfig, ...settings: ReadonlyArray<string>) =>
+      Effect.flatMap(
+        postgres,
+        ({ port }) =>
+          Effect.flatMap(
+            pgbouncerServer(port, ...settings),
+            (pooler) => complaint(postgresClient(pooler.port, options))
+          )
+      )
 
-  it.live("a refused login fails with Unauthorized", () =>
-    Effect.gen(function*() {
-      const { message, outcome, reason } = yield* told({ password: Redacted.make("wrong") }, "auth_type = md5")
-      assert.deepStrictEqual([reason, outcome], ["Unauthorized", "none"])
-      assert.match(message, /refused the login \(08P01\)/)
-    }))
+    it.live("a refused login fails with Unauthorized", () =>
+      Effect.gen(function*() {
+        const { message, outcome, reason } = yield* errorOf({ password: Redacted.make("wrong") }, "auth_type = md5")
+        assert.deepStrictEqual([reason, outcome], ["Unauthorized", "none"])
+        assert.match(message, /refused the login \(08P01\)/)
+      }))
 
-  it.live("a refused connection parameter fails with Misconfigured", () =>
-    Effect.gen(function*() {
-      const { message, reason } = yield* told({ startupParameters: { search_path: "locks" } })
-      assert.strictEqual(reason, "Misconfigured")
-      assert.match(message, /refuses a connection parameter \(08P01\)/)
-    }))
-})
+    it.live("a refused connection parameter fails with Misconfigured", () =>
+      Effect.gen(function*() {
+        const { message, reason } = yield* errorOf({ startupParameters: { search_path: "locks" } })
+        assert.strictEqual(reason, "Misconfigured")
+        assert.match(message, /refuses a connection parameter \(08P01\)/)
+      }))
+  }
+)
 
 it("PgBouncer's other 08P01 errors are classified by their text, for each of its versions", () => {
-  const told = (message: string, routine?: string) => {
+  const errorOf = (message: string, routine?: string) => {
     const cause = Object.assign(new Error(message), { code: "08P01", routine })
     const { _tag, outcome = "unknown" } = reasonOf(new SqlError({ reason: new UnknownError({ cause }) }), "effect_lock")
     return `${_tag}, ${outcome}`
@@ -224,9 +230,9 @@ it("PgBouncer's other 08P01 errors are classified by their text, for each of its
     ]
   }
   for (const [reason, messages] of Object.entries(said)) {
-    for (const message of messages) assert.strictEqual(told(message), reason, message)
+    for (const message of messages) assert.strictEqual(errorOf(message), reason, message)
   }
-  assert.strictEqual(told("Bind-Nachricht …", "exec_bind_message"), "Misconfigured, none")
+  assert.strictEqual(errorOf("Bind-Nachricht …", "exec_bind_message"), "Misconfigured, none")
 })
 
 describe.skipIf(!hasPostgres)("a user with the minimal rights, on a client that renames columns", () => {

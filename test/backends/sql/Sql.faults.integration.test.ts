@@ -48,7 +48,7 @@ describe.skipIf(!hasPostgres)("restarts and failovers of PostgreSQL", () => {
         return { lease, waiting }
       })
       const { lease, waiting } = yield* Effect.scoped(held).pipe(Effect.provideService(LockBackend, one.backend))
-      const next = yield* inTime("who waits is served", Fiber.join(waiting))
+      const next = yield* inTime("the waiter is served", Fiber.join(waiting))
       assert.isTrue(Option.getOrThrow(next.fencingToken) > Option.getOrThrow(lease.fencingToken))
     }))
 

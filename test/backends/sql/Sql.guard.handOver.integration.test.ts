@@ -20,7 +20,7 @@ import { hasPostgres, postgresServer, postgresServerIn } from "../../support/ser
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
 import { inTime, refused, tokenOf, until, verbs } from "../redis/redisLocks.ts"
-import { astray, locksOn, mysqlClient, on, type Open, postgresClient } from "./clients.ts"
+import { locksOn, mysqlClient, on, onEveryConnection, type Open, postgresClient } from "./clients.ts"
 import {
   mysqlDatabase,
   mysqls,
@@ -56,7 +56,7 @@ const versionIn = (folder: string): Effect.Effect<typeof Sql> =>
 const fieldsOf = ({ fencingToken, key, ownerId }: Sql.Guarded): Sql.Guarded => ({ key, ownerId, fencingToken })
 
 /** A ledger, a grant of `version` in a table of that version, and clients for the workers of two holders. */
-const ground = (database: Database, version = Sql) =>
+const setUp = (database: Database, version = Sql) =>
   Effect.gen(function*() {
     const open = yield* database
     const [ann, bob] = [yield* open, yield* open]
@@ -129,10 +129,10 @@ const sideBySide = <E>(guard: Guard, sql: SqlClient, lease: Sql.Guarded, during:
 // histories
 // -----------------------------------------------------------------------------
 
-const everywhere = (database: Database) => {
+const onEveryDatabase = (database: Database) => {
   it.live("an earlier holder is refused once the later one has guarded, with its lease or with its fields", () =>
     Effect.gen(function*() {
-      const { ann, bob, holder } = yield* ground(database)
+      const { ann, bob, holder } = yield* setUp(database)
       for (const [name, guard] of guards) {
         for (const isReal of [true, false]) {
           const key = `${name} ${isReal}`
@@ -151,7 +151,7 @@ const everywhere = (database: Database) => {
 
   it.live("the guard accepts a grant's tokens only in rising order up to its last, and the next grant starts afresh", () =>
     Effect.gen(function*() {
-      const { ann, grant, holder, nth } = yield* ground(database)
+      const { ann, grant, holder, nth } = yield* setUp(database)
       const ends = yield* Effect.forEach([0, 2, 1, 0, 2, 64, 2, 63, 62, -1], (count) => fenced(ann, nth(count)))
       const [ok, gone] = ["committed", "LockLost Gone"]
       assert.deepStrictEqual(ends, [ok, ok, taken, taken, ok, gone, ok, ok, taken, gone])
@@ -165,7 +165,7 @@ const everywhere = (database: Database) => {
 
   it.live("the earlier holder stays refused after a transaction of the later one is rolled back", () =>
     Effect.gen(function*() {
-      const { ann, bob, holder, nth } = yield* ground(database)
+      const { ann, bob, holder, nth } = yield* setUp(database)
       const undone = Effect.fail({ reason: { _tag: "undone" } })
       assert.strictEqual(yield* fenced(bob, nth(1), undone), "undone")
       assert.strictEqual(yield* fenced(ann, nth(0)), taken)
@@ -181,7 +181,7 @@ const besideReleased = (database: Database) => {
     it.live(`${commit} keeps its lease, its table and its guard while this version records a token`, () =>
       Effect.gen(function*() {
         const old = yield* versionIn(folder)
-        const { ann, bob, grant, holder, nth, open, renewed } = yield* ground(database, old)
+        const { ann, bob, grant, holder, nth, open, renewed } = yield* setUp(database, old)
         assert.strictEqual(yield* fenced(bob, nth(1)), "committed")
         assert.strictEqual(yield* fenced(ann, nth(0)), taken)
         assert.strictEqual(yield* outcome(on(bob)(old.fenced(nth(1))(Effect.void))), "committed")
@@ -207,7 +207,7 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
   for (const [name, guard] of firsts) {
     it.live(`${name} of the later holder reads after the earlier holder's open transaction`, () =>
       Effect.gen(function*() {
-        const { ann, bob, nth, renewed } = yield* ground(database)
+        const { ann, bob, nth, renewed } = yield* setUp(database)
         const commit = yield* leftOpen(ann, nth(0))
         const read = yield* Deferred.make<number>()
         const work = Effect.andThen(Deferred.into(Effect.orDie(balance(bob)), read), renewed)
@@ -220,7 +220,7 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
 
     it.live(`the later holder's first transactions run side by side under ${name}, and renewals continue`, () =>
       Effect.gen(function*() {
-        const { ann, bob, holder, nth, renewed } = yield* ground(database)
+        const { ann, bob, holder, nth, renewed } = yield* setUp(database)
         const isRefused = Effect.map(fenced(ann, nth(0)), (end) => assert.strictEqual(end, taken))
         yield* sideBySide(guard, bob, nth(1), Effect.andThen(renewed, isRefused))
         const { later } = yield* handOver(holder.backend, "other")
@@ -231,7 +231,7 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
   for (const [commit, folder] of released("tables.json")) {
     it.live(`the later holder also waits for a transaction that ${commit} guards`, () =>
       Effect.gen(function*() {
-        const { ann, bob, nth } = yield* ground(database)
+        const { ann, bob, nth } = yield* setUp(database)
         const end = yield* leftOpen(ann, nth(0), yield* versionIn(folder))
         const reads = Effect.map(balance(bob), (read) => assert.strictEqual(read, 1))
         const later = yield* Effect.forkChild(fenced(bob, nth(1), reads))
@@ -242,7 +242,7 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
 
   it.live("in a SERIALIZABLE transaction fenced waits too, and needs no retry", () =>
     Effect.gen(function*() {
-      const { ann, bob, nth } = yield* ground(database)
+      const { ann, bob, nth } = yield* setUp(database)
       const begin = bob.onDialectOrElse({ pg: () => "BEGIN", orElse: () => "SET TRANSACTION" })
       const commit = yield* leftOpen(ann, nth(0))
       const reads = Effect.map(balance(bob), (read) => assert.strictEqual(read, 1))
@@ -256,7 +256,7 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
 
   it.live("among racing workers, no transaction commits after one of a later token has read", () =>
     Effect.gen(function*() {
-      const { ann, bob, nth, renewed } = yield* ground(database)
+      const { ann, bob, nth, renewed } = yield* setUp(database)
       yield* ann`CREATE TABLE writes (nth INTEGER NOT NULL)`
       const last = sized({ whole: 63, sample: 8 })
       const earlierThan = (sql: SqlClient, count: number) =>
@@ -280,10 +280,10 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
 }
 
 /** `restricted` opens one connection, as a user that has only the rights which the page names. */
-const withLittle = (database: Database, restricted: (root: SqlClient) => Open) =>
+const withMinimalRights = (database: Database, restricted: (root: SqlClient) => Open) =>
   it.live("the guard needs only one connection and the documented rights", () =>
     Effect.gen(function*() {
-      const { ann, holder, nth, renewed } = yield* ground(database)
+      const { ann, holder, nth, renewed } = yield* setUp(database)
       const worker = yield* restricted(ann)
       assert.strictEqual(yield* fenced(worker, nth(1), renewed), "committed")
       assert.strictEqual(yield* fenced(ann, nth(0)), taken)
@@ -296,20 +296,20 @@ const withLittle = (database: Database, restricted: (root: SqlClient) => Open) =
     }))
 
 describe("after a hand-over on SQLite", () => {
-  everywhere(sqliteDatabase)
+  onEveryDatabase(sqliteDatabase)
   besideReleased(sqliteDatabase)
 })
 
 describe("after a hand-over on PGlite", () => {
   // It takes seconds to start.
   const client = oncePerFile(Effect.flatten(pgliteDatabase))
-  everywhere(Effect.as(Effect.flatMap(client, (sql) => sql`DROP TABLE IF EXISTS effect_lock, ledger`), client))
+  onEveryDatabase(Effect.as(Effect.flatMap(client, (sql) => sql`DROP TABLE IF EXISTS effect_lock, ledger`), client))
 })
 
 if (sized({ whole: true, sample: false })) {
   describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("after a hand-over behind PgBouncer", () => {
     const database = pgbouncerDatabase({ prepare: false })
-    everywhere(database)
+    onEveryDatabase(database)
     withOpenTransactions(database, guards)
   })
 }
@@ -317,10 +317,10 @@ if (sized({ whole: true, sample: false })) {
 for (const mysql of mysqls) {
   describe.skipIf(!mysql.isThere)(`after a hand-over on ${mysql.name}`, () => {
     const database = mysqlDatabase(mysql)
-    everywhere(database)
+    onEveryDatabase(database)
     besideReleased(database)
     withOpenTransactions(database, [["fenced", fenced]])
-    withLittle(database, (root) =>
+    withMinimalRights(database, (root) =>
       Effect.gen(function*() {
         const [at] = yield* root<{ port: number; name: string }>`SELECT @@port AS port, DATABASE() AS name`
         yield* root.unsafe("CREATE USER 'worker'@'127.0.0.1'").unprepared
@@ -330,7 +330,7 @@ for (const mysql of mysqls) {
 
     it.live("an earlier transaction whose last check is still to come is rolled back", () =>
       Effect.gen(function*() {
-        const { ann, bob, nth } = yield* ground(database)
+        const { ann, bob, nth } = yield* setUp(database)
         const later = Effect.map(fenced(bob, nth(1), balance(bob)), (end) => assert.strictEqual(end, "committed"))
         assert.strictEqual(yield* fenced(ann, nth(0), Effect.andThen(deposit(ann), later)), taken)
         assert.strictEqual(yield* balance(bob), 0)
@@ -338,7 +338,7 @@ for (const mysql of mysqls) {
 
     it.live("two transactions that both have to record their token with assertHeld do not deadlock", () =>
       Effect.gen(function*() {
-        const { ann, bob, nth } = yield* ground(database)
+        const { ann, bob, nth } = yield* setUp(database)
         // It has written the row, so both get it at the same moment.
         const commit = yield* leftOpen(ann, nth(1))
         const both = yield* Effect.forkChild(
@@ -354,8 +354,8 @@ for (const mysql of mysqls) {
 
     it.live("assertHeld checks the current row, whatever the transaction's snapshot shows", () =>
       Effect.gen(function*() {
-        const { ann, bob, holder, nth, renewed } = yield* ground(database)
-        if (mysql.name === "MariaDB") yield* astray(bob, "SET SESSION innodb_snapshot_isolation = ON")
+        const { ann, bob, holder, nth, renewed } = yield* setUp(database)
+        if (mysql.name === "MariaDB") yield* onEveryConnection(bob, "SET SESSION innodb_snapshot_isolation = ON")
         const after = <E>(change: Effect.Effect<Sql.Guarded, E, Scope.Scope>) =>
           outcome(on(bob)(bob.withTransaction(Effect.andThen(balance(bob), Effect.flatMap(change, Sql.assertHeld)))))
         assert.strictEqual(yield* after(Effect.as(renewed, nth(1))), "committed")
@@ -367,7 +367,7 @@ for (const mysql of mysqls) {
 
     it.live("the later holder's first transaction can be read-only", () =>
       Effect.gen(function*() {
-        const { ann, bob, nth } = yield* ground(database)
+        const { ann, bob, nth } = yield* setUp(database)
         const reading = Effect.provideService(fenced(bob, nth(1)), BeginTransaction, "SET TRANSACTION READ ONLY")
         assert.strictEqual(yield* reading, "committed")
         assert.strictEqual(yield* fenced(ann, nth(0)), taken)
@@ -382,10 +382,10 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
       sql<{ port: number; database: string }>`SELECT inet_server_port() AS port, current_database()::text AS database`,
       ([place]) => place!
     )
-  everywhere(database)
+  onEveryDatabase(database)
   besideReleased(database)
   withOpenTransactions(database, guards)
-  withLittle(database, (root) =>
+  withMinimalRights(database, (root) =>
     Effect.gen(function*() {
       const { database, port } = yield* placeOf(root)
       yield* root`CREATE ROLE worker LOGIN`
@@ -395,7 +395,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
 
   it.live("while the later holder waits, renewals continue and the earlier holder's new transactions are refused", () =>
     Effect.gen(function*() {
-      const { ann, bob, nth, renewed } = yield* ground(database)
+      const { ann, bob, nth, renewed } = yield* setUp(database)
       const commit = yield* leftOpen(ann, nth(0))
       const later = yield* Effect.forkChild(fenced(bob, nth(1)))
       yield* untilBlocked(ann, later)
@@ -414,7 +414,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
   if (sized({ whole: true, sample: false })) {
     it.live("a transaction that has guarded with the earlier token does not wait for itself forever", () =>
       Effect.gen(function*() {
-        const { ann, bob, nth } = yield* ground(database)
+        const { ann, bob, nth } = yield* setUp(database)
         const both = Effect.forEach([0, 1], (count) => Sql.assertHeld(nth(count)))
         yield* on(bob)(bob.withTransaction(both))
         assert.strictEqual(yield* fenced(ann, nth(0)), taken)
@@ -426,7 +426,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
 
     it.live(`with ${level} neither holder commits on a snapshot from before the recording`, () =>
       Effect.gen(function*() {
-        const { ann, bob, nth } = yield* ground(database)
+        const { ann, bob, nth } = yield* setUp(database)
         const late = Effect.all([deposit(ann), fenced(bob, nth(1)), Sql.assertHeld(nth(0))])
         assert.strictEqual(yield* isolated(outcome(on(ann)(ann.withTransaction(late)))), "SerializationError")
 
@@ -439,7 +439,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
 
     it.live(`with ${level} a real lease needs no retry, and reads what the earlier holder wrote`, () =>
       Effect.gen(function*() {
-        const { ann, bob, holder } = yield* ground(database)
+        const { ann, bob, holder } = yield* setUp(database)
         for (const [index, [name, guard]] of guards.entries()) {
           const { earlier, later } = yield* handOver(holder.backend, name)
           const commit = yield* leftOpen(ann, earlier)
@@ -453,7 +453,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
 
   it.live("no work runs if recording the token is cut off, and the later holder outwaits a dead transaction", () =>
     Effect.gen(function*() {
-      const { ann, bob, nth } = yield* ground(database)
+      const { ann, bob, nth } = yield* setUp(database)
       const { database: name, port } = yield* placeOf(ann)
       const proxy = yield* faultProxy(port)
       const remote = yield* postgresClient(proxy.port, { database: name })
@@ -477,7 +477,7 @@ describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
   it.live("a recorded token survives a crash and a failover, and one that the replica missed is recorded again", () =>
     Effect.gen(function*() {
       const primary = yield* postgresServer()
-      const { nth } = yield* ground(Effect.succeed(postgresClient(primary.port)))
+      const { nth } = yield* setUp(Effect.succeed(postgresClient(primary.port)))
       const at = (port: number, count: number) =>
         Effect.scoped(Effect.flatMap(postgresClient(port), (sql) => fenced(sql, nth(count))))
       assert.strictEqual(yield* at(primary.port, 1), "committed")

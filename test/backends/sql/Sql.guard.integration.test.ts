@@ -14,7 +14,7 @@ import type { SqlError } from "effect/sql/SqlError"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
 import { sized } from "../../support/size.ts"
 import { inTime, refused, until, verbs } from "../redis/redisLocks.ts"
-import { astray, locksOn, on, type Open, rewriting } from "./clients.ts"
+import { locksOn, on, onEveryConnection, type Open, rewriting } from "./clients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "./databases.ts"
 import { outcome } from "./transactionOutcome.ts"
 
@@ -23,7 +23,7 @@ type Database = Effect.Effect<Open, SqlError, Scope.Scope>
 const brief = Duration.seconds(1)
 
 /** A database with notes in it, the backends of two processes, and a client for the transactions that are guarded. */
-const ground = (database: Database) =>
+const setUp = (database: Database) =>
   Effect.gen(function*() {
     const open = yield* database
     const user = yield* open
@@ -47,10 +47,10 @@ const ground = (database: Database) =>
     }
   })
 
-const everywhere = (database: Database) => {
+const onEveryDatabase = (database: Database) => {
   it.live("a late transaction fails with LockLost and the reason, and writes nothing", () =>
     Effect.gen(function*() {
-      const { fenced, isOver, mine, note, notes, others, take } = yield* ground(database)
+      const { fenced, isOver, mine, note, notes, others, take } = yield* setUp(database)
       const held = yield* take("a")
       assert.strictEqual(yield* fenced(held)(note("in time")), "committed")
       yield* mine.release("a")
@@ -66,7 +66,7 @@ const everywhere = (database: Database) => {
 
   it.live("an older grant of the same owner id does not count", () =>
     Effect.gen(function*() {
-      const { fenced, mine, note, take } = yield* ground(database)
+      const { fenced, mine, note, take } = yield* setUp(database)
       const first = yield* take("a")
       yield* mine.release("a")
       const second = yield* take("a")
@@ -76,32 +76,32 @@ const everywhere = (database: Database) => {
 
   it.live("the guard takes the table and namespace from the lease, and a conflicting option fails with both values", () =>
     Effect.gen(function*() {
-      const { fenced, note, notes, open, user } = yield* ground(database)
+      const { fenced, note, notes, open, user } = yield* setUp(database)
       const locks = yield* locksOn(yield* open, { namespace: "billing" })
       yield* Effect.scoped(Effect.gen(function*() {
         const lease = yield* withLock("k")
-        assert.strictEqual(yield* fenced(lease)(note("untold")), "committed")
+        assert.strictEqual(yield* fenced(lease)(note("no options")), "committed")
         const same = { table: "effect_lock", namespace: "billing" }
-        assert.strictEqual(yield* fenced(lease, same)(note("told the same")), "committed")
+        assert.strictEqual(yield* fenced(lease, same)(note("same options")), "committed")
         // Outside a transaction the guard would die if it got past this check.
-        const told = (options: Sql.GuardOptions) => Effect.flip(on(user)(Sql.assertHeld(lease, options)))
-        const { message: namespace } = yield* told({ namespace: "app" })
+        const failureWith = (options: Sql.GuardOptions) => Effect.flip(on(user)(Sql.assertHeld(lease, options)))
+        const { message: namespace } = yield* failureWith({ namespace: "app" })
         assert.match(namespace, /lock "k" is in the namespace "billing", but the guard was given "app"/)
-        const { message: table } = yield* told({ table: "locks" })
+        const { message: table } = yield* failureWith({ table: "locks" })
         assert.match(table, /in the table "(\w+\.)?effect_lock", but the guard was given "locks"/)
         // The fields that another process would receive.
         const { fencingToken, key, ownerId } = lease
         const known = { fencingToken, key, ownerId }
         const gone = yield* Effect.flip(on(user)(Sql.fenced(known)(note("in no namespace"))))
         assert.match(gone.message, /no such lease in the table .*, namespace "".* or the lock is stored elsewhere/)
-        assert.strictEqual(yield* fenced(known, same)(note("by hearsay")), "committed")
+        assert.strictEqual(yield* fenced(known, same)(note("from fields")), "committed")
       })).pipe(Effect.provideService(LockBackend, locks))
-      assert.deepStrictEqual(yield* notes, ["untold", "told the same", "by hearsay"])
+      assert.deepStrictEqual(yield* notes, ["no options", "same options", "from fields"])
     }))
 
   it.live("assertHeld dies outside a transaction, where it would prove nothing", () =>
     Effect.gen(function*() {
-      const { assertHeld, take } = yield* ground(database)
+      const { assertHeld, take } = yield* setUp(database)
       const exit = yield* Effect.exit(assertHeld(yield* take("a")))
       assert.isTrue(Exit.isFailure(exit) && Cause.hasDies(exit.cause))
     }))
@@ -110,7 +110,7 @@ const everywhere = (database: Database) => {
 const endsWithItsSavepoint = (database: Database) =>
   it.live("a guard ends with its savepoint, and lasts until the commit if it is outermost", () =>
     Effect.gen(function*() {
-      const { assertHeld, isOver, others, take, user } = yield* ground(database)
+      const { assertHeld, isOver, others, take, user } = yield* setUp(database)
       const lease = yield* take("a", brief)
       const inner = user.withTransaction(Effect.gen(function*() {
         yield* assertHeld(lease)
@@ -137,11 +137,14 @@ const endsWithItsSavepoint = (database: Database) =>
 const findsItsTable = (database: Database) =>
   it.live("the guard uses the table that the layer found, however the caller names it", () =>
     Effect.gen(function*() {
-      const { fenced, note, open, user } = yield* ground(database)
+      const { fenced, note, open, user } = yield* setUp(database)
       yield* user`CREATE SCHEMA jobs`
       yield* on(user)(Sql.migrate({ table: "jobs.effect_lock" }))
       const local = yield* open
-      yield* astray(local, local.onDialectOrElse({ pg: () => "SET search_path = jobs", orElse: () => "USE jobs" }))
+      yield* onEveryConnection(
+        local,
+        local.onDialectOrElse({ pg: () => "SET search_path = jobs", orElse: () => "USE jobs" })
+      )
       for (const locks of [yield* locksOn(local), yield* locksOn(yield* open, { table: "jobs.effect_lock" })]) {
         yield* Effect.scoped(Effect.gen(function*() {
           const lease = yield* withLock("k")
@@ -158,12 +161,12 @@ const findsItsTable = (database: Database) =>
  * The lease ends during a transaction whose snapshot still shows it as held, so a guard that read the snapshot would
  * commit. With `innodb_snapshot_isolation` MariaDB would roll that back, but also one whose lease was only renewed.
  */
-const goesByTheRowAsItIs = (database: Database, level: string, setting?: string) =>
+const checksTheCurrentRow = (database: Database, level: string, setting?: string) =>
   it.live(`with ${setting === undefined ? level : `${level}, ${setting},`} a renewal passes, and a grant that the transaction does not see is noticed`, () =>
     Effect.gen(function*() {
-      const { assertHeld, mine, note, notes, open, others, take, user } = yield* ground(database)
-      yield* astray(user, `SET SESSION TRANSACTION ISOLATION LEVEL ${level}`)
-      if (setting !== undefined) yield* astray(user, `SET SESSION ${setting}`)
+      const { assertHeld, mine, note, notes, open, others, take, user } = yield* setUp(database)
+      yield* onEveryConnection(user, `SET SESSION TRANSACTION ISOLATION LEVEL ${level}`)
+      if (setting !== undefined) yield* onEveryConnection(user, `SET SESSION ${setting}`)
       const other = yield* open
       const during = <E>(name: string, lease: Parameters<typeof assertHeld>[0], change: Effect.Effect<unknown, E>) =>
         user`SELECT note FROM notes`.pipe(
@@ -204,11 +207,11 @@ const goesByTheRowAsItIs = (database: Database, level: string, setting?: string)
     }))
 
 describe("a guard on SQLite", () => {
-  everywhere(sqliteDatabase)
+  onEveryDatabase(sqliteDatabase)
 
   it.live("a lease of another backend fails with Misconfigured", () =>
     Effect.gen(function*() {
-      const { user } = yield* ground(sqliteDatabase)
+      const { user } = yield* setUp(sqliteDatabase)
       const lease = yield* withLock("k")
       for (const options of [{}, { namespace: "app", table: "locks" }]) {
         const failure = yield* Effect.flip(on(user)(Sql.fenced(lease, options)(Effect.void)))
@@ -219,7 +222,7 @@ describe("a guard on SQLite", () => {
 
   it.live("the guard leaves no fiber behind, however often the lease is looked up", () =>
     Effect.gen(function*() {
-      const { fenced, mine } = yield* ground(sqliteDatabase)
+      const { fenced, mine } = yield* setUp(sqliteDatabase)
       let fibers = 0
       const guard = Effect.flatMap(Lock.current("k"), (lease) => fenced(Option.getOrThrow(lease))(Effect.void))
       const left = yield* Effect.replicateEffect(guard, 5).pipe(
@@ -236,7 +239,7 @@ describe("a guard on SQLite", () => {
 
   it.live("after the guard's savepoint is rolled back another caller can take the lock, and the late write does not commit", () =>
     Effect.gen(function*() {
-      const { assertHeld, isOver, note, notes, others, take, user } = yield* ground(sqliteDatabase)
+      const { assertHeld, isOver, note, notes, others, take, user } = yield* setUp(sqliteDatabase)
       const lease = yield* take("a", brief)
       const inner = user.withTransaction(Effect.andThen(assertHeld(lease), Effect.fail("of the inner one")))
       const outer = user.withTransaction(Effect.gen(function*() {
@@ -251,7 +254,7 @@ describe("a guard on SQLite", () => {
 
   it.live("no caller gets an expired lock while its guarded transaction is open", () =>
     Effect.gen(function*() {
-      const { fenced, isOver, note, others, take } = yield* ground(sqliteDatabase)
+      const { fenced, isOver, note, others, take } = yield* setUp(sqliteDatabase)
       const lease = yield* take("a", brief)
       const written = yield* fenced(lease)(Effect.gen(function*() {
         yield* isOver
@@ -267,7 +270,7 @@ describe("a guard on SQLite", () => {
 for (const server of mysqls) {
   describe.skipIf(!server.isThere)(`a guard on ${server.name}`, () => {
     const database = mysqlDatabase(server)
-    everywhere(database)
+    onEveryDatabase(database)
     endsWithItsSavepoint(database)
     findsItsTable(database)
     const settings = server.name === "MariaDB"
@@ -275,13 +278,13 @@ for (const server of mysqls) {
       : [undefined]
     for (const setting of settings) {
       for (const level of ["READ COMMITTED", "REPEATABLE READ", ...sized({ whole: ["SERIALIZABLE"], sample: [] })]) {
-        goesByTheRowAsItIs(database, level, setting)
+        checksTheCurrentRow(database, level, setting)
       }
     }
 
     it.live("the guard retries without innodb_snapshot_isolation if the server does not know it", () =>
       Effect.gen(function*() {
-        const { note, notes, take, user } = yield* ground(database)
+        const { note, notes, take, user } = yield* setUp(database)
         const lease = yield* take("a")
         const asked: Array<string> = []
         const older = rewriting(user, (text) => {
@@ -295,7 +298,7 @@ for (const server of mysqls) {
 
     it.live("renewals continue during the work, and an expired lease is detected before the commit", () =>
       Effect.gen(function*() {
-        const { fenced, isOver, mine, note, notes, take } = yield* ground(database)
+        const { fenced, isOver, mine, note, notes, take } = yield* setUp(database)
         const lease = yield* take("a")
         const renewed = Effect.map(mine.renew("a", lease.handle), ({ _tag }) => assert.strictEqual(_tag, "Renewed"))
         assert.strictEqual(yield* fenced(lease)(Effect.andThen(note("held"), renewed)), "committed")
@@ -307,7 +310,7 @@ for (const server of mysqls) {
 
     it.live("no caller gets an expired lock while its guarded transaction is open, and the refusal names the holder", () =>
       Effect.gen(function*() {
-        const { assertHeld, isOver, others, take, user } = yield* ground(database)
+        const { assertHeld, isOver, others, take, user } = yield* setUp(database)
         const lease = yield* take("a", brief)
         yield* user.withTransaction(Effect.gen(function*() {
           yield* assertHeld(lease)
@@ -329,12 +332,12 @@ const locksWaitedFor = (client: SqlClient.SqlClient) =>
 
 describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
   const database = postgresDatabase()
-  everywhere(database)
+  onEveryDatabase(database)
   findsItsTable(database)
 
   it.live("renewals continue while the transaction is open", () =>
     Effect.gen(function*() {
-      const { fenced, mine, take } = yield* ground(database)
+      const { fenced, mine, take } = yield* setUp(database)
       const lease = yield* take("a")
       const renewed = Effect.map(mine.renew("a", lease.handle), ({ _tag }) => assert.strictEqual(_tag, "Renewed"))
       assert.strictEqual(yield* fenced(lease)(renewed), "committed")
@@ -342,7 +345,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
 
   it.live("no caller gets an expired lock while its guarded transaction is open, and the refusal names the holder", () =>
     Effect.gen(function*() {
-      const { fenced, isOver, note, others, take } = yield* ground(database)
+      const { fenced, isOver, note, others, take } = yield* setUp(database)
       const lease = yield* take("a", brief)
       const written = yield* fenced(lease)(Effect.gen(function*() {
         yield* isOver
@@ -357,7 +360,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
 
   it.live("a release and a break are done at once, but the next holder comes after the transaction", () =>
     Effect.gen(function*() {
-      const { fenced, mine, others, take } = yield* ground(database)
+      const { fenced, mine, others, take } = yield* setUp(database)
       for (const end of [mine.release("a"), others.break("a", true)]) {
         const lease = yield* take("a")
         const written = yield* fenced(lease)(Effect.gen(function*() {
@@ -372,7 +375,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
 
   it.live("the next caller of the same process also waits for the transaction", () =>
     Effect.gen(function*() {
-      const { assertHeld, open, user } = yield* ground(database)
+      const { assertHeld, open, user } = yield* setUp(database)
       const locks = yield* locksOn(yield* open, { wakeUp: "listen" })
       const order: Array<string> = []
       const [isGuarded, mayEnd] = [yield* Latch.make(), yield* Latch.make()]
@@ -402,7 +405,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
   // is the clause with which it locks the row.
   const takeover = (lock: string, end: "COMMIT" | "ROLLBACK") =>
     Effect.gen(function*() {
-      const { assertHeld, open, take, user } = yield* ground(database)
+      const { assertHeld, open, take, user } = yield* setUp(database)
       const lease = yield* take("a")
       const other = yield* open
       const [isTaken, mayEnd] = [yield* Latch.make(), yield* Latch.make()]
@@ -438,7 +441,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
   for (const level of ["REPEATABLE READ", "SERIALIZABLE"]) {
     it.live(`with ${level} a renewal passes, and a grant that the snapshot does not show undoes the transaction`, () =>
       Effect.gen(function*() {
-        const { assertHeld, mine, note, others, take, user } = yield* ground(database)
+        const { assertHeld, mine, note, others, take, user } = yield* setUp(database)
         const lease = yield* take("a")
         const after = <E>(change: Effect.Effect<unknown, E>) =>
           note("the snapshot is taken").pipe(
@@ -457,7 +460,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
 
   it.live("an idle transaction does not keep the lock forever", () =>
     Effect.gen(function*() {
-      const { fenced, note, notes, others, take } = yield* ground(database)
+      const { fenced, note, notes, others, take } = yield* setUp(database)
       const lease = yield* take("a", brief)
       const free = until("the lock is free", Effect.map(others.tryAcquire("b"), ({ _tag }) => _tag === "Acquired"))
       const written = yield* fenced(lease, { idleLimit: "1500 millis" })(Effect.andThen(free, note("too late")))
@@ -467,7 +470,7 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
 
   it.live("idleLimit applies to one transaction, and never raises the session's limit", () =>
     Effect.gen(function*() {
-      const { take, user } = yield* ground(database)
+      const { take, user } = yield* setUp(database)
       const lease = yield* take("a", Duration.seconds(90))
       const limit = Effect.map(
         user<{ readonly limit: string }>`SELECT current_setting('idle_in_transaction_session_timeout') AS "limit"`,

@@ -33,16 +33,16 @@ const listeners = (root: SqlClient) =>
   )
 
 /** Whether a release wakes `waiter`. It does not poll, because the test makes each attempt. */
-const isTold = (holder: Verbs, waiter: Verbs) =>
+const isWoken = (holder: Verbs, waiter: Verbs) =>
   Effect.gen(function*() {
     const { handle } = yield* holder.acquire("holder")
     yield* waiter.queue("waiter")
     const turn = yield* Effect.forkChild(Effect.option(waiter.awaitTurn("waiter")), { startImmediately: true })
     yield* holder.release("holder", { handle: some(handle) })
-    const told = Option.flatten(yield* Effect.timeoutOption(Fiber.join(turn), "2 seconds"))
+    const wakeUp = Option.flatten(yield* Effect.timeoutOption(Fiber.join(turn), "2 seconds"))
     const taken = yield* waiter.acquire("waiter", { willWait: true })
     yield* waiter.release("waiter", { handle: some(taken.handle) })
-    return Option.isSome(told)
+    return Option.isSome(wakeUp)
   })
 
 it.live("wakeUp listen refuses a client with one connection, which would leave none for renewals", () =>
@@ -70,7 +70,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       let holder = { ownerId: "first", verbs: first }
       for (const next of others) {
         yield* holder.verbs.release(holder.ownerId, { handle: some(handle) })
-        yield* inTime(`${next.ownerId} is told`, next.verbs.awaitTurn(next.ownerId))
+        yield* inTime(`${next.ownerId} is woken`, next.verbs.awaitTurn(next.ownerId))
         for (const other of others) {
           if (other !== next && other !== holder) {
             refused(yield* other.verbs.tryAcquire(`hasty ${other.ownerId}`))
@@ -100,9 +100,9 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       assert.deepStrictEqual(holders, [])
       assert.isAtMost(Duration.toMillis(Option.getOrThrow(retryAfter)), 2000)
       yield* dead.release("dead")
-      yield* inTime("the second is told", leaving.awaitTurn("leaving"))
+      yield* inTime("the second is woken", leaving.awaitTurn("leaving"))
       yield* leaving.release("leaving")
-      yield* inTime("the third is told", last.awaitTurn("last"))
+      yield* inTime("the third is woken", last.awaitTurn("last"))
       // The third waiter never claims the lock either.
       yield* until("somebody else gets it", Effect.map(holder.tryAcquire("late"), ({ _tag }) => _tag === "Acquired"))
     }))
@@ -230,11 +230,11 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       const waiter = yield* process(postgresClient(proxy.port))
       const said: Array<string> = []
       yield* Effect.gen(function*() {
-        assert.isTrue(yield* isTold(holder, waiter))
+        assert.isTrue(yield* isWoken(holder, waiter))
         yield* proxy.silenceMarked
-        assert.isFalse(yield* isTold(holder, waiter))
-        yield* until("it listens again", Effect.map(isTold(holder, waiter), () => said.length === 2))
-        assert.isTrue(yield* isTold(holder, waiter))
+        assert.isFalse(yield* isWoken(holder, waiter))
+        yield* until("the layer subscribes again", Effect.map(isWoken(holder, waiter), () => said.length === 2))
+        assert.isTrue(yield* isWoken(holder, waiter))
       }).pipe(Effect.provide(listener(said)))
       assert.match(said[0]!, /fall back to polling/)
       assert.match(said[1]!, /get wake-ups again/)

@@ -7,7 +7,7 @@ import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { failureOf, refused, tokenOf, until, verbs } from "../redis/redisLocks.ts"
-import { astray, locksOn, on, rewriting } from "./clients.ts"
+import { locksOn, on, onEveryConnection, rewriting } from "./clients.ts"
 import { mysqlDatabase, mysqls } from "./databases.ts"
 
 const brief = Duration.seconds(1)
@@ -103,7 +103,7 @@ for (const server of mysqls) {
         yield* on(client)(Sql.migrate({ table: "other.effect_lock" }))
         const locks = verbs(yield* locksOn(client))
         yield* locks.acquire("first")
-        yield* astray(client, "USE other")
+        yield* onEveryConnection(client, "USE other")
         const tries = yield* Effect.all(
           Array.from({ length: 8 }, (_, index) => locks.tryAcquire(`late ${index}`)),
           { concurrency: "unbounded" }

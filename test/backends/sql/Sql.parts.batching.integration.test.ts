@@ -13,14 +13,14 @@ import {
   budget,
   type Database,
   databases,
-  ground,
   hours,
   isChange,
   of,
   overtaken,
   partsOn,
   readingFirst,
-  type Sent
+  type Sent,
+  setUp
 } from "./parts.ts"
 
 const all = { concurrency: "unbounded" } as const
@@ -29,7 +29,7 @@ const names = (length: number, prefix = "r") => Array.from({ length }, (_, index
 /** Locks whose table is located and whose row exists, and a count of the statements of an effect. */
 const counted = (database: Database) =>
   Effect.gen(function*() {
-    const { root } = yield* ground(database)
+    const { root } = yield* setUp(database)
     let sent = 0
     const locks = yield* partsOn(around(root, (_, send) => Effect.andThen(Effect.sync(() => sent++), send)))
     yield* locks.gives(yield* locks.take("first", reader))
@@ -78,7 +78,7 @@ const costs = (database: Database) => {
 const attempts = (database: Database) => {
   it.live("attempts keep their weights, ttls and metadata, and no lighter one passes one that does not fit", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const asked = [["a", 1, 1], ["b", 2, 5], ["heavy", 3, 5], ["light", 1, 5]] as const
       const replies = yield* Effect.forEach(
         asked,
@@ -98,14 +98,14 @@ const attempts = (database: Database) => {
 
   it.live("a caller that follows no other passes one that does not fit", () =>
     Effect.gen(function*() {
-      const { locks } = yield* ground(database)
+      const { locks } = yield* setUp(database)
       const got = yield* Effect.forEach([3, 3, 1], (permits, n) => locks.gets(`a${n}`, of(permits, 5)), all)
       assert.deepStrictEqual(got, [true, false, true])
     }))
 
   it.live("a lower limit applies to the attempts after it, and a lock has at most 500 holders", () =>
     Effect.gen(function*() {
-      const { locks } = yield* ground(database)
+      const { locks } = yield* setUp(database)
       const gets = (parts: ReadonlyArray<Part>) => Effect.forEach(parts, (part, n) => locks.gets(`r${n}`, part), all)
       assert.deepStrictEqual(yield* gets([of(1, 2), reader, reader]), [true, true, false])
       yield* locks.release("r0", { part: reader })
@@ -114,7 +114,7 @@ const attempts = (database: Database) => {
 
   it.live("a waiter goes before callers that do not wait and can't pass its reservation", () =>
     Effect.gen(function*() {
-      const { locks } = yield* ground(database)
+      const { locks } = yield* setUp(database)
       const holder = yield* locks.take("holder", of(1, 2))
       yield* locks.waits("waiter", of(2, 2))
       yield* locks.gives(holder)
@@ -124,7 +124,7 @@ const attempts = (database: Database) => {
 
   it.live("an attempt that is repeated, or was released before or during the round, changes nothing for the others", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const again = yield* locks.take("again", reader)
       yield* locks.release("dead", { part: reader, unanswered: true })
       const repeated = [locks.attempt("a", reader), locks.attempt("dead", reader), locks.attempt("again", reader)]
@@ -166,7 +166,7 @@ const attempts = (database: Database) => {
 
   it.live("the first attempt is interrupted during the write, and the others get their parts", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const [begun, goesOn] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
       const slow = yield* partsOn(
         overtaken(root, Effect.andThen(Deferred.succeed(begun, undefined), Deferred.await(goesOn)))
@@ -184,7 +184,7 @@ const attempts = (database: Database) => {
 const changes = (database: Database) => {
   it.live("renewals keep their ttls, and fail only for parts that are broken, draining, expired or of another grant", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const ids = ["long", "broken", "drained", "over", "stale", "short"]
       const grants = yield* Effect.forEach(ids, (id) => locks.take(id, reader, hours(id === "over" ? 1 : 3)))
       yield* Effect.all([locks.break("broken", true), locks.break("drained", false)])
@@ -221,7 +221,7 @@ const changes = (database: Database) => {
 
   it.live("a replica that is behind, or whose clock is ahead, ends no part and keeps none", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       let old: unknown
       const behind = yield* partsOn(
         around(root, (text, send) =>
@@ -246,7 +246,7 @@ const changes = (database: Database) => {
 
   it.live("each release frees only its own grant and reports whether it had one, and the last frees the lock", () =>
     Effect.gen(function*() {
-      const { locks } = yield* ground(database)
+      const { locks } = yield* setUp(database)
       const [a, stays] = yield* Effect.forEach(["a", "stays", "b"], (id) => locks.take(id, reader))
       const byName = (id: string) => locks.release(id, { part: reader, budget })
       const leaving = [byName("waited"), locks.gives(a!), locks.gives({ ...stays!, handle: "1" }), byName("b")]
@@ -261,7 +261,7 @@ const [sqlite] = databases()
 
 it.live("a caller inside a transaction of the only connection fails alone", () =>
   Effect.gen(function*() {
-    const { locks, root } = yield* ground(sqlite!)
+    const { locks, root } = yield* setUp(sqlite!)
     const held = yield* locks.take("held", reader)
     const verbs: ReadonlyArray<Sent> = [locks.attempt("inside", reader), locks.keeps(held), locks.gives(held)]
     for (const verb of verbs) {

@@ -12,8 +12,8 @@ import { isEarly, released, startVersion } from "../../released/versions.ts"
 import { urls } from "../../support/servers/urls.ts"
 import { sized } from "../../support/size.ts"
 import { inTime, tokenOf, until } from "../redis/redisLocks.ts"
-import { astray } from "./clients.ts"
-import { around, type Database, databases, ground, partsOn } from "./parts.ts"
+import { onEveryConnection } from "./clients.ts"
+import { around, type Database, databases, partsOn, setUp } from "./parts.ts"
 
 const all = { concurrency: "unbounded" } as const
 const times = (length: number) => Array.from({ length }, (_, index) => index)
@@ -22,12 +22,12 @@ const crowd = (database: Database, options?: Sql.Options, session?: string) => {
   /** Layers on separate clients, and the number of statements that they have sent. */
   const processes = (count: number) =>
     Effect.gen(function*() {
-      const { open } = yield* ground(database)
+      const { open } = yield* setUp(database)
       const counts = { statements: 0 }
       const locks = yield* Effect.forEach(times(count), () =>
         Effect.gen(function*() {
           const client = yield* open
-          if (session !== undefined) yield* astray(client, session)
+          if (session !== undefined) yield* onEveryConnection(client, session)
           const counted = around(client, (_, send) => Effect.andThen(Effect.sync(() => counts.statements++), send))
           return yield* partsOn(counted, options)
         }))
@@ -85,7 +85,7 @@ const crowd = (database: Database, options?: Sql.Options, session?: string) => {
       for (const alone of [Lock.guard("k"), Permits.make("k", 3).withPermits(3)]) {
         const before = reads
         yield* until("readers come", Effect.sync(() => reads > before + 2))
-        const holders = yield* inTime("it is served", alone(second!.holders)).pipe(
+        const holders = yield* inTime("the caller gets the lock", alone(second!.holders)).pipe(
           Effect.provideService(LockBackend, second!.backend)
         )
         assert.lengthOf(holders, 1)

@@ -15,21 +15,21 @@ import { logged } from "../../support/logged.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { sized } from "../../support/size.ts"
 import { failureOf, inTime, refused, tokenOf, until } from "../redis/redisLocks.ts"
-import { astray, mysqlClient, on, postgresClient } from "./clients.ts"
+import { mysqlClient, on, onEveryConnection, postgresClient } from "./clients.ts"
 import {
   ahead,
   around,
   budget,
   type Database,
   databases,
-  ground,
   hours,
   instant,
   isChange,
   of,
   overtaken,
   partsOn,
-  readingFirst
+  readingFirst,
+  setUp
 } from "./parts.ts"
 
 const [one, two] = [of(1, 2), of(2, 2)]
@@ -73,7 +73,7 @@ const older = (database: Database) => {
 const trust = (database: Database) => {
   it.live("a grant between the read and the write is counted", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const late = (by: Effect.Effect<unknown, unknown>) => partsOn(overtaken(root, by))
       assert.isFalse(yield* (yield* late(locks.take("plain"))).gets("a", one), "beside the holder of all of it")
       yield* locks.release("plain")
@@ -84,7 +84,7 @@ const trust = (database: Database) => {
 
   it.live("a part that looked expired but was renewed before the write is counted", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       // Alone, the whole lock looks free. Beside a longer part, only its entry looks expired.
       for (const company of [[], ["long"]]) {
         for (const ownerId of company) yield* locks.take(ownerId, one, hours(5))
@@ -97,7 +97,7 @@ const trust = (database: Database) => {
 
   it.live("a read from a replica whose clock is ahead ends no part", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const misled = yield* partsOn(ahead(root, "reads"))
       const short = yield* locks.take("short", one)
       assert.isFalse(yield* misled.gets("a", two))
@@ -108,7 +108,7 @@ const trust = (database: Database) => {
 
   it.live("a part never revives after the shared lock has ended", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       // Afterwards the clock is back, and the entry itself has not expired.
       const later = yield* partsOn(ahead(root))
       const endings = {
@@ -133,7 +133,7 @@ const trust = (database: Database) => {
 
   it.live("prune keeps a row while parts are held, and tokens grow after it", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const old = yield* locks.take("old", one)
       assert.strictEqual(yield* on(root)(Sql.prune({ olderThan: "10 minutes" })), 0)
       yield* root.onDialectOrElse({
@@ -147,7 +147,7 @@ const trust = (database: Database) => {
 
   it.live("a statement that arrives twice, or again much later, takes and frees nothing more", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const changes: Array<Effect.Effect<unknown, unknown>> = []
       // The answer is that of the second: the first one's is lost.
       const doubled = yield* partsOn(around(readingFirst(root), (text, send) => {
@@ -168,7 +168,7 @@ const trust = (database: Database) => {
 
   it.live("a write that arrives after its caller has given up takes nothing", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       for (const ownerId of ["of a free lock", "of a shared lock"]) {
         const late = yield* partsOn(overtaken(root, locks.release(ownerId, { part: one, unanswered: true })))
         assert.isFalse(yield* late.gets(ownerId, one), ownerId)
@@ -178,7 +178,7 @@ const trust = (database: Database) => {
 
   it.live("an expired part is not renewed, and a renewal never shortens a part", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const later = yield* partsOn(ahead(root))
       const [long, short] = [yield* locks.take("long", one, hours(5)), yield* locks.take("short", one)]
       assert.isTrue(yield* locks.keeps(long, instant))
@@ -187,7 +187,7 @@ const trust = (database: Database) => {
 
   it.live("the lease of a part guards no transaction and shows no fencing token", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const lease = yield* Effect.provideService(Lock.withReadLock("k"), LockBackend, locks.backend)
       for (const guarded of [Sql.fenced(lease)(Effect.die("ran")), root.withTransaction(Sql.assertHeld(lease))]) {
         const failure = yield* Effect.flip(on(root)(Effect.asVoid(guarded)))
@@ -207,7 +207,7 @@ const trust = (database: Database) => {
 const contents = (database: Database) => {
   it.live("expired parts block no caller, however many there are and whatever the row's expiry", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       for (const part of [two, undefined]) {
         const long = yield* locks.take("long", reader)
         yield* append(root, strangers(40, 1))
@@ -219,18 +219,18 @@ const contents = (database: Database) => {
 
   it.live("a refusal and list report the sums of permits", () =>
     Effect.gen(function*() {
-      const { locks } = yield* ground(database)
+      const { locks } = yield* setUp(database)
       yield* locks.take("a", of(2, 5))
       yield* locks.take("b", of(1, 10))
       const [listed] = yield* Stream.runCollect(locks.backend.list!(""))
-      for (const told of [listed!, refused(yield* locks.attempt("c")), refused(yield* locks.attempt("d", two))]) {
-        assert.deepInclude(told.holders[0], { ownerId: "%shared", metadata: { permits: "2 of 5, 1 of 10" } })
+      for (const reply of [listed!, refused(yield* locks.attempt("c")), refused(yield* locks.attempt("d", two))]) {
+        assert.deepInclude(reply.holders[0], { ownerId: "%shared", metadata: { permits: "2 of 5, 1 of 10" } })
       }
     }))
 
   it.live(`the holder after the ${maxHolders}th is refused, with a warning, until one leaves`, () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       yield* locks.take("first", reader)
       yield* append(root, strangers(maxHolders - 2, 2 ** 52))
       const last = yield* locks.take("last", reader)
@@ -245,7 +245,7 @@ const contents = (database: Database) => {
 
   it.live("a damaged list fails with Protocol, admits no caller, and ends with the lock", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       for (const damage of [append(root, "|é"), root`UPDATE effect_lock SET parts = ''`]) {
         yield* root`DELETE FROM effect_lock`
         yield* locks.take("a", one)
@@ -261,7 +261,7 @@ const contents = (database: Database) => {
 
   it.live("a writer's reservation outlasts the last reader, until the writer is done or stops trying", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
+      const { locks, root } = yield* setUp(database)
       const kept = Effect.map(
         root<{ n: number }>`SELECT 1 AS n FROM effect_lock WHERE kept <> ''`,
         (rows) => rows.length
@@ -312,10 +312,12 @@ const opened = (client: SqlClient, inside: Effect.Effect<unknown, unknown>) =>
 const withRowLocks = (database: Database) => {
   it.live("of a renewal and a takeover that both wait for the row, exactly one succeeds", () =>
     Effect.gen(function*() {
-      const { locks, open, root } = yield* ground(database)
+      const { locks, open, root } = yield* setUp(database)
       const [user, other] = [yield* open, yield* open]
       if (database.name === "MariaDB") {
-        for (const client of [root, other]) yield* astray(client, "SET SESSION innodb_snapshot_isolation = ON")
+        for (const client of [root, other]) {
+          yield* onEveryConnection(client, "SET SESSION innodb_snapshot_isolation = ON")
+        }
       }
       const later = yield* partsOn(ahead(other))
       for (const order of [[0, 1], [1, 0]]) {
@@ -336,7 +338,7 @@ const withRowLocks = (database: Database) => {
 
   it.live("no caller gets a part while a transaction that the previous holder guards is open", () =>
     Effect.gen(function*() {
-      const { locks, open, root } = yield* ground(database)
+      const { locks, open, root } = yield* setUp(database)
       const user = yield* open
       const writer = yield* locks.take("writer")
       const commit = yield* opened(user, on(user)(Sql.assertHeld({ key: "k", ...writer })))
@@ -357,7 +359,7 @@ const withRowLocks = (database: Database) => {
         : ["GRANT CREATE, SELECT, INSERT, UPDATE ON effect_lock TO starter"]
       const statements = [...releases[0]![1].locks[dialect], `CREATE ${dialect === "pg" ? "ROLE" : "USER"} starter`]
       for (const statement of [...statements, ...grants]) yield* root.unsafe(statement).unprepared
-      if (dialect === "pg") yield* astray(client, "SET ROLE starter")
+      if (dialect === "pg") yield* onEveryConnection(client, "SET ROLE starter")
       const starter = dialect === "pg" ? client : yield* as("starter", root)
       for (const migrate of [Sql.migrate(), starter.withTransaction(Sql.migrate())]) {
         const { lines, result } = yield* logged(on(starter)(migrate))
@@ -377,7 +379,7 @@ const inLine = (postgres: Database) => {
 
   it.live("a dead first waiter blocks the others only until its turn is over", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(postgres, listen)
+      const { locks, root } = yield* setUp(postgres, listen)
       yield* locks.take("holder", reader, hours(5))
       yield* locks.waits("dead")
       yield* locks.waits("dead too")
@@ -387,7 +389,7 @@ const inLine = (postgres: Database) => {
 
   it.live("a first waiter that tries again keeps its turn", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(postgres, listen)
+      const { locks, root } = yield* setUp(postgres, listen)
       yield* locks.take("holder", reader)
       const isPromised = root`SELECT 1 FROM effect_lock WHERE turn_until > '2000-01-01'`
       for (const part of [undefined, of(2, 2)]) {
@@ -404,7 +406,7 @@ const inLine = (postgres: Database) => {
 
   it.live("a release between a caller's read and its joining the queue is not missed", () =>
     Effect.gen(function*() {
-      const { locks, open } = yield* ground(postgres)
+      const { locks, open } = yield* setUp(postgres)
       const holder = yield* locks.take("holder", of(2, 2))
       const late = around(
         yield* open,
@@ -412,25 +414,25 @@ const inLine = (postgres: Database) => {
       )
       const next = yield* partsOn(late, listen)
       yield* next.waits("next", of(1, 2))
-      yield* inTime("it is called", next.awaitTurn("next"))
+      yield* inTime("the waiter is woken", next.awaitTurn("next"))
     }))
 
   it.live("queued readers are woken when the writer ahead of them gives up", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(postgres, listen)
+      const { locks, root } = yield* setUp(postgres, listen)
       yield* locks.take("holder", reader)
       yield* locks.waits("writer")
       yield* root`UPDATE effect_lock SET turn_until = now() + interval '1 hour'`
       yield* locks.waits("next", reader)
       const turn = yield* Effect.forkScoped(locks.awaitTurn("next"))
       yield* locks.release("writer")
-      yield* inTime("the reader is called", Fiber.join(turn))
+      yield* inTime("the reader is woken", Fiber.join(turn))
       yield* locks.take("next", reader)
     }))
 
   it.live("a caller in the queue and a caller that polls don't wait for each other", () =>
     Effect.gen(function*() {
-      const { locks: polls, open } = yield* ground(postgres)
+      const { locks: polls, open } = yield* setUp(postgres)
       const listens = yield* partsOn(yield* open, listen)
       const holder = yield* polls.take("holder", of(2, 2))
       yield* polls.waits("polls", of(2, 2))
@@ -450,8 +452,8 @@ const as = (username: string, root: SqlClient) =>
 const ofMysql = (database: Database) => {
   it.live("a session with autocommit off gets no part", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(database)
-      yield* astray(root, "SET autocommit = 0")
+      const { locks, root } = yield* setUp(database)
+      yield* onEveryConnection(root, "SET autocommit = 0")
       assert.match((yield* failureOf(locks.attempt("a", one))).message, /autocommit off/)
     }))
 }
@@ -476,7 +478,7 @@ if (hasPostgres && sized({ whole: true, sample: false })) {
     Effect.gen(function*() {
       const server = yield* postgresServer("synchronous_commit=off", "wal_writer_delay=10s")
       for (const [ownerId, path] of [["one statement", identity<SqlClient>], ["two", readingFirst]] as const) {
-        const { root } = yield* ground({ database: Effect.succeed(postgresClient(server.port)) })
+        const { root } = yield* setUp({ database: Effect.succeed(postgresClient(server.port)) })
         const part = yield* (yield* partsOn(path(root))).take(ownerId, one)
         yield* server.kill
         yield* server.start

@@ -5,7 +5,7 @@ import { notUnderstood } from "../../../src/backends/sql/record.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
 import { tokenOf, until } from "../redis/redisLocks.ts"
 import { postgresDatabase } from "./databases.ts"
-import { around, budget, edited, ground, hours, of, partsOn, type Sent } from "./parts.ts"
+import { around, budget, edited, hours, of, partsOn, type Sent, setUp } from "./parts.ts"
 
 const postgres = { database: postgresDatabase() }
 const third = of(1, 3)
@@ -21,7 +21,7 @@ const overtakers = [
 describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true }, () => {
   it.live("a permit takes one statement for a new key, a released key, and beside other holders", () =>
     Effect.gen(function*() {
-      const { root } = yield* ground(postgres)
+      const { root } = yield* setUp(postgres)
       let sent = 0
       const locks = yield* partsOn(around(root, (_, send) => Effect.andThen(Effect.sync(() => sent++), send)))
       yield* locks.holders
@@ -44,7 +44,7 @@ describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true 
       `the statement counts grants that commit after it began on ${row}: %s`,
       ([, isFree, parts]) =>
         Effect.gen(function*() {
-          const { locks, open, root } = yield* ground(postgres)
+          const { locks, open, root } = yield* setUp(postgres)
           if (row !== "no row") yield* locks.gives(yield* locks.take("earlier", third))
           // The statement has its snapshot, and waits for the gate before it looks at the row.
           const gate = "(SELECT true FROM pg_advisory_xact_lock(7)) AND "
@@ -75,7 +75,7 @@ describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true 
 
   it.live("a statement that arrives twice, or after its caller has given up, takes no extra permit", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* ground(postgres)
+      const { locks, root } = yield* setUp(postgres)
       const takes: Array<Sent> = []
       const cut = yield* partsOn(
         around(
@@ -96,7 +96,7 @@ describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true 
 
   it.live("a permit keeps its metadata, whatever characters that has", () =>
     Effect.gen(function*() {
-      const { locks } = yield* ground(postgres)
+      const { locks } = yield* setUp(postgres)
       const metadata = { "a|b": "\t ||| 9 9 % \\ ' ü" }
       for (const id of ["a\t|", "b 1", "c"]) {
         yield* locks.tryAcquire(id, { part: third, ttl: hours(1), metadata, budget })

@@ -18,7 +18,7 @@ import { urls } from "../../support/servers/urls.ts"
 import { sized } from "../../support/size.ts"
 import { refused, until } from "../redis/redisLocks.ts"
 import { on } from "./clients.ts"
-import { around, budget, type Database, databases, ground, hours, of, partsOn, stopped } from "./parts.ts"
+import { around, budget, type Database, databases, hours, of, partsOn, setUp, stopped } from "./parts.ts"
 
 /** A busy process that holds `part`, and a process for the waiters. */
 const scene = (root: SqlClient, part?: Part) =>
@@ -58,7 +58,7 @@ const served = (database: Database) => {
   for (const [name, held, asked] of kinds) {
     it.live(`${name}: waiters are passed only in their first second, and then served in the order of their arrival`, () =>
       Effect.gen(function*() {
-        const { after, again, others, sent } = yield* scene((yield* ground(database)).root, held)
+        const { after, again, others, sent } = yield* scene((yield* setUp(database)).root, held)
         for (const ownerId of ["first", "second", "second", "first"]) {
           yield* others.waits(ownerId, asked)
           yield* after(200)
@@ -81,7 +81,7 @@ const served = (database: Database) => {
 const leftovers = (database: Database) => {
   it.live("a reserved lock reports no holder, until its waiter gives up or has not asked for five seconds", () =>
     Effect.gen(function*() {
-      const { after, again, busy, others, release, sent, starves } = yield* scene((yield* ground(database)).root)
+      const { after, again, busy, others, release, sent, starves } = yield* scene((yield* setUp(database)).root)
       yield* starves("leaves")
       yield* others.release("leaves")
       assert.isTrue(yield* again)
@@ -100,7 +100,7 @@ const leftovers = (database: Database) => {
 
   it.live("a standby that is never passed writes nothing, and a passed one reserves no lock after a cooldown or a crash", () =>
     Effect.gen(function*() {
-      const { after, busy, grant, others, sent, starves } = yield* scene((yield* ground(database)).root)
+      const { after, busy, grant, others, sent, starves } = yield* scene((yield* setUp(database)).root)
       yield* others.waits("standby")
       sent.length = 0
       yield* Effect.repeat(Effect.andThen(after(2000), others.waits("standby")), { times: 2 })
@@ -116,7 +116,7 @@ const leftovers = (database: Database) => {
 
   it.live("a reservation that is damaged, or from before the clock was set back, blocks no caller", () =>
     Effect.gen(function*() {
-      const { root } = yield* ground(database)
+      const { root } = yield* setUp(database)
       const { after, again, starves } = yield* scene(root)
       yield* starves("waiter")
       yield* after(-60_000)
@@ -147,7 +147,7 @@ const leftovers = (database: Database) => {
 const guarded = (database: Database) =>
   it.live("a waiter is refused, and does not wait for the row, while the holder guards a transaction", () =>
     Effect.gen(function*() {
-      const { open, root } = yield* ground(database)
+      const { open, root } = yield* setUp(database)
       const { after, again, grant, others, sent } = yield* scene(root)
       const user = yield* open
       yield* Effect.all([others.waits("waiter"), again, after(1000)])

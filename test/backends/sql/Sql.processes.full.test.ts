@@ -21,7 +21,7 @@ import { mysqls } from "./databases.ts"
 
 const rounds = sized({ whole: 30, sample: 5 })
 
-interface Ground {
+interface Target {
   readonly kind: string
   readonly isThere: boolean
   readonly place: Effect.Effect<string, never, Scope.Scope>
@@ -29,7 +29,7 @@ interface Ground {
 
 const postgres = Effect.map(postgresServer(), ({ port }) => port)
 
-const grounds: Readonly<Record<string, Ground>> = {
+const targets: Readonly<Record<string, Target>> = {
   "PostgreSQL": { kind: "postgres", isThere: hasPostgres, place: Effect.map(postgres, (port) => `${port}/postgres`) },
   "PostgreSQL behind pgbouncer": {
     kind: "pgbouncer",
@@ -58,9 +58,9 @@ const serial: Readonly<Record<string, string>> = {
   mysql: "BIGINT AUTO_INCREMENT PRIMARY KEY"
 }
 
-const chosen = sized({ whole: Object.keys(grounds), sample: ["PostgreSQL", "SQLite"] })
+const chosen = sized({ whole: Object.keys(targets), sample: ["PostgreSQL", "SQLite"] })
 
-for (const [name, { isThere, kind, place }] of Object.entries(grounds).filter(([name]) => chosen.includes(name))) {
+for (const [name, { isThere, kind, place }] of Object.entries(targets).filter(([name]) => chosen.includes(name))) {
   describe.skipIf(!isThere)(`processes on ${name}`, () => {
     it.live("processes hold the lock one at a time, and continue when others are killed", () =>
       Effect.gen(function*() {
@@ -87,7 +87,7 @@ for (const [name, { isThere, kind, place }] of Object.entries(grounds).filter(([
         for (const victim of victims) yield* victim.say("go")
         for (const victim of victims) {
           const before = (yield* journal).length
-          yield* until("they work", Effect.map(journal, ({ length }) => length > before + 5))
+          yield* until("the processes make progress", Effect.map(journal, ({ length }) => length > before + 5))
           yield* kill([victim])
           if (victim === victims[0]) { for (const child of survivors) yield* child.say("go") }
         }
@@ -104,7 +104,7 @@ describe.skipIf(!hasPostgres)("a holder that is killed in the middle of a statem
   const seconds = 8
   const history = (kind: "fenced" | "bare") =>
     Effect.gen(function*() {
-      const place = yield* grounds["PostgreSQL"]!.place
+      const place = yield* targets["PostgreSQL"]!.place
       const root = yield* clientOf("postgres", place, 10_000)
       yield* on(root)(Sql.migrate())
       const isRunning = Effect.map(
@@ -130,7 +130,7 @@ describe.skipIf(!hasPostgres)("a holder whose process is stopped for longer than
   /** The outcome of its transaction when it resumes under the next holder, and the rows that were written. */
   const history = (kind: "bare" | "fenced" | "inside") =>
     Effect.gen(function*() {
-      const place = yield* grounds["PostgreSQL"]!.place
+      const place = yield* targets["PostgreSQL"]!.place
       const root = yield* clientOf("postgres", place, 10_000)
       yield* on(root)(Sql.migrate())
       yield* root`CREATE TABLE notes (note text NOT NULL)`

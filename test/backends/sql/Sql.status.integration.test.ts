@@ -4,7 +4,7 @@ import { Effect, Option } from "effect"
 import { Lock, LockBackend, Status } from "effect-lock"
 import { aliveFor, ownerIn, placesOf } from "../../../src/backends/sql/places.ts"
 import { isPart } from "../../../src/internal/contract/parts.ts"
-import { around, budget, databases, ground, hours, of, type partsOf, partsOn, stopped } from "./parts.ts"
+import { around, budget, databases, hours, of, type partsOf, partsOn, setUp, stopped } from "./parts.ts"
 
 const [sqlite, postgres] = databases()
 const defaults = { ttl: hours(1), operationTimeout: budget }
@@ -21,7 +21,7 @@ const listens = Effect.fnUntraced(function*({ backend, queue, release, tryAcquir
 })
 
 const scene = Effect.fnUntraced(function*(database: NonNullable<typeof postgres>, wakeUp: "listen" | "poll") {
-  const { open, root } = yield* ground(database)
+  const { open, root } = yield* setUp(database)
   const clock = { now: 1_800_000_000_000 }
   const sent: Array<string> = []
   const client = around(stopped(yield* open, clock), (text, send) => {

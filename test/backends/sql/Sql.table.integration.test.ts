@@ -16,7 +16,7 @@ import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
 import { failureOf, inTime, refused, tokenOf, until, verbs } from "../redis/redisLocks.ts"
 import { backgroundLoad } from "./backgroundLoad.ts"
-import { astray, locksOn, on, type Open } from "./clients.ts"
+import { locksOn, on, onEveryConnection, type Open } from "./clients.ts"
 import { mysqlDatabase, mysqls, pgbouncerDatabase, postgresDatabase, sqliteDatabase } from "./databases.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
@@ -45,7 +45,7 @@ const changeWaits = (root: SqlClient) =>
     (rows) => rows.length > 0
   )
 
-const everywhere = (database: Database, options?: Sql.Options) => {
+const onEveryDatabase = (database: Database, options?: Sql.Options) => {
   it.live("migrate works from many clients at once, and as a step of a Migrator", () =>
     Effect.gen(function*() {
       const open = yield* database
@@ -72,7 +72,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
         for (const statement of tables[dialect]) yield* root.unsafe(statement).unprepared
         yield* on(root)(Sql.migrate())
         const processes = yield* backgroundLoad(yield* some, options)
-        yield* processes.getOn("before")
+        yield* processes.awaitProgress("before")
         const newer = yield* some
         const migration = Effect.forEach(
           newer,
@@ -82,7 +82,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
         const guarded = Effect.gen(function*() {
           const migrating = yield* Effect.forkDetach(migration)
           yield* until("the migration waits for the guarded transaction", changeWaits(root))
-          yield* processes.getOn("while a migration waits for somebody's guarded transaction")
+          yield* processes.awaitProgress("while a migration waits for somebody's guarded transaction")
           return migrating
         })
         const locks = verbs(yield* locksOn(root))
@@ -92,7 +92,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
           ? yield* Effect.forkDetach(migration)
           : yield* on(user)(Sql.fenced({ key: "k", ownerId: "a", fencingToken })(guarded))
         yield* inTime("the column is there once the transaction has ended", Fiber.join(migrating))
-        yield* processes.getOn("after the column has come")
+        yield* processes.awaitProgress("after the column has come")
         const columns = Effect.map(root`SELECT * FROM effect_lock`.unprepared, ([row = {}]) => Object.keys(row))
         const all = yield* columns
         assert.include(all, later.name, "the column is missing after migrate")
@@ -152,7 +152,7 @@ const everywhere = (database: Database, options?: Sql.Options) => {
     }))
 }
 
-describe("a lock table in SQLite", () => everywhere(sqliteDatabase))
+describe("a lock table in SQLite", () => onEveryDatabase(sqliteDatabase))
 
 /** A client that runs `change` before each statement that locks the rows that it found. */
 const late = (client: SqlClient, change: Effect.Effect<unknown, SqlError>): SqlClient => {
@@ -170,13 +170,13 @@ const late = (client: SqlClient, change: Effect.Effect<unknown, SqlError>): SqlC
 for (const each of mysqls) {
   describe.skipIf(!each.isThere)(`a lock table in ${each.name}`, () => {
     const database = mysqlDatabase(each)
-    everywhere(database)
+    onEveryDatabase(database)
 
     it.live("prune removes rows that were changed after it found them", () =>
       Effect.gen(function*() {
         const open = yield* database
         const [root, user] = yield* Effect.all([open, open])
-        if (each.name === "MariaDB") yield* astray(user, "SET SESSION innodb_snapshot_isolation = ON")
+        if (each.name === "MariaDB") yield* onEveryConnection(user, "SET SESSION innodb_snapshot_isolation = ON")
         yield* on(root)(Sql.migrate())
         const locks = yield* process(open)
         const client = late(user, age(root))
@@ -192,12 +192,12 @@ for (const each of mysqls) {
 describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
   "a lock table behind pgbouncer",
   // Transactions don't find what was prepared on another connection.
-  () => everywhere(pgbouncerDatabase({ prepare: false }))
+  () => onEveryDatabase(pgbouncerDatabase({ prepare: false }))
 )
 
 describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
   const database = postgresDatabase()
-  everywhere(database, { wakeUp: "listen" })
+  onEveryDatabase(database, { wakeUp: "listen" })
 
   it.live("the layer keeps the table that it found first, whatever a connection's search_path is later", () =>
     Effect.gen(function*() {
@@ -209,7 +209,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
       const client = yield* open
       const locks = verbs(yield* locksOn(client))
       yield* locks.acquire("first")
-      yield* astray(client, "SET search_path = other")
+      yield* onEveryConnection(client, "SET search_path = other")
       const tries = yield* Effect.all(
         Array.from({ length: 8 }, (_, index) => locks.tryAcquire(`late ${index}`)),
         { concurrency: "unbounded" }
@@ -235,7 +235,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
       yield* root`GRANT CREATE ON SCHEMA public TO starter`
       yield* root`GRANT SELECT, INSERT, UPDATE ON effect_lock TO starter`
       const client = yield* open
-      yield* astray(client, "SET ROLE starter")
+      yield* onEveryConnection(client, "SET ROLE starter")
       yield* migrate(client)
     }))
 

@@ -99,7 +99,8 @@ const holdsOn = (database: Effect.Effect<Open, SqlError, Scope.Scope>) => {
       assert.strictEqual(violations, 0)
     }))
 
-  it.live("control: without the guard, a late transaction commits", () => torture(database, false, ({ violations }) => violations > 0))
+  it.live("control: without the guard, a late transaction commits", () =>
+    torture(database, false, ({ violations }) => violations > 0))
 }
 
 describe("paused holders on SQLite", () => holdsOn(sqliteDatabase))

@@ -50,7 +50,7 @@ export const backgroundLoad = (clients: ReadonlyArray<SqlClient>, options?: Sql.
         ).pipe(Effect.scoped, Effect.forkScoped)
     )
     return {
-      getOn: (when: string) =>
+      awaitProgress: (when: string) =>
         Effect.suspend(() => {
           const [before, turnsBefore] = [[...rounds], turns]
           const have = () => turns > turnsBefore && rounds.every((count, index) => count > before[index]!)

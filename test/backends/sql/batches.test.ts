@@ -18,7 +18,7 @@ interface Round {
 const settle = Effect.repeat(Effect.yieldNow, { times: 10 })
 
 /** Each owner id is one letter. A reply is the number of its round. */
-const ground = (most = 10) => {
+const setUp = (most = 10) => {
   const rounds: Array<Round> = []
   const batches = new Batches<Member, number>(most, (members) => {
     const names = members.map(({ ownerId }) => ownerId).join("")
@@ -46,7 +46,7 @@ const ground = (most = 10) => {
 describe("a round", () => {
   it.effect("a round answers only the requests for its key that waited when it began", () =>
     Effect.gen(function*() {
-      const { answer, join, keys, members } = ground()
+      const { answer, join, keys, members } = setUp()
       const fibers = [...yield* join("ab"), ...yield* join("cd"), ...yield* join("e", "other")]
       assert.deepStrictEqual(members(), ["ab", "e"])
       for (const round of [0, 1, 2]) yield* answer(round)
@@ -56,7 +56,7 @@ describe("a round", () => {
 
   it.effect("a round has a size limit, has no owner id twice, and leaves unanswered members first in line", () =>
     Effect.gen(function*() {
-      const { answer, join, members } = ground(3)
+      const { answer, join, members } = setUp(3)
       yield* join("aabcde")
       yield* answer(0, "ab")
       assert.deepStrictEqual(members(), ["abc", "acd"])
@@ -64,7 +64,7 @@ describe("a round", () => {
 
   it.effect("a failed round fails all its members, but no request behind them", () =>
     Effect.gen(function*() {
-      const { answer, join, keys, rounds } = ground()
+      const { answer, join, keys, rounds } = setUp()
       const [members, behind] = [yield* join("ab"), yield* join("c")]
       yield* Deferred.fail(rounds[0]!.answered, notUnderstood)
       assert.deepStrictEqual((yield* Fiber.awaitAll(members)).map(Exit.isFailure), [true, true])
@@ -75,7 +75,7 @@ describe("a round", () => {
 
   it.effect("a round continues without its first member, and is interrupted with its last", () =>
     Effect.gen(function*() {
-      const { answer, join, keys, members, rounds } = ground()
+      const { answer, join, keys, members, rounds } = setUp()
       const [[a, b], [c, d, e]] = [yield* join("ab"), yield* join("cde")]
       yield* Fiber.interruptAll([a!, c!])
       yield* answer(0)
@@ -90,7 +90,7 @@ describe("a round", () => {
 
   it.effect("a hanging round delays later requests for a third of their budget, and still answers its members", () =>
     Effect.gen(function*() {
-      const { answer, join, keys, members } = ground()
+      const { answer, join, keys, members } = setUp()
       const fibers = [...yield* join("a"), ...yield* join("bc", "k", Duration.seconds(3))]
       yield* TestClock.adjust(999)
       assert.deepStrictEqual(members(), ["a"])
@@ -104,7 +104,7 @@ describe("a round", () => {
 
 describe("rounds after many lone requests", () => {
   const afterLone = Effect.gen(function*() {
-    const all = ground()
+    const all = setUp()
     for (let round = 0; round < 20; round++) yield* Effect.andThen(all.join("z"), () => all.answer(round))
     return all
   })

@@ -69,7 +69,7 @@ export const warmLocksOn = (client: SqlClient, options?: Sql.Options) =>
   })
 
 /** Runs `statement` on each connection of the pool, as other code might. */
-export const astray = (client: SqlClient, statement: string) =>
+export const onEveryConnection = (client: SqlClient, statement: string) =>
   Effect.scoped(
     Effect.forEach(
       Array.from({ length: maxConnections }),

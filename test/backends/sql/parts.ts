@@ -60,7 +60,7 @@ export interface Grant extends Acquired {
 export const partsOn = (client: SqlClient, options?: Sql.Options) => Effect.map(locksOn(client, options), partsOf)
 
 /** A database with the table, a client of it, and locks on that. */
-export const ground = ({ database }: Pick<Database, "database">, options?: Sql.Options) =>
+export const setUp = ({ database }: Pick<Database, "database">, options?: Sql.Options) =>
   Effect.gen(function*() {
     const open = yield* database
     const root = yield* open

@@ -24,7 +24,7 @@ export const shown: ReadonlyArray<Shown> = [
   { name: "the usual release grants a token of the last holder's", mix: "redis/healthy", size: 3, seed: 0 },
   { name: "a closed lock is open at once", mix: "redis/healthy", size: 2, seed: 21 },
   { name: "the dead may queue", mix: "redis/inboxes", size: 2, seed: 50 },
-  { name: "who is given the lock is not told", mix: "redis/healthy", size: 2, seed: 2 }
+  { name: "a reservation sends no wake-up", mix: "redis/healthy", size: 2, seed: 2 }
 ]
 
 export const historyOf = ({ mix: name, size }: Shown, seed: number, texts?: ScriptTexts): Simulation.Outcome => {
