@@ -18,7 +18,7 @@ import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { type Outcome, run, succeed } from "../support/command.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
-import { subpaths } from "./api/api.ts"
+import { subpaths } from "./api/subpaths.ts"
 import { blocksOf } from "./documentation/CodeBlock.ts"
 import { complaintsAboutTurnsIn, firstProgramOf } from "./documentation/firstProgram.ts"
 

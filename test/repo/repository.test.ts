@@ -2,9 +2,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { execFileSync } from "node:child_process"
 import { existsSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { subpaths } from "./api/api.ts"
 import { membersWithoutText } from "./api/hoverTexts.ts"
 import { parse } from "./api/Source.ts"
+import { subpaths } from "./api/subpaths.ts"
 import { hasNoTraceOfAMachine, locksEveryPlatform } from "./repository.ts"
 
 const root = path.join(import.meta.dirname, "../..")

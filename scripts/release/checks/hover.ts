@@ -4,7 +4,7 @@
  */
 import { cpSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { subpaths } from "../../../test/repo/api/api.ts"
+import { subpaths } from "../../../test/repo/api/subpaths.ts"
 import { open } from "./hover/editors.ts"
 import { type Probe, writeProbes } from "./hover/probes.ts"
 import { type Complaints, type Project, projectWith, root } from "./project.ts"

@@ -1,7 +1,7 @@
 /**
  * The package is ES modules, and Node can `require` those from CommonJS unless one of them has an `await` at its top.
  */
-import { subpaths } from "../../../test/repo/api/api.ts"
+import { subpaths } from "../../../test/repo/api/subpaths.ts"
 import { type Complaints, projectWith } from "./project.ts"
 
 // `testing/vitest` is loaded by vitest.

@@ -7,7 +7,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import * as path from "node:path"
 import type { Comment, Declaration, Directive, Statement } from "oxc-parser"
 import { parseSync } from "oxc-parser"
-import { subpaths } from "./api.ts"
+import { subpaths } from "./subpaths.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
 
