@@ -1,4 +1,4 @@
-/** Draws a column of a table as bars: an SVG that can be read on a light page and on a dark one. */
+/** Draws one column of a table as bars, in an SVG that is readable on light and dark pages. */
 import type { Column, Row, Table } from "./harness/Table.ts"
 
 const escape = (text: string): string =>
@@ -17,7 +17,7 @@ const top = 64
 const barHeight = 14
 const plot = width - nameWidth - valueWidth
 
-/** Place of a value on the scale, from 0 to `plot`. */
+/** The position of a value on the scale, from 0 to `plot`. */
 const scaleOf = (scale: "linear" | "logarithmic", all: ReadonlyArray<number>): (value: number) => number => {
   const positive = all.filter((value) => value > 0)
   const high = Math.max(...positive, Number.MIN_VALUE)

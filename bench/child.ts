@@ -1,4 +1,4 @@
-/** A process that measures one contestant: the first message says what, see `harness/tasks.ts`. */
+/** A process that measures one contestant. Its first message is the task: see `harness/tasks.ts`. */
 import { resolveContestant } from "./harness/Contestant.ts"
 import { ownKey } from "./harness/ownKey.ts"
 import { processorTime } from "./harness/processorTime.ts"
@@ -18,7 +18,7 @@ import { restOfWarmUp, warmUpNearby } from "./harness/warmUp.ts"
 
 const say = (kind: string, value?: unknown) => void process.send?.({ kind, value })
 
-/** Milliseconds of a clock that all processes of the machine have in common. */
+/** Milliseconds on a clock that all processes of the machine share. */
 const now = (): number => Number(process.hrtime.bigint()) / 1e6
 
 const pause = (milliseconds: number) => new Promise<void>((resolve) => void setTimeout(resolve, milliseconds))
@@ -40,7 +40,7 @@ const report = (error: unknown) => {
   })
 }
 
-// A contestant that loses track of a promise has failed, not this process.
+// An unhandled rejection fails the contestant, and must not end this process.
 process.on("uncaughtException", report)
 process.on("unhandledRejection", report)
 process.on("disconnect", () => process.exit())
@@ -196,7 +196,7 @@ const phases = async (task: PhasesTask) => {
         if (++held !== 1) violations++
       }
     })
-    // One that hangs is left behind, with what it took so far.
+    // A call that hangs is abandoned, and counts with the time that it has taken so far.
     await Promise.race([loop, pause(milliseconds + 500)])
     over = true
     const time = now()
@@ -212,7 +212,7 @@ const phases = async (task: PhasesTask) => {
 
 // -----------------------------------------------------------------------------
 
-// Only who needs it pays for loading effect-lock.
+// Imported here, so that other tasks don't pay for loading effect-lock.
 const renewal = async (task: RenewalTask) => {
   const { measureRenewal } = await import("./harness/renewal.ts")
   say("answer", await measureRenewal(task, say, told))

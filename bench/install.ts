@@ -1,4 +1,4 @@
-/** Installs what effect-lock is measured against, where it is missing or older than its lock file. */
+/** Installs the other libraries, if they are missing or older than their lock file. */
 import { spawnSync } from "node:child_process"
 import { existsSync, statSync } from "node:fs"
 import { fileURLToPath } from "node:url"
@@ -18,7 +18,7 @@ export const installPeers = (log: (line: string) => void): void => {
       stdio: "inherit",
       shell: process.platform === "win32"
     })
-    // Whoever is missing is listed as such.
+    // The results list a missing contestant as not installed.
     if (status !== 0) log(`bench/${name} could not be installed: its contestants are left out`)
   }
 }

@@ -1,16 +1,18 @@
 /**
- * `npm run bench`: effect-lock, what one would use instead, and the floors of the servers, side by side.
+ * `npm run bench` measures effect-lock, other libraries and the floors of the servers, side by side.
  *
- *   npm run bench                            the whole; bench/results
- *   npm run bench -- --only redis,file       some suites
- *   npm run bench -- --quick                 shorter, for a look; .tmp/bench
- *   npm run bench -- --table redis-waiters   one table; .tmp/bench
- *   npm run bench -- --table distance-redis  the tables whose names begin so
+ *   npm run bench                            everything; writes bench/results
+ *   npm run bench -- --only redis,file       only these suites
+ *   npm run bench -- --quick                 a short run; writes .tmp/bench
+ *   npm run bench -- --tiny                  the shortest run, to try the benchmark itself
+ *   npm run bench -- --table redis-waiters   only this table; writes .tmp/bench
+ *   npm run bench -- --table distance-redis  the tables whose names begin with this
  *   npm run bench -- --contestant effect-lock --contestant "redlock 5 beta"
- *   npm run bench -- --distance 20           every server is 20 ms away, there and back; .tmp/bench
- *   npm run bench -- --results <folder>      written elsewhere
- *   npm run bench -- --no-build              dist is measured as it is
- *   npm run bench -- --report                only tables and charts again, from the results that are there
+ *   npm run bench -- --distance 20           adds 20 ms to each round trip; writes .tmp/bench
+ *   npm run bench -- --results <folder>      writes to this folder
+ *   npm run bench -- --no-build              measures dist as it is
+ *   npm run bench -- --no-install            installs neither other libraries nor servers
+ *   npm run bench -- --report                only draws tables and charts again, from the saved results
  */
 import { Effect } from "effect"
 import { spawnSync } from "node:child_process"
@@ -18,6 +20,8 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import * as path from "node:path"
 import { fileURLToPath } from "node:url"
 import { flagsOf } from "../scripts/flags.ts"
+import { installPrograms } from "../scripts/setup/programs.ts"
+import { servers, serversAndStores } from "../scripts/setup/servers.ts"
 import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { isAtDistance, setDistance, takeDistances } from "./harness/distance.ts"
 import { efforts } from "./harness/Effort.ts"
@@ -35,7 +39,7 @@ const names = [
   ...["distance", "fairness", "requests", "stores", "renewal", "cost"]
 ]
 
-/** No distance changes what these measure. */
+/** The distance does not affect these suites. */
 const local = ["memory", "file", "requests", "stores", "cost"]
 
 const options = flagsOf(import.meta.filename, {
@@ -58,13 +62,13 @@ if (!/^\d{1,4}$/.test(options.distance)) {
 setDistance(Number(options.distance))
 
 const effort = efforts[options.tiny ? "tiny" : options.quick ? "quick" : "full"]
-/** What stays in the repository is of whole suites. */
+/** Only the results of whole suites go into the repository. */
 const isWhole = effort.name === "full" && options.table.length === 0 && options.contestant.length === 0 &&
   !isAtDistance()
 const folder = path.resolve(options.results ?? path.join(root, isWhole ? "bench/results" : ".tmp/bench"))
 const log = (line: string) => console.log(line)
 
-/** The built package, as it is installed, unless this process was told to take the sources. */
+/** Without `--conditions=effect-lock-source`, the built package is measured. */
 const usesSource = import.meta.resolve("effect-lock").endsWith("/src/index.ts")
 
 const build = (): void => {
@@ -109,7 +113,7 @@ const runSuite = async (name: string): Promise<void> => {
   log(`\n${name} took ${((Date.now() - startedAt.getTime()) / 1000).toFixed(0)} s`)
 }
 
-/** Everything that is shown is made from the files. */
+/** Writes the tables and charts from the result files. */
 const report = (): void => {
   const known = names.filter((name) => existsSync(path.join(folder, `${name}.json`)))
   const all = known.map((name): Results => JSON.parse(readFileSync(path.join(folder, `${name}.json`), "utf8")))
@@ -127,7 +131,11 @@ if (!options.report) {
     ?? (options.table.length === 0 ? names : names.filter((name) => options.table.some((id) => id.startsWith(name))))
   const unknown = wanted.filter((name) => !names.includes(name))
   if (unknown.length > 0) throw new Error(`there is no suite ${unknown.join()}; there are ${names.join(", ")}`)
-  if (!options["no-install"]) installPeers(log)
+  if (!options["no-install"]) {
+    installPeers(log)
+    const needsServers = wanted.some((name) => !["memory", "file", "cost"].includes(name))
+    if (needsServers) await installPrograms(wanted.includes("stores") ? serversAndStores : servers)
+  }
   if (!options["no-build"]) build()
   for (const name of options.contestant) only.add(name)
   for (const id of options.table) onlyTables.add(id)

@@ -2,7 +2,7 @@
 import { chart, format } from "./chart.ts"
 import type { Column, Results, Row, Table } from "./harness/Table.ts"
 
-/** Every chart there is, by the name of its file. */
+/** All charts, by file name. */
 export const charts = ({ tables }: Results): ReadonlyArray<readonly [file: string, svg: string]> =>
   tables.flatMap((table) =>
     table.charts.map(({ column, scale }) => [`${table.id}-${column}.svg`, chart(table, column, scale)] as const)
@@ -55,7 +55,7 @@ const markdownTable = (table: Table): string => {
 const listed = (all: Readonly<Record<string, string | number>>): string =>
   Object.entries(all).map(([name, value]) => `${name} ${value}`).join(" · ")
 
-/** One page of everything that was measured last. */
+/** One page with the latest results. */
 export const markdown = (all: ReadonlyArray<Results>): string =>
   [
     "# Results",
@@ -85,7 +85,7 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
     ""
   ].join("\n")
 
-/** The same for a terminal; where a lock did not exclude, in red. */
+/** The same for a terminal. A lock that had two holders is red. */
 export const text = (table: Table, colour: boolean): string => {
   const all = [headings(table), ...lines(table, ({ name }) => name)]
   const widths = headings(table).map((_, index) => Math.max(...all.map((line) => line[index]?.length ?? 0)))

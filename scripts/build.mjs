@@ -1,8 +1,11 @@
-// `npm run build`: dist as the package has it, which is the library as TypeScript writes it, and the command line.
+// `npm run build` writes dist: the library as TypeScript compiles it, and the bundle of the command line.
 import { execFileSync } from "node:child_process"
 import { rmSync } from "node:fs"
 import * as path from "node:path"
 import { fileURLToPath } from "node:url"
+import { flagsOf } from "./flags.ts"
+
+flagsOf(import.meta.filename, {})
 
 process.chdir(path.dirname(path.dirname(fileURLToPath(import.meta.url))))
 /** @type {(...args: Array<string>) => unknown} */

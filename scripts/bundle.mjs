@@ -1,7 +1,7 @@
-// The command line as the package has it: `node scripts/bundle.mjs [FOLDER]`, by default dist/bin.
+// Bundles the command line: `node scripts/bundle.mjs [FOLDER]`, by default into dist/bin.
 //
-// Split, so that a command loads what it uses; drivers stay outside. Unbundled it would need what npx leaves out, and start
-// seven times slower. The code keeps its names, and each part of it names the file that it is from.
+// The bundle is split, so that a command loads only the code that it uses. Drivers stay outside. Without a bundle, the
+// command line would need peers that npx does not install, and would start seven times slower.
 import { chmodSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { fileURLToPath } from "node:url"
@@ -14,7 +14,7 @@ const folder = path.resolve(process.argv[2] ?? path.join(root, "dist/bin"))
 const manifest = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"))
 
 /**
- * An import of a driver asks src/cli/drivers.ts for it, which knows where to look.
+ * Redirects each import of a driver to src/cli/drivers.ts, which finds it at run time.
  *
  * @type {import("rolldown").Plugin}
  */
@@ -39,7 +39,7 @@ const bundled = async (input) => {
     plugins: [driversStayOutside],
     transform: { define: { VERSION: JSON.stringify(manifest.version) } },
     onLog: (level, log, handle) => {
-      // Nothing that a user would see.
+      // These two warnings don't affect users.
       if (log.code !== "CIRCULAR_DEPENDENCY" && log.code !== "EVAL") handle(level, log)
     }
   })
@@ -50,7 +50,7 @@ const bundled = async (input) => {
     entryFileNames: "[name].mjs",
     // A process that runs during an upgrade must not load a part of the other version.
     chunkFileNames: "[name]-[hash].mjs",
-    // Effect's manual is in these: half as much again.
+    // Effect's doc comments would add half to the size.
     comments: { jsdoc: false }
   })
   await bundle.close()
@@ -59,7 +59,7 @@ const bundled = async (input) => {
 
 const chunks = [
   ...await bundled({ "effect-lock": "src/cli/start.ts", main: "src/cli/main.ts", drill: "src/cli/drill/worker.ts" }),
-  // Each `run` starts it, and it is small: one file.
+  // Every `run` starts the watchdog, so it is one small file.
   ...await bundled({ watchdog: "src/cli/watchdogProcess.ts" })
 ]
 const programs = chunks.filter(({ isEntry }) => isEntry).map(({ fileName }) => fileName)
@@ -67,7 +67,7 @@ for (const { fileName, imports } of chunks) {
   const program = imports.find((file) => programs.includes(file))
   if (program !== undefined) {
     throw new Error(
-      `${fileName} would start the program ${program}: give what they share a group in rolldown's codeSplitting`
+      `${fileName} would start the program ${program}: give their shared modules a group in rolldown's codeSplitting`
     )
   }
 }

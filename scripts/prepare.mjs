@@ -5,7 +5,7 @@
 //
 // `npm install` in any other clone builds too, unless there is a `dist`. `npm ci`, which the set-up uses, does not.
 //
-// Plain JavaScript for any Node.js from 18 on and without dependencies, as scripts/setup.mjs.
+// Plain JavaScript for any Node.js from 18 on and without dependencies, like scripts/run.mjs.
 import { spawnSync } from "node:child_process"
 import { existsSync } from "node:fs"
 import * as path from "node:path"

@@ -112,7 +112,7 @@ export const writeApi = async (pages: string): Promise<void> => {
       module.comment = new Comment([{ kind: "code", text: `${about}\n${code}` }])
       if (module.name === "index") module.name = "effect-lock"
     }
-    // What every error class of Effect has.
+    // The members that every error class of Effect has.
     for (const member of Object.values(project.reflections)) {
       if (!member.parent?.kindOf(ReflectionKind.Class)) continue
       if (/^(constructor|message|\[.*\])$/.test(member.name)) project.removeReflection(member)
@@ -120,9 +120,9 @@ export const writeApi = async (pages: string): Promise<void> => {
   })
   app.renderer.on(Renderer.EVENT_END_PAGE, (page) => {
     page.contents = (page.contents ?? "")
-      // TypeDoc drops the namespace of a type. `Input` alone says nothing.
+      // TypeDoc drops the namespace of a type, and `Input` alone is unclear.
       .replace(/(?<=[:|=] |<)Input\b/g, "Duration.Input")
-      // A category may have the name of an export, so it needs an anchor of its own.
+      // A category may have the name of an export, so it needs a separate anchor.
       .replace(/^## (\w)(\w+)$/gm, (_, first, rest) => `## ${first.toUpperCase()}${rest} {#category-${first}${rest}}`)
   })
   const project = await app.convert()

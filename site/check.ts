@@ -1,9 +1,7 @@
 /**
- * `npm run site -- --check` tests the built site. Every link, anchor and old address leads to a page. In a real browser, no
+ * The checks of `npm run site -- --check`. Every link, anchor and old address leads to a page. In a real browser, no
  * page loads anything from elsewhere, throws, has a serious accessibility fault, is too wide or cuts off a table, on a
  * phone or a desktop. The search finds the right pages. Screenshots go to site/build/shots.
- *
- *     npm run site -- --check index backends/redis      the browser looks at these pages only
  */
 import type { AxeResults } from "axe-core"
 import { existsSync, readdirSync, readFileSync } from "node:fs"
@@ -17,11 +15,11 @@ const site = `http://site.localhost${process.env["SITE_BASE"] ?? "/"}`
 
 const asked = process.argv.slice(2).filter((argument) => argument !== "--check")
 
-/** Checked in the dark scheme too, and photographed. */
+/** These pages are also checked in the dark scheme, and get screenshots. */
 const main = (asked.length > 0 ? asked : ["index", "locks", "backends/redis", "examples/index", "api/Lock"])
   .map((name) => `${name}.html`)
 
-/** What a reader types, and the page that must be among the first three results. */
+/** A search, and the page that must be among its first three results. */
 const searches = [
   ["semaphore", "permits.html"],
   ["stuck lock", "operations.html#a-lock-is-stuck"],

@@ -1,4 +1,4 @@
-/** The loop of contestants that are Effects: one fiber per caller, as a program has it. */
+/** The loop for contestants that are Effects: one fiber per caller, as in a real program. */
 import { Effect, type Layer, ManagedRuntime } from "effect"
 import { Lock, type LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
 import { type Contestant, limit, type Place, type Session, type Steps } from "../harness/Contestant.ts"
@@ -21,7 +21,7 @@ export const effectLoop = <R>(locked: Locked<R>, key: string, steps: Steps): Eff
     while (true) {
       const more = steps.more()
       if (!(typeof more === "boolean" ? more : yield* Effect.promise(() => more))) return
-      // Built for each lock, as a program does it.
+      // The effect is built anew for each lock, as in a real program.
       yield* locked(key, body)
     }
   })
@@ -34,7 +34,7 @@ export const session = async <R, E>(layer: Layer.Layer<R, E>, locked: Locked<R>)
 
 type LayerOf<E> = (place: Place, defaults: LockOptions) => Layer.Layer<LockBackend, E>
 
-/** The locks of `layer`, with options beside the ttl that everybody has. */
+/** The locks of `layer`, with these options and the ttl that all contestants use. */
 export const ours = <E>(layer: LayerOf<E>, locked: Locked<LockBackend>, options?: LockOptions) => (place: Place) =>
   session(layer(place, { ttl: "10 seconds", ...options }), locked)
 
@@ -42,7 +42,7 @@ export const ours = <E>(layer: LayerOf<E>, locked: Locked<LockBackend>, options?
 export const oursWithPermits = <E>(layer: LayerOf<E>, options?: LockOptions) => (place: Place) =>
   ours(layer, (key, body) => Permits.make(key, place.permits ?? limit).withPermit(body), options)(place)
 
-/** The locks of `layer` as they come, and with each option that changes what a lock costs. */
+/** The locks of `layer` with default options, and with each option that changes a lock's cost. */
 export const variants = <E>(layer: LayerOf<E>, isHandedOver: boolean): ReadonlyArray<Contestant> => [
   { name: "effect-lock", role: "effect-lock", open: ours(layer, scoped) },
   {

@@ -8,7 +8,7 @@ import { type Locked, ours, scoped, variants } from "./effectLoop.ts"
 const layer = ({ url = "" }: Place, defaults: LockOptions) =>
   Layer.provide(Etcd.layer({ endpoints: [url], defaults }), NodeHttpClient.layerUndici)
 
-// Who takes the same lock again has to wait for its release in any case.
+// A caller that takes the same lock again has to wait for its release anyway.
 let taken = 0
 const inTurn: Locked<LockBackend> = (key, body) => scoped(`${key}-${taken++ % 16}`, body)
 

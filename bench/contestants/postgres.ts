@@ -14,7 +14,7 @@ export const layer = (wakeUp: "listen" | "poll") => ({ pool = 3, url = "" }: Pla
 
 const ttl = Duration.seconds(10)
 
-/** What the backend alone takes: no renewal, no trust, and whoever is refused asks again. */
+/** The backend without the core: no renewal and no trust window. A refused caller asks again. */
 const atThePort: Locked<LockBackend> = (key, body) =>
   Effect.flatMap(LockBackend, (locks) => {
     const own = { key, ownerId: globalThis.crypto.randomUUID(), budget: ttl }

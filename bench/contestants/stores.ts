@@ -3,7 +3,7 @@ import * as FromUrl from "effect-lock/fromUrl"
 import type { Contestant } from "../harness/Contestant.ts"
 import { ours, scoped } from "./effectLoop.ts"
 
-/** On the store that has this URL at a port. */
+/** A contestant on the store whose URL is made from a port. */
 export const oursAt = (urlOf: (port: number) => string): Contestant => ({
   name: "effect-lock",
   role: "effect-lock",

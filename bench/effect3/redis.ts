@@ -1,7 +1,7 @@
 /** effect-distributed-lock: on Effect 3, which is installed beside this file. */
 import type { Contestant, Place, Steps } from "../harness/Contestant.ts"
 
-/** Its semaphore with so many permits. */
+/** Its semaphore with this number of permits. */
 export const open = (limit: number) => async ({ url = "" }: Place) => {
   const { DistributedSemaphore, RedisBacking } = await import("effect-distributed-lock")
   const { Effect, ManagedRuntime } = await import("effect")

@@ -3,7 +3,7 @@ import { type Contestant, looping, type Place } from "../harness/Contestant.ts"
 
 const base64 = (text: string) => Buffer.from(text).toString("base64")
 
-/** One put over the JSON gateway, which is one commit: no lock, the least that a change costs. */
+/** One put over the JSON gateway, which is one commit. It takes no lock, and is the cheapest possible change. */
 const put = async ({ url = "" }: Place) => {
   const agent = new Agent({ keepAlive: true })
   const send = (body: string) =>

@@ -2,7 +2,7 @@ import { once } from "node:events"
 import { connect } from "node:net"
 import { type Contestant, looping, type Place } from "../harness/Contestant.ts"
 
-/** The least that two round trips can cost: `mn`, which the server answers without looking at anything. */
+/** The cheapest two round trips: `mn`, which the server answers without a lookup. */
 const noOps = async ({ port = 0 }: Place) => {
   const socket = connect({ port, host: "127.0.0.1", noDelay: true })
   await once(socket, "connect")

@@ -18,7 +18,7 @@ const takeIt =
   "INSERT INTO floor VALUES ($1, 'a') ON CONFLICT (name) DO UPDATE SET owner = excluded.owner RETURNING owner"
 const freeIt = "UPDATE floor SET owner = NULL WHERE name = $1 AND owner = 'a' RETURNING 1"
 
-/** The least that a lock in a table costs: its row is written, and written again. Both are prepared. */
+/** The cheapest lock in a table: two prepared writes of one row. */
 const upsert = async (place: Place) => {
   const { client, close, run } = await connected(place)
   await client.query(table)
@@ -46,7 +46,7 @@ const upsertByEffect = async ({ url = "" }: Place) => {
   return opened
 }
 
-/** No ttl, no owner, no token, and only as long as the connection lives. */
+/** It has no ttl, owner or token, and lasts only as long as the connection. */
 const advisory = async (place: Place) => {
   const { close, run } = await connected(place)
   const take = run("take", "SELECT pg_try_advisory_lock(hashtextextended($1, 0)) AS taken")

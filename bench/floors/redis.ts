@@ -8,7 +8,7 @@ const ttl = 10_000
 
 const release = `if redis.call("GET", KEYS[1]) == ARGV[1] then return redis.call("DEL", KEYS[1]) end return 0`
 
-// A fence that grows from grant to grant, seeded from the server's clock, in the step that takes the lock.
+// The step that takes the lock also makes a growing fencing token, seeded from the server's clock.
 const acquireFenced = `
 if redis.call("EXISTS", KEYS[1]) == 1 then return {0, redis.call("PTTL", KEYS[1])} end
 local time = redis.call("TIME")
@@ -106,8 +106,8 @@ const fencedInEffect = async (place: Place) => {
 }
 
 /**
- * Callers of one process in a queue of their own: the release and the acquire of who is next leave in one write. The least
- * that a server can be asked where each holder has a grant of its own.
+ * Callers of one process in a local queue. One write sends a release and the next caller's acquire. This is the
+ * cheapest way to give each holder a separate grant.
  */
 const oneWrite = async (place: Place) => {
   const { client, close, free, take } = await fenced(place)
@@ -125,7 +125,7 @@ const oneWrite = async (place: Place) => {
       const next = queues.get(key)?.shift()
       if (next === undefined) queues.delete(key)
       else next()
-      // The next caller goes on in a microtask, which is before this.
+      // The next caller continues in a microtask, which runs before this.
       process.nextTick(() => client.stream.uncork())
       await freed
     }

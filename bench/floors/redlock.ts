@@ -6,7 +6,7 @@ const ttl = 10_000
 
 const release = `if redis.call("GET", KEYS[1]) == ARGV[1] then return redis.call("DEL", KEYS[1]) end return 0`
 
-/** Resolves when a majority did it, or can't any more; knows no timeout, no validity and no fencing token. */
+/** Resolves when a majority has succeeded, or no longer can. It has no timeout, validity or fencing token. */
 const majority = (answers: ReadonlyArray<Promise<boolean>>): Promise<boolean> =>
   new Promise((resolve) => {
     const quorum = Math.floor(answers.length / 2) + 1

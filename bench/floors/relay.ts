@@ -1,4 +1,4 @@
-/** What the relay and Redis let through when the client costs next to nothing: nobody can be faster. */
+/** The rate of the relay and Redis with a client that costs almost nothing. No contestant can be faster. */
 import { once } from "node:events"
 import { connect } from "node:net"
 import { type Contestant, looping, type Place } from "../harness/Contestant.ts"

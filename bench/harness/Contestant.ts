@@ -1,9 +1,9 @@
-/** What every contestant is driven through, ours, its peers and the floors alike. */
+/** The interface through which the benchmark drives effect-lock, its peers and the floors. */
 
 export interface Steps {
-  /** Asked before each acquisition; `false` ends the loop. Whoever measures takes the time here, and in `held`. */
+  /** Called before each acquisition; `false` ends the loop. The harness reads the time here and in `held`. */
   readonly more: () => boolean | Promise<boolean>
-  /** While the lock is held; the release is sent when it is over. */
+  /** Runs while the lock is held. The release is sent when it ends. */
   readonly held: () => void | Promise<void>
 }
 
@@ -14,7 +14,7 @@ export interface Session {
   readonly close: () => Promise<void>
 }
 
-/** Where the server is; each suite knows what of it there is. */
+/** Where the server is. Each suite knows which of these fields it sets. */
 export interface Place {
   readonly url?: string
   readonly urls?: ReadonlyArray<string>
@@ -34,8 +34,8 @@ export const limit = 5
 export type Role = "effect-lock" | "peer" | "floor"
 
 /**
- * Who wants a lock: one caller, again and again; a hundred, each with a key of its own; callers of one process, of several
- * processes, or a thousand of fifty processes.
+ * The callers that want a lock: one in a loop; a hundred with a key each; callers of one process, of several
+ * processes, or a thousand in fifty processes.
  */
 export type Shape = "alone" | "keys" | "one process" | "processes" | "many processes"
 
@@ -44,11 +44,11 @@ export interface Contestant {
   readonly role: Role
   /** Its npm package, for the version. */
   readonly package?: string
-  /** Redis commands that its client sends, beside scripts and subscriptions: those that scripts call don't count. */
+  /** The Redis commands that its client sends, other than scripts and subscriptions. Commands in scripts don't count. */
   readonly sends?: ReadonlyArray<string>
-  /** Where it is measured, unless it is everywhere. */
+  /** The shapes in which it is measured. By default, all. */
   readonly shapes?: ReadonlyArray<Shape>
-  /** Drivers are imported here: one that is not installed keeps nobody else from running. */
+  /** Drivers are imported here, so that a missing one does not stop other contestants. */
   readonly open: (place: Place) => Promise<Session>
 }
 
@@ -72,7 +72,7 @@ export const looping =
     }
   }
 
-/** The loop of one that gives up at once: it asks again after `milliseconds` ± half of it. */
+/** The loop of a contestant that can't wait: it asks again after `milliseconds` ± 50 %. */
 export const polling =
   (milliseconds: number, tryAcquire: (key: string) => Promise<(() => PromiseLike<unknown>) | undefined>) =>
   async (key: string): Promise<() => PromiseLike<unknown>> => {

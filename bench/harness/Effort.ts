@@ -14,12 +14,12 @@ export interface Effort {
   readonly crowd: number
   /** As processes × waiters. */
   readonly crowds: ReadonlyArray<readonly [processes: number, waiters: number]>
-  /** How long a process stands beside a queue that never ends, in milliseconds. */
+  /** How long a process competes with a queue that never empties, in milliseconds. */
   readonly fairness: number
   /** How long each state of the five masters is measured, in milliseconds. */
   readonly phase: number
   readonly leases: ReadonlyArray<number>
-  /** Of those leases, in milliseconds. */
+  /** The ttl of those leases, in milliseconds. */
   readonly ttl: number
   /** How long renewals are watched, in milliseconds. */
   readonly renewals: number

@@ -1,4 +1,4 @@
-/** Results, as they are written to files: everything that is shown is made from them. */
+/** Results as they are written to files. All tables and charts are made from them. */
 import type { Role } from "./Contestant.ts"
 import type { Measure } from "./statistics.ts"
 
@@ -7,7 +7,7 @@ export interface Column {
   readonly title: string
   readonly unit: string
   readonly digits: number
-  /** Which values are good; the lowest unless it says so. */
+  /** Which values are better. By default, the lower ones. */
   readonly best?: "highest"
 }
 
@@ -17,9 +17,9 @@ export interface Row {
   readonly name: string
   readonly role: Role
   readonly status: Status
-  /** What went wrong, or what to know. */
+  /** An error, or a remark for the reader. */
   readonly detail?: string
-  /** Times that two held one lock; absent where it was not looked for. */
+  /** How often two callers held one lock. Absent if this was not checked. */
   readonly violations?: number
   readonly values: Readonly<Record<string, Measure>>
 }
@@ -28,7 +28,7 @@ export interface Table {
   /** Also the name of its files. */
   readonly id: string
   readonly title: string
-  /** The shape, in a sentence or two: what was done, how often. */
+  /** One or two sentences about what was done, and how often. */
   readonly about: string
   readonly columns: ReadonlyArray<Column>
   readonly rows: ReadonlyArray<Row>
@@ -48,7 +48,7 @@ export interface Results {
   readonly tables: ReadonlyArray<Table>
 }
 
-/** Measures that are there: a row leaves out what it has no value for. */
+/** Leaves out the measures that have no value. */
 export const values = (
   all: Readonly<Record<string, Measure | undefined>>
 ): Readonly<Record<string, Measure>> =>

@@ -14,10 +14,10 @@ export const setDistance = (millis: number): void => {
 
 export const isAtDistance = (): boolean => distance > 0
 
-/** Those of the suite `distance`. */
+/** The distances of the suite `distance`. */
 export const distances = (): ReadonlyArray<number> => isAtDistance() ? [distance] : [1, 20]
 
-/** The servers of a place, each behind a relay with a round trip of so many milliseconds. */
+/** The servers of a place, each behind a relay with this round trip in milliseconds. */
 export const relayed = (
   direct: Place,
   options: RelayOptions
@@ -39,7 +39,7 @@ export const relayed = (
     return { place, relays }
   })
 
-/** Milliseconds that a request and its reply have spent in one of these, on average. `NaN` if none was used. */
+/** The average milliseconds that a request and its reply spent in these relays. `NaN` if none was used. */
 export const roundTripOf = (relays: ReadonlyArray<Relay>): number => {
   const measured = relays.map(({ roundTrip }) => roundTrip()).filter(Number.isFinite)
   return measured.reduce((sum, each) => sum + each, 0) / measured.length
@@ -54,7 +54,7 @@ export const atDistance = (direct: Place): Effect.Effect<Place, never, Scope.Sco
     return place
   })
 
-/** For the results of a suite: the distance, and what its relays made of it. */
+/** For a suite's results: the requested distance, and the one that its relays measured. */
 export const takeDistances = (): Readonly<Record<string, number>> => {
   const measured = roundTripOf(ofSuite.splice(0))
   if (Number.isNaN(measured)) return {}

@@ -1,16 +1,16 @@
 /**
- * A timer for parts of a millisecond, for a process that does nothing but relay.
+ * A timer for fractions of a millisecond, for a process that only relays.
  *
- * Node's timers count whole milliseconds, and spinning would take a core from the contestants. So the last stretch is
- * slept in short naps of the whole thread, and between two of them the sockets are read.
+ * Node's timers count whole milliseconds, and spinning would take a core from the contestants. So the thread spends
+ * the last part of a wait in short sleeps, and reads the sockets between them.
  */
 import type { Timer } from "../../test/support/servers/relay.ts"
 
-/** Milliseconds before its time from which a call is no longer left to Node's timers. */
+/** Node's timers wait until this many milliseconds before a call is due. */
 const lastStretch = 2
-/** What arrives during a nap is noticed so many milliseconds late, at worst. */
+/** Data that arrives during a sleep is noticed at most this many milliseconds late. */
 const longestNap = 0.15
-/** A nap lasts about so many milliseconds longer than was asked for. */
+/** A sleep lasts about this many milliseconds longer than requested. */
 const oversleep = 0.08
 
 const neverChanged = new Int32Array(new SharedArrayBuffer(4))

@@ -1,4 +1,4 @@
-/** Each contestant is measured in a process of its own: what it leaves behind, or dies of, is nobody else's. */
+/** Each contestant is measured in a separate process, so that its leftovers and crashes affect no other. */
 import { type ChildProcess, fork } from "node:child_process"
 import { fileURLToPath } from "node:url"
 import type { Task } from "./tasks.ts"
@@ -13,7 +13,7 @@ export class NoAnswer extends Error {
 }
 
 export interface Child {
-  /** The next message of that kind; rejects with `NoAnswer` when the child can't send one any more. */
+  /** The next message of that kind. Rejects with `NoAnswer` if the child can no longer send one. */
   readonly next: <A>(kind: string, within: number) => Promise<A>
   readonly send: (message: object) => void
   readonly end: () => Promise<void>
@@ -27,7 +27,7 @@ interface Message {
 export const start = (task: Task): Child => {
   const child: ChildProcess = fork(fileURLToPath(new URL("../child.ts", import.meta.url)), {
     serialization: "advanced",
-    // Compiled once, not once per process: a crowd of fifty has to start.
+    // Compile once for all processes, because a crowd starts fifty.
     env: { ...process.env, NODE_COMPILE_CACHE: fileURLToPath(new URL("../../.tmp/bench-compiled", import.meta.url)) },
     stdio: ["ignore", "ignore", "pipe", "ipc"]
   })

@@ -1,4 +1,4 @@
-/** Where it was measured, and with which versions: a number without them says nothing. */
+/** The machine and the versions that were measured. A result means little without them. */
 import { spawnSync } from "node:child_process"
 import { existsSync, readFileSync } from "node:fs"
 import { cpus, loadavg, release, totalmem, type } from "node:os"
@@ -35,7 +35,7 @@ const peers = [
   ...["@verrou/core", "advisory-lock", "dynamodb-lock-client", "mongo-locks"]
 ]
 
-/** What is not there has no version. */
+/** A missing program or package has no version. */
 export const versions = (): Readonly<Record<string, string>> => {
   const commit = said("git", "rev-parse", "--short", "HEAD")
   const changed = said("git", "status", "--porcelain", "--", "src") === "" ? "" : ", changed since"

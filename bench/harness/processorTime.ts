@@ -1,4 +1,4 @@
-/** What this process has used of the processors so far, its own code and the system's for it, in microseconds. */
+/** The user and system processor time of this process so far, in microseconds. */
 export const processorTime = (): number => {
   const { system, user } = process.cpuUsage()
   return system + user

@@ -1,4 +1,4 @@
-/** One process holds many leases; this watches what keeping them costs, and how late renewals are. */
+/** One process holds many leases. Measures the cost of keeping them, and how late renewals are. */
 import { Duration, Effect, type Layer } from "effect"
 import { type LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
@@ -21,7 +21,7 @@ const layerOf = ({ backend, place, ttl }: RenewalTask): Layer.Layer<LockBackend,
     ? Memory.layer({ defaults: { ttl } })
     : RedisLock.layer({ url: place.url ?? "", defaults: { ttl } })
 
-/** So many of the leases are looked at, so often. */
+/** How many of the leases are sampled, and how often. */
 const looked = 300
 const everyMillis = 50
 

@@ -1,4 +1,4 @@
-/** In a process of its own: a contestant and its floors take turns, slice by slice, where nobody waits. */
+/** Measures locks without contention. A contestant and its floors alternate in slices, in one child process. */
 import { type Reference, resolveContestant, type Session } from "./Contestant.ts"
 import { ownKey } from "./ownKey.ts"
 import { processorTime } from "./processorTime.ts"
@@ -60,7 +60,7 @@ const opened = async (task: SlicesTask, reference: Reference, index: number): Pr
 export const slices = async (task: SlicesTask): Promise<SlicesAnswer> => {
   const contestant = await opened(task, task.contestant, 0)
   const floors: Array<Sliced | undefined> = []
-  // One after the other: two may make the same table.
+  // One after the other, because two may create the same table.
   for (const [index, floor] of task.floors.entries()) {
     floors.push(
       await opened(task, floor, index + 1).catch((error) => {
@@ -70,7 +70,7 @@ export const slices = async (task: SlicesTask): Promise<SlicesAnswer> => {
     )
   }
   const warmUp = restOfWarmUp(task.place, task.warmUp)
-  // Floors together, because each of them spends most of that time waiting.
+  // The floors run together, because each mostly waits during that time.
   if (task.areRivals !== true) await Promise.all(floors.map((floor) => floor?.slice(warmUp)))
   else for (const rival of floors) await rival?.slice(warmUp)
   await contestant.slice(warmUp)

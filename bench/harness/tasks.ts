@@ -1,16 +1,16 @@
-/** What a child process can be asked to do, and what it answers. */
+/** The tasks of a child process, and its replies. */
 import type { Place, Reference } from "./Contestant.ts"
 import type { Turn } from "./turns.ts"
 
-/** The contestant and its floors take turns, slice by slice, in one process: what disturbs one, disturbs all. */
+/** The contestant and its floors alternate in slices in one process, so that a disturbance affects all of them. */
 export interface SlicesTask {
   readonly kind: "slices"
   readonly contestant: Reference
   readonly floors: ReadonlyArray<Reference>
-  /** The floors are contestants too, and each has a warm-up of its own. */
+  /** The floors are contestants too, and each has a separate warm-up. */
   readonly areRivals?: boolean
   readonly place: Place
-  /** Callers at once, each with a key of its own. */
+  /** The number of concurrent callers, each with a separate key. */
   readonly keys: number
   readonly slices: number
   readonly slice: number
@@ -20,7 +20,7 @@ export interface SlicesTask {
 
 export interface Slice {
   readonly perSecond: number
-  /** Of acquiring and releasing, in milliseconds. */
+  /** The time of an acquire and its release, in milliseconds. */
   readonly p50: number
   readonly p99: number
   /** Processor time of a lock, in microseconds. */
@@ -29,7 +29,7 @@ export interface Slice {
 
 export interface SlicesAnswer {
   readonly slices: ReadonlyArray<Slice>
-  /** By floor: before and after each slice of the contestant, so one more than it has; empty if it is not installed. */
+  /** For each floor, its slices before and after each of the contestant's. Empty if the floor is not installed. */
   readonly floors: ReadonlyArray<ReadonlyArray<Slice>>
   readonly violations: number
 }
@@ -42,7 +42,7 @@ export interface RoundTask {
   readonly waiters: number
   readonly rounds: number
   readonly within: number
-  /** What a holder does, in milliseconds. */
+  /** How long a holder works, in milliseconds. */
   readonly work: number
   /** How long rounds run before one is counted, in milliseconds. */
   readonly warmUp: number
@@ -60,23 +60,23 @@ export interface RoundsAnswer {
 }
 
 /**
- * One process of many. It warms up by itself, reports `ready`, and begins when it is told to; the crowd warms up together
- * then, and what comes after that is counted.
+ * One process of many. It warms up alone, reports `ready`, and waits for the start message. Then all processes warm
+ * up together, and only the turns after that count.
  */
 export interface MemberTask {
   readonly kind: "member"
   readonly contestant: Reference
   readonly place: Place
-  /** The lock that all want. */
+  /** The lock that all processes want. */
   readonly key: string
-  /** The number of its first caller, which nobody else has. */
+  /** The number of its first caller. Numbers are unique across processes. */
   readonly first: number
   readonly waiters: number
   readonly milliseconds: number
   readonly work: number
   /** The longest that a caller rests between two locks, in milliseconds. */
   readonly rest: number
-  /** How long it takes a lock of its own again and again at first, in milliseconds. */
+  /** How long it first takes a private lock in a loop, in milliseconds. */
   readonly warmUp: number
   /** How long the crowd runs before its turns are counted, in milliseconds. */
   readonly runIn: number
@@ -88,7 +88,7 @@ export interface MemberAnswer {
   readonly cpu: number
 }
 
-/** One caller, through states that the parent brings about in between. */
+/** One caller in several phases. The parent changes the servers' state between them. */
 export interface PhasesTask {
   readonly kind: "phases"
   readonly contestant: Reference
@@ -100,7 +100,7 @@ export interface PhasesTask {
 export interface Phase {
   readonly done: number
   readonly milliseconds: number
-  /** The longest acquisition with its release, also of one that did not end. */
+  /** The longest acquisition with its release, including one that did not finish. */
   readonly longest: number
   readonly violations: number
 }
@@ -117,15 +117,15 @@ export interface RenewalTask {
 
 export interface RenewalAnswer {
   readonly acquiredPerSecond: number
-  /** Of one core: 1 is all of it. */
+  /** As a share of one core. */
   readonly cpu: number
-  /** Of heap, for all leases together. */
+  /** Bytes of heap, for all leases together. */
   readonly megabytes: number
   readonly renewalsPerSecond: number
-  /** By lease that was looked at: how long after its due time it was renewed, in milliseconds. */
+  /** For each sampled lease, how late it was renewed, in milliseconds. */
   readonly lateness: ReadonlyArray<number>
   readonly lost: number
-  /** The longest that the event loop stood still, in milliseconds. */
+  /** The longest stall of the event loop, in milliseconds. */
   readonly stalled: number
 }
 

@@ -1,4 +1,4 @@
-/** Counts what goes to an HTTP server and back: bytes of the whole exchange, headers included. */
+/** Counts the requests to an HTTP server, and the bytes in both directions, including headers. */
 import { Effect, type Scope } from "effect"
 import { relayedUrl } from "../../test/support/servers/relay.ts"
 
@@ -10,11 +10,11 @@ export interface Traffic {
 
 export interface Counted {
   readonly url: string
-  /** What went through since the last time somebody asked. */
+  /** The traffic since the previous call. */
   readonly take: () => Traffic
 }
 
-/** A request begins with its line; what a body holds does not look like one. */
+/** A request begins with its request line. No body looks like one. */
 const requestLine = /(?:^|\n)(?:GET|HEAD|POST|PUT|PATCH|DELETE) \S+ HTTP\/1\.1\r\n/g
 
 export const httpRequestsIn = (piece: Buffer): number => piece.toString("latin1").match(requestLine)?.length ?? 0

@@ -1,7 +1,7 @@
-/** What the turns of many callers say about a lock: whether it excluded, whom it served, in which order, how fast. */
+/** Judges a lock by the turns of many callers: exclusion, who was served, order and speed. */
 import { quantile, sorted } from "./statistics.ts"
 
-/** One acquisition, in milliseconds of the machine's monotonic clock, which its processes have in common. */
+/** One acquisition, in milliseconds on the monotonic clock that the machine's processes share. */
 export interface Turn {
   readonly waiter: number
   readonly asked: number
@@ -13,9 +13,9 @@ export interface Turn {
 
 export interface Verdict {
   readonly grants: number
-  /** Times that somebody got the lock while another one held it, or a permit while all were held. */
+  /** How often a caller got the lock while another held it, or a permit while all were held. */
   readonly violations: number
-  /** From a release that is sent to the next grant, where somebody was waiting. */
+  /** The time from sending a release to the next grant, if a caller was waiting. */
   readonly handOver: Float64Array
   readonly waits: Float64Array
   /** Of the pairs of callers who waited at the same time, the share that was served in the wrong order. */
@@ -24,7 +24,7 @@ export interface Verdict {
   readonly starved: number
 }
 
-/** `sameTime`: callers that asked within so many milliseconds have no order. `limit`: so many may hold at once. */
+/** `sameTime`: callers that asked within this many milliseconds have no order. `limit`: the most holders at once. */
 export const judge = (turns: ReadonlyArray<Turn>, sameTime: number, until: number, limit = 1): Verdict => {
   const granted = turns.filter((turn) => Number.isFinite(turn.granted)).sort((a, b) => a.granted - b.granted)
   let violations = 0

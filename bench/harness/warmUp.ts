@@ -1,10 +1,10 @@
-/** Behind a relay, too few locks are taken to get a contestant's code compiled. So that is done without the relay. */
+/** Behind a relay, a contestant takes too few locks to get its code compiled. So it warms up without the relay. */
 import type { Contestant, Place } from "./Contestant.ts"
 
-/** No contestant gets faster after so many locks. */
+/** No contestant gets faster after this many locks. */
 const enough = 5000
 
-/** Ends early for who has taken enough locks. Does nothing where there is no relay. */
+/** Ends early once the contestant has taken enough locks. Does nothing without a relay. */
 export const warmUpNearby = async (
   contestant: Contestant,
   { direct }: Place,

@@ -5,7 +5,7 @@ const connected = async ({ url = "" }: Place) => {
   return { client: new Etcd3({ hosts: url }), EtcdLockFailedError }
 }
 
-/** It gives up at once where somebody has the lock, so it polls. */
+/** It fails at once if the lock is held, so it polls. */
 const lock = async (place: Place) => {
   const { client, EtcdLockFailedError } = await connected(place)
   const tryAcquire = async (key: string) => {

@@ -6,7 +6,7 @@ const open = async ({ directory = "" }: Place) => {
   const { lock } = await import("proper-lockfile")
   const folder = path.join(directory, "proper-lockfile")
   await mkdir(folder, { recursive: true })
-  // Waiting is left to `retry`; these are as patient as the floor.
+  // `retry` does the waiting. These settings wait as long as the floor does.
   const retries = { forever: true, factor: 1, minTimeout: 25, maxTimeout: 75, randomize: true }
   return {
     loop: looping((key) => lock(path.join(folder, key), { realpath: false, stale: 10_000, retries })),

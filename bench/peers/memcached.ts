@@ -1,4 +1,4 @@
-/** What is written by hand with a client of Memcached: `add`, and a `delete` that does not look whose lock it is. */
+/** A typical hand-written lock on Memcached: `add`, and a `delete` that does not check the owner. */
 import { type Contestant, looping, type Place, polling } from "../harness/Contestant.ts"
 
 const memjs = async ({ port = 0 }: Place) => {

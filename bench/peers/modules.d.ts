@@ -1,4 +1,4 @@
-/** Peers that bring no types of their own, or none that are found: as much of them as is used. */
+/** The types that the benchmark uses of peers whose types are missing or can't be resolved. */
 
 declare module "proper-lockfile" {
   interface Options {

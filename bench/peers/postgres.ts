@@ -1,6 +1,6 @@
 import { type Contestant, looping, type Place, polling, type Session } from "../harness/Contestant.ts"
 
-/** As long for everybody. */
+/** The same for all contestants. */
 const ttl = 10_000
 
 export const verrouLocks = async ({ pool = 3, url = "" }: Place) => {

@@ -1,4 +1,4 @@
-/** No peer has a semaphore on PostgreSQL. This is what one would make of their locks. */
+/** No peer has a semaphore on PostgreSQL, so this builds one from their locks. */
 import { type Contestant, limit, looping, type Place, polling } from "../harness/Contestant.ts"
 import { verrouLocks } from "./postgres.ts"
 

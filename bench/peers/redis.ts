@@ -1,6 +1,6 @@
 import { type Contestant, looping, type Place, type Shape } from "../harness/Contestant.ts"
 
-/** As long for everybody. */
+/** The same for all contestants. */
 export const ttl = 10_000
 
 export const ioredis = async ({ url = "" }: Place) => {
@@ -81,7 +81,7 @@ const simple = async ({ url = "" }: Place) => {
   }
 }
 
-/** Where a few wait, who polls often is served first; of a thousand, nobody is. So the two ways are measured apart. */
+/** Fast polling wins among a few waiters, but not among a thousand. So the two settings are measured separately. */
 const patient = ["alone", "many processes"] as const
 const hasty = ["one process", "processes"] as const
 const usual = ["alone", "keys", "one process", "processes"] as const

@@ -1,4 +1,4 @@
-/** Redlock of the peers; the clients are ioredis as it comes, with its own timeouts and queues. */
+/** The peers' Redlock. The clients are ioredis with its default timeouts and queues. */
 import { type Contestant, looping, type Place } from "../harness/Contestant.ts"
 import { peer } from "./redis.ts"
 

@@ -1,4 +1,4 @@
-/** What a suite is given, and what two or more of them do. */
+/** The interface of a suite, and the helpers that suites share. */
 import type { Effect, Scope } from "effect"
 import { type Contestant, type Place, type Reference, resolveContestant, type Shape } from "../harness/Contestant.ts"
 import type { Effort } from "../harness/Effort.ts"
@@ -16,7 +16,7 @@ export interface Suite {
 
 export interface Entry extends Reference {
   readonly contestant: Contestant
-  /** Whether it has a row; floors without one are compared with all the same. */
+  /** Whether it has a row. A floor without a row is still used for comparison. */
   readonly wanted: boolean
 }
 
@@ -26,14 +26,14 @@ export interface Part {
   readonly measure: () => Promise<Table>
 }
 
-/** The only tables that are measured; none: all. */
+/** The tables to measure. Empty means all. */
 export const onlyTables: Set<string> = new Set()
 
 /** Whether a table is measured: `redis-crowd` also names `redis-crowd-8x10`. */
 export const isWanted = (id: string): boolean =>
   onlyTables.size === 0 || [...onlyTables].some((name) => `${id}-`.startsWith(`${name}-`))
 
-/** The tables that are wanted, one after the other. */
+/** Measures the chosen tables, one after the other. */
 export const measured = async (parts: ReadonlyArray<Part>): Promise<ReadonlyArray<Table>> => {
   const tables: Array<Table> = []
   for (const { id, measure } of parts) {
@@ -42,7 +42,7 @@ export const measured = async (parts: ReadonlyArray<Part>): Promise<ReadonlyArra
   return tables
 }
 
-/** The only ones that have rows; none: everybody. */
+/** The contestants that get rows. Empty means all. */
 export const only: Set<string> = new Set()
 
 /** Every contestant that these modules have. */
@@ -60,13 +60,13 @@ export const entries = async (...modules: ReadonlyArray<string>): Promise<Readon
   return all
 }
 
-/** Those that are measured there. */
+/** The contestants that are measured in this shape. */
 export const inShape = (all: ReadonlyArray<Entry>, shape: Shape): ReadonlyArray<Entry> =>
   all.filter(({ contestant: { shapes } }) => shapes === undefined || shapes.includes(shape))
 
 export const reference = ({ module, name }: Reference): Reference => ({ module, name })
 
-/** A row of what was measured, or of why nothing was. */
+/** A row with the results, or with the reason why there are none. */
 export const attempt = async (
   { contestant: { name, role } }: Entry,
   log: (line: string) => void,
@@ -129,18 +129,18 @@ export interface SlicedOptions {
   readonly log: (line: string) => void
   /** The floor that the chart compares with. */
   readonly chart?: number
-  /** Before each contestant. */
+  /** Runs before each contestant. */
   readonly reset?: () => Promise<unknown>
 }
 
-/** The table of a shape in which nobody waits: contestant and floors alternate in slices. */
+/** The table of a shape without contention. The contestant and the floors alternate in slices. */
 export const sliced = (options: SlicedOptions): Part => ({ id: options.id, measure: () => slicedTable(options) })
 
 const slicedTable = async (options: SlicedOptions): Promise<Table> => {
   const { effort, keys, log, place } = options
   const all = inShape(options.all, keys === 1 ? "alone" : "keys")
   const floors = all.filter(({ contestant }) => contestant.role === "floor")
-  // By floor, the slices of each process: floors take turns in everybody's.
+  // For each floor, its slices in each process. The floors run in every contestant's process.
   const ofFloors: Array<Array<ReadonlyArray<Slice>>> = floors.map(() => [])
   log(options.title)
   const rows: Array<Row> = []
@@ -174,7 +174,7 @@ const slicedTable = async (options: SlicedOptions): Promise<Table> => {
   }
 }
 
-/** A floor beside the others, of the slices that it had in the processes of all contestants. */
+/** A floor's row, from its slices in the processes of all contestants. */
 const floorRow = (
   { name, role }: Contestant,
   all: ReadonlyArray<ReadonlyArray<ReadonlyArray<Slice>>>,

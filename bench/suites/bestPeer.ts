@@ -11,7 +11,7 @@ const ratio: Column = { id: "ratio0", title: "× the best peer", unit: "", digit
 
 const rate = (row: Row): number => row.values["perSecond"]?.median ?? 0
 
-/** The fastest one that let nobody in beside a holder. */
+/** The fastest peer that never had two holders. */
 const bestPeer = (rows: ReadonlyArray<Row>): Row | undefined =>
   rows.filter((row) => row.role === "peer" && rate(row) > 0 && (row.violations ?? 0) === 0)
     .sort((a, b) => rate(b) - rate(a))[0]
@@ -48,13 +48,13 @@ export interface InTurnsOptions {
   readonly all: ReadonlyArray<Entry>
   readonly place: Place
   readonly keys: number
-  /** Those that the others are compared with, instead of the best peer. */
+  /** The contestants to compare with, instead of the best peer. */
   readonly beside?: ReadonlyArray<string>
   readonly effort: Effort
   readonly log: (line: string) => void
 }
 
-/** Where nobody waits: all take turns in one process, and a slice is compared with a peer's of the same turn. */
+/** Without contention: all alternate in one process, and a slice is compared with a peer's slice of the same turn. */
 export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
   const { about, beside, effort, id, keys, log, place, title } = options
   log(title)
@@ -70,7 +70,7 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
       ...{ slices: effort.slices, slice: effort.slice, warmUp: effort.warmUp, areRivals: true }
     }, 300_000)
     slices.set(first.name, answer.slices)
-    // The others have one more, before the first turn.
+    // The others have one more slice, before the first turn.
     for (const [index, { name }] of others.entries()) slices.set(name, answer.floors[index]?.slice(1) ?? [])
     return { violations: answer.violations, values: {} }
   })

@@ -1,4 +1,4 @@
-/** What a library costs before it does anything: the time to import it, its files, its share of a bundle. */
+/** The fixed costs of a library: its import time, its files, and its share of a bundle. */
 import { Effect } from "effect"
 import { spawnSync } from "node:child_process"
 import { existsSync, readdirSync, readFileSync, statSync } from "node:fs"
@@ -21,12 +21,12 @@ interface Subject {
   readonly role: Role
   /** Where it is imported from. */
   readonly folder: string
-  /** The modules that a program imports; those of `before` it has anyway. */
+  /** The modules that a program imports. It would import those of `before` anyway. */
   readonly modules: ReadonlyArray<string>
   readonly before?: ReadonlyArray<string>
   /** Its package, where its files are counted. */
   readonly package?: string
-  /** What of it is bundled. */
+  /** The part that is bundled. */
   readonly bundle?: string
 }
 
@@ -108,7 +108,7 @@ const subjects: ReadonlyArray<Subject> = [
 const list = (modules: ReadonlyArray<string>) =>
   modules.map((name) => `await import(${JSON.stringify(name)})`).join("\n")
 
-/** Milliseconds and megabytes that an import takes in a process of its own. */
+/** The milliseconds and megabytes of an import in a fresh process. */
 const imported = (
   { before = [], folder, modules }: Subject
 ): { milliseconds: number; megabytes: number } | undefined => {
@@ -155,7 +155,7 @@ const find = (name: string, from: string): string | undefined => {
   }
 }
 
-/** The package and all that it depends on; what the user brings (its peers: effect, ioredis) is the user's. */
+/** The package and its dependencies, without its peers (effect, ioredis). */
 const closure = (folder: string, found: Set<string> = new Set()): Set<string> => {
   if (found.has(folder)) return found
   found.add(folder)
@@ -169,7 +169,7 @@ const closure = (folder: string, found: Set<string> = new Set()): Set<string> =>
 const sizes = ({ folder, package: name }: Subject): { own: number; all: number; packages: number } | undefined => {
   if (name === undefined) return undefined
   if (name === "effect-lock") {
-    // What `npm pack` would take.
+    // The files that `npm pack` would take.
     const own = [...manifestOf(root).files ?? [], "package.json", "README.md", "LICENSE"]
       .map((file) => path.join(root, file))
       .filter((file) => existsSync(file))
@@ -208,7 +208,7 @@ const bundler = async (): Promise<Bundle | undefined> => {
   }
 }
 
-/** The same as this process has. */
+/** The export conditions of this process. */
 const conditions = process.execArgv.flatMap((arg) => /^--conditions=(.+)/.exec(arg)?.slice(1) ?? [])
 
 const drivers = ["ioredis", "redis", "@valkey/valkey-glide"]
@@ -257,7 +257,7 @@ export const cost: Suite = {
       const times = new Map(
         subjects.map((subject) => [subject, [] as Array<{ milliseconds: number; megabytes: number }>])
       )
-      // In turns, so that what disturbs one disturbs all; the first of each fills the system's caches.
+      // Alternate, so that a disturbance affects all. The first import of each fills the system's caches.
       for (let round = 0; round <= effort.imports; round++) {
         for (const subject of subjects) {
           const found = imported(subject)

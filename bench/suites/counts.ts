@@ -1,4 +1,4 @@
-/** What a free lock, or a free permit, sends to its server. A count, so the machine does not matter. */
+/** Counts the requests for a free lock or permit. A count does not depend on the machine. */
 import { Effect } from "effect"
 import type { Direction } from "../../test/support/servers/relay.ts"
 import type { Contestant, Place } from "../harness/Contestant.ts"
@@ -8,7 +8,7 @@ import { isMissing } from "../harness/slices.ts"
 import { measure } from "../harness/statistics.ts"
 import { type Column, type Row, values } from "../harness/Table.ts"
 
-/** How many of what is counted a piece adds. */
+/** How much a chunk of data adds to the count. */
 export type Count = (piece: Buffer, direction: Direction) => number
 
 /** Requests that are sent before a reply has come count as one. */

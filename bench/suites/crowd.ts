@@ -1,4 +1,4 @@
-/** Many processes with many callers each, who all want one lock. */
+/** Many processes with many callers each, all competing for one lock. */
 import type { Place } from "../harness/Contestant.ts"
 import type { Effort } from "../harness/Effort.ts"
 import { exactly, measure } from "../harness/statistics.ts"
@@ -16,7 +16,7 @@ export interface CrowdOptions {
   readonly effort: Effort
   readonly processes: number
   readonly waiters: number
-  /** So many hold at once, for so many milliseconds each; one, for one. */
+  /** How many hold at once, and for how many milliseconds. By default, one holder for 1 ms. */
   readonly limit?: number
   readonly work?: number
   readonly log: (line: string) => void
@@ -24,10 +24,10 @@ export interface CrowdOptions {
   readonly clear?: () => Promise<unknown>
 }
 
-/** Between two locks a caller rests for up to so long. */
+/** The longest rest of a caller between two locks. */
 const rest = 40
 
-/** Callers that asked within so many milliseconds have no order: their requests travelled side by side. */
+/** Callers that asked within this many milliseconds have no order, because their requests were in flight together. */
 const sameTime = 5
 
 export const crowdTable = (options: CrowdOptions): Part => ({ id: options.id, measure: () => measured(options) })
@@ -120,7 +120,7 @@ const perHalfSecond = (turns: ReadonlyArray<Turn>, at: number, milliseconds: num
   return bins.map((count) => count * 1000 / length)
 }
 
-/** 1 if everybody got the same number of turns, 1/n if one got all. */
+/** 1 if all got the same number of turns, 1/n if one got all. */
 const jain = (counts: ReadonlyArray<number>): number => {
   const sum = counts.reduce((a, b) => a + b, 0)
   const squares = counts.reduce((a, b) => a + b * b, 0)

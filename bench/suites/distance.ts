@@ -1,4 +1,4 @@
-/** Where users are: effect-lock as it comes beside its peers, with servers that are 1 ms and 20 ms away. */
+/** effect-lock with default options beside its peers, on servers that are 1 ms and 20 ms away. */
 import { Effect, type Scope } from "effect"
 import { postgresProgram, postgresServer } from "../../test/support/servers/PostgresServer.ts"
 import { redisServer } from "../../test/support/servers/RedisServer.ts"
@@ -78,12 +78,12 @@ const grounds = [
 
 const shown = new Set(["effect-lock", "effect-lock, polls"])
 
-/** Of ours, only those without a tuned option, unless others are asked for by name. */
+/** Of effect-lock's contestants, only those with default options, unless the user names others. */
 const contestantsOf = async (file: string): Promise<ReadonlyArray<Entry>> =>
   (await entries(`contestants/${file}.ts`, `peers/${file}.ts`, ...(file === "redis" ? ["floors/relay.ts"] : [])))
     .filter(({ contestant: { role }, name }) => role !== "effect-lock" || shown.has(name) || only.has(name))
 
-/** One table through relays of its own, which say what they did. */
+/** Measures one table through fresh relays, and reports their actual delay. */
 const throughRelays = (shape: Shape, run: Run, distance: number): Effect.Effect<Table> =>
   Effect.scoped(Effect.gen(function*() {
     const { place, relays } = yield* relayed(run.place, { distance })

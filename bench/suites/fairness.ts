@@ -1,4 +1,4 @@
-/** What callers of a process wait for that stands beside another one whose callers never stop asking. */
+/** How long the callers of one process wait while the callers of another process never stop asking. */
 import { Effect, type Scope } from "effect"
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
@@ -22,12 +22,12 @@ import { attempt, entries, type Entry, only, type Suite } from "./Suite.ts"
 /** The callers of the process that never stops. */
 const queue = 10
 const work = 1
-/** The caller beside it rests for up to so many milliseconds between two locks. */
+/** The other process's caller rests up to this many milliseconds between two locks. */
 const rest = 40
 
 interface Kind {
   readonly name: string
-  /** How who waits learns that the lock is free. */
+  /** How a waiter learns that the lock is free. */
   readonly waits: "in the server's queue" | "told, without a queue" | "polling"
   readonly module: string
   readonly program?: string
@@ -84,7 +84,7 @@ const kinds: ReadonlyArray<Kind> = [
   { name: "SQLite", waits: "polling", module: "contestants/sqlite.ts", place: folder }
 ]
 
-/** The two ways, as the contestants of each backend are called; one of them is what it does by itself. */
+/** The names of each backend's contestants for the two ways. One of them is its default. */
 const ways = [
   { title: "one by one", names: ["effect-lock, handOver: false", "effect-lock"] },
   { title: "handed over", names: ["effect-lock, handOver: 250 ms", "effect-lock"] }

@@ -17,7 +17,7 @@ export interface Competition {
   readonly members: ReadonlyArray<Member>
   readonly place: Place
   readonly effort: Effort
-  /** What a holder does, in milliseconds. */
+  /** How long a holder works, in milliseconds. */
   readonly work: number
   readonly counter?: Counter | undefined
   /** Commands that their clients send, for the counter. */
@@ -40,7 +40,7 @@ const pause = (milliseconds: number) => new Promise<void>((resolve) => void setT
 let competitions = 0
 
 export const compete = async ({ counter, effort, members, place, sends, work }: Competition): Promise<Competed> => {
-  // A new one each time: the processes of the last competition were killed, and one of them may have had the lock.
+  // A new key each time: a process of the previous run may have been killed while it held the lock.
   const key = `bench-crowd-${competitions++}`
   const children: Array<Child> = []
   try {
@@ -48,7 +48,7 @@ export const compete = async ({ counter, effort, members, place, sends, work }: 
     for (const { contestant, rest, waiters } of members) {
       children.push(start({
         ...{ kind: "member", contestant, place, key, first, waiters, rest, work, milliseconds: effort.crowd },
-        // Processes that share the cores get as much of them, each.
+        // Processes that share the cores get equal shares.
         warmUp: effort.warmUp * Math.max(1, members.length / 8),
         runIn: effort.warmUp
       }))

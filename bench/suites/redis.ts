@@ -7,7 +7,7 @@ import type { Counter } from "./rounds.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
 
-/** Commands that a script can't call, or that nobody calls from one. */
+/** Commands that no contestant calls from a script. */
 const asked = new Set(
   "eval evalsha fcall subscribe unsubscribe psubscribe ssubscribe sunsubscribe hello auth client|setinfo client|setname"
     .split(" ").concat(["select", "ping", "script|load", "script|exists", "client|id", "info"])

@@ -27,13 +27,13 @@ export const redlock: Suite = {
       if (first === undefined || second === undefined) return []
       const each = (change: (server: RunningServer) => Effect.Effect<void>) =>
         Effect.runPromise(Effect.forEach([first, second], change, { concurrency: 2, discard: true }))
-      // As they are from then on, until the next state.
+      // Each state lasts until the next one.
       const bringAbout = [
         async () => {},
         () => each((server) => server.kill),
         async () => {
           await each((server) => server.start)
-          // Clients come back by themselves; the pause between their tries grows to some seconds.
+          // Clients reconnect by themselves. The pause between their tries grows to some seconds.
           await new Promise((resolve) => setTimeout(resolve, Math.min(5000, effort.phase)))
           await each((server) => server.signal("SIGSTOP"))
         }

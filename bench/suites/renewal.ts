@@ -22,7 +22,7 @@ export const renewal: Suite = {
       log("Renewal of many leases by one process")
       const rows: Array<Row> = []
       for (const backend of backends) {
-        // On memory it is the timer's own share of the largest number.
+        // On memory, this shows the timer's own cost at the largest number of leases.
         for (const leases of backend === "memory" ? effort.leases.slice(-1) : effort.leases) {
           rows.push(yield* Effect.promise(() => renewed(backend, url, place, leases, ttl, effort.renewals, log)))
         }

@@ -1,4 +1,4 @@
-/** Where each request is paid for: how many an operation is, and how many bytes. */
+/** For services that charge per request: the requests and bytes of each operation. */
 import { NodeHttpClient } from "@effect/platform-node"
 import { Effect, Exit, Layer, Scope } from "effect"
 import { Lock, type LockBackend, withLock, withLockIfAvailable } from "effect-lock"
@@ -35,7 +35,7 @@ const operations = (name: string, first: Locks, second: Locks, take: () => Traff
       })
     const held = yield* Scope.make()
     const acquire = withLock("bench-key").pipe(Effect.provideContext(one), Scope.provide(held))
-    // What is asked once, such as who the server is, is not counted.
+    // One-time requests, such as the one for the server's identity, are not counted.
     yield* Effect.scoped(withLock("bench-warm")).pipe(Effect.provideContext(one))
     yield* Effect.scoped(withLock("bench-warm")).pipe(Effect.provideContext(other))
     const lease = yield* counted("acquire", acquire)

@@ -1,4 +1,4 @@
-/** Callers of one process who all want one lock at once. */
+/** Callers of one process that all want one lock at once. */
 import type { Place } from "../harness/Contestant.ts"
 import type { Effort } from "../harness/Effort.ts"
 import { start } from "../harness/fork.ts"
@@ -8,7 +8,7 @@ import type { RoundsAnswer } from "../harness/tasks.ts"
 import { judge, percentile } from "../harness/turns.ts"
 import { attempt, type Entry, inShape, type Part, reference } from "./Suite.ts"
 
-/** What the server counted. */
+/** The server's counts. */
 export interface Counted {
   readonly requests: number
   readonly commands: number
@@ -28,7 +28,7 @@ export interface RoundsOptions {
   readonly place: Place
   readonly effort: Effort
   readonly log: (line: string) => void
-  /** What a holder does, in milliseconds. */
+  /** How long a holder works, in milliseconds. */
   readonly work: number
   readonly counter?: Counter
   readonly clear?: () => Promise<unknown>

@@ -1,4 +1,4 @@
-/** What the command line costs: processor time of a whole process, which other work on the machine does not change much. */
+/** The processor time of one run of the command line. Other work on the machine hardly changes it. */
 import { spawnSync } from "node:child_process"
 import { existsSync, mkdtempSync, rmSync } from "node:fs"
 import * as path from "node:path"
@@ -8,7 +8,7 @@ import type { Row, Table } from "../harness/Table.ts"
 
 const root = fileURLToPath(new URL("../../", import.meta.url))
 
-/** Milliseconds of the processor, as the shell adds them up for what it has started. */
+/** Milliseconds of processor time, as the shell reports them for its children. */
 const processorTime = (command: ReadonlyArray<string>, cwd: string): number | undefined => {
   const { stdout } = spawnSync("sh", ["-c", `"$@" > /dev/null 2>&1 && times`, "sh", ...command], {
     cwd,
@@ -34,7 +34,7 @@ export const starts = (rounds: number): Table => {
       ["flock k true", "peer", ["flock", "k", "true"]]
     ]
     const times = new Map(subjects.map(([name]) => [name, [] as Array<number>]))
-    // The first of each compiles.
+    // The first run of each fills the compile cache.
     for (let round = 0; round <= rounds && existsSync(bin); round++) {
       for (const [name, , command] of subjects) {
         const time = processorTime(command, folder)

@@ -8,7 +8,7 @@ import { httpRequestsIn } from "../harness/traffic.ts"
 import { countColumns, countedLocks, countedRow } from "./counts.ts"
 import { entries, isWanted, type Suite } from "./Suite.ts"
 
-/** A message begins a piece, and has its kind in the fourth word of its header: OP_MSG. */
+/** A message starts a chunk, and the fourth word of its header is its kind: OP_MSG. */
 const mongoRequestsIn = (piece: Buffer): number => piece.length >= 16 && piece.readInt32LE(12) === 2013 ? 1 : 0
 
 const natsRequestsIn = (piece: Buffer): number => piece.toString("latin1").match(/^H?PUB /gm)?.length ?? 0

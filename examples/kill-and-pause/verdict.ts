@@ -10,7 +10,7 @@ export interface Evidence extends History {
 export interface Finding {
   readonly promise: string
   readonly found: string
-  /** What is wrong. Empty if the promise held. */
+  /** The violations. Empty if the promise held. */
   readonly broken: ReadonlyArray<string>
 }
 

@@ -45,7 +45,7 @@ const options = {
   schedule: Schedule.spaced("150 millis").pipe(fullJitter)
 } as const
 
-/** What a program without a lock assumes: that it is alone, for as long as it likes. */
+/** A program without a lock assumes that it is alone, for unlimited time. */
 const noLease: ReportedLease = {
   key: "counter",
   fencingToken: Option.none(),

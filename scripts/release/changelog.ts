@@ -1,17 +1,17 @@
 /**
- * The text of CHANGELOG.md: its first section is what is unreleased, or, just after a release, that release.
+ * Reads and rewrites CHANGELOG.md. Its first section is "Unreleased" or, just after a release, that release.
  */
 
-/** What stands under its first heading. */
+/** The first section. */
 export const latest = (changelog: string): { readonly title: string; readonly text: string } => {
   const [, section = ""] = changelog.split(/^## /m)
   const end = section.indexOf("\n")
   return { title: section.slice(0, end), text: section.slice(end).trim() }
 }
 
-/** With what was unreleased under a version's number. */
+/** Replaces the heading "Unreleased" with a version and its date. */
 export const released = (changelog: string, version: string, day: string): string => {
   const { text, title } = latest(changelog)
-  if (title !== "Unreleased" || text === "") throw new Error("CHANGELOG.md says nothing under \"Unreleased\"")
+  if (title !== "Unreleased" || text === "") throw new Error("CHANGELOG.md has nothing under \"Unreleased\"")
   return changelog.replace("## Unreleased\n", `## ${version}, ${day}\n`)
 }

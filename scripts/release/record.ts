@@ -1,8 +1,8 @@
 /**
- * `npm run release -- --record COMMIT`: from now on this commit is a released version, and `npm test` holds the present one to it.
+ * `npm run release -- --record COMMIT` makes a commit a released version, with which the tests then check compatibility.
  *
- * Writes `test/released/COMMIT`: its programs, its build with its dependencies, and what it leaves on servers; written once,
- * never anew.
+ * It writes `test/released/COMMIT`: the commit's programs, its build with its dependencies, and the records that it
+ * leaves on servers. That folder never changes afterwards.
  */
 import { NodeServices } from "@effect/platform-node"
 import { Effect } from "effect"
@@ -23,7 +23,7 @@ const run = (cwd: string, program: string, ...args: ReadonlyArray<string>): stri
 
 const write = (file: string, value: unknown): void => writeFileSync(file, `${JSON.stringify(value, undefined, 2)}\n`)
 
-/** What a process needs that locks on every server. */
+/** The packages that a process needs to take locks on every server. */
 const drivers = [
   ...["effect", "@effect/platform-node", "@effect/sql-mysql2", "@effect/sql-pg", "@effect/sql-sqlite-node"],
   ...["ioredis", "@aws-sdk/client-dynamodb", "@nats-io/kv", "@nats-io/transport-node"]
@@ -32,7 +32,7 @@ const drivers = [
 /** For the servers that only `npm run test:full` installs. They are `devDependencies`, which `npm test` leaves out. */
 const furtherDrivers = ["@aws-sdk/client-s3", "@azure/storage-blob", "mongodb"]
 
-/** Files of the commit, installed as they were, and built. */
+/** Extracts the commit, installs its dependencies and builds it. */
 const checkOut = (commit: string, checkout: string): void => {
   run(root, "git", "archive", "--output", path.join(checkout, "all.tar"), commit)
   run(checkout, "tar", "xf", "all.tar")
@@ -40,7 +40,7 @@ const checkOut = (commit: string, checkout: string): void => {
   run(checkout, "npm", "run", "--silent", "build")
 }
 
-/** The built package as small as it gets, and a lock file with the versions of its own. */
+/** Writes the minified package, and a lock file with the commit's versions of the drivers. */
 const pack = async (checkout: string, folder: string, commit: string): Promise<void> => {
   const dist = path.join(checkout, "dist")
   const modules = readdirSync(dist, { recursive: true, encoding: "utf8" })
@@ -71,11 +71,11 @@ const pack = async (checkout: string, folder: string, commit: string): Promise<v
   const dependencies = Object.fromEntries([...versionsOf(drivers), ["effect-lock", "file:effect-lock.tgz"]].sort())
   const devDependencies = Object.fromEntries(versionsOf(furtherDrivers))
   write(path.join(folder, "package.json"), { private: true, type: "module", dependencies, devDependencies })
-  // Drops what is not needed, and leaves all else at the version that it has.
+  // Drops the unused packages from the lock file, and keeps the versions of the others.
   run(folder, "npm", "install", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error")
 }
 
-/** What the version leaves on each server that this machine has, in fences and in marks. */
+/** Saves the records that the version leaves on each server, in fences and in marks. */
 const writeRecords = (folder: string) =>
   Effect.gen(function*() {
     const records = path.join(folder, "records")
@@ -91,10 +91,10 @@ const writeRecords = (folder: string) =>
       }), { concurrency: 2, discard: true })
   }).pipe(Effect.scoped, Effect.provide(NodeServices.layer))
 
-const [given] = process.argv.slice(2)
+const [given = ""] = process.argv.slice(2)
 const commit = run(root, "git", "rev-parse", "--short=7", `${given}^{commit}`).trim()
 const folder = path.join(root, "test/released", commit)
-// Written anew, records would say nothing of what that version once wrote.
+// Fails if the folder exists: its records must stay as that version first wrote them.
 mkdirSync(folder)
 mkdirSync(path.join(root, ".tmp"), { recursive: true })
 const checkout = mkdtempSync(path.join(root, ".tmp/released-"))

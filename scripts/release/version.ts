@@ -1,4 +1,4 @@
-// Run by `npm version`: puts what is unreleased under the new number, and refuses if nothing is.
+// `npm version` runs this. It moves the changelog's "Unreleased" under the new number, and fails if that is empty.
 import { execFileSync } from "node:child_process"
 import { readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"

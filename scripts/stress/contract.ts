@@ -1,8 +1,7 @@
-// `npm run stress -- contract`: checks every law on every backend, each on its own server, and prints a Markdown table of the
-// results. Progress goes to standard error. The exit code is 1 if a law is broken.
+// `npm run stress -- contract` checks every law on every backend, each on a separate server, and prints a Markdown table.
+// It takes some minutes. Progress goes to standard error. The exit code is 1 if a law is broken.
 //
-//   npm run stress -- contract                        all backends; takes some minutes
-//   npm run stress -- contract --only redis,etcd   only these
+//   --only redis,etcd    only these backends
 import { Duration, Effect, Logger, Stream } from "effect"
 import { BackendLaws } from "effect-lock/testing"
 import { execFileSync } from "node:child_process"
@@ -128,12 +127,14 @@ const only = values.only?.split(",")
 const chosen = everyForm.filter(({ name }) => only?.includes(name) ?? true)
 const unknown = only?.filter((name) => !chosen.some((backend) => backend.name === name)) ?? []
 if (unknown.length > 0) {
-  console.error(`--only is ${unknown.join(",")}; allowed: ${everyForm.map(({ name }) => name).join(", ")}`)
+  console.error(
+    `There is no backend ${unknown.join(",")}. --only takes: ${everyForm.map(({ name }) => name).join(", ")}`
+  )
   process.exit(1)
 }
 const missing = chosen.filter(isMissing)
 if (missing.length > 0) {
-  console.error(`not installed: ${missing.map(({ program }) => program).join(", ")}; npm run setup -- servers`)
+  console.error(`not installed: ${missing.map(({ program }) => program).join(", ")}`)
   process.exit(1)
 }
 const columns = await Effect.runPromise(Effect.forEach(chosen, check, { concurrency: 4 }))

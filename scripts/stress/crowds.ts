@@ -1,11 +1,10 @@
-// `npm run stress -- crowds`: many callers at once, on servers that are 20 ms away; see test/stress/crowds. It counts who was served and who
-// was passed, prints the table, and exits with 1 if a rule is broken.
+// `npm run stress -- crowds` runs many callers at once, on servers that are 20 ms away; see test/stress/crowds. It counts
+// the callers that were served and those that were overtaken, and exits with 1 if a rule is broken. It takes some minutes.
 //
-//   npm run stress -- crowds                          every scenario on every server, in some minutes
-//   npm run stress -- crowds --backend redis,nats  only there; also redis-cluster, postgresql, minio
-//   npm run stress -- crowds --scenario keys,busy  only these; also permits, flood, jobs
-//   npm run stress -- crowds --released ec0fc1f    a released version plays instead of this one
-//       [--distance 20]                     milliseconds of a round trip
+//   --backend redis,nats    only these; also redis-cluster, postgresql, minio
+//   --scenario keys,busy    only these; also permits, flood, jobs
+//   --released ec0fc1f      runs this released version instead of the present one
+//   --distance 20           milliseconds of a round trip
 import { Cause, Effect, Exit } from "effect"
 import { isEarly, released } from "../../test/released/versions.ts"
 import { scenarios, whole } from "../../test/stress/crowds/counts.ts"
@@ -26,8 +25,9 @@ const main = async (): Promise<number> => {
   })
   const [backends, wanted] = [values.backend.split(","), values.scenario.split(",")]
   const problems = [
-    backends.some((name) => !known.includes(name)) && `--backend is some of: ${known.join(", ")}`,
-    wanted.some((name) => !scenarios.some((each) => each === name)) && `--scenario is some of: ${scenarios.join(", ")}`,
+    backends.some((name) => !known.includes(name)) && `--backend takes one or more of: ${known.join(", ")}`,
+    wanted.some((name) => !scenarios.some((each) => each === name)) &&
+    `--scenario takes one or more of: ${scenarios.join(", ")}`,
     values.released !== undefined && !commits.includes(values.released) &&
     `--released is one of: ${commits.join(", ")}`,
     !/^\d{1,3}$/.test(values.distance) && "--distance is a number of milliseconds from 0 to 999"
@@ -37,14 +37,14 @@ const main = async (): Promise<number> => {
   const chosen = testbeds.filter(({ name }) => backends.includes(name))
   const missing = chosen.filter(({ program }) => !isInstalled(program))
   for (const { name, program } of missing) console.log(`${name} is left out: ${program} is not installed`)
-  const played = chosen.filter((testbed) => !missing.includes(testbed))
-  if (played.length === 0) return 2
+  const available = chosen.filter((testbed) => !missing.includes(testbed))
+  if (available.length === 0) return 2
 
-  // Whoever interrupts it leaves no server and no worker behind.
+  // After a signal, the servers and workers are stopped before the exit.
   const stop = new AbortController()
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort())
   const exit = await Effect.runPromiseExit(
-    Effect.forEach(played, (testbed) =>
+    Effect.forEach(available, (testbed) =>
       trial({
         ...{ testbed, size: whole, together: false, released: values.released, distance: Number(values.distance) },
         scenarios: scenarios.filter((name) => wanted.includes(name)),

@@ -1,9 +1,9 @@
-// `npm run stress -- fences`: six processes increment a counter under one lock, and stand still for longer than their leases last, now
-// and then. How many acknowledged updates are lost, by when they show their fencing token. Prints the table of docs/fencing.md.
+// `npm run stress -- fences`: six processes increment a counter under one lock, and sometimes pause past their ttl. It
+// counts the lost updates for each way of checking the fencing token, and prints the table of docs/fencing.md.
 //
-//   npm run stress -- fences                                  every resource
-//   npm run stress -- fences --resource redis,sqlite       only these
-//       [--rounds 30] [--ttl 300]                   increments of each process, milliseconds
+//   --resource redis,sqlite    only these; also postgres, mysql, http
+//   --rounds 30                increments of each process
+//   --ttl 300                  in milliseconds
 import { NodeServices } from "@effect/platform-node"
 import { Effect, type Scope } from "effect"
 import * as path from "node:path"
@@ -65,10 +65,10 @@ const main = async (): Promise<number> => {
   const kinds = values.resource?.split(",") ?? resources.map(({ kind }) => kind)
   const chosen = resources.filter(({ kind }) => kinds.includes(kind))
   if (chosen.length < kinds.length) {
-    console.error(`--resource is some of: ${resources.map(({ kind }) => kind).join(", ")}`)
+    console.error(`--resource takes one or more of: ${resources.map(({ kind }) => kind).join(", ")}`)
     return 2
   }
-  let isAsItShouldBe = true
+  let isAsExpected = true
   const lines: Array<string> = []
   for (const { isThere, kind, name, place } of chosen) {
     if (!isThere) {
@@ -78,12 +78,12 @@ const main = async (): Promise<number> => {
     const outcomes = await Effect.gen(function*() {
       const { run } = yield* crew(kind, yield* place, Number(values.ttl))
       return yield* Effect.forEach(ways, (when) => {
-        // A control that shows nothing says nothing, so it goes on until it does.
+        // A control proves nothing until it loses an update, so it repeats up to ten times.
         let runs = 0
         return run(when, Number(values.rounds), ({ lost }) => when === "read" || lost > 0 || ++runs === 10)
       })
     }).pipe(Effect.scoped, Effect.provide(NodeServices.layer), Effect.runPromise)
-    isAsItShouldBe &&= outcomes.every(({ lost }, i) => ways[i] === "read" ? lost === 0 : lost > 0)
+    isAsExpected &&= outcomes.every(({ lost }, i) => ways[i] === "read" ? lost === 0 : lost > 0)
     const cells = outcomes.map(({ acknowledged, lost }) => `${lost === 0 ? "0" : `**${lost}**`} of ${acknowledged}`)
     lines.push(`| ${[name, ...cells, outcomes[2]!.refused].join(" | ")} |`)
     console.log(lines.at(-1))
@@ -96,8 +96,8 @@ const main = async (): Promise<number> => {
     "refused then"
   ]
   console.log(["", `| ${heads.join(" | ")} |`, `|${"---|".repeat(heads.length)}`, ...lines, ""].join("\n"))
-  console.log(isAsItShouldBe ? "as it should be" : "NOT as it should be: only the last way loses nothing")
-  return isAsItShouldBe ? 0 : 1
+  console.log(isAsExpected ? "as expected" : "FAILED: the last way must lose nothing, and the others something")
+  return isAsExpected ? 0 : 1
 }
 
 process.exitCode = await main()

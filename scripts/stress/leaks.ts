@@ -1,8 +1,8 @@
-// `npm run stress -- leaks`: acquire and release over and over, and count what stays.
+// `npm run stress -- leaks` acquires and releases 10⁶ times in memory and 10⁵ times on each server, and counts the memory,
+// handles and keys that remain. It also holds 100,000 leases, and keeps 10,000 callers waiting through an outage.
 //
-//   npm run stress -- leaks                                 10⁶ cycles in memory, 10⁵ on each server, and the two great loads
-//   npm run stress -- leaks --scale 0.1                  a tenth of everything
-//   npm run stress -- leaks --backend redis,etcd         only these
+//   --scale 0.1             a tenth of everything
+//   --backend redis,etcd    only these
 import { Effect } from "effect"
 import { manyLeases, outage } from "../../test/stress/leaks/load.ts"
 import { measure } from "../../test/stress/leaks/measure.ts"
@@ -19,26 +19,28 @@ const main = async (): Promise<number> => {
     return 2
   }
   const wrong: Array<string> = []
-  const judge = (isWell: boolean, text: string) => {
-    console.log(`${isWell ? "ok     " : "BROKEN "}${text}`)
-    if (!isWell) wrong.push(text)
+  const judge = (isOk: boolean, text: string) => {
+    console.log(`${isOk ? "ok     " : "BROKEN "}${text}`)
+    if (!isOk) wrong.push(text)
   }
   const many = (count: number) => Math.max(Math.round(count * scale), 100)
   const chosen = testbeds.filter(({ name }) => names.includes(name))
-  const there = chosen.filter(({ program }) => program === undefined || isInstalled(program))
+  const available = chosen.filter(({ program }) => program === undefined || isInstalled(program))
   for (const { name, program } of chosen) {
-    if (there.every((testbed) => testbed.name !== name)) console.log(`${name} is left out: ${program} is not installed`)
+    if (available.every((testbed) => testbed.name !== name)) {
+      console.log(`${name} is left out: ${program} is not installed`)
+    }
   }
 
-  for (const testbed of there) {
+  for (const testbed of available) {
     const cycles = many(1_000_000 / testbed.weight)
     const amounts = {
       cycles,
       interrupted: many(10_000),
       failed: many(10_000),
       waiters: many(10_000),
-      // A few hundred kilobytes come with time, not with cycles: code that is compiled anew. Few cycles can't tell them
-      // apart, and after many it is measured again.
+      // Recompiled code adds a few hundred kilobytes, whatever the number of cycles. A short run can't tell that from
+      // a leak. A long run measures again.
       allowed: scale < 1 ? Math.max(1, 300_000 / cycles) : 1
     }
     const found = await Effect.runPromise(Effect.scoped(measure(testbed, amounts)))
@@ -64,10 +66,10 @@ const main = async (): Promise<number> => {
       `${leases} leases held: ${Math.round(bytesPerLease)} bytes each, ${Math.round(renewalsPerSecond)} renewals a `
         + `second, event loop late by ${delay.toFixed(1)} ms at the 99th percentile, ${lost} lost`
     )
-    judge(bytesLeft <= 100, `${leases} leases given back: ${Math.round(bytesLeft)} bytes left of each`)
+    judge(bytesLeft <= 100, `${leases} leases released: ${Math.round(bytesLeft)} bytes left of each`)
   }
 
-  for (const testbed of there) {
+  for (const testbed of available) {
     if (testbed.program === undefined) continue
     const found = await Effect.runPromise(Effect.scoped(outage(testbed, many(10_000), 10_000)))
     const { allAfter, bytesPerWaiter, callsPerSecond, failed, firstAfter, waiters } = found

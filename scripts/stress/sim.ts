@@ -1,13 +1,14 @@
-// `npm run stress -- sim`: simulates the core on all cores until time is up or something that must not happen does.
+// `npm run stress -- sim` simulates histories on all cores, until the time is up or a promise is broken.
 //
-//   npm run stress -- sim --seconds 600                  from a random seed on, all mixes, all shapes
-//   npm run stress -- sim --seeds 10000 [--from 0]       so many seeds of every mix instead; it says where to go on if it is stopped
-//   npm run stress -- sim --mix clocks [--cores 1]       one mix only; `--mix redis` is all of redis/…
-//   npm run stress -- sim --mix redis-parts              permits and readers on Redis; `records-parts` on versioned records
-//   npm run stress -- sim --mix programs --seeds 50000   generated programs that use the features together, on memory and records
-//   npm run stress -- sim --mix jobs --seeds 1200    a scheduled job on machines that come and go, also those of a released version
-//   npm run stress -- sim --seed 279 --mix clocks        one history, in words
-//       [--processes 3] [--rounds 3]
+//   --seconds 600                   from a random seed on, with all mixes of faults and all sizes; by default 60
+//   --seeds 10000 [--from 0]        this many seeds of every mix instead; prints where to continue
+//   --mix clocks                    only this mix; `--mix redis` is all of redis/…
+//   --mix redis-parts               permits and readers on Redis; `records-parts` on versioned records
+//   --mix programs --seeds 50000    generated programs that use the features together, on memory and on records
+//   --mix jobs --seeds 1200         a scheduled job on machines that start, stop and crash, some of a released version
+//   --seed 279 --mix clocks         prints one history
+//   --processes 3 --rounds 3        the size of a history
+//   --cores 1
 import { availableParallelism } from "node:os"
 import { type Failed, type Piece, ProcessPool } from "../../test/stress/simulation/processPool.ts"
 import { historyOf, reportOf, simulations } from "../../test/stress/simulation/simulations.ts"
@@ -20,8 +21,8 @@ interface Work {
   readonly end: number
 }
 
-// Of every 32 pieces, 27 are of small histories, four of medium, one of large ones: a large one takes as long as fifty
-// small ones.
+// Of every 32 pieces, 27 have small histories, four medium ones and one large ones. A large history takes as long as
+// fifty small ones.
 const mixedShapes = Array.from({ length: 32 }, (_, index) => {
   if (index === 31) return { processes: 8, rounds: 5 }
   return index % 8 === 7 || index === 30 ? { processes: 3, rounds: 3 } : { processes: 2, rounds: 1 }
@@ -30,7 +31,7 @@ const seedsOfPiece = 8
 
 function* piecesOf({ end, from, mixes, shapes }: Work, isOver: () => boolean): Generator<Piece> {
   for (let at = from; at < end; at += seedsOfPiece) {
-    // The same, wherever a run begins.
+    // A seed gets the same shape, wherever a run begins.
     const shape = shapes[Math.floor(at / seedsOfPiece) % shapes.length]!
     for (const name of mixes) {
       if (isOver()) return
@@ -46,9 +47,9 @@ const explore = async (seconds: number, cores: number, work: Work): Promise<Fail
   // Pieces end in any order: all mixes have passed the seeds below `next`.
   let next = work.from
   const passed = new Map<number, number>()
-  const told = () => `${done} histories, ${Math.round(done / elapsed())} a second, ${Math.round(elapsed())} s`
+  const summary = () => `${done} histories, ${Math.round(done / elapsed())} a second, ${Math.round(elapsed())} s`
   const histories = new ProcessPool(cores)
-  const progress = setInterval(() => console.log(told()), 5000)
+  const progress = setInterval(() => console.log(summary()), 5000)
   try {
     return await histories.run(piecesOf(work, () => elapsed() >= seconds), (each, { from }) => {
       done += each.histories
@@ -58,7 +59,7 @@ const explore = async (seconds: number, cores: number, work: Work): Promise<Fail
   } finally {
     clearInterval(progress)
     histories.close()
-    console.log(`${told()}; every mix has passed the seeds from ${work.from} on: go on with --from ${next}`)
+    console.log(`${summary()}; every mix has passed the seeds from ${work.from} on: continue with --from ${next}`)
   }
 }
 

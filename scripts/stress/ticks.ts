@@ -1,13 +1,12 @@
-// `npm run stress -- ticks`: a job by the calendar on three machines, of which one is killed, told to end or stopped at each tick.
-// Or all are replaced during a run, or are down over a tick; see test/stress/ticks. Every tick has to be done, and none again once
-// the lock's record says that its run has ended.
+// `npm run stress -- ticks` runs a scheduled job on three machines; see test/stress/ticks. At each tick one machine is
+// killed, terminated or stopped, or all are replaced or down. Every tick must run, and none may run again once the job's
+// record says that it has finished. It takes about 20 minutes.
 //
-//   npm run stress -- ticks                          about 20 minutes: 30 rounds of each of the first four faults, 10 of the others
-//   npm run stress -- ticks --backend redis       only there; some of redis, postgresql, file
-//   npm run stress -- ticks --fault kill,stop     only these; also terminate, stop-bystander, kill-once-done, kill-before-late,
-//                                          deploy, down
-//   npm run stress -- ticks --seed S              the same faults in the same order
-//       [--rounds 30] [--jobs 1]           jobs that share the rounds of a backend, side by side
+//   --backend redis      only these, of: redis, postgresql, file
+//   --fault kill,stop    only these; also terminate, stop-bystander, kill-once-done, kill-before-late, deploy, down
+//   --seed S             repeats the same faults in the same order
+//   --rounds 30          rounds of each of the first four faults; the others get a third
+//   --jobs 1             jobs that share a backend's rounds, side by side
 import { Cause, Effect, Exit } from "effect"
 import { aimed, faults, showReport } from "../../test/stress/ticks/report.ts"
 import { trial } from "../../test/stress/ticks/trial.ts"
@@ -33,25 +32,25 @@ const main = async (): Promise<number> => {
     return 2
   }
   if (kinds.length < values.fault.split(",").length || names.some((name) => !known.includes(name))) {
-    console.error(`--backend is some of: ${known.join(", ")}; --fault of: ${faults.join(", ")}`)
+    console.error(`--backend takes one or more of: ${known.join(", ")}; --fault of: ${faults.join(", ")}`)
     return 2
   }
   const chosen = [...testbeds, ...furtherTestbeds].filter(({ name }) => names.includes(name))
   const missing = chosen.filter(({ program }) => program !== undefined && !isInstalled(program))
   for (const { name, program } of missing) console.log(`${name} is left out: ${program} is not installed`)
-  const played = chosen.filter((testbed) => !missing.includes(testbed))
-  if (played.length === 0) return 2
+  const available = chosen.filter((testbed) => !missing.includes(testbed))
+  if (available.length === 0) return 2
 
   const { jobs, seed } = values
   const rounds = Number(values.rounds)
-  console.log(`seed ${seed}, ${played.map(({ name }) => name).join(", ")}`)
+  console.log(`seed ${seed}, ${available.map(({ name }) => name).join(", ")}`)
   const progress = new Map<string, string>()
   const live = setInterval(() => console.log([...progress.values()].join(", ")), 30_000)
-  // Whoever interrupts it leaves no server, no process that stands still and no disk behind.
+  // After a signal, the servers, paused processes and disks are removed before the exit.
   const stop = new AbortController()
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort())
   const exit = await Effect.runPromiseExit(
-    Effect.forEach(played, (testbed) =>
+    Effect.forEach(available, (testbed) =>
       Effect.scoped(trial({
         testbed,
         seed,
@@ -63,7 +62,7 @@ const main = async (): Promise<number> => {
         onProgress: ({ again, left }) =>
           progress.set(
             testbed.name,
-            `${testbed.name}: ${left} rounds left${again === 0 ? "" : `, ${again} done again`}`
+            `${testbed.name}: ${left} rounds left${again === 0 ? "" : `, ${again} repeated`}`
           ),
         onWrong: (what) => console.log(`${testbed.name}: ${what}`)
       })), { concurrency: "unbounded" }),

@@ -1,9 +1,10 @@
-// `npm run stress -- topologies`: a fenced counter under one lock, in Redis as people run it; see test/stress/topologies.
+// `npm run stress -- topologies` increments a fenced counter under one lock, on each way to deploy Redis; see
+// test/stress/topologies. By default it runs every topology with three seeds and two ttls, and then a control.
 //
-//   npm run stress -- topologies                            every topology with three seeds and two ttls, and the control
-//   npm run stress -- topologies --topology failover     only these
-//   npm run stress -- topologies --seeds a,b             others; a seed decides order and timing
-//       [--ttls 10,30] [--programs 6] [--increments 50] [--at-once 3]
+//   --topology failover    only these
+//   --seeds a,b            a seed decides order and timing
+//   --ttls 10,30           in seconds
+//   --programs 6 --increments 50 --at-once 3
 import { NodeServices } from "@effect/platform-node"
 import { Effect, Layer, Logger } from "effect"
 import { execFileSync } from "node:child_process"
@@ -25,7 +26,7 @@ const main = async (): Promise<number> => {
   const names = values.topology?.split(",") ?? topologies.map(({ name }) => name)
   const chosen = topologies.filter(({ name }) => names.includes(name))
   if (chosen.length < names.length) {
-    console.error(`--topology is some of: ${topologies.map(({ name }) => name).join(", ")}`)
+    console.error(`--topology takes one or more of: ${topologies.map(({ name }) => name).join(", ")}`)
     return 2
   }
   if (!isInstalled("redis-server")) {
@@ -53,7 +54,7 @@ const main = async (): Promise<number> => {
           Effect.sync(() => {
             const faults = faultsOf(outcome)
             const { seed, topology, ttl } = trial
-            const verdict = faults.length === 0 ? "well" : `${faults.length} FAULTS, ${faults[0]}`
+            const verdict = faults.length === 0 ? "ok" : `${faults.length} FAULTS, ${faults[0]}`
             console.log(
               `${args.join("")} ${topology.name}, seed ${seed}, ttl ${ttl / 1000} s: ${verdict} (${
                 (outcome.millis / 1000).toFixed(1)
@@ -68,11 +69,11 @@ const main = async (): Promise<number> => {
   console.log(`\n${showOutcomes(outcomes)}`)
   const broken = outcomes.filter((outcome) => faultsOf(outcome).length > 0)
   for (const outcome of broken) console.log(`\n${faultsOf(outcome).slice(0, 10).join("\n")}`)
-  // A control that shows nothing says that the trials would show nothing either.
+  // If the control finds no overlap, the trials could not have found one either.
   const shown = control!.overlaps.found.length
   console.log(
-    `\n${broken.length} of ${outcomes.length} trials went wrong; where the server grants a lock to whoever asks, `
-      + `${shown} overlaps are found`
+    `\n${broken.length} of ${outcomes.length} trials failed; the control, whose server grants every request, `
+      + `found ${shown} overlaps`
   )
   return broken.length === 0 && shown > 0 ? 0 : 1
 }

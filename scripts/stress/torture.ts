@@ -1,15 +1,13 @@
-// `npm run stress -- torture`: real processes on real servers, under faults; see test/stress/torture.
+// `npm run stress -- torture` runs real processes on real servers, under faults; see test/stress/torture.
 //
-//   npm run stress -- torture --short                    as in `npm run test:full`: every backend at once, less than a minute
-//   npm run stress -- torture --seconds 600              longer, with more of everything
-//   npm run stress -- torture --backend redis,etcd       only these; redis-evicting, redis-clock,
-//                                                 redis-broken and forgotten-jobs only so
-//   npm run stress -- torture --seed S                   the same faults at the same times
-//   npm run stress -- torture --permits 4                permits, readers and writers on one name, on each backend that has parts,
-//                                                 one after the other
-//       [--beside ec0fc1f]                        a process of this released version takes part too
-//       [--flaw generous|lasting]                 a control that must fail: one permit too many, or parts that end late
-//       [--workers 3] [--keys 4]
+//   --short                    as in `npm run test:full`: every backend at once, in less than a minute
+//   --seconds 600              by default 60
+//   --backend redis,etcd       only these; redis-evicting, redis-clock, redis-broken and forgotten-jobs run only if named
+//   --seed S                   repeats the same faults at the same times
+//   --workers 3 --keys 4
+//   --permits 4                permits, readers and writers on one key, on each backend that has parts, one at a time
+//     --beside ec0fc1f         adds a process of this released version
+//     --flaw generous|lasting  a control that must fail: one permit too many, or parts that end late
 import { Effect } from "effect"
 import { isEarly, released } from "../../test/released/versions.ts"
 import { flaws } from "../../test/stress/torture/messages.ts"
@@ -61,18 +59,20 @@ const main = async (): Promise<number> => {
   const unknown = names.find((name) => all.every((testbed) => testbed.name !== name))
   if (wrong !== undefined || unknown !== undefined) {
     const known = all.map(({ name }) => name).join(", ")
-    console.error(unknown === undefined ? `${wrong} is not a whole number above 0` : `--backend is some of: ${known}`)
+    console.error(
+      unknown === undefined ? `${wrong} is not a whole number above 0` : `--backend takes one or more of: ${known}`
+    )
     return 2
   }
   const chosen = all.filter(({ name }) => names.includes(name))
   const missing = chosen.filter(({ program }) => program !== undefined && !isInstalled(program))
   for (const { name, program } of missing) console.log(`${name} is left out: ${program} is not installed`)
-  const fought = chosen.filter((testbed) => !missing.includes(testbed))
-  if (fought.length === 0) return 2
+  const available = chosen.filter((testbed) => !missing.includes(testbed))
+  if (available.length === 0) return 2
 
   const seed = values.seed ?? String(Math.floor(Math.random() * 1e9))
   const seconds = Number(values.seconds ?? (values.short === true ? shortRun.millis / 1000 : 60))
-  console.log(`seed ${seed}, ${seconds} s under fire, ${fought.map(({ name }) => name).join(", ")}`)
+  console.log(`seed ${seed}, ${seconds} s of faults, ${available.map(({ name }) => name).join(", ")}`)
   const progress = new Map<string, Progress>()
   const isTerminal = process.stdout.isTTY
   const live = setInterval(() => {
@@ -81,7 +81,7 @@ const main = async (): Promise<number> => {
     else console.log(line)
   }, isTerminal ? 1000 : 10_000)
 
-  const reports = await Effect.runPromise(Effect.forEach(fought, (testbed) =>
+  const reports = await Effect.runPromise(Effect.forEach(available, (testbed) =>
     Effect.scoped(Effect.gen(function*() {
       const report = yield* torture({
         ...shortRun,

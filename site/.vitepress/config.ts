@@ -33,7 +33,7 @@ export default defineConfig({
   outDir: "./build/dist",
   cacheDir: "./build/cache",
   head: [["link", { rel: "icon", href: `data:image/svg+xml,${padlock}` }]],
-  // The search index is one large chunk, which loads only when somebody searches.
+  // The search index is one large chunk, which loads only when a reader searches.
   vite: { build: { chunkSizeWarningLimit: 2_000 } },
   markdown: {
     theme: { light: "github-light-high-contrast", dark: "github-dark-high-contrast" },

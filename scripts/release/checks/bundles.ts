@@ -1,6 +1,6 @@
 /**
  * The package in bundles of esbuild, Vite and Next.js: first in a project whose only driver is ioredis, then with every
- * driver, each on its server. A bundle runs far from the project's node_modules, so it must have its drivers inside.
+ * driver, each on its server. A bundle runs outside the project, so it must contain its drivers.
  *
  * `EFFECT_LOCK_BUNDLERS=vite,webpack` runs only the bundlers with one of these words in their name.
  */
@@ -40,7 +40,7 @@ export const bundles = (): Promise<Complaints> =>
   }))
 
 // -----------------------------------------------------------------------------
-// what is tried
+// programs
 // -----------------------------------------------------------------------------
 
 interface Case extends Attempt {

@@ -1,12 +1,12 @@
 /**
- * The packed command line on each kind of server, in a project that has only the drivers. It is the bundle that is tried:
- * the tests say what the command line does.
+ * The packed command line on each kind of server, in a project that has only the drivers. This checks the bundle.
+ * test/cli checks the behaviour.
  */
 import { Effect } from "effect"
 import { urls } from "../../../test/support/servers/urls.ts"
 import { type Complaints, type Project, projectWith } from "./project.ts"
 
-/** What is wrong unless a command holds the lock, a second one is refused meanwhile, and the lock is free afterwards. */
+/** Checks that a command holds the lock, a second one is refused meanwhile, and the lock is free afterwards. */
 export const complaintsAboutRun = async (
   project: Project,
   effectLock: ReadonlyArray<string>,

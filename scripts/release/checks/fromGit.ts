@@ -1,6 +1,6 @@
 /**
- * The package, installed by a git URL as the README says. It has the very files of the tarball, so what the other checks
- * find of the tarball is true of it too.
+ * The package, installed by a git URL as the README says. It must have the same files as the tarball, so that the
+ * other checks apply to it too.
  */
 import { Effect } from "effect"
 import { cpSync, existsSync, readFileSync } from "node:fs"
@@ -14,7 +14,7 @@ import { type Complaints, emptyFolder, root, tarball } from "./project.ts"
 export const fromGit = async (): Promise<Complaints> => {
   const packed = await tarball()
   const folder = emptyFolder()
-  // The files as they are here, committed or not.
+  // The working tree's files, committed or not.
   const listed = await succeed("git", ["ls-files", "-z", "--cached", "--others", "--exclude-standard"], { cwd: root })
   for (const file of listed.stdout.split("\0").filter((file) => file !== "" && existsSync(path.join(root, file)))) {
     if (file !== "node_modules") cpSync(path.join(root, file), path.join(folder, "repository", file))

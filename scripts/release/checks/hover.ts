@@ -1,6 +1,6 @@
 /**
- * The package in an editor, under each TypeScript version of scripts/release/package.json: every function, overload and option
- * shows a text, "go to definition" ends in the source, and programs type-check without `skipLibCheck`.
+ * The package in an editor, under each TypeScript version of this folder's package.json. Every function, overload and
+ * option shows a text, "go to definition" ends in the source, and programs type-check without `skipLibCheck`.
  */
 import { cpSync, readFileSync } from "node:fs"
 import * as path from "node:path"
@@ -17,7 +17,7 @@ export const hover = async (): Promise<Complaints> => {
   configure("programs.json", "probes.ts", "examples")
   cpSync(path.join(root, "examples"), path.join(project.folder, "examples"), {
     recursive: true,
-    // That one imports the command's sources.
+    // That example imports the command line's sources.
     filter: (file) => path.basename(file) !== "kill-and-pause"
   })
   const file = path.join(project.folder, "probes.ts")
@@ -37,7 +37,7 @@ export const hover = async (): Promise<Complaints> => {
 // internal
 // -----------------------------------------------------------------------------
 
-/** What the declarations and the examples import. If one is missing, the type check says so. */
+/** The packages that the declarations and the examples import. The type check reports a missing one. */
 const typesOfOptions = [
   ...["@aws-sdk/client-dynamodb", "@aws-sdk/client-s3", "@azure/storage-blob", "@nats-io/transport-node"],
   ...["ioredis", "mongodb", "@effect/platform-node", "@effect/sql-sqlite-node"]
@@ -72,7 +72,7 @@ const inEditor = async (typescript: string, file: string, probes: ReadonlyArray<
   return Promise.all(probes.map(check)).then((complaints) => complaints.flat()).finally(editor.close)
 }
 
-/** Errors in the declarations of other packages are theirs, unless they keep the compiler from reading on. */
+/** Errors in other packages' declarations are ignored, unless they stop the compiler. */
 const typeErrors = async (typescript: string, project: Project): Promise<Complaints> => {
   const args = [path.join(typescript, "bin/tsc"), "--project", "programs.json", "--pretty", "false"]
   const { code, stderr, stdout } = await project.run(process.execPath, args)

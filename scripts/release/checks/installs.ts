@@ -45,7 +45,7 @@ const installedBeside = async (packages: ReadonlyArray<string>): Promise<Project
 }
 
 // -----------------------------------------------------------------------------
-// checks, which throw what is wrong
+// checks, which throw on a failure
 // -----------------------------------------------------------------------------
 
 type Check = (project: Project) => Promise<unknown>
@@ -61,7 +61,7 @@ const answers =
     Effect.runPromise(Effect.scoped(Effect.flatMap(start, (attempts) =>
       Effect.promise(async () => {
         project.write("program.js", programOn([...new Set(attempts.map(({ module }) => module))]))
-        // No library asks a machine of Google's who it is.
+        // Keeps Google's libraries from contacting the metadata server.
         const env = { METADATA_SERVER_DETECTION: "none" }
         const { stdout } = await project.succeed("node", ["main.js", JSON.stringify(attempts)], env)
         const isRight = (answer: string) => typeof expected === "string" ? answer === expected : expected.test(answer)
@@ -108,7 +108,7 @@ const byUrl = (url: string): Attempt => ({ module: "fromUrl", options: url })
 const on = (...schemes: ReadonlyArray<string>) =>
   Effect.forEach(urls.filter(({ scheme }) => schemes.includes(scheme)), ({ url }) => Effect.map(url, byUrl))
 
-// Nothing listens where the Sentinel says that the master is.
+// No server listens at the master's address that the Sentinel reports.
 const throughNatMap = Effect.gen(function*() {
   const host = "127.0.0.1"
   const natMap = { [`${host}:1`]: { host, port: (yield* redisServer()).port } }
@@ -168,7 +168,7 @@ const projects: ReadonlyArray<{ readonly packages: ReadonlyArray<string>; readon
     check: answers(on("file", "etcd", "postgres", "sqlite"))
   },
   {
-    // Older than what is supported.
+    // Older than the oldest supported versions.
     packages: [
       ...["ioredis@4.28.5", "mongodb@3.7.4", "@aws-sdk/client-s3@3.600.0", "@aws-sdk/client-dynamodb@3.600.0"],
       ...[

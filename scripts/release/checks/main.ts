@@ -1,6 +1,5 @@
 /**
- * `npm run release -- --check`: what must be true of the package before it is published. Each line that it prints stands
- * between this commit and a release. `npm run release -- --check NAME…` runs only these checks.
+ * The checks of `npm run release -- --check`. It prints each check with its number of problems. A release needs none.
  */
 import { execFileSync, spawnSync } from "node:child_process"
 import { existsSync, readFileSync } from "node:fs"
@@ -22,7 +21,7 @@ import { runtimes } from "./runtimes.ts"
 const read = (file: string) => readFileSync(path.join(root, file), "utf8")
 const manifest = JSON.parse(read("package.json"))
 
-/** What the tarball must have beside the code. */
+/** The files that the tarball must have besides the code. */
 const documents = ["CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md"]
 
 const tool = (name: string, ...args: ReadonlyArray<string>): Complaints => {
@@ -42,7 +41,7 @@ const checks: Readonly<Record<string, () => Complaints | Promise<Complaints>>> =
     return messages.map((message) => formatMessage(message, pkg) ?? message.code)
   },
   attw: async () => {
-    // A pattern in `exports` is not looked at by itself.
+    // attw does not expand a pattern in `exports`.
     const entries = subpaths().map(([subpath]) => subpath.replace(/^effect-lock\/?/, "./").replace(/^\.\/$/, "."))
     return tool("attw", await tarball(), "--profile", "esm-only", "--entrypoints", ...entries)
   },
@@ -62,12 +61,12 @@ const checks: Readonly<Record<string, () => Complaints | Promise<Complaints>>> =
   licence: () => manifest.license === "MIT" && read("LICENSE").startsWith("MIT") ? [] : ["the licence is not MIT"],
   links: () =>
     [...read("README.md").matchAll(/\]\((?!https?:|#)([^)#\s]+)/g)].flatMap(([, file = ""]) =>
-      existsSync(path.join(root, file)) ? [] : [`${file}, a link of the README, is not there`]
+      existsSync(path.join(root, file)) ? [] : [`${file}, a link of the README, does not exist`]
     ),
   changelog: () => {
     const [, latest = ""] = read("CHANGELOG.md").split(/^## /m)
     const [title, ...lines] = latest.split("\n")
-    if (lines.join("").trim() === "") return [`nothing is said under "${title}"`]
+    if (lines.join("").trim() === "") return [`the section "${title}" is empty`]
     return title === "Unreleased" || title?.startsWith(manifest.version)
       ? []
       : [`"${title}" is not ${manifest.version}`]
@@ -96,5 +95,5 @@ for (const name of names) {
   console.log(`${String(complaints.length).padStart(2)}  ${name}`)
   for (const complaint of complaints) console.log(complaint.replace(/^/gm, "      "))
 }
-console.log(open === 0 ? "ready" : `${open} to go`)
+console.log(open === 0 ? "ready" : `${open} problems`)
 process.exitCode = Math.min(open, 1)

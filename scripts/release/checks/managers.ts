@@ -24,7 +24,7 @@ interface Manager {
   readonly add: Words
   /** Runs a program of the project. */
   readonly runtime: Words
-  /** As docs/cli.md has it. */
+  /** As in docs/cli.md. */
   readonly effectLock: Words
   /** Further checks. */
   readonly more?: (project: Project) => Promise<Complaints>
@@ -50,10 +50,10 @@ const all: Readonly<Record<string, Manager>> = {
   bun: { add: [bun, "add"], runtime: [bun], effectLock: [bunx, "--no-install", "effect-lock"], more: onBun }
 }
 
-/** Yarn gives each line a code. These are progress, and 0092 is what it says of every project with ES modules, or with Effect. */
+/** Yarn gives each line a code. These are progress, and 0092 appears for every project with ES modules or Effect. */
 const warning = /^(?!.*YN(0000|0013|0085|0092)).*(warn|YN\d{4})/i
 
-/** An empty project in which each manager asks npm's registry and nobody else, and keeps its files to itself. */
+/** An empty project in which each manager uses only npm's registry, and writes no files elsewhere. */
 const isolatedProject = async (): Promise<Project> => {
   const { folder, succeed } = emptyProject()
   const registry = (await succeed("npm", ["config", "get", "registry"])).stdout.trim()

@@ -1,14 +1,14 @@
 /**
  * Fresh projects outside of the checkout, with the package installed as users install it. All are removed at exit.
  *
- * With `EFFECT_LOCK_BUILT=1`, `dist` is packed as it is. With `EFFECT_LOCK_KEEP=1`, the projects stay to be looked at.
+ * With `EFFECT_LOCK_BUILT=1`, `dist` is packed as it is. With `EFFECT_LOCK_KEEP=1`, the projects are kept.
  */
 import { mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { type Outcome, run, succeed } from "../../../test/support/command.ts"
 
-/** What stands between this commit and a release. A check that throws has one complaint: its error. */
+/** The problems that block a release. A check that throws has one: its error. */
 export type Complaints = ReadonlyArray<string>
 
 export const root: string = path.join(import.meta.dirname, "../../..")
@@ -32,7 +32,7 @@ let packed: Promise<string> | undefined
 /** The path of the packed package. It is packed once. */
 export const tarball = (): Promise<string> => packed ??= pack()
 
-/** `ioredis` becomes `ioredis@6.2.0`, if that is what the tests run on. A name with a version stays as it is. */
+/** `ioredis` becomes `ioredis@6.2.0`, if the tests run on that version. A name with a version is unchanged. */
 export const asTested = (name: string): string => {
   if (name.lastIndexOf("@") > 0) return name
   const { packages } = JSON.parse(readFileSync(path.join(root, "package-lock.json"), "utf8"))
@@ -49,7 +49,7 @@ export interface Project {
   readonly write: (file: string, text: string) => void
   /** Runs a program in the project. The PATH has the project's own programs and this `node`, and none of the checkout. */
   readonly run: Program
-  /** The same, but it throws all that the program printed unless the exit code is 0. */
+  /** The same, but throws with the program's output unless the exit code is 0. */
   readonly succeed: Program
   /** `npm install` of these packages, each `asTested`. Throws if it fails. */
   readonly install: (...packages: ReadonlyArray<string>) => Promise<Outcome>

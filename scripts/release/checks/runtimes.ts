@@ -1,7 +1,6 @@
 /**
- * `npm run release -- --check runtimes`: the packed package, installed in an empty project, runs a program with locks in memory on each
- * runtime: the oldest and the newest Node that are supported, Deno, Bun, and the one of Cloudflare's workers. Its command
- * line runs on Node.
+ * The packed package, installed in an empty project, runs a program with locks in memory on each runtime: the oldest
+ * and the newest supported Node, Deno, Bun and Cloudflare's workerd. Its command line runs on Node.
  */
 import { spawnSync } from "node:child_process"
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
@@ -21,9 +20,9 @@ const run = (program: string, args: ReadonlyArray<string>) => {
   return status === 0 ? stdout.trim() : `${error?.message ?? ""}${stdout}${stderr}`.trim()
 }
 
-/** As a worker: what the program says is its answer. */
+/** Runs the program as a worker, whose response is the program's output. */
 const onWorkers = async (): Promise<string> => {
-  // Workers may wait and print within a request only.
+  // A worker may wait and print only during a request.
   const worker = `export default {
     fetch: async () => {
       const lines = []

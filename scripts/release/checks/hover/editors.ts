@@ -1,5 +1,5 @@
 /**
- * The language servers of TypeScript, asked as an editor asks them: tsserver up to version 6, LSP from version 7.
+ * Queries TypeScript's language servers as an editor does: tsserver up to version 6, LSP from version 7.
  */
 import { spawn } from "node:child_process"
 import { once } from "node:events"
@@ -14,7 +14,7 @@ export interface Position {
 }
 
 export interface Editor {
-  /** What a hover shows, without the signature and without tags. */
+  /** The text of a hover, without the signature and the tags. */
   readonly hover: (at: Position) => Promise<string>
   /** The files that "go to definition" offers. */
   readonly definitions: (at: Position) => Promise<ReadonlyArray<string>>

@@ -1,6 +1,6 @@
 /**
- * A program that uses everything that the package exports, written from its types: it names each export and each
- * member, calls each overload, and passes each option in an object literal.
+ * Generates a program that uses the whole API, from its types. It names each export and each member, calls each
+ * overload, and passes each option in an object literal.
  */
 import { writeFileSync } from "node:fs"
 import * as ts from "typescript6"
@@ -166,11 +166,11 @@ const isOpaque = (type: ts.Type): boolean =>
     type.getSymbol()!.declarations![0]!.getSourceFile().fileName.endsWith(file.replace(/^src(.*)\.ts$/, "$1.d.ts"))
   )
 
-/** Nobody writes an error, a lease or a driver's client as a literal. */
+/** Users never write an error, a lease or a driver's client as a literal. */
 const isMadeByUsers = (type: ts.Type): boolean =>
   !type.isClass() && !/^(Lease|StorageClient9?)$/.test(type.getSymbol()?.name ?? "")
 
-/** A call that the compiler takes for another overload would leave its own unchecked. */
+/** If the compiler resolves a call to another overload, the intended one stays unchecked. */
 const assertOverloads = (
   program: ts.Program,
   file: string,
