@@ -10,7 +10,7 @@ import { parse, type Source, visit } from "../repo/api/Source.ts"
 /** One export of a version. */
 interface Item {
   readonly subpath: string
-  /** As in `api.txt`: after its namespace, if it is in one. */
+  /** As in `api.d.txt`: `Namespace.member` for a member of a namespace. */
   readonly name: string
   /** Its signature. */
   readonly source: Source

@@ -35,7 +35,7 @@ export interface Version {
 
 /** Starts a process with the version that is found from `folder`. */
 export const startVersion = Effect.fn(function*(folder: string) {
-  const child = yield* start("./worker.ts", [folder])
+  const child = yield* start(import.meta.resolve("./worker.ts"), [folder])
   yield* child.expect("ready")
   const waiting = new Map<number, (reply: Partial<Reply>) => void>()
   yield* child.rest.pipe(

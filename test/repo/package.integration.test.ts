@@ -80,7 +80,7 @@ describe("the package", () => {
       const { sources } = JSON.parse(readFileSync(path.join(installed, `${file}.map`), "utf8"))
       assert.isTrue(existsSync(path.join(installed, path.dirname(file), sources[0])), file)
     }
-    for (const file of ["dist/internal/grant.js", "dist/internal/grant.d.ts"]) {
+    for (const file of ["dist/Lock.js", "dist/Lock.d.ts"]) {
       assert.include(library, file)
       assert.include(readFileSync(path.join(installed, file), "utf8"), "/**")
     }
@@ -225,12 +225,11 @@ describe("the package, with every driver", () => {
     }
   })
 
-  it("exports what api.txt says, built, under every subpath", async () => {
-    const api = readFileSync(path.join(root, "api.txt"), "utf8")
+  it("every subpath of the built package exports the values that api.d.txt lists", async () => {
     const expected: Record<string, Array<string>> = {}
-    for (const section of api.trim().split("\n\n")) {
-      const [subpath = "", ...lines] = section.split("\n")
-      const values = lines.filter((line) => !line.endsWith(" (type)")).map((line) => line.trim().replace(/\..*/, ""))
+    for (const section of readFileSync(path.join(root, "test/repo/api.d.txt"), "utf8").split(/^(?=effect-lock)/m)) {
+      const [subpath = "", ...items] = section.trim().split("\n\n")
+      const values = items.filter((item) => /^ {2}(const|class) /m.test(item)).map((item) => item.split(/[.\n]/)[0]!)
       expected[subpath] = [...new Set(values)].sort()
     }
     const actual = await evaluate(`

@@ -7,7 +7,7 @@ import * as path from "node:path"
 import { publint } from "publint"
 import { formatMessage } from "publint/utils"
 import { signatures } from "../../../test/repo/api/declarations.ts"
-import { api, subpaths } from "../../../test/repo/api/subpaths.ts"
+import { subpaths } from "../../../test/repo/api/subpaths.ts"
 import { bundles } from "./bundles.ts"
 import { command } from "./command.ts"
 import { fromGit } from "./fromGit.ts"
@@ -72,9 +72,9 @@ const checks: Readonly<Record<string, () => Complaints | Promise<Complaints>>> =
       : [`"${title}" is not ${manifest.version}`]
   },
   api: () =>
-    read("api.txt") === api() && read("test/repo/api.d.txt") === signatures()
+    read("test/repo/api.d.txt") === signatures()
       ? []
-      : ["api.txt and api.d.txt are old: npm run fix"],
+      : ["api.d.txt is out of date: npm run fix"],
   "where the repository is": () => {
     const missing = ["repository", "homepage", "bugs"].filter((field) => manifest[field] === undefined)
     return missing.length === 0 ? [] : [`${missing.join(", ")}: not set in package.json`]

@@ -5,16 +5,16 @@ import { declarations, type Module, published, signatures } from "./declarations
 
 const read = (file: string) => readFileSync(path.join(import.meta.dirname, "../../..", file), "utf8")
 
-describe("the types of what the package exports", () => {
+describe("the exports of the package", () => {
   let modules: ReadonlyMap<string, Module>
   beforeAll(() => {
     modules = declarations()
   }, 300_000)
 
-  it("are those of api.d.txt (npm run fix, and look at the difference)", () =>
+  it("api.d.txt has every export with its type (to update it, run npm run fix and read the difference)", () =>
     assert.strictEqual(read("test/repo/api.d.txt"), signatures(modules)))
 
-  it("come with a comment each", () => {
+  it("every export has a doc comment", () => {
     const silent = published(modules).flatMap(([subpath, exports]) =>
       exports.filter(([, { comment }]) => comment === "").map(([name]) => `${subpath} ${name}`)
     )

@@ -3,7 +3,7 @@
  * the types are, dprint lays them out, and the parser finds them. No second compiler is needed.
  */
 import { execFileSync } from "node:child_process"
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import type { Comment, Declaration, Directive, Statement } from "oxc-parser"
 import { parseSync } from "oxc-parser"
@@ -48,7 +48,7 @@ export const declarations = (): ReadonlyMap<string, Module> => {
   }
 }
 
-/** What each subpath exports, by the names that `api.txt` has. */
+/** The exports of each subpath. A member of a namespace is named `Namespace.member`. */
 export const published = (
   modules: ReadonlyMap<string, Module>
 ): ReadonlyArray<readonly [subpath: string, exports: ReadonlyArray<readonly [name: string, item: Export]>]> =>
@@ -77,6 +77,10 @@ const emit = (folder: string): void => {
     execFileSync(process.execPath, [path.join(root, "node_modules", program), ...args], { cwd, stdio: "pipe" })
   const options = ["--emitDeclarationOnly", "--declarationMap", "false", "--outDir", folder]
   run(root, "typescript/bin/tsc", "-p", "tsconfig.build.json", ...options)
+  // Before the layout, so that moving an internal file changes neither a name nor a line break.
+  for (const file of globSync("**/*.d.ts", { cwd: folder }).map((file) => path.join(folder, file))) {
+    writeFileSync(file, readFileSync(file, "utf8").replace(/import\("\.[^"]*"\)\./g, ""))
+  }
   // For the width of a page.
   const config = JSON.parse(readFileSync(path.join(root, "dprint.json"), "utf8"))
   const plugins = config.plugins.map((plugin: string) => path.join(root, plugin))

@@ -98,7 +98,7 @@ const tryPrograms = async (
   const files = programs.map((program, index) => isFile(program) ? program.file : `block${index}.${extension}`)
   try {
     const compilerOptions = { noUnusedLocals: false, noUnusedParameters: false }
-    const tsconfig = { extends: "../../../tsconfig.json", compilerOptions, include: ["**/*.ts", "**/*.mts"] }
+    const tsconfig = { extends: "../../tsconfig.json", compilerOptions, include: ["**/*.ts", "**/*.mts"] }
     writeFileSync(path.join(folder, "tsconfig.json"), JSON.stringify(tsconfig))
     for (const [index, { code }] of programs.entries()) {
       const file = path.join(folder, files[index]!)

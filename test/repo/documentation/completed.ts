@@ -24,9 +24,9 @@ const endings: Readonly<Record<string, string>> = {
     // prints: 2026-11-22T02:00:00.000Z
   `,
   "await testLaws(\"four operations\"": `
-    import { store } from "../../../examples/custom-backend/twoFunctions.ts"
-    import { make } from "../../../examples/custom-backend/KeyValueLock.ts"
-    import { make as connect } from "../../../examples/custom-backend/KeyValueStore.ts"
+    import { store } from "../../examples/custom-backend/twoFunctions.ts"
+    import { make } from "../../examples/custom-backend/KeyValueLock.ts"
+    import { make as connect } from "../../examples/custom-backend/KeyValueStore.ts"
   `
 }
 

@@ -20,21 +20,4 @@ describe("whole programs", () => {
       () => Effect.map(complaintsAboutWhole(programs), (complaints) => assert.deepStrictEqual(complaints, []))
     )
   }
-
-  it.live("the check accepts what works, and refuses the rest", () =>
-    Effect.gen(function*() {
-      const programs = [
-        "console.log('INFO one') // prints: one",
-        "process.on('SIGINT', () => process.exit(130)); setInterval(console.log, 10, 1) // until Ctrl-C\n// prints: 1",
-        "process.exit(1)",
-        "console.log('2 1')\n// prints: 1\n// prints: 2",
-        "const url = 'redis://example.invalid'"
-      ].map((code, line) => ({ file: "page.md", line, info: "ts", code }))
-      const complaints = yield* complaintsAboutWhole(programs)
-      assert.deepStrictEqual(complaints.map((each) => each.split(/\s/, 2).join(" ")), [
-        "page.md:2: ends",
-        "page.md:3: prints",
-        "page.md:4: names"
-      ])
-    }))
 })

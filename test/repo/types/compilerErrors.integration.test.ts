@@ -50,7 +50,7 @@ describe("the compiler", () => {
     writeFileSync(path.join(folder, "mistakes.ts"), lines.join("\n"))
     writeFileSync(
       path.join(folder, "tsconfig.json"),
-      JSON.stringify({ extends: "../../../tsconfig.json", include: ["."] })
+      JSON.stringify({ extends: "../../tsconfig.json", include: ["."] })
     )
     const compiler = path.join(root, "node_modules/typescript/bin/tsc")
     const { stdout } = await run(process.execPath, [compiler, "--pretty", "false", "-p", folder], { cwd: root })
