@@ -20,7 +20,7 @@ export const packagesOf = (files) => {
     const file = readdirSync(place).find((file) => /^licen[cs]e/i.test(file))
     if (!known.has(license) || file === undefined) {
       throw new Error(
-        `${name} is in the bundle, and its licence (${license}) is not known: leave it out, or review it and add it to `known``
+        `${name} is in the bundle, and its licence (${license}) is not known: leave it out, or review it and add it to the known ones`
       )
     }
     return { name, version, license, text: readFileSync(path.join(place, file), "utf8").trim() }
