@@ -51,8 +51,8 @@ const common = [
   { scheme: "k8s", isInstalled: true, url: Effect.map(kubernetesServer(), ({ url }) => url) }
 ].map(placeOf)
 
-const stores = recordStores.filter(({ server }) => isTried(server)).map(({ scheme, server }) =>
-  placeOf({ scheme, isInstalled: true, url: Effect.map(server.start, ({ port }) => server.url(port)) })
+const stores = recordStores.filter(({ server }) => isTried(server)).map(({ isInstalled, scheme, server }) =>
+  placeOf({ scheme, isInstalled, url: Effect.map(server.start, ({ port }) => server.url(port)) })
 )
 
 /** Where this version has parts, apart from the stores. */

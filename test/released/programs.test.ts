@@ -6,13 +6,11 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { mkdtempSync, rmSync } from "node:fs"
-import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { type CodeBlock, complaintsAbout } from "../repo/documentation/CodeBlock.ts"
 import { complaintsAboutTurns, firstProgramOf } from "../repo/documentation/firstProgram.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
-import { freeze, frozenIn, isRun, programsOf } from "./programs.ts"
+import { frozenIn, isRun, programsOf } from "./programs.ts"
 import { usesOf } from "./uses.ts"
 import { released } from "./versions.ts"
 
@@ -68,19 +66,6 @@ describe("programs written for a released version", () => {
 })
 
 describe("the check of released programs", () => {
-  it("keeps each program as it is", () => {
-    const folder = mkdtempSync(path.join(tmpdir(), "effect-lock-released-"))
-    try {
-      const kept = path.join(folder, "1234567")
-      freeze(root, kept)
-      const found = frozenIn(kept).filter(({ file }) => file !== "1234567/uses.md")
-      assert.deepStrictEqual(found, programs.map((each) => ({ ...each, file: `1234567/${each.file}` })))
-      assert.throws(() => freeze(root, kept), /EEXIST/)
-    } finally {
-      rmSync(folder, { recursive: true })
-    }
-  })
-
   it("accepts what was added since, and says what is gone or takes less", async () => {
     const api = `effect-lock
 

@@ -85,10 +85,12 @@ const azure = async (port: number): Promise<Access<Text>> => {
   }
 }
 
-/** Whether the tests run on this server. In `npm test` they run on those that every machine has, as in `test/backends/records/clients`. */
+/**
+ * Whether this run has tests for a store. `npm test` has them for NATS and DynamoDB, and skips them by name if the server
+ * is missing. At full size, every installed store has them.
+ */
 export const isTried = (server: Servers.Store): boolean =>
-  Servers.presentStores.includes(server) &&
-  sized({ whole: true, sample: server === Servers.nats || server === Servers.dynalite })
+  sized({ whole: Servers.presentStores.includes(server), sample: [Servers.nats, Servers.dynalite].includes(server) })
 
 const placeOf = <Item>(scheme: string, server: Servers.Store, open: (port: number) => Promise<Access<Item>>) => {
   const store: Place["store"] = Effect.map(server.start, ({ port }) => {

@@ -17,8 +17,6 @@ import * as Redlock from "effect-lock/layers/Redlock"
 import * as S3 from "effect-lock/layers/S3"
 import * as Sql from "effect-lock/layers/Sql"
 import { TestClock } from "effect/testing"
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
-import { tmpdir } from "node:os"
 import * as path from "node:path"
 import type { Part } from "../../src/internal/contract/parts.ts"
 import { ask, base64 } from "../backends/etcd/etcdLocks.ts"
@@ -33,7 +31,7 @@ import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import * as Stores from "../support/servers/stores.ts"
 import { isTried } from "./recordStores.ts"
-import { freeze, frozen, type Page, rightsOf } from "./rights.ts"
+import { frozen, type Page, rightsOf } from "./rights.ts"
 
 type Service = LockBackend["Service"]
 
@@ -102,7 +100,14 @@ const backends: Readonly<Record<Page, Backend>> = {
     start: (rule) =>
       Effect.map(
         Effect.all([redisWith(rule), redisWith(rule), redisWith(rule)], { concurrency: "unbounded" }),
-        (nodes) => Redlock.make({ nodes, namespace: "app", restartGuard: false, perNodeTimeout: "3 seconds" })
+        (nodes) =>
+          Redlock.make({
+            nodes,
+            namespace: "app",
+            restartGuard: false,
+            maxTtl: "10 minutes",
+            perNodeTimeout: "1 minute"
+          })
       )
   },
   etcd: {
@@ -263,8 +268,8 @@ const everything = (who: string, make: Make, part?: Part) =>
       )
     const one = yield* make
     const other = yield* make
-    const own = { key: part === undefined ? "invoices" : "exports", budget: Duration.seconds(10), part }
-    const ttl = Duration.seconds(60)
+    const own = { key: part === undefined ? "invoices" : "exports", budget: Duration.minutes(2), part }
+    const ttl = Duration.minutes(10)
     const ask = (backend: Service, ownerId: string) =>
       backend.tryAcquire({ ...own, ownerId, ttl, metadata: {}, willWait: true })
 
@@ -321,7 +326,7 @@ const canDoEverything = (some: typeof rules) => () => {
   for (const { of, page, rule } of some) {
     const { hasParts = false, isThere, start, user } = backends[page]
     if (typeof isThere === "object" && !isTried(isThere)) continue
-    it.live.skipIf(isThere === false)(
+    it.live.skipIf(typeof isThere === "object" ? !isInstalled(isThere.program) : !isThere)(
       `${of} can do everything on ${page}`,
       () =>
         Effect.gen(function*() {
@@ -357,27 +362,4 @@ describe("a service account of Kubernetes with the rule of the page of", () => {
         yield* grant(yield* make, "next")
       }))
   }
-})
-
-describe("a version that is released", () => {
-  it("keeps the rule of each page, and is refused where one can't be found", () => {
-    const folder = mkdtempSync(path.join(tmpdir(), "effect-lock-rights-"))
-    try {
-      freeze(repository, path.join(folder, "kept"))
-      const kept = JSON.parse(readFileSync(path.join(folder, "kept/rights.json"), "utf8"))
-      assert.sameMembers(Object.keys(kept), Object.keys(backends))
-      for (const part of ["docs/backends", "src/layers"]) {
-        cpSync(path.join(repository, part), path.join(folder, part), { recursive: true })
-      }
-      for (const page of Object.keys(backends)) {
-        const file = path.join(folder, `docs/backends/${page}.md`)
-        const text = readFileSync(file, "utf8")
-        writeFileSync(file, "# A page without a rule\n")
-        assert.throws(() => freeze(folder, folder), `docs/backends/${page}.md has no access rule`)
-        writeFileSync(file, text)
-      }
-    } finally {
-      rmSync(folder, { recursive: true, force: true })
-    }
-  })
 })

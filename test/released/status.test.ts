@@ -7,14 +7,14 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Redacted, Schedule } from "effect"
 import { Lock, Permits, type Status } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { nats } from "../support/servers/stores.ts"
 import { urls } from "../support/servers/urls.ts"
-import { isTried } from "./recordStores.ts"
 import { isEarly, present, released, startVersion } from "./versions.ts"
 
 const places = [
   ...urls.filter(({ scheme }) => scheme === "redis" || scheme === "postgres"),
-  { scheme: "nats", isInstalled: isTried(nats), url: Effect.map(nats.start, ({ port }) => nats.url(port)) }
+  { scheme: "nats", isInstalled: isInstalled(nats.program), url: Effect.map(nats.start, ({ port }) => nats.url(port)) }
 ]
 
 const key = "exports"

@@ -23,7 +23,7 @@ const stores = recordStores.filter(({ scheme, server }) =>
   isTried(server) && sized({ whole: true, sample: scheme === "nats" })
 )
 
-for (const { scheme, store: opened } of stores) {
+for (const { isInstalled, scheme, store: opened } of stores) {
   const store = oncePerFile(opened)
 
   for (const { name, version } of holders) {
@@ -44,7 +44,7 @@ for (const { scheme, store: opened } of stores) {
       return { byHolder, byWaiter, wait, handle: handle!, token: BigInt(token!), takenAt, said, isNamed }
     })
 
-    describe(`on ${scheme}, a holder of ${name} with a successor`, () => {
+    describe.skipIf(!isInstalled)(`on ${scheme}, a holder of ${name} with a successor`, () => {
       it.live("renews and releases its lease, and then the successor is served", () =>
         Effect.gen(function*() {
           const { byHolder, handle, isNamed, said, token, wait } = yield* passed("renewal", long)

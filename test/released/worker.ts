@@ -127,8 +127,9 @@ const orders: Answering<keyof Asked> = {
   list: async ({ url }) => {
     const locks = await locksOf(url)
     if ((await locks.runPromise(LockBackend)).list === undefined) return "can't"
-    // NATS' driver may not notice the end of a listing during which a key is written.
-    for (let millis = 10_000;; millis *= 2) {
+    // In ec0fc1f, a listing on NATS may never end if a key is written meanwhile. Renewals make that likely on a slow
+    // machine, so the limit grows slowly enough to leave many tries.
+    for (let millis = 2000;; millis *= 1.2) {
       const listed = await locks.runPromise(Effect.timeoutOption(patiently(Stream.runCollect(Lock.list())), millis))
       if (Option.isSome(listed)) return listed.value.map(({ key }) => key)
     }

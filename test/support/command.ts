@@ -26,7 +26,8 @@ export const run = (
     execFile(command, args, {
       cwd: options.cwd,
       env: { ...environment(), NO_COLOR: "1", ...options.env },
-      timeout: options.timeout ?? 100_000,
+      // Only for a program that hangs, and just before the test itself times out.
+      timeout: options.timeout ?? 290_000,
       killSignal: "SIGKILL",
       maxBuffer: 64 * 1024 * 1024
     }, (error, stdout, stderr) => {

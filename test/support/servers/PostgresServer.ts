@@ -2,15 +2,17 @@
 import { Effect } from "effect"
 import { existsSync, readdirSync } from "node:fs"
 import * as path from "node:path"
-import { serverProcess } from "./ServerProcess.ts"
+import { isInstalled, serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
 import { unprivileged } from "./unprivileged.ts"
 
-// Debian has its programs in a folder for each version, and none on the PATH.
+// Debian keeps the programs in a folder for each version, and only `pg_ctlcluster` on the PATH. The set-up looks for that too.
 const versions = "/usr/lib/postgresql"
 const folders = [
   ...(process.env["PATH"] ?? "").split(path.delimiter),
-  ...(existsSync(versions) ? readdirSync(versions).map((version) => path.join(versions, version, "bin")) : [])
+  ...(isInstalled("pg_ctlcluster") && existsSync(versions)
+    ? readdirSync(versions).map((version) => path.join(versions, version, "bin"))
+    : [])
 ]
 const needed = ["initdb", "pg_basebackup", "postgres"]
 const programs = folders.find((folder) => needed.every((name) => existsSync(path.join(folder, name))))
