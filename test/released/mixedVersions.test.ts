@@ -14,9 +14,8 @@ import { redisCluster } from "../support/servers/RedisCluster.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { type ServerUrl, urls } from "../support/servers/urls.ts"
 import { sized } from "../support/size.ts"
-import { besideParts } from "./parts.ts"
+import { besideParts } from "./partScenarios.ts"
 import { isTried, recordStores } from "./recordStores.ts"
-import { databaseOf } from "./stores.ts"
 import {
   breaks,
   holdsOn,
@@ -28,7 +27,8 @@ import {
   type Story,
   ticks,
   tokensGrow
-} from "./stories.ts"
+} from "./scenarios.ts"
+import { databaseOf } from "./stores.ts"
 import { later } from "./tables.ts"
 import { has, isEarly, present, released, startVersion, type Version } from "./versions.ts"
 

@@ -7,10 +7,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { sized } from "../support/size.ts"
-import type { Asked } from "./orders.ts"
 import { mostTries } from "./partRecords.ts"
 import { isTried, recordStores } from "./recordStores.ts"
 import { isEarly, present, released, startVersion, type Version } from "./versions.ts"
+import type { Asked } from "./workerProtocol.ts"
 
 const start = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const long = 600_000

@@ -4,7 +4,7 @@ import { existsSync, readdirSync } from "node:fs"
 import { createRequire } from "node:module"
 import * as path from "node:path"
 import { start } from "../stress/process/children.ts"
-import type { Answers, Asked, Reply } from "./orders.ts"
+import type { Answers, Asked, Reply } from "./workerProtocol.ts"
 
 /** The folder that this version of the package is found from. */
 export const present = path.join(import.meta.dirname, "../..")

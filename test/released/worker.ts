@@ -16,9 +16,9 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { createInterface } from "node:readline"
 import { pathToFileURL } from "node:url"
-import { answeringJobs } from "./jobs.ts"
-import { answeringNotes } from "./notes.ts"
-import type { Answering, Asked, Order, Reply } from "./orders.ts"
+import { answeringNotes } from "./workerFencesAndMarks.ts"
+import { answeringJobs } from "./workerJobs.ts"
+import type { Answering, Asked, Order, Reply } from "./workerProtocol.ts"
 
 const [folder = "."] = process.argv.slice(2)
 const found = createRequire(path.join(path.resolve(folder), "package.json"))

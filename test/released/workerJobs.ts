@@ -3,8 +3,8 @@ import type * as Effects from "effect"
 import type * as Package from "effect-lock"
 import type * as MemoryLock from "effect-lock/layers/Memory"
 import type * as Testing from "effect/testing"
-import type { Load } from "./notes.ts"
-import type { Answering, Answers, Asked } from "./orders.ts"
+import type { Load } from "./workerFencesAndMarks.ts"
+import type { Answering, Answers, Asked } from "./workerProtocol.ts"
 
 /** Runs an effect on the locks at a URL. */
 type RunOn = <A, E>(url: string, self: Effects.Effect.Effect<A, E, Package.LockBackend>) => Promise<A>

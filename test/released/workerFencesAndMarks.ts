@@ -14,7 +14,7 @@ import type * as MemoryLock from "effect-lock/layers/Memory"
 import type * as Http from "effect/http"
 import type * as Sql from "effect/sql/SqlClient"
 import type { Redis } from "ioredis"
-import type { Answering, Shown } from "./orders.ts"
+import type { Answering, Shown } from "./workerProtocol.ts"
 
 /** Imports a module of the version that the process has. */
 export type Load = <Module>(name: string) => Promise<Module>
