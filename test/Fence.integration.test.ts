@@ -1,4 +1,4 @@
-/** What a refused fencing token does to whoever showed it, and what a fence in a store with conditional writes stands. */
+/** What a refused fencing token does to its holder, and the faults that a fence with conditional writes survives. */
 import { assert, describe, it } from "@effect/vitest"
 import { Cause, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effect"
 import { Fence, Job, Leader, type Lease, type LockLost, withLock } from "effect-lock"
@@ -8,8 +8,8 @@ import { conditionalStore, type Way } from "./fences/conditionalStore.ts"
 import { leaseWith } from "./fences/leases.ts"
 import { backend, start } from "./support/stubBackend.ts"
 
-/** A backend, a register, and what raises the register behind everybody's back. */
-const ground = Effect.gen(function*() {
+/** A backend, a register, and an effect that claims the register with a later token. */
+const setUp = Effect.gen(function*() {
   const { holder, provide } = yield* backend()
   const register = yield* Effect.provide(Fence.Register, Fence.layerMemory)
   const value = 10n ** 19n
@@ -25,9 +25,9 @@ const ground = Effect.gen(function*() {
 })
 
 describe("a refused fencing token", () => {
-  it.effect("ends the lease: what runs under it is interrupted, and told by whom", () =>
+  it.effect("a refusal ends the lease and interrupts its work, with FenceRejected as the cause", () =>
     Effect.gen(function*() {
-      const { holder, on, raise } = yield* ground
+      const { holder, on, raise } = yield* setUp
       let went = false
       const work = Effect.gen(function*() {
         const lease = yield* withLock("k")
@@ -42,12 +42,12 @@ describe("a refused fencing token", () => {
       assert.instanceOf(lost.cause, Fence.FenceRejected)
       assert.match(lost.message, /was lost: resource "k" refused fencing token \d+ of memory/)
       assert.isFalse(went)
-      assert.isUndefined(yield* holder("k"), "it is given back all the same")
+      assert.isUndefined(yield* holder("k"), "the lock is still released")
     }))
 
-  it.effect("that was of an earlier lease leaves the present one alone", () =>
+  it.effect("a refusal of an earlier lease's token does not end the current lease", () =>
     Effect.gen(function*() {
-      const { on } = yield* ground
+      const { on } = yield* setUp
       const both = Effect.gen(function*() {
         const first = yield* withLock("k")
         const old = yield* Fence.claim(first)
@@ -60,9 +60,9 @@ describe("a refused fencing token", () => {
       yield* on(Effect.scoped(both))
     }))
 
-  it.effect("ends a leader's term, also if the work does not listen; the next ones come later and later", () =>
+  it.effect("a refusal ends a leader's term even if the work ignores it, and later terms back off", () =>
     Effect.gen(function*() {
-      const { on, raise } = yield* ground
+      const { on, raise } = yield* setUp
       const terms: Array<number> = []
       let acts = 0
       const body = (term: Lease) =>
@@ -91,9 +91,9 @@ describe("a refused fencing token", () => {
       yield* Fiber.interrupt(running)
     }))
 
-  it.effect("ends a leader's term also if another process was refused in its name, and tells of it", () =>
+  it.effect("a refusal that another process reports ends the leader's term, and is logged", () =>
     Effect.gen(function*() {
-      const { later, on } = yield* ground
+      const { later, on } = yield* setUp
       const terms: Array<string> = []
       const codec = Schema.toCodecJson(Fence.FenceRejected)
       const body = (term: Lease) =>
@@ -122,9 +122,9 @@ describe("a refused fencing token", () => {
       assert.lengthOf(lines.filter((line) => line.includes("was lost: resource \"k\" refused")), 1)
     }))
 
-  it.effect("ends the term of a leader in the background just so", () =>
+  it.effect("a refusal also ends the term of a leader in the background", () =>
     Effect.gen(function*() {
-      const { on, raise } = yield* ground
+      const { on, raise } = yield* setUp
       const terms: Array<number> = []
       const stand = Effect.gen(function*() {
         const leader = yield* Leader.make("k", { away: "1 second" })
@@ -139,13 +139,13 @@ describe("a refused fencing token", () => {
       const running = yield* Effect.forkChild(on(Effect.scoped(stand)), start)
       yield* Effect.repeat(TestClock.adjust("100 millis"), { times: 600 })
       assert.isAbove(terms.length, 3)
-      assert.isBelow(terms.length, 12, "it stands less and less often")
+      assert.isBelow(terms.length, 12, "the leader backs off")
       yield* Fiber.interrupt(running)
     }))
 
-  it.effect("fails a job", () =>
+  it.effect("a refusal fails a job with LockLost", () =>
     Effect.gen(function*() {
-      const { on, raise } = yield* ground
+      const { on, raise } = yield* setUp
       const work = Effect.gen(function*() {
         const claimed = yield* Fence.claim(yield* Job.assertGuarded("k"))
         yield* raise
@@ -160,7 +160,7 @@ describe("a refused fencing token", () => {
 })
 
 describe("a fence", () => {
-  it.effect("is refused where the backend has no tokens", () =>
+  it.effect("Fence.of fails with FenceUnavailable if the backend has no tokens", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) =>
@@ -173,9 +173,9 @@ describe("a fence", () => {
       assert.strictEqual((yield* Effect.flip(Fence.of(lease)))._tag, "FenceUnavailable")
     }))
 
-  it.effect("keeps a later holder waiting until a guarded write has ended, and no holder for itself", () =>
+  it.effect("a later holder waits until a guarded write ends, but the writer's own check does not", () =>
     Effect.gen(function*() {
-      const { later, on, register } = yield* ground
+      const { later, on, register } = yield* setUp
       const done: Array<string> = []
       const note = (what: string) => Effect.sync(() => done.push(what))
       const writing = yield* Effect.forkChild(
@@ -199,13 +199,13 @@ describe("a fence", () => {
       assert.deepStrictEqual(done, ["writes", "has written", "claimed"])
     }))
 
-  it("prints as a sentence, and as JSON", () => {
+  it("FenceRejected can be written as JSON", () => {
     const token = { value: 1n, ownerId: "a", backend: "redis" }
     const rejected = new Fence.FenceRejected({ resource: "r", token, seen: { ...token, value: 2n } })
     assert.match(JSON.stringify(rejected), /"value":"2"/)
   })
 
-  it.effect("a token goes through JSON", () =>
+  it.effect("a token survives a round trip through JSON", () =>
     Effect.gen(function*() {
       const token = yield* Effect.flatMap(withLock("k"), Fence.of)
       const read = Schema.decodeUnknownSync(Schema.toCodecJson(Fence.Token))(JSON.parse(JSON.stringify(token)))
@@ -220,10 +220,10 @@ describe("a fence in a store with conditional writes", () => {
     "the write is done, its reply is lost, and the retry of the client is refused": [[true, false]],
     "the write is done, and its reply is lost": [[true, "lost"]],
     "the write is lost": [[false, "lost"]],
-    "the store says three times that something is changing": [[false, false], [false, false], [false, false]]
+    "the store reports a conflict three times": [[false, false], [false, false], [false, false]]
   }
   for (const [what, faults] of Object.entries(ways)) {
-    it.live(`counts once if ${what}`, () =>
+    it.live(`an update is applied once if ${what}`, () =>
       Effect.gen(function*() {
         const { store, value, ways } = conditionalStore()
         const { update } = yield* Fence.conditional(store).claim(yield* leaseWith(1n))
@@ -234,7 +234,7 @@ describe("a fence in a store with conditional writes", () => {
       }))
   }
 
-  it.live("refuses if a later holder came while the reply was lost", () =>
+  it.live("an update is rejected if a later holder claimed the fence while the reply was lost", () =>
     Effect.gen(function*() {
       const { store, value, ways } = conditionalStore()
       const fence = Fence.conditional(store)
@@ -251,7 +251,7 @@ describe("a fence in a store with conditional writes", () => {
       assert.strictEqual(yield* value, 10)
     }))
 
-  it.effect("fails with the store's error if no answer ever comes, and says so of a store that compares nothing", () =>
+  it.effect("a claim fails if no reply ever comes, and dies if the store refuses every write", () =>
     Effect.gen(function*() {
       const give = (answer: boolean | "lost") =>
         Effect.gen(function*() {

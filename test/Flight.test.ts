@@ -41,7 +41,7 @@ const processes = (
   })
 
 describe("a flight", () => {
-  it.effect("computes once for all callers of all processes; a failure is followed by one try at a time", () =>
+  it.effect("all callers of all processes share one computation, and retry a failure one at a time", () =>
     Effect.gen(function*() {
       const { flights, seen } = yield* processes(5, (nth) => nth <= 2 ? Effect.fail("broken") : Effect.succeed("v"))
       const fibers = []
@@ -53,7 +53,7 @@ describe("a flight", () => {
       assert.deepStrictEqual([seen.computed, seen.most, exits.filter(Exit.isSuccess).length], [3, 1, 60])
     }))
 
-  it.effect("belongs to nobody: who began it may leave, and the last one who leaves ends it", () =>
+  it.effect("a flight survives its first caller, and ends when its last caller leaves", () =>
     Effect.gen(function*() {
       const { cache, flights: [flight], seen, store } = yield* processes(1)
       const first = yield* Effect.forkChild(flight!.get("k"), start)
@@ -71,7 +71,7 @@ describe("a flight", () => {
       assert.deepStrictEqual(yield* Effect.provideService(Lock.inspect("k"), LockBackend, other), [])
     }))
 
-  it.effect("goes on for who comes when the one who began it has left", () =>
+  it.effect("a new caller joins the flight after its first caller has left", () =>
     Effect.gen(function*() {
       const { flights: [flight], seen } = yield* processes(1)
       const first = yield* Effect.forkChild(flight!.get("k"), start)
@@ -87,7 +87,7 @@ describe("a flight", () => {
       assert.strictEqual(seen.computed, 1)
     }))
 
-  it.effect("that never ends is left by who has no time for it, and the next one begins anew", () =>
+  it.effect("after its only caller times out, a stuck flight ends and the next caller starts a new one", () =>
     Effect.gen(function*() {
       for (const place of ["read", "compute", "write"] as const) {
         let isStuck = true
@@ -105,7 +105,7 @@ describe("a flight", () => {
       }
     }))
 
-  it.effect("that ends is joined by nobody: who comes during its finalizers gets one of its own", () =>
+  it.effect("a caller that arrives during the finalizers starts a new flight", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       let computed = 0
@@ -127,7 +127,7 @@ describe("a flight", () => {
       assert.strictEqual(yield* Fiber.join(next), "v2")
     }))
 
-  it.effect("runs where it was made, and sees nothing of a caller's", () =>
+  it.effect("a flight runs in the context where it was made, without the caller's services", () =>
     Effect.gen(function*() {
       class Transaction extends Context.Service<Transaction, string>()("test/Transaction") {}
       const seen: Array<string | undefined> = []
@@ -140,13 +140,13 @@ describe("a flight", () => {
         compute: () => Effect.as(look, "v"),
         write: () => look
       }).pipe(Effect.provideService(LockBackend, backend))
-      // The caller holds the very lock, and is out of time before the value is there.
+      // The caller provides a service and a timeout. The flight must not see the service.
       const inside = Effect.timeout(flight.get("k"), "1 hour").pipe(Effect.provideService(Transaction, "the caller's"))
       assert.strictEqual(yield* inside, "v")
       assert.deepStrictEqual(seen, [undefined, undefined, undefined, undefined])
     }))
 
-  it.effect("is refused to who holds the key's own lock, and would wait for itself", () =>
+  it.effect("a caller that holds the key's lock fails with Self", () =>
     Effect.gen(function*() {
       const backend = yield* Memory.make()
       const made = yield* Flight.make({
@@ -159,7 +159,7 @@ describe("a flight", () => {
       assert.strictEqual(yield* made.get("k"), "v")
     }))
 
-  describe("with a name", () => {
+  describe("a flight with a name", () => {
     /** Flights on one backend that remember nothing. */
     const flying = (
       backend: LockBackend["Service"],
@@ -170,7 +170,7 @@ describe("a flight", () => {
         Effect.provideService(LockBackend, backend)
       )
 
-    it.effect("can ask one of another name for its own key, and take values out of it", () =>
+    it.effect("a flight can get and invalidate the same key in a flight of another name", () =>
       Effect.gen(function*() {
         const backend = yield* Memory.make()
         const taxes = yield* flying(backend, "taxes", (key) => Effect.succeed(`taxes of ${key}`))
@@ -182,7 +182,7 @@ describe("a flight", () => {
         assert.strictEqual(yield* prices.get("eu"), "taxes of eu")
       }))
 
-    it.effect("has locks that no other name and key have", () =>
+    it.effect("the lock of a named flight is name/key, and invalid names and keys are refused", () =>
       Effect.gen(function*() {
         const backend = yield* Memory.make()
         const inspect = (key: string) => Effect.provideService(Lock.inspect(key), LockBackend, backend)
@@ -190,7 +190,7 @@ describe("a flight", () => {
           const [name, key, lock] of [
             ["taxes", "eu", "taxes/eu"],
             ["taxes", "eu/books", "taxes/eu/books"],
-            // Processes of earlier versions know no other.
+            // Earlier versions use these keys.
             [undefined, "eu", "eu"],
             [undefined, "taxes/eu", "taxes/eu"]
           ] as const
@@ -209,7 +209,7 @@ describe("a flight", () => {
         }
       }))
 
-    it.effect("is what one without it is told to have if it waits for itself", () =>
+    it.effect("a flight that waits for itself fails with Self, and suggests a name if it has none", () =>
       Effect.gen(function*() {
         const backend = yield* Memory.make()
         for (const name of [undefined, "same"]) {
@@ -224,7 +224,7 @@ describe("a flight", () => {
       }))
   })
 
-  it.effect("has a span of its own, to which those of all who waited for it are linked", () =>
+  it.effect("the computation has a root span, and the span of each caller links to it", () =>
     Effect.gen(function*() {
       const spans: Array<Tracer.NativeSpan> = []
       const tracer = Tracer.make({
@@ -248,7 +248,7 @@ describe("a flight", () => {
       }
     }))
 
-  it.effect("leaves nothing behind where `read`, `compute` or `write` throws or dies", () =>
+  it.effect("the next call succeeds after `read`, `compute` or `write` throws or dies", () =>
     Effect.gen(function*() {
       for (const place of ["read", "compute", "write"] as const) {
         for (
@@ -270,7 +270,7 @@ describe("a flight", () => {
       }
     }))
 
-  it.effect("refuses wrong options when it is made", () =>
+  it.effect("Flight.make refuses invalid options", () =>
     Effect.gen(function*() {
       const flight = { read: () => Effect.succeedNone, compute: () => Effect.void, write: () => Effect.void, ttl: 0 }
       const error = yield* Effect.flip(Flight.make(flight)).pipe(
@@ -302,7 +302,7 @@ describe("invalidate", () => {
       return reads
     })
 
-  it.effect("lets no read that comes after it see the old value", () =>
+  it.effect("no read after invalidate returns the old value", () =>
     Effect.gen(function*() {
       assert.notInclude(yield* history((flight, remove) => flight.invalidate("k", remove)), "v1")
       // What a bare delete does: the flight writes the old value behind it.

@@ -21,7 +21,7 @@ const Trust = Schema.Struct({ sentAt: Start, trusted: Millis })
 const runs = { arbitrary: { runs: 500 } }
 
 describe("Stamp", () => {
-  it.effect("reads both clocks in milliseconds; a wall clock set back moves the wall clock alone", () =>
+  it.effect("a stamp has both clocks in milliseconds, and setting the wall clock back moves only that one", () =>
     Effect.gen(function*() {
       const clock = yield* Clock.Clock
       yield* TestClock.adjust("1500 millis")
@@ -30,7 +30,7 @@ describe("Stamp", () => {
       assert.deepStrictEqual(Lease.stamp(clock), at(1500, 400))
     }))
 
-  it.effect("keeps fractions of a millisecond", () =>
+  it.effect("a stamp keeps fractions of a millisecond", () =>
     Effect.gen(function*() {
       const clock = yield* Clock.Clock
       yield* TestClock.adjust("1500 micros")
@@ -41,36 +41,36 @@ describe("Stamp", () => {
 describe("elapsed time", () => {
   const from = at(1_000, 1_700_000_000_000)
 
-  it("both clocks at the same rate: the same for trust and takeover", () => {
+  it("trust and takeover count the same time if both clocks run at the same rate", () => {
     assert.strictEqual(Lease.elapsedForTrust(from, after(from, 250)), 250)
     assert.strictEqual(Lease.elapsedForTakeover(from, after(from, 250)), 250)
   })
 
-  it("a machine that slept, its monotonic clock stopped: our trust ages, the other's lease does not", () => {
+  it("after the machine sleeps, the time counts for trust but not for a takeover", () => {
     const woken = at(from.monotonic + 10, from.wall + 3_600_010)
     assert.strictEqual(Lease.elapsedForTrust(from, woken), 3_600_010)
     assert.strictEqual(Lease.elapsedForTakeover(from, woken), 10)
   })
 
-  it("a wall clock stepped forward: our trust ages, the other's lease does not", () => {
+  it("a forward step of the wall clock counts for trust but not for a takeover", () => {
     const stepped = after(from, 100, 60_000)
     assert.strictEqual(Lease.elapsedForTrust(from, stepped), 60_100)
     assert.strictEqual(Lease.elapsedForTakeover(from, stepped), 100)
   })
 
-  it("a wall clock stepped back: our trust ages by the monotonic clock, the other's lease not at all", () => {
+  it("after a backward step of the wall clock, trust uses the monotonic clock and a takeover counts 0", () => {
     const stepped = after(from, 100, -60_000)
     assert.strictEqual(Lease.elapsedForTrust(from, stepped), 100)
     assert.strictEqual(Lease.elapsedForTakeover(from, stepped), 0)
   })
 
-  it("is never negative, even if both clocks go back", () => {
+  it("elapsed time is never negative, even if both clocks go back", () => {
     assert.strictEqual(Lease.elapsedForTrust(from, at(from.monotonic - 5, from.wall - 5)), 0)
     assert.strictEqual(Lease.elapsedForTakeover(from, at(from.monotonic - 5, from.wall - 5)), 0)
   })
 
   it.prop(
-    "takeover never believes in more time than trust does; each is one of the two differences or 0",
+    "a takeover never counts more time than trust, and each counts one clock's difference or 0",
     { from: Start, monotonic: Signed, wall: Signed },
     ({ from, monotonic, wall }) => {
       const to = at(from.monotonic + monotonic, from.wall + wall)
@@ -90,7 +90,7 @@ describe("elapsed time", () => {
 describe("trust", () => {
   const trust: Lease.Trust = { sentAt: at(5_000, 9_000), trusted: 28_500 }
 
-  it("lasts until sent + ttl − margin, and not at that moment", () => {
+  it("trust ends exactly at sent + ttl − margin", () => {
     assert.strictEqual(Lease.remainingTrust(trust, trust.sentAt), 28_500)
     assert.strictEqual(Lease.remainingTrust(trust, after(trust.sentAt, 28_499)), 1)
     assert.isTrue(Lease.isTrusted(trust, after(trust.sentAt, 28_499)))
@@ -99,27 +99,27 @@ describe("trust", () => {
     assert.strictEqual(Lease.remainingTrust(trust, after(trust.sentAt, 28_600)), -100)
   })
 
-  it("counts from the send: a slow reply shortens it", () => {
+  it("trust counts from the send, so a slow reply shortens it", () => {
     const repliedAt = after(trust.sentAt, 4_000)
     assert.strictEqual(Lease.remainingTrust(trust, repliedAt), 24_500)
   })
 
-  it("a machine that slept beyond it is not trusted when it wakes, though its monotonic clock saw nothing", () => {
+  it("trust has ended when a machine wakes up after it, though its monotonic clock stood still", () => {
     assert.isFalse(Lease.isTrusted(trust, at(trust.sentAt.monotonic + 1, trust.sentAt.wall + 28_501)))
   })
 
-  it("a wall clock stepped back does not lengthen it", () => {
+  it("a backward step of the wall clock does not lengthen trust", () => {
     assert.strictEqual(Lease.remainingTrust(trust, after(trust.sentAt, 28_500, -3_600_000)), 0)
   })
 
-  it("a wall clock stepped forward ends it early; only the stepped-back clock makes the answer yes again", () => {
+  it("a forward step of the wall clock ends trust early, unless the clock steps back again", () => {
     const forward = after(trust.sentAt, 1_000, 60_000)
     assert.isFalse(Lease.isTrusted(trust, forward))
     assert.isTrue(Lease.isTrusted(trust, after(forward, 0, -60_000)))
   })
 
   it.prop(
-    "no step of the wall clock, in either direction, makes it last longer than no step",
+    "no step of the wall clock, in either direction, lengthens trust",
     { trust: Trust, elapsed: Millis, step: Signed },
     ({ elapsed, step, trust }) => {
       assert.isAtMost(
@@ -131,7 +131,7 @@ describe("trust", () => {
   )
 
   it.prop(
-    "never lasts beyond the granted ttl by either clock, and only shrinks while both clocks go forward",
+    "trust never outlasts the ttl on either clock, and only shrinks while both clocks go forward",
     { trust: Trust, monotonic: Millis, wall: Millis, more: Millis },
     ({ monotonic, more, trust, wall }) => {
       const now = at(trust.sentAt.monotonic + monotonic, trust.sentAt.wall + wall)
@@ -148,7 +148,7 @@ describe("trust", () => {
 describe("longer", () => {
   const a: Lease.Trust = { sentAt: at(0, 0), trusted: 1_000 }
 
-  it("takes the renewal that lasts longer, and keeps the old trust against one that does not", () => {
+  it("longer returns the renewal only if it lasts longer than the old trust", () => {
     const renewal: Lease.Trust = { sentAt: at(500, 500), trusted: 1_000 }
     const shorter: Lease.Trust = { sentAt: at(500, 500), trusted: 400 }
     const now = at(600, 600)
@@ -157,14 +157,14 @@ describe("longer", () => {
     assert.strictEqual(Lease.longer(renewal, a, now), renewal)
   })
 
-  it("judges by both clocks: a trust that spans a step of the wall clock has lost that time", () => {
+  it("longer uses both clocks, so a trust that spans a step of the wall clock has lost that time", () => {
     const beforeStep: Lease.Trust = { sentAt: at(900, 900), trusted: 1_000 }
     const afterStep: Lease.Trust = { sentAt: at(950, 5_950), trusted: 500 }
     assert.strictEqual(Lease.longer(beforeStep, afterStep, at(1_000, 6_000)), afterStep)
   })
 
   it.prop(
-    "never shortens: what comes out is one of the two, and lasts as long as either",
+    "longer returns one of its two arguments, which lasts at least as long as the other",
     { a: Trust, b: Trust, monotonic: Signed, wall: Signed },
     ({ a, b, monotonic, wall }) => {
       const now = at(a.sentAt.monotonic + monotonic, a.sentAt.wall + wall)
@@ -181,22 +181,22 @@ describe("longer", () => {
 
 describe("safetyMargin", () => {
   const cases: ReadonlyArray<readonly [ttl: number, granularity: number, margin: number, why: string]> = [
-    [30_000, 0, 1_500, "5 % of a ttl of 30 s"],
-    [1_000, 0, 50, "at least 50 ms: 5 % of 1 s is exactly that"],
-    [500, 0, 50, "at least 50 ms: 5 % of 500 ms would be less"],
-    [200, 0, 50, "at least 50 ms, which is the quarter of 200 ms"],
-    [100, 0, 25, "at most a quarter of the ttl, against the 50 ms"],
-    [30_000, 1_000, 2_500, "plus the backend's granularity"],
-    [500, 25, 75, "the granularity on top of the 50 ms"],
-    [2_000, 1_000, 500, "at most a quarter of the ttl, against the granularity"],
-    [86_400_000, 0, 4_320_000, "5 % of a day"]
+    [30_000, 0, 1_500, "the margin is 5 % of a ttl of 30 s"],
+    [1_000, 0, 50, "the margin of a ttl of 1 s is 50 ms"],
+    [500, 0, 50, "the margin is at least 50 ms, though 5 % of 500 ms is less"],
+    [200, 0, 50, "the margin of a ttl of 200 ms is 50 ms, which is its quarter"],
+    [100, 0, 25, "the margin is at most a quarter of the ttl, even below 50 ms"],
+    [30_000, 1_000, 2_500, "the backend's granularity is added to the margin"],
+    [500, 25, 75, "the granularity is added to the minimum of 50 ms"],
+    [2_000, 1_000, 500, "the granularity can't raise the margin above a quarter of the ttl"],
+    [86_400_000, 0, 4_320_000, "the margin is 5 % of a ttl of one day"]
   ]
   for (const [ttl, granularity, margin, why] of cases) {
     it(why, () => assert.closeTo(Lease.safetyMargin(ttl, granularity), margin, 1e-9))
   }
 
   it.prop(
-    "leaves at least three quarters of the ttl, and is otherwise at least 50 ms, 5 % and the granularity",
+    "the margin is at most a quarter of the ttl, and otherwise covers 50 ms, 5 % and the granularity",
     { ttl: Ttl, granularity: Schema.Int.check(Schema.isBetween({ minimum: 0, maximum: 5_000 })) },
     ({ granularity, ttl }) => {
       const margin = Lease.safetyMargin(ttl, granularity)
@@ -212,7 +212,7 @@ describe("safetyMargin", () => {
 })
 
 describe("leastTrustOfGrant", () => {
-  it("is half of the ttl, which a fresh grant with the largest margin still has", () => {
+  it("a grant needs half of its ttl as trust, which a fresh one has even with the largest margin", () => {
     assert.strictEqual(Lease.leastTrustOfGrant(30_000), 15_000)
     assert.isAbove(30_000 - 30_000 / 4, Lease.leastTrustOfGrant(30_000))
   })

@@ -33,7 +33,7 @@ const instanceOf = (service: Service): BackendState => {
 }
 
 describe("LockBackend.make", () => {
-  it.effect("keeps what the author wrote, as it is", () =>
+  it.effect("the service keeps the implementation's members unchanged", () =>
     Effect.gen(function*() {
       const { slot: _, ...implementation } = yield* Memory.make()
       const { slot, ...service } = yield* LockBackend.make(implementation)
@@ -44,7 +44,7 @@ describe("LockBackend.make", () => {
       assert.strictEqual(slot.service?.name, "memory")
     }))
 
-  it.effect("asks the backend nothing, and starts nothing that the scope would wait for", () =>
+  it.effect("make sends no request, and starts nothing that delays the closing of its scope", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const { sent, service } = yield* backend().pipe(Scope.provide(scope))
@@ -54,7 +54,7 @@ describe("LockBackend.make", () => {
       assert.isTrue(service.slot.closed)
     }))
 
-  it.effect("gives each service a life of its own: leases, queues and closing of one are not the other's", () =>
+  it.effect("each service has separate leases and queues, and closes separately", () =>
     Effect.gen(function*() {
       const store = yield* Memory.makeStore()
       const scope = yield* Scope.make()
@@ -69,7 +69,7 @@ describe("LockBackend.make", () => {
       assert.isTrue(Option.isSome(yield* withLockIfAvailable("a").pipe(Effect.provideService(LockBackend, second))))
     }))
 
-  it.effect("the same service has one instance, however often it is provided", () =>
+  it.effect("a service has one state, however often it is provided", () =>
     Effect.gen(function*() {
       const { provide, service } = yield* backend()
       yield* withLock("a").pipe(provide)
@@ -80,7 +80,7 @@ describe("LockBackend.make", () => {
 
 describe("a copy of a service made by spreading", () => {
   for (const [name, call] of everyCall) {
-    it.effect(`is refused by ${name}, which says how to mend it, and nothing is sent`, () =>
+    it.effect(`${name} refuses the copy, names the remedy, and sends nothing`, () =>
       Effect.gen(function*() {
         const { sent, service } = yield* backend()
         const copy: Service = { ...service }
@@ -90,7 +90,7 @@ describe("a copy of a service made by spreading", () => {
       }))
   }
 
-  it.effect("is refused also after the original was used, and the original works on", () =>
+  it.effect("a copy is also refused after the original was used, and the original still works", () =>
     Effect.gen(function*() {
       const { provide, service } = yield* backend()
       yield* Effect.void.pipe(Lock.guard("k"), provide)
@@ -99,7 +99,7 @@ describe("a copy of a service made by spreading", () => {
       yield* Effect.void.pipe(Lock.guard("k"), provide)
     }))
 
-  it.effect("made by LockBackend.make again is a backend of its own", () =>
+  it.effect("a copy that is passed to LockBackend.make is a new backend that works", () =>
     Effect.gen(function*() {
       const { real, service } = yield* backend()
       const renamed = yield* LockBackend.make({ ...service, name: "renamed" })
@@ -113,7 +113,7 @@ describe("a copy of a service made by spreading", () => {
 
 describe("a service that a second copy of the package already uses, as after a reload in development", () => {
   for (const [name, call] of everyCall) {
-    it.effect(`is refused by ${name}, which says how to mend it, and nothing is sent`, () =>
+    it.effect(`${name} reports that the package is loaded twice, and sends nothing`, () =>
       Effect.gen(function*() {
         // With a query, the file is loaded anew.
         const specifier = "../src/internal/lock/backendState.ts?again"
@@ -129,7 +129,7 @@ describe("a service that a second copy of the package already uses, as after a r
 describe("a backend whose layer is closed", () => {
   for (const used of [true, false]) {
     for (const [name, call] of everyCall) {
-      it.effect(`${used ? "after use" : "never used"}: ${name} fails Misconfigured, and nothing is sent`, () =>
+      it.effect(`${name} fails with Misconfigured and sends nothing (${used ? "after use" : "never used"})`, () =>
         Effect.gen(function*() {
           const scope = yield* Scope.make()
           const { provide, sent } = yield* backend().pipe(Scope.provide(scope))
@@ -146,7 +146,7 @@ describe("a backend whose layer is closed", () => {
     }
   }
 
-  it.effect("names the operation that was asked for", () =>
+  it.effect("the error names the operation that was called", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const { provide } = yield* backend().pipe(Scope.provide(scope))
@@ -159,7 +159,7 @@ describe("a backend whose layer is closed", () => {
       assert.deepStrictEqual(operations, ["acquire", "acquire", "acquire", "acquire", "inspect", "list", "break"])
     }))
 
-  it.effect("provided below the scope: the lease that outlives it is released cleanly and is LockLost(BackendClosed)", () =>
+  it.effect("a lease that outlives its layer is released, and is lost with BackendClosed", () =>
     Effect.gen(function*() {
       const store = yield* Memory.makeStore()
       const lease = yield* withLock("k").pipe(Effect.provide(Memory.layer({ store })))
@@ -169,7 +169,7 @@ describe("a backend whose layer is closed", () => {
       assert.deepStrictEqual(yield* next.inspect({ key: "k", budget: Duration.seconds(1) }), [])
     }))
 
-  it.effect("closing waits for the releases, which the driver still answers", () =>
+  it.effect("the layer waits for its releases before the driver closes", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       let driver: "open" | "closed" = "open"
@@ -194,7 +194,7 @@ describe("a backend whose layer is closed", () => {
 })
 
 describe("the service", () => {
-  it.effect("is provided as any other: by a layer, or under a tag of one's own", () =>
+  it.effect("a backend can be provided by a layer, or under a custom tag", () =>
     Effect.gen(function*() {
       class Invoices extends Context.Service<Invoices, LockBackend["Service"]>()("test/Invoices") {}
       const invoices = Lock.on(Invoices)

@@ -69,9 +69,9 @@ const everyError = {
 // messages
 // -----------------------------------------------------------------------------
 
-describe("what is printed", () => {
+describe("printed errors", () => {
   for (const [name, error] of Object.entries(everyError)) {
-    it(`of ${name} begins with its sentence, by console.error and by Effect.logError, and its cause follows`, () => {
+    it(`console.error and Effect.logError print the message of ${name}, followed by its cause`, () => {
       const printed = inspect(error)
       assert.isTrue(printed.startsWith(`effect-lock/${name}: ${error.message}\n    at `), printed)
       if (error.cause !== undefined) assert.include(printed, `[cause]: ${String(error.cause)}`)
@@ -86,7 +86,7 @@ describe("what is printed", () => {
 })
 
 describe("LockContended's message", () => {
-  it("says who holds the lock, since when, for how long, how long we waited, why we stopped, and what to do", () => {
+  it("the message names the holder, the times, the reason for giving up and the remedy", () => {
     assert.strictEqual(
       contended({}).message,
       "lock \"invoices/2026-11\" is held by owner 7d4a07c83d06db87f4c026c991468866, since 2026-11-21T00:40:00.000Z, "
@@ -97,7 +97,7 @@ describe("LockContended's message", () => {
     )
   })
 
-  it("rounds what nobody reads to the nanosecond", () => {
+  it("the message rounds durations", () => {
     const { message } = contended({
       attempts: 1,
       waited: Duration.nanos(1_003_996_891n),
@@ -107,7 +107,7 @@ describe("LockContended's message", () => {
     assert.include(message, "ttl left: 2m 5s,")
   })
 
-  it("leaves out what the backend does not know, and does not name an owner to break where there is none", () => {
+  it("the message omits unknown fields, and suggests Lock.break only if there is an owner", () => {
     assert.include(contended({ holders: [anonymous] }).message, "is held by owner a. Gave up")
     const { message } = contended({ holders: [] })
     assert.include(message, "is held by another caller. Gave up")
@@ -115,11 +115,11 @@ describe("LockContended's message", () => {
     assert.notInclude(message, "Lock.break")
   })
 
-  it("names every holder", () => {
+  it("the message names every holder", () => {
     assert.include(contended({ holders: [anonymous, { ...anonymous, ownerId: "b" }] }).message, "owner a; owner b.")
   })
 
-  it("says why the waiting ended", () => {
+  it("the message gives the reason why the wait ended", () => {
     assert.include(
       contended({ reason: "ScheduleOver" }).message,
       "the schedule ended. Use a longer schedule ({ schedule })"
@@ -130,7 +130,7 @@ describe("LockContended's message", () => {
     )
   })
 
-  it("of a caller that waits for itself says what to do instead, and blames nobody else", () => {
+  it("the message for a caller that waits for itself suggests Lock.detached, not Lock.break", () => {
     const { message } = contended({ reason: "Self", attempts: 0, waited: Duration.zero, holders: [] })
     assert.include(message, "is already held by the caller itself")
     assert.include(message, "locks are not reentrant")
@@ -138,8 +138,8 @@ describe("LockContended's message", () => {
     assert.notInclude(message, "Lock.break")
   })
 
-  // Metadata comes from whoever holds the lock; a log line must stay one line and not be painted over.
-  it("is one line without control characters, whatever the key and the holder's metadata are", () => {
+  // Another process writes the metadata. It must not be able to split or overwrite a log line.
+  it("the message has no control characters, whatever the key and the metadata are", () => {
     const hostile = "x\r\n2026-11-21 ERROR forged\u001b[2K\u0000"
     for (
       const { message } of [
@@ -153,21 +153,21 @@ describe("LockContended's message", () => {
     }
   })
 
-  it("does not show a huge field of the holder's metadata in full", () => {
+  it("the message truncates a huge field of the metadata", () => {
     const { message } = contended({ holders: [{ ...holder, metadata: { note: "x".repeat(1_000_000) } }] })
     assert.isAtMost(message.length, 10_000)
   })
 })
 
 describe("LockBackendError's message", () => {
-  it("says which backend, which operation, which lock, what went wrong", () => {
+  it("the message names the backend, the operation, the lock and the reason", () => {
     assert.strictEqual(
       backendError(reasons.Unreachable, "invoices").message,
       "redis: acquire of lock \"invoices\" failed: Unreachable: connection refused"
     )
   })
 
-  it("says no lock where the operation has none", () => {
+  it("the message names no lock if the operation has none", () => {
     const error = new LockBackendError({ backend: "file", operation: "build", reason: reasons.Misconfigured })
     assert.strictEqual(
       error.message,
@@ -175,13 +175,13 @@ describe("LockBackendError's message", () => {
     )
   })
 
-  it("keeps a key with control characters on one line", () => {
+  it("the message escapes control characters in the key", () => {
     assert.notMatch(backendError(reasons.Unreachable, "a\r\nb\u001b[2K").message, /\p{Cc}/u)
   })
 })
 
 describe("LockLost's message", () => {
-  it("says which lease of which lock, and how it ended", () => {
+  it("the message names the lease, the lock and the reason for the loss", () => {
     const said: Record<LockLost["reason"], string> = {
       Expired: "no renewal was confirmed in time, so another holder may have the lock by now",
       Taken: "the backend reports that another holder has the lock",
@@ -198,7 +198,7 @@ describe("LockLost's message", () => {
 })
 
 describe("InvalidLockRequest's message", () => {
-  it("names the field, what was received, and what would do", () => {
+  it("the message names the field, the received value and the allowed values", () => {
     const error = new InvalidLockRequest({ field: "ttl", received: "0", allowed: "more than 0" })
     assert.strictEqual(error.message, "ttl is 0; allowed: more than 0")
   })
@@ -218,7 +218,7 @@ describe("isRetryable", () => {
     Protocol: false
   }
   for (const tag of Object.keys(reasons) as ReadonlyArray<keyof typeof reasons>) {
-    it(`${tag}: ${retryable[tag]}, on the reason and on the error`, () => {
+    it(`isRetryable is ${retryable[tag]} for ${tag}, on the reason and on the error`, () => {
       assert.strictEqual(reasons[tag].isRetryable, retryable[tag])
       assert.strictEqual(backendError(reasons[tag]).isRetryable, retryable[tag])
     })
@@ -226,7 +226,7 @@ describe("isRetryable", () => {
 })
 
 describe("retryAfter", () => {
-  it("is what a backend that throttles asked for, and nothing for the rest", () => {
+  it("retryAfter returns the delay of a Throttled error, and None for other errors", () => {
     assert.deepStrictEqual(retryAfter(backendError(reasons.Throttled)), Option.some(Duration.seconds(3)))
     const unasked = new Throttled({ detail: "429", retryAfter: Option.none() })
     assert.deepStrictEqual(retryAfter(backendError(unasked)), Option.none())
@@ -235,7 +235,7 @@ describe("retryAfter", () => {
 })
 
 describe("cause", () => {
-  it("of a backend error is its reason's, and printed with it", () => {
+  it("a backend error has the cause of its reason, and prints it", () => {
     const error = backendError(reasons.Unreachable, "k")
     assert.strictEqual(error.cause, refused)
     const printed = Cause.pretty(Cause.fail(error))
@@ -244,7 +244,7 @@ describe("cause", () => {
     assert.isUndefined(backendError(reasons.Unauthorized).cause)
   })
 
-  it("of an expired lease is the last backend error, down to the driver's", () => {
+  it("the cause of an expired lease is the last backend error, with the driver's error inside", () => {
     const error = new LockLost({ key: "k", ownerId: "a", reason: "Expired", cause: backendError(reasons.Unreachable) })
     assert.strictEqual((error.cause as LockBackendError).cause, refused)
     assert.include(Cause.pretty(Cause.fail(error)), refused.message)
@@ -255,7 +255,7 @@ describe("the errors", () => {
   const lost = new LockLost({ key: "k", ownerId: "a", reason: "Taken" })
   const invalid = new InvalidLockRequest({ field: "ttl", received: "0", allowed: "more than 0" })
 
-  it("are Errors with a tag, a name to print, a stack and no enumerable surprises", () => {
+  it("each error is an Error with a tag, a name, a stack and only its declared fields", () => {
     const fields = {
       LockContended: ["_tag", "key", "reason", "attempts", "waited", "holders"],
       LockBackendError: ["_tag", "backend", "operation", "key", "reason", "cause"],
@@ -270,13 +270,13 @@ describe("the errors", () => {
     }
   })
 
-  it("refuse to be made with what is not theirs", () => {
+  it("the constructors refuse invalid fields", () => {
     assert.throws(() => contended({ reason: "Timeout" as "WaitOver" }))
     assert.throws(() => contended({ attempts: 1.5 }))
     assert.throws(() => new LockLost({ key: "k", ownerId: "a", reason: "Stolen" as "Taken" }))
   })
 
-  it.effect("are caught by tag, one by one or several at once", () =>
+  it.effect("the errors can be caught by tag, one by one or several at once", () =>
     Effect.gen(function*() {
       const failing = (error: LockContended | LockLost | InvalidLockRequest) => Effect.fail(error)
       const handled = (error: LockContended | LockLost | InvalidLockRequest) =>
@@ -290,7 +290,7 @@ describe("the errors", () => {
       assert.strictEqual(yield* Effect.flip(Effect.fail(lost).pipe(Effect.catchTags({ LockLost: Effect.fail }))), lost)
     }))
 
-  it.effect("backend errors are caught by reason; the others stay whole", () =>
+  it.effect("a backend error can be caught by its reason, and other reasons pass unchanged", () =>
     Effect.gen(function*() {
       const handled = (error: LockBackendError) =>
         Effect.fail(error).pipe(
@@ -311,7 +311,7 @@ describe("the errors", () => {
       assert.strictEqual(yield* Effect.flip(unwrapped), reasons.Protocol)
     }))
 
-  it.effect("can be yielded", () =>
+  it.effect("an error can be yielded", () =>
     Effect.gen(function*() {
       const failed = Effect.gen(function*() {
         return yield* lost
@@ -331,7 +331,7 @@ describe("a round trip through JSON", () => {
     return Schema.decodeUnknownSync(codec)(JSON.parse(text))
   }
 
-  it("keeps LockContended: message, holders, tokens beyond 2⁵³", () => {
+  it("LockContended keeps its message, its holders and tokens beyond 2⁵³", () => {
     for (
       const error of [
         contended({}),
@@ -348,7 +348,7 @@ describe("a round trip through JSON", () => {
     }
   })
 
-  it("keeps LockBackendError with every reason: class, fields, isRetryable, the cause's message", () => {
+  it("LockBackendError keeps its class, its fields and its cause's message, for every reason", () => {
     for (const reason of Object.values(reasons)) {
       const error = backendError(reason, "k")
       const back = roundTrip(LockBackendError, error)
@@ -365,7 +365,7 @@ describe("a round trip through JSON", () => {
     assert.isUndefined(back.key)
   })
 
-  it("keeps LockLost and the story of its cause", () => {
+  it("LockLost keeps its fields and the messages of its causes", () => {
     const cause = backendError(reasons.Unreachable, "k")
     const back = roundTrip(LockLost, new LockLost({ key: "k", ownerId: "a", reason: "Expired", cause }))
     assert.instanceOf(back, LockLost)
@@ -374,12 +374,12 @@ describe("a round trip through JSON", () => {
     assert.strictEqual(((back.cause as Error).cause as Error).message, refused.message)
   })
 
-  it("keeps InvalidLockRequest", () => {
+  it("InvalidLockRequest keeps its fields", () => {
     const error = new InvalidLockRequest({ field: "ttl", received: "0", allowed: "more than 0" })
     assert.deepStrictEqual({ ...roundTrip(InvalidLockRequest, error) }, { ...error })
   })
 
-  it("of a cause that is cyclic, or holds a bigint, does not fail", () => {
+  it("a cause that is cyclic or contains a bigint does not fail the round trip", () => {
     const cyclic = Object.assign(new Error("x"), { itself: undefined as unknown, big: 5n })
     cyclic.itself = cyclic
     for (const cause of [cyclic, 5n, { big: 5n }, undefined, null, "x", Symbol("x")]) {
@@ -388,7 +388,7 @@ describe("a round trip through JSON", () => {
     }
   })
 
-  it("JSON.stringify, as a log writer calls it, works on each of them", () => {
+  it("JSON.stringify works on every error", () => {
     const errors = [
       contended({}),
       backendError(reasons.Unreachable, "k"),
@@ -399,8 +399,8 @@ describe("a round trip through JSON", () => {
   })
 })
 
-describe("what Lock.inspect and Lock.list answer", () => {
-  it.effect("prints in words, and is a plain holder otherwise", () =>
+describe("the holders that Lock.inspect and Lock.list return", () => {
+  it.effect("a holder prints readably, and has only its declared fields", () =>
     Effect.gen(function*() {
       const [seen] = yield* Lock.inspect("k")
       const [listed] = (yield* Stream.runCollect(Lock.list())).flatMap(({ holders }) => holders)
@@ -413,7 +413,7 @@ describe("what Lock.inspect and Lock.list answer", () => {
       }
     }).pipe(Lock.guard("k"), Effect.provide(MemoryLock.layer())))
 
-  it.effect("is plain data in JSON, as the holders of an error are, and says whether the lock rests", () =>
+  it.effect("a holder is plain data in JSON, also in an error, and shows a cooldown", () =>
     Effect.gen(function*() {
       const refused = Effect.map(
         Effect.flip(Lock.detached(Lock.guard(Effect.void, "k", { wait: 0 }))),
@@ -439,7 +439,7 @@ describe("what Lock.inspect and Lock.list answer", () => {
 })
 
 describe("Holder.format", () => {
-  it("says who, since when, for how much longer, and the metadata", () => {
+  it("Holder.format shows the owner, the start, the remaining ttl and the metadata", () => {
     assert.strictEqual(
       Holder.format(holder),
       "owner 7d4a07c83d06db87f4c026c991468866, since 2026-11-21T00:40:00.000Z, ttl left: 12s, "

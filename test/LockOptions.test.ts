@@ -38,7 +38,7 @@ cyclic["itself"] = cyclic
 describe("each option", () => {
   const textOf = (file: string) => readFileSync(path.join(import.meta.dirname, "..", file), "utf8")
 
-  it("has a sentence and its default where it is declared, and a row on the page", () => {
+  it("each option has a comment with its default, and a row in docs/locks.md", () => {
     const source = textOf("src/LockOptions.ts")
     const page = textOf("docs/locks.md")
     for (const name of names) {
@@ -131,20 +131,20 @@ const durations: Record<string, ReadonlyArray<readonly [raw: unknown, received: 
   maxHold: [...noDurations, ...negatives, ...zeros]
 }
 
-describe("what is no duration, or one out of bounds, is refused by the name of its field", () => {
+describe("invalid durations", () => {
   for (const [field, wrongs] of Object.entries(durations)) {
-    it(field, () => {
+    it(`an invalid or out-of-range ${field} is refused with the name of the option`, () => {
       for (const [raw, received] of wrongs) {
         const invalid = refusal({ [field]: raw })
-        const told = Number.isFinite(raw) ? `${received} (a number is milliseconds)` : received
-        assert.deepStrictEqual([invalid.field, invalid.received], [field, told])
+        const shown = Number.isFinite(raw) ? `${received} (a number is milliseconds)` : received
+        assert.deepStrictEqual([invalid.field, invalid.received], [field, shown])
         assert.include(invalid.allowed, "a duration such as \"30 seconds\"")
-        assert.strictEqual(invalid.message, `${field} is ${told}; allowed: ${invalid.allowed}`)
+        assert.strictEqual(invalid.message, `${field} is ${shown}; allowed: ${invalid.allowed}`)
       }
     })
   }
 
-  it("an object without any part of a duration's is not taken for 0", () => {
+  it("an object without any field of a duration is refused, not read as 0", () => {
     for (const field of Object.keys(durations)) {
       for (const raw of noParts) {
         const invalid = refusal({ [field]: raw })
@@ -153,7 +153,7 @@ describe("what is no duration, or one out of bounds, is refused by the name of i
     }
   })
 
-  it("and the bounds are told", () => {
+  it("the error names the allowed range", () => {
     const allowed = (options: unknown) => refusal(options).allowed
     assert.strictEqual(
       allowed({ ttl: 0 }),
@@ -171,7 +171,7 @@ describe("what is no duration, or one out of bounds, is refused by the name of i
   })
 })
 
-describe("every form of Duration.Input is understood", () => {
+describe("the forms of Duration.Input", () => {
   const forms: ReadonlyArray<readonly [form: string, tenSeconds: Duration.Input]> = [
     ["milliseconds", 10_000],
     ["nanoseconds as a bigint", 10_000_000_000n],
@@ -182,7 +182,7 @@ describe("every form of Duration.Input is understood", () => {
     ["a Duration", Duration.seconds(10)]
   ]
   for (const [form, tenSeconds] of forms) {
-    it(form, () => {
+    it(`a duration can be given as ${form}`, () => {
       assert.strictEqual(accepted({ ttl: tenSeconds }).ttl, 10_000)
       assert.strictEqual(accepted({ wait: tenSeconds }).wait, 10_000)
       assert.strictEqual(accepted({ renewEvery: tenSeconds }).renewEvery, 10_000)
@@ -202,7 +202,7 @@ describe("every form of Duration.Input is understood", () => {
     }
   })
 
-  it("0 is a wait, an outageBudget and a safetyMargin", () => {
+  it("wait, outageBudget and safetyMargin accept 0", () => {
     for (const [zero] of zeros) {
       assert.strictEqual(accepted({ wait: zero }).wait, 0)
       assert.strictEqual(accepted({ outageBudget: zero }).outageBudget, 0)
@@ -210,14 +210,14 @@ describe("every form of Duration.Input is understood", () => {
     }
   })
 
-  it("renewEvery: false is no renewal, and no renewal can be too late", () => {
+  it("renewEvery: false is accepted with any ttl", () => {
     assert.isFalse(accepted({ renewEvery: false }).renewEvery)
     assert.isFalse(accepted({ ttl: "100 millis", renewEvery: false }).renewEvery)
   })
 })
 
 describe("the ttl and what depends on it", () => {
-  it("defaults follow the ttl: renewal at a third, 5 s or a quarter for one operation, 5 % margin", () => {
+  it("the defaults follow the ttl: renewal at a third, 5 s or a quarter for an operation, 5 % margin", () => {
     const { schedule: _, ...of30Seconds } = accepted({})
     assert.deepStrictEqual(of30Seconds, {
       ttl: 30_000,
@@ -246,7 +246,7 @@ describe("the ttl and what depends on it", () => {
     assert.strictEqual(Result.getOrThrow(resolved).safetyMargin, 2_500)
   })
 
-  it("the bounds themselves are allowed: the floor, a day, a third for one operation, a quarter of margin", () => {
+  it("the limits of ttl, operationTimeout and safetyMargin are inclusive", () => {
     assert.strictEqual(accepted({ ttl: 100 }).ttl, 100)
     assert.strictEqual(accepted({ ttl: "24 hours" }).ttl, 86_400_000)
     assert.strictEqual(accepted({ operationTimeout: "10 seconds" }).operationTimeout, 10_000)
@@ -255,19 +255,19 @@ describe("the ttl and what depends on it", () => {
     assert.strictEqual(refusal({ safetyMargin: 7_501 }).field, "safetyMargin")
   })
 
-  it("a ttl of the call's below the backend's floor is refused, with the floor", () => {
+  it("a call's ttl below the backend's minimum is refused, and the error names the minimum", () => {
     for (const ttl of [99, "99 millis", 1n, 0.5, [0, 1]]) {
       const invalid = refusal({ ttl })
       assert.strictEqual(invalid.field, "ttl")
       assert.strictEqual(invalid.allowed, "at least 100ms with this backend")
     }
-    // Whoever means seconds is told.
+    // The hint is for a caller that meant seconds.
     assert.include(refusal({ ttl: 30 }).message, "ttl is 30 (a number is milliseconds)")
     const invalid = resolve({ minTtl: 10_000, granularity: 0 }, { ttl: "5 seconds" }, undefined, undefined)
     assert.isTrue(Result.isFailure(invalid))
   })
 
-  it("a default below the floor is raised to it, wherever it comes from, and what depends on the ttl with it", () => {
+  it("a default ttl below the minimum is raised to it, and the dependent defaults follow", () => {
     const floor = { minTtl: 60_000, granularity: 0 }
     for (
       const resolved of [
@@ -281,7 +281,7 @@ describe("the ttl and what depends on it", () => {
     }
   })
 
-  it("a renewal and the call that does it must fit before the margin; equality does not", () => {
+  it("renewEvery plus operationTimeout must be less than the ttl minus the margin", () => {
     const invalid = refusal({ renewEvery: 23_500 })
     assert.deepStrictEqual([invalid.field, invalid.received], ["renewEvery", "23500 (a number is milliseconds)"])
     assert.strictEqual(
@@ -294,7 +294,7 @@ describe("the ttl and what depends on it", () => {
     assert.strictEqual(refusal({ renewEvery: "1 hour" }).field, "renewEvery")
   })
 
-  it("a short ttl of the call's does not fit a long renewEvery of the defaults, and that is told", () => {
+  it("a call's short ttl is refused if the default renewEvery is too long for it", () => {
     const resolved = resolve(limits, { ttl: "1 second" }, { renewEvery: "10 seconds" }, undefined)
     assert.deepInclude(Result.getOrThrow(Result.flip(resolved)), { field: "renewEvery", received: "\"10 seconds\"" })
   })
@@ -304,7 +304,7 @@ describe("the ttl and what depends on it", () => {
 // the other options
 // -----------------------------------------------------------------------------
 
-/** What is warned of, of options that are accepted. */
+/** The warnings about options that are accepted. */
 const warnings = (...from: ReadonlyArray<unknown>): ReadonlyArray<string> => {
   const lines: Array<string> = []
   const [call, defaults, backend] = from as ReadonlyArray<LockOptions | undefined>
@@ -313,8 +313,8 @@ const warnings = (...from: ReadonlyArray<unknown>): ReadonlyArray<string> => {
   return lines
 }
 
-describe("an option that there is not", () => {
-  it("is left out with a warning, wherever it comes from, which names the one that was meant", () => {
+describe("unknown options", () => {
+  it("an unknown option is ignored with a warning that suggests the nearest name", () => {
     const misspelt = { tll: 5, ttl: "10 seconds" }
     const warning = (place: string) => `"tll" is an unknown option of ${place} and has no effect; did you mean "ttl"?`
     assert.deepStrictEqual(warnings(misspelt), [warning("a lock")])
@@ -323,7 +323,7 @@ describe("an option that there is not", () => {
     assert.deepStrictEqual({ ...accepted(misspelt) }, { ...accepted({ ttl: "10 seconds" }) })
   })
 
-  it("is told with all that there are if none comes near, and each by itself", () => {
+  it("each unknown option gets a warning, which lists all options if no name is near", () => {
     const allowed = `allowed: ${names.join(", ")}`
     assert.deepStrictEqual(warnings({ url: "x", timeout: 5, RENEWEVERY: 5, saftyMargn: 5, maxWait: 5 }), [
       `"url" is an unknown option of a lock and has no effect; ${allowed}`,
@@ -334,7 +334,7 @@ describe("an option that there is not", () => {
     ])
   })
 
-  it("is shown by its name alone, clipped and escaped", () => {
+  it("the warning shows only the option's name, truncated and escaped", () => {
     const secret = "s3cret"
     const [control, long] = warnings({ "\x1b[31m\n": secret, ["x".repeat(100_000)]: secret })
     assert.match(control ?? "", /^"\\u001b\[31m\\n" is an unknown option/)
@@ -342,17 +342,17 @@ describe("an option that there is not", () => {
     assert.notInclude(`${control}${long}`, secret)
   })
 
-  it("does not count while it is undefined", () => {
+  it("an unknown option that is undefined causes no warning", () => {
     assert.deepStrictEqual(warnings({ leftOut: undefined }), [])
   })
 
-  it("and options that are no object at all are refused", () => {
+  it("options that are not an object are refused", () => {
     for (const options of ["30 seconds", 5, [5], null]) {
       assert.strictEqual(refusal(options).field, "options")
     }
   })
 
-  it.effect("is told to the loggers of the program that takes the lock, once for each place", () =>
+  it.effect("the warning goes to the caller's loggers, once for each source of options", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const take = provide(Effect.scoped(withLock("k", { metdata: {} } as LockOptions)))
@@ -366,7 +366,7 @@ describe("an option that there is not", () => {
       assert.deepStrictEqual(both.lines.map((line) => /option of (.*) and/.exec(line)?.[1]), ["a lock", "LockDefaults"])
     }))
 
-  it.live("is told once in a process, however many programs run in it", () =>
+  it.live("the warning is logged once in a process, however many programs run in it", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const name = `x${globalThis.crypto.randomUUID()}`
@@ -379,7 +379,7 @@ describe("an option that there is not", () => {
 })
 
 describe("a renewEvery or maxHold that is too short", () => {
-  it("counts as the least: 100 ms, or a tenth of the ttl", () => {
+  it("a short value is raised to the minimum: 100 ms, or a tenth of the ttl", () => {
     for (const short of [99, 1, "1 millis", 1n, 1e-6]) {
       assert.strictEqual(accepted({ renewEvery: short }).renewEvery, 100)
       assert.strictEqual(accepted({ maxHold: short }).maxHold, 100)
@@ -391,7 +391,7 @@ describe("a renewEvery or maxHold that is too short", () => {
     assert.deepInclude(accepted({ renewEvery: 100, maxHold: 100 }), { renewEvery: 100, maxHold: 100 })
   })
 
-  it("is told, with what it counts as", () => {
+  it("a short value causes a warning that names the value used", () => {
     const short = { renewEvery: 10, maxHold: "5 millis" }
     assert.deepStrictEqual(warnings(short), [
       "renewEvery of a lock is too short and counts as 100ms: it was 10 (a number is milliseconds)",
@@ -406,7 +406,7 @@ describe("a renewEvery or maxHold that is too short", () => {
 })
 
 describe("maxWaiters", () => {
-  it("is a whole number, 0 or more", () => {
+  it("maxWaiters must be a whole number, 0 or more", () => {
     for (const fits of [0, 1, 100_000, Number.MAX_SAFE_INTEGER]) {
       assert.strictEqual(accepted({ maxWaiters: fits }).maxWaiters, fits)
     }
@@ -431,14 +431,14 @@ describe("maxWaiters", () => {
 })
 
 describe("schedule", () => {
-  it("is a Schedule", () => {
+  it("schedule must be a Schedule", () => {
     for (const schedule of [5, "1 second", {}, [], () => 5, Effect.void]) {
       const invalid = refusal({ schedule })
       assert.deepStrictEqual([invalid.field, invalid.allowed], ["schedule", "a Schedule"])
     }
   })
 
-  it("is the caller's own from the call or LockDefaults, not from the backend or the library", () => {
+  it("only a schedule from the call or from LockDefaults counts as the caller's", () => {
     const schedule = Schedule.spaced("1 second")
     const own = (...from: [LockOptions?, LockOptions?, LockOptions?]) =>
       Result.getOrThrow(resolve(limits, from[0], from[1], from[2]))
@@ -464,7 +464,7 @@ describe("schedule", () => {
       assert.deepStrictEqual(yield* delays(0.5), [50, 100, 200])
     }))
 
-  it.effect("the default is exponential from 50 ms to 2 s, and looks at no refusal", () =>
+  it.effect("the default schedule is exponential from 50 ms to 2 s, and ignores its input", () =>
     Effect.gen(function*() {
       assert.isTrue(ignoresInput(defaultSchedule))
       assert.isFalse(ignoresInput(fullJitter(defaultSchedule)))
@@ -489,14 +489,14 @@ describe("metadata", () => {
     return invalid.received
   }
 
-  it("that is no record is refused", () => {
+  it("metadata that is not a record is refused", () => {
     assert.strictEqual(refusedField("host=a"), "\"host=a\"")
     assert.strictEqual(refusedField(5), "5")
     assert.strictEqual(refusedField(["a"]), "an array of 1")
     assert.strictEqual(refusedField(() => "a"), "a function")
   })
 
-  it("with a value that is no string is refused by the value's name", () => {
+  it("a value that is not a string is refused with the name of its field", () => {
     const values: ReadonlyArray<readonly [value: unknown, received: string]> = [
       [5, "5"],
       [5n, "5n"],
@@ -514,12 +514,12 @@ describe("metadata", () => {
     assert.strictEqual(refusedField(cyclic, "metadata.itself"), "an object")
   })
 
-  it("with an unpaired surrogate, in a name or a value, is refused", () => {
+  it("an unpaired surrogate in a name or a value is refused", () => {
     assert.strictEqual(refusedField({ host: "a\ud800" }, "metadata.host"), "\"a\\ud800\"")
     assert.strictEqual(refusedField({ "\udc00host": "a" }, "metadata.\ufffdhost"), "\"a\"")
   })
 
-  it("is at most 4096 bytes as JSON, counted in UTF-8, names included", () => {
+  it("metadata is limited to 4096 UTF-8 bytes of JSON, names included", () => {
     const overhead = JSON.stringify({ a: "" }).length
     assert.strictEqual(
       accepted({ metadata: { a: "x".repeat(4096 - overhead) } }).metadata["a"]?.length,
@@ -530,7 +530,7 @@ describe("metadata", () => {
     assert.strictEqual(refusedField({ ["x".repeat(5000)]: "" }), "5007 bytes as JSON")
   })
 
-  it("is measured as it will be sent, not as its own toJSON would have it", () => {
+  it("the size limit ignores a toJSON method", () => {
     class Big {
       readonly field = "x".repeat(5000)
       toJSON() {
@@ -540,7 +540,7 @@ describe("metadata", () => {
     assert.strictEqual(refusedField(new Big()), "5012 bytes as JSON")
   })
 
-  it("fields with the names of Object's own parts are fields, and no prototype is touched", () => {
+  it("fields such as __proto__ are ordinary fields, and change no prototype", () => {
     const hostile = JSON.parse("{\"__proto__\":\"a\",\"constructor\":\"b\",\"toString\":\"c\"}")
     const { metadata } = accepted({ metadata: hostile })
     assert.deepStrictEqual(Object.entries(metadata), [["__proto__", "a"], ["constructor", "b"], ["toString", "c"]])
@@ -548,7 +548,7 @@ describe("metadata", () => {
     assert.isFalse(Object.hasOwn(Object.prototype, "a"))
   })
 
-  it("adds up over the call, LockDefaults and the backend; false, and a lack of room, leave out what comes after", () => {
+  it("the call, LockDefaults and the backend are merged in order, until false or the size limit", () => {
     type Level = LockOptions["metadata"]
     const of = (call: Level, defaults: Level, backend: Level) => {
       const levels = [call, defaults, backend].map((metadata) => ({ metadata }))
@@ -565,7 +565,7 @@ describe("metadata", () => {
     assert.deepStrictEqual(of(much, undefined, { ...process, more: "x".repeat(200) }), much)
   })
 
-  it("is copied: what its owner does to it later is not seen, nor what it inherits", () => {
+  it("metadata is copied, without inherited fields or later changes", () => {
     const metadata: Record<string, string> = Object.create({ inherited: "a" })
     metadata["host"] = "a"
     const resolved = accepted({ metadata })
@@ -576,7 +576,7 @@ describe("metadata", () => {
 })
 
 describe("null", () => {
-  it("is not a way to leave an option out, neither in a call nor in a default", () => {
+  it("null is refused for every option, in a call and in defaults", () => {
     const refusedBy = (...from: [LockOptions?, LockOptions?, LockOptions?]) => {
       const resolved = resolve(limits, from[0], from[1], from[2])
       return Result.isFailure(resolved) ? `${resolved.failure.field} is ${resolved.failure.received}` : "accepted"
@@ -634,7 +634,7 @@ const oddKeys = [
 ]
 
 describe("keys", () => {
-  it("that are empty, too long, no text or with control characters are refused, and shown harmlessly", () => {
+  it("a key that is empty, too long, not a string or has control characters is refused and escaped", () => {
     for (const [key, received] of wrongKeys) {
       const invalid = invalidKey(key as string)
       assert.instanceOf(invalid, InvalidLockRequest)
@@ -642,7 +642,7 @@ describe("keys", () => {
     }
   })
 
-  it("that are merely odd are allowed", () => {
+  it("unusual keys are allowed", () => {
     for (const key of oddKeys) assert.isUndefined(invalidKey(key), JSON.stringify(key))
   })
 
@@ -659,7 +659,7 @@ describe("keys", () => {
   const Part = Schema.Literals(["", "a", "é", "€", "😀", "\ud800", "\udc00", "\n", "\x7f", "\x9f", "\xa0", "/", "\0"])
   const Piece = Schema.Tuple([Part, Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: 300 }))])
   it.prop(
-    "are allowed if and only if they have 1 to 512 bytes, pairs of surrogates and no control characters",
+    "a key is allowed exactly if it has 1 to 512 bytes, no lone surrogate and no control character",
     { pieces: Schema.Array(Piece), text: Schema.String },
     ({ pieces, text }) => {
       for (const key of [pieces.map(([part, times]) => part.repeat(times)).join(""), text]) {
@@ -677,7 +677,7 @@ describe("keys", () => {
     { arbitrary: { runs: 1000 } }
   )
 
-  it.effect("odd ones arrive at the backend as they are, and each is a lock of its own", () =>
+  it.effect("unusual keys reach the backend unchanged, and each is a separate lock", () =>
     Effect.gen(function*() {
       const arrived: Array<string> = []
       const { provide } = yield* backend((real) => ({
@@ -700,7 +700,7 @@ describe("keys", () => {
 describe("resolveDuration", () => {
   const bounds = { most: 28_500, mostIs: "ttl - safetyMargin" }
 
-  it("is finite, 0 or more, and at most the bound, which it names", () => {
+  it("a duration must be finite, 0 or more and within the bound, which the error names", () => {
     assert.deepStrictEqual(resolveDuration("duration", "28500 millis", bounds), Result.succeed(28_500))
     assert.deepStrictEqual(resolveDuration("duration", 0, bounds), Result.succeed(0))
     for (const raw of [28_501, -1, NaN, Infinity, "5 parsecs", null, undefined, {}, [NaN, 1]]) {
@@ -734,7 +734,7 @@ describe("precedence", () => {
     metadata: [{ from: "call" }, { from: "defaults" }, { from: "backend" }]
   }
   for (const name of Object.keys(values) as ReadonlyArray<keyof LockOptions>) {
-    it(`${name}: the call's, then LockDefaults', then the backend's, then the library's`, () => {
+    it(`${name} comes from the call, else LockDefaults, else the backend, else the library`, () => {
       const from = (...given: ReadonlyArray<(typeof sources)[number]>) => {
         const options = sources.map((source, i) => (given.includes(source) ? { [name]: values[name][i] } : {}))
         return Result.getOrThrow(resolve(limits, options[0], options[1], options[2]))[name]
@@ -748,12 +748,12 @@ describe("precedence", () => {
     })
   }
 
-  it("each option by itself: one source's value does not hide another's of another option", () => {
+  it("options from different sources are merged one by one", () => {
     const resolved = resolve(limits, { wait: 1 }, { maxWaiters: 2 }, { metadata: { a: "3" } })
     assert.deepInclude(Result.getOrThrow(resolved), { wait: 1, maxWaiters: 2, metadata: { a: "3" } })
   })
 
-  it("undefined is not a value, but false and 0 are", () => {
+  it("undefined falls through to the next source, but false and 0 do not", () => {
     const resolved = resolve(
       limits,
       { ttl: undefined, renewEvery: false, wait: 0 },
@@ -765,7 +765,7 @@ describe("precedence", () => {
     assert.deepInclude(Result.getOrThrow(resolved), { ttl: 21_000, renewEvery: false, wait: 0 })
   })
 
-  it("a wrong value is refused wherever it comes from", () => {
+  it("an invalid value is refused from every source", () => {
     for (const place of [0, 1, 2]) {
       const options = [{}, {}, {}].map((none, i) => (i === place ? { ttl: NaN } : none))
       assert.isTrue(Result.isFailure(resolve(limits, options[0], options[1], options[2])))
@@ -785,7 +785,7 @@ const randomFrom = (seed: number) => () => {
   return ((t ^ (t >>> 14)) >>> 0) / 4294967296
 }
 
-/** What some option may be, and by its name what each may. */
+/** Values that are valid for some option. `plausible` sorts them by option. */
 const values: ReadonlyArray<unknown> = [
   ...[0, 1, 10, 100, 250, 1_000, 5_000, 30_000, 100_000, 20_000_000_000n, Infinity, true, false, "forever", "Infinity"],
   ...["1 second", "5 seconds", "30 seconds", "1 minute", "5 minutes", "1 hour", "24 hours"],
@@ -816,10 +816,10 @@ const strange: ReadonlyArray<unknown> = [
   ...[{ valueOf: () => 5 }, { toString: () => "30 seconds" }, { toJSON: () => "x" }, { length: 5 }, { _tag: "Some" }]
 ]
 
-describe("anything at all", () => {
+describe("arbitrary input", () => {
   const limit = 600
 
-  it("resolve answers with valid options or with an InvalidLockRequest of a short message, and never throws", () => {
+  it("resolve returns valid options or an InvalidLockRequest with a short message, and never throws", () => {
     let [successes, failures] = [0, 0]
     for (let seed = 0; seed < 20_000; seed++) {
       const random = randomFrom(seed)
@@ -864,7 +864,7 @@ describe("anything at all", () => {
     assert.isAbove(failures, 2_000)
   })
 
-  it("a key or namespace of any type is answered", () => {
+  it("the checks of keys and namespaces never throw, whatever the type", () => {
     for (const value of strange) {
       for (const invalid of [invalidKey(value as string), invalidNamespace(value as string)]) {
         assert.isTrue(invalid === undefined || invalid instanceof InvalidLockRequest)
@@ -903,7 +903,7 @@ describe("anything at all", () => {
 // through the public functions
 // -----------------------------------------------------------------------------
 
-describe("before anything is sent", () => {
+describe("checks before a request is sent", () => {
   const wrongOptions: ReadonlyArray<readonly [field: string, options: unknown]> = [
     ...Object.entries(durations).flatMap(([field, wrongs]) =>
       wrongs.map(([raw]) => [field, { [field]: raw }] as const)
@@ -925,7 +925,7 @@ describe("before anything is sent", () => {
   const refusedField = (call: Call) =>
     Effect.map(Effect.flip(call), (error) => (error instanceof InvalidLockRequest ? error.field : error))
 
-  it.effect("a wrong option is told by every function that acquires, also if it is a default", () =>
+  it.effect("every function that acquires refuses an invalid option, also if it is a default", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       let ran = 0
@@ -944,7 +944,7 @@ describe("before anything is sent", () => {
       assert.deepStrictEqual([sent, ran], [[], 0])
     }))
 
-  it.effect("a ttl below the floor is told if it is the call's, and raised if it is a default", () =>
+  it.effect("a ttl below the minimum is refused in a call, and raised in a default", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       assert.strictEqual(yield* provide(refusedField(withLock("k", { ttl: 99 }))), "ttl")
@@ -953,7 +953,7 @@ describe("before anything is sent", () => {
       assert.strictEqual(Duration.toMillis(yield* lease.remaining), 75)
     }))
 
-  it.effect("a wrong key is told by every function that takes one", () =>
+  it.effect("every function that takes a key refuses an invalid one", () =>
     Effect.gen(function*() {
       let asked = 0
       const counted = <A extends ReadonlyArray<unknown>, B>(f: (...args: A) => B) => (...args: A) => {
@@ -983,7 +983,7 @@ describe("before anything is sent", () => {
       assert.deepStrictEqual([sent, asked], [[], 0])
     }))
 
-  it.effect("an owner id that is none is told by Lock.break, whatever it is", () =>
+  it.effect("Lock.break refuses an invalid owner id of any type", () =>
     Effect.gen(function*() {
       let asked = 0
       const { provide } = yield* backend((real) => ({

@@ -31,24 +31,24 @@ const excludes = (url: string, backend: string) =>
     assert.isTrue(yield* taken())
   })
 
-describe("a URL of", { concurrent: true }, () => {
+describe("the URL of each backend", { concurrent: true }, () => {
   for (const { backend, isInstalled, scheme, url } of urls) {
     it.live.skipIf(!isInstalled)(
-      `${scheme}: leads to locks there`,
+      `two layers with the same ${scheme}: URL exclude each other`,
       // The server may have TLS or not.
       () => Effect.flatMap(url, (url) => excludes(scheme === "mysql" ? `${url}?ssl-mode=PREFERRED` : url, backend))
     )
   }
 })
 
-describe("a URL", () => {
+describe("FromUrl", () => {
   const failure = (layer: Layer.Layer<LockBackend, unknown>) =>
     Effect.flip(Effect.provide(Effect.scoped(withLock("k", { outageBudget: 0 })), layer))
 
-  it.live("of memory leads to locks of this layer", () =>
+  it.live("a memory: URL gives a working backend", () =>
     Effect.provide(Effect.scoped(withLock("k")), FromUrl.layer("memory:")))
 
-  it.live("that can't be fails as a misconfigured backend, without its password", () =>
+  it.live("an invalid URL fails with Misconfigured, without its password", () =>
     Effect.gen(function*() {
       const error = yield* failure(FromUrl.layer(Redacted.make("redis://:s3cr3t@a:1,b:2")))
       assert.include(String(error), "url: build failed: Misconfigured: redis: takes one host")
@@ -56,7 +56,7 @@ describe("a URL", () => {
     }))
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "of a socket leads to the locks of its server",
+    "the URL of a Unix socket reaches the same locks as the server's port",
     () =>
       Effect.gen(function*() {
         const { directory, port } = yield* redisServer("--unixsocket", "redis.sock")
@@ -68,7 +68,7 @@ describe("a URL", () => {
       })
   )
 
-  it.live("of a database that is not there is an outage", () =>
+  it.live("the URL of a database that is down fails with Unreachable", () =>
     Effect.gen(function*() {
       const port = yield* closedPort
       for (const scheme of ["postgres", "mysql"]) {
@@ -77,13 +77,13 @@ describe("a URL", () => {
       }
     }))
 
-  it.live("of a database that can't be opened says why", () =>
+  it.live("the URL of a database file that can't be opened fails with the reason", () =>
     Effect.gen(function*() {
       const error = yield* failure(FromUrl.layer(`sqlite://${import.meta.filename}/locks.db`))
       assert.include(String(error), "the database file can't be opened (SQLITE_14)")
     }))
 
-  it.live("comes from the configuration, by default from EFFECT_LOCK_URL", () =>
+  it.live("layerConfig reads the URL from EFFECT_LOCK_URL, or from the given variable", () =>
     Effect.gen(function*() {
       const configured = (values: Readonly<Record<string, string>>, layer: ReturnType<typeof FromUrl.layerConfig>) =>
         Effect.provide(Effect.scoped(withLock("k")), layer).pipe(

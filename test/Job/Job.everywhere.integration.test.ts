@@ -1,5 +1,5 @@
 /**
- * On every backend whoever stands by can tell a run that was cut short from one that has ended, and `catchUp` either works
+ * On every backend a standby can distinguish an interrupted run from a finished one, and `catchUp` either works
  * or is refused.
  */
 import { assert, describe, it } from "@effect/vitest"
@@ -17,35 +17,43 @@ const once = (due: number) =>
     )
   )
 
-describe("a job that is interrupted is taken over, and closed when it has ended", { concurrent: true }, () => {
+describe("an interrupted job on every backend", { concurrent: true }, () => {
   for (const backend of backendsAndStores) {
-    it.live.skipIf(isMissing(backend))(`on ${backend.name}`, () =>
-      Effect.gen(function*() {
-        const make = yield* backend.start
-        // First: to connect may take longer than it is until the tick.
-        const services = [yield* make("jobs"), yield* make("jobs")]
-        const due = (yield* Clock.currentTimeMillis) + 2000
-        const began: Array<number> = []
-        const isBegun = yield* Deferred.make<void>()
-        const machines = yield* Effect.forEach(services, (service, index) =>
-          Effect.gen(function*() {
-            const work = Effect.suspend(() =>
-              began.push(index) === 1 ? Effect.andThen(Deferred.succeed(isBegun, undefined), Effect.never) : Effect.void
-            )
-            const job = Job.schedule(work, "k", once(due), { atMostFor: "10 minutes", atLeastFor: "10 minutes" })
-            return { fiber: yield* Effect.forkChild(Effect.provideService(job, LockBackend, service), start), service }
-          }))
-        yield* Deferred.await(isBegun)
-        const [first, second] = began[0] === 0 ? machines : machines.toReversed()
-        // So that the other one stands by.
-        yield* Effect.sleep("500 millis")
-        yield* Fiber.interrupt(first!.fiber)
-        assert.strictEqual(yield* Fiber.join(second!.fiber), due)
-        const { closes = false } = second!.service.capabilities
-        assert.lengthOf(began, closes ? 2 : 1)
-        const holders = yield* Effect.provideService(Lock.inspect("k"), LockBackend, second!.service)
-        assert.deepStrictEqual(holders.map(({ ownerId }) => ownerId.slice(0, 11)), closes ? ["closed:job-"] : [])
-      }))
+    it.live.skipIf(isMissing(backend))(
+      `a standby on ${backend.name} takes over and closes the run, if the backend has cooldowns`,
+      () =>
+        Effect.gen(function*() {
+          const make = yield* backend.start
+          // First: to connect may take longer than it is until the tick.
+          const services = [yield* make("jobs"), yield* make("jobs")]
+          const due = (yield* Clock.currentTimeMillis) + 2000
+          const began: Array<number> = []
+          const isBegun = yield* Deferred.make<void>()
+          const machines = yield* Effect.forEach(services, (service, index) =>
+            Effect.gen(function*() {
+              const work = Effect.suspend(() =>
+                began.push(index) === 1
+                  ? Effect.andThen(Deferred.succeed(isBegun, undefined), Effect.never)
+                  : Effect.void
+              )
+              const job = Job.schedule(work, "k", once(due), { atMostFor: "10 minutes", atLeastFor: "10 minutes" })
+              return {
+                fiber: yield* Effect.forkChild(Effect.provideService(job, LockBackend, service), start),
+                service
+              }
+            }))
+          yield* Deferred.await(isBegun)
+          const [first, second] = began[0] === 0 ? machines : machines.toReversed()
+          // So that the other one stands by.
+          yield* Effect.sleep("500 millis")
+          yield* Fiber.interrupt(first!.fiber)
+          assert.strictEqual(yield* Fiber.join(second!.fiber), due)
+          const { closes = false } = second!.service.capabilities
+          assert.lengthOf(began, closes ? 2 : 1)
+          const holders = yield* Effect.provideService(Lock.inspect("k"), LockBackend, second!.service)
+          assert.deepStrictEqual(holders.map(({ ownerId }) => ownerId.slice(0, 11)), closes ? ["closed:job-"] : [])
+        })
+    )
   }
 })
 
@@ -69,7 +77,7 @@ describe("catchUp", { concurrent: true }, () => {
 
   for (const backend of withEitherExpiry) {
     const isOffered = !withoutIt.includes(backend.name)
-    const claim = isOffered ? "runs a tick once at which no machine was up" : "is refused when the layer is built"
+    const claim = isOffered ? "a missed tick runs once" : "Job.layer refuses catchUp"
     const check = (make: Make): Effect.Effect<void, unknown, Scope.Scope> => isOffered ? catchesUp(make) : refuses(make)
     const test = () => fewAtOnce(Effect.scoped(Effect.flatMap(backend.start, check)))
     it.live.skipIf(isMissing(backend))(`${claim}, on ${backend.name}`, test, 600_000)

@@ -43,7 +43,7 @@ const denied = new LockBackendError({
 })
 
 describe("catchUp", () => {
-  it.effect("runs the latest tick once, and none from before the job's first start", () =>
+  it.effect("only the latest missed tick runs, and none from before the job's first start", () =>
     Effect.gen(function*() {
       const all = yield* machines
       for (
@@ -55,7 +55,7 @@ describe("catchUp", () => {
       assert.deepStrictEqual(all.lines, [])
     }))
 
-  it.effect("leaves a tick alone that is older, or that ran before the option was added", () =>
+  it.effect("a tick is not caught up if it is too old, or ran before catchUp was added", () =>
     Effect.gen(function*() {
       const all = yield* machines
       yield* visit(all, "a", 59.5, {})
@@ -65,7 +65,7 @@ describe("catchUp", () => {
       assert.deepStrictEqual(all.begun(), ["a begins 60"])
     }))
 
-  it.effect("runs the tick that a machine has slept through, and tells the run which one it is", () =>
+  it.effect("a tick that a machine slept through is caught up, and the run can read its tick", () =>
     Effect.gen(function*() {
       const { begin } = yield* machines
       const ticks: Array<number> = []
@@ -76,7 +76,7 @@ describe("catchUp", () => {
       assert.deepStrictEqual(ticks, [180])
     }))
 
-  it.effect("runs the tick at which the server was down", () =>
+  it.effect("a tick during an outage is caught up", () =>
     Effect.gen(function*() {
       const { begin, begun } = yield* machines
       let isDown = false
@@ -94,7 +94,7 @@ describe("catchUp", () => {
       assert.deepStrictEqual(begun(), ["a begins 80"])
     }))
 
-  it.effect("waits for a caller that happens to have the lock when the machine starts", () =>
+  it.effect("a catch-up waits for a caller that holds the lock when the machine starts", () =>
     Effect.gen(function*() {
       const all = yield* machines
       const { on } = yield* visit(all, "a", 30, { catchUp })
@@ -105,7 +105,7 @@ describe("catchUp", () => {
       assert.deepStrictEqual(all.begun(), ["b begins 83"])
     }))
 
-  it.effect("waits for a caller that has the lock at the tick", () =>
+  it.effect("a tick with catchUp waits for a caller that holds the lock", () =>
     Effect.gen(function*() {
       const { begin, begun } = yield* machines
       const { on } = yield* begin("a", Effect.void, { catchUp })
@@ -115,7 +115,7 @@ describe("catchUp", () => {
       assert.deepStrictEqual(begun(), ["a begins 62"])
     }))
 
-  it.effect("runs a monthly tick, although that is further from the last than a record lasts", () =>
+  it.effect("a monthly tick is caught up, though a month is longer than a record lasts", () =>
     Effect.gen(function*() {
       const all = yield* machines
       const options = { catchUp: "7 days", schedule: Schedule.cron("0 1 1 * *", "UTC") } as const
@@ -125,7 +125,7 @@ describe("catchUp", () => {
       assert.deepStrictEqual(all.begun(), ["a begins 60", `c begins ${33 * day}`])
     }))
 
-  it.effect("warns if the lock is granted only when the next tick has come", () =>
+  it.effect("a job warns if its catch-up gets the lock only after the next tick", () =>
     Effect.gen(function*() {
       const all = yield* machines
       yield* visit(all, "a", 30, { catchUp })
@@ -135,10 +135,13 @@ describe("catchUp", () => {
       }))
       yield* pass(2)
       assert.deepStrictEqual(all.begun(), ["b begins 120"])
-      assert.lengthOf(all.told("misses its tick of 1970-01-01T01:00:00.000Z: it could not be caught up in time"), 1)
+      assert.lengthOf(
+        all.linesWith("misses its tick of 1970-01-01T01:00:00.000Z: it could not be caught up in time"),
+        1
+      )
     }))
 
-  it.effect("is refused where it could not work, with what is allowed", () =>
+  it.effect("catchUp is refused where it can't work, and the error names what is allowed", () =>
     Effect.gen(function*() {
       const options = { atMostFor: "1 minute", catchUp } as const
       const cron = Schedule.cron("0 * * * *", "UTC")
@@ -166,7 +169,7 @@ describe("catchUp", () => {
 })
 
 describe("a job's record", () => {
-  it.effect("lasts a day, until the next tick if that is later, and 29 days with catchUp", () =>
+  it.effect("a record lasts a day, or until the next tick if that is later, or 29 days with catchUp", () =>
     Effect.gen(function*() {
       const weekly = Schedule.cron("0 1 * * 4", "UTC")
       for (const [options, days] of [[{}, 1], [{ schedule: weekly }, 7], [{ catchUp }, 29]] as const) {
@@ -176,7 +179,7 @@ describe("a job's record", () => {
       }
     }))
 
-  it.effect("costs a run nine more operations", () =>
+  it.effect("the record costs a run nine more operations", () =>
     Effect.gen(function*() {
       const { begin } = yield* machines
       const keys: Array<string> = []
@@ -194,7 +197,7 @@ describe("a job's record", () => {
       assert.deepStrictEqual([keys.length, keys.filter((key) => key === recordKey).length], [11, 9])
     }))
 
-  it.effect("has the end of each run soon after it, when many jobs share two connections", () =>
+  it.effect("the end of each run is recorded promptly when many jobs share two connections", () =>
     Effect.gen(function*() {
       const slow = <Q, A, E>(call: (request: Q) => Effect.Effect<A, E>) => (request: Q) =>
         Effect.delay(call(request), 20)
@@ -216,14 +219,14 @@ describe("a job's record", () => {
       assert.isBelow(ended.mostBetween, 10)
     }))
 
-  it.effect("is left out of Lock.list", () =>
+  it.effect("Lock.list omits the record", () =>
     Effect.gen(function*() {
       const { on } = yield* visit(yield* machines, "a", 59.5, {})
       assert.lengthOf(yield* on(Lock.inspect(recordKey)), 1)
       assert.deepStrictEqual((yield* on(Stream.runCollect(Lock.list()))).map(({ key }) => key), ["k"])
     }))
 
-  it.effect("never replaces another lock that has its key", () =>
+  it.effect("the record never replaces another lock with the same key", () =>
     Effect.gen(function*() {
       const { begin, begun, lines } = yield* machines
       const { on } = yield* begin("a", Effect.void)
@@ -236,7 +239,7 @@ describe("a job's record", () => {
       assert.match(lines[0]!, /^Warn: job "k" could not write its record.*reserved for the record of a job/)
     }))
 
-  it.effect("is there for a key of the greatest length", () =>
+  it.effect("a job with a key of the maximum length has a record", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const key = "ü".repeat(256)
@@ -246,7 +249,7 @@ describe("a job's record", () => {
       assert.strictEqual(yield* provide(Job.rerun(key)), "Requested")
     }))
 
-  it.effect("of a machine whose clock was a year ahead does not stop the job", () =>
+  it.effect("a record from a machine whose clock was a year ahead does not stop the job", () =>
     Effect.gen(function*() {
       const { begin, runs } = yield* machines
       const a = yield* begin("a", Effect.void)
@@ -258,9 +261,9 @@ describe("a job's record", () => {
       assert.deepStrictEqual(runs.slice(-3), ["a done 60", "b begins 120", "b done 120"])
     }))
 
-  it.effect("keeps its count of starts when a machine that was frozen is stopped", () =>
+  it.effect("the record keeps its count of starts when a frozen machine is stopped", () =>
     Effect.gen(function*() {
-      const { begin, begun, told } = yield* machines
+      const { begin, begun, linesWith } = yield* machines
       const all = yield* Effect.forEach(["a", "b", "c", "d", "e"], (name) => begin(name, Effect.never))
       const runner = () => all[begun().at(-1)!.charCodeAt(0) - "a".charCodeAt(0)]!
       yield* pass(61)
@@ -277,10 +280,10 @@ describe("a job's record", () => {
       for (const { awake } of all) yield* awake.open
       yield* pass(1)
       assert.lengthOf(begun(), 3)
-      assert.lengthOf(told("gives up its tick"), 1)
+      assert.lengthOf(linesWith("gives up its tick"), 1)
     }))
 
-  it.effect("is completed after an outage at the end of the run", () =>
+  it.effect("the record is completed after an outage at the end of the run", () =>
     Effect.gen(function*() {
       const all = yield* machines
       let isDown = false
@@ -301,7 +304,7 @@ describe("a job's record", () => {
     "can't be kept by the backend": () => ({ break: undefined })
   }
   for (const [name, replace] of Object.entries(without)) {
-    it.effect(`that ${name} leaves each tick run once, and taken over`, () =>
+    it.effect(`each tick still runs once and is taken over if the record ${name}`, () =>
       Effect.gen(function*() {
         const { begin, lines, runs } = yield* machines
         const a = yield* begin("a", Effect.sleep("10 minutes"), {}, replace)
@@ -318,19 +321,19 @@ describe("a job's record", () => {
       }))
   }
 
-  it.effect("that may only be read catches nothing up, because nobody would learn of that run", () =>
+  it.effect("nothing is caught up if the record is read-only, because the run could not be recorded", () =>
     Effect.gen(function*() {
       const all = yield* machines
       yield* visit(all, "a", 30, { catchUp })
       for (const at of [80, 115]) yield* visit(all, "b", at, { catchUp }, without["may only be read"])
       assert.deepStrictEqual(all.begun(), [])
-      assert.lengthOf(all.told("Error: job \"k\" failed"), 2)
+      assert.lengthOf(all.linesWith("Error: job \"k\" failed"), 2)
     }))
 })
 
 describe("Job.rerun", () => {
   for (const options of [{}, { atLeastFor: "50 minutes" }, { ifCrashed: "skip" }, { catchUp }] as const) {
-    it.effect(`has the last tick run once more, with ${JSON.stringify(options)}`, () =>
+    it.effect(`rerun runs the last tick once more, with ${JSON.stringify(options)}`, () =>
       Effect.gen(function*() {
         const { begin } = yield* machines
         const ticks: Array<number> = []
@@ -350,7 +353,7 @@ describe("Job.rerun", () => {
       }))
   }
 
-  it.effect("is found at once by a machine that starts during the cooldown", () =>
+  it.effect("a machine that starts during the cooldown finds the rerun at once", () =>
     Effect.gen(function*() {
       const all = yield* machines
       const { on } = yield* visit(all, "a", 59.5, {})
@@ -360,7 +363,7 @@ describe("Job.rerun", () => {
       assert.lengthOf(all.begun(), 2)
     }))
 
-  it.effect("is found by a machine that starts hours later, and taken over if that one stops", () =>
+  it.effect("a machine that starts hours later finds the rerun, and a standby can take it over", () =>
     Effect.gen(function*() {
       const all = yield* machines
       const schedule = Schedule.cron("0 1 * * *", "UTC")

@@ -41,7 +41,7 @@ const machine = Effect.fn(
 const runsAt = (url: string, time: string, catchUp: Job.JobOptions["catchUp"] = "6 hours") =>
   Effect.scoped(Effect.gen(function*() {
     const seen = yield* machine(url, time, { catchUp })
-    yield* until("it looks again", Effect.sync(() => seen.looks >= 2))
+    yield* until("the machine inspects the lock again", Effect.sync(() => seen.looks >= 2))
     return seen.runs
   }))
 
@@ -57,7 +57,7 @@ const open = (url: string) =>
   )
 
 describe.skipIf(!isInstalled("redis-server"))("a job on Redis", { concurrent: true }, () => {
-  it.live("repeats no tick after a failover that loses nothing", () =>
+  it.live("no tick is repeated after a failover that loses nothing", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       assert.strictEqual(yield* runsAt(pair.master().url, "20T12:00"), 0)
@@ -67,7 +67,7 @@ describe.skipIf(!isInstalled("redis-server"))("a job on Redis", { concurrent: tr
       assert.strictEqual(yield* runsAt(pair.master().url, "21T04:00"), 0)
     }))
 
-  it.live("repeats a tick whose record a failover has lost, but only with catchUp", () =>
+  it.live("a tick whose record a failover lost is repeated, but only with catchUp", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       yield* runsAt(pair.master().url, "20T12:00")
@@ -81,7 +81,7 @@ describe.skipIf(!isInstalled("redis-server"))("a job on Redis", { concurrent: tr
       assert.strictEqual(yield* runsAt(pair.master().url, "21T03:20"), 1)
     }))
 
-  it.live("records its run after a connection that has died at the end of it", () =>
+  it.live("a run is recorded even if the connection dies at its end", () =>
     Effect.gen(function*() {
       const { server } = yield* start()
       const way = yield* relay(server.port)
@@ -97,7 +97,7 @@ describe.skipIf(!isInstalled("redis-server"))("a job on Redis", { concurrent: tr
       assert.strictEqual(seen.runs, 1)
     }))
 
-  it.live("runs and warns under an access rule that names only its own key", () =>
+  it.live("a job runs and warns if the access rule names only its own key", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       yield* visitor.call("ACL", "SETUSER", "job", "on", ">secret", "~lock::{k}*", "allchannels", "+@all")

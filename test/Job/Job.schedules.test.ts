@@ -9,7 +9,7 @@ import { machines, pass, tickOfRun } from "./machines.ts"
 const [minute, hour] = [60_000, 3_600_000]
 const hourly = Schedule.cron("0 * * * *", "UTC")
 
-describe("in the night in which Berlin has no 2:30", () => {
+describe("the night in which Berlin has no 2:30", () => {
   const schedule = Schedule.cron("30 2 * * *", "Europe/Berlin")
   const tick = Date.parse("2027-03-28T01:30:00Z")
 
@@ -26,7 +26,7 @@ describe("in the night in which Berlin has no 2:30", () => {
       }
     }))
 
-  it.effect("machines that start on the day before go on running each tick once", () =>
+  it.effect("machines that start on the day before run each tick once", () =>
     Effect.gen(function*() {
       yield* TestClock.setTime(tick - 12 * hour)
       const { begin, begun } = yield* machines
@@ -57,7 +57,7 @@ describe("in the night in which Berlin has no 2:30", () => {
 })
 
 describe("a job's schedule", () => {
-  it.effect("is stepped once for each tick, after the run", () =>
+  it.effect("the schedule is stepped once for each tick, after the run", () =>
     Effect.gen(function*() {
       const { begin, runs } = yield* machines
       const schedule = Schedule.tap(hourly, () => Effect.sync(() => runs.push("step")))
@@ -66,7 +66,7 @@ describe("a job's schedule", () => {
       assert.deepStrictEqual(runs, ["step", "a begins 60", "a done 61", "step", "a begins 120", "a done 121", "step"])
     }))
 
-  it.effect("ends the job when a run has made its condition false", () =>
+  it.effect("the job ends when a run makes the schedule's condition false", () =>
     Effect.gen(function*() {
       const { begin, begun } = yield* machines
       yield* begin("a", Effect.void, { schedule: Schedule.while(hourly, () => begun().length < 2) })
@@ -83,9 +83,9 @@ describe("a job's schedule", () => {
   const kinds: Record<string, readonly [Schedule.Schedule<unknown, unknown, unknown>, isCalendar: boolean]> = {
     "a cron": [hourly, true],
     "a cron of each leap year": [Schedule.cron("0 0 29 2 *", "Asia/Kathmandu"), true],
-    "a calendar of one's own": [handMade((millis) => millis), true],
-    "one that rounds up": [handMade(Math.ceil), true],
-    "one that rounds down": [handMade(Math.floor), true],
+    "a custom calendar": [handMade((millis) => millis), true],
+    "a calendar that rounds up": [handMade(Math.ceil), true],
+    "a calendar that rounds down": [handMade(Math.floor), true],
     "a cron with jitter": [Schedule.jittered(hourly), false],
     "a cron with a delay": [Schedule.addDelay(hourly, () => Effect.succeed("5 seconds")), false],
     "spaced": [Schedule.spaced("1 hour"), false],
@@ -94,7 +94,7 @@ describe("a job's schedule", () => {
     "forever": [Schedule.forever, false]
   }
   for (const [name, [schedule, isCalendar]] of Object.entries(kinds)) {
-    it.effect(`${isCalendar ? "is the same on all machines" : "is each machine's own"}: ${name}`, () =>
+    it.effect(`${name} has ${isCalendar ? "the same ticks on all machines" : "separate ticks on each machine"}`, () =>
       Effect.gen(function*() {
         const random = chance(1)
         for (let round = 0; round < 30; round++) {
@@ -107,7 +107,7 @@ describe("a job's schedule", () => {
       }).pipe(Random.withSeed(1)))
   }
 
-  it.effect("gives the latest tick of a week in a few steps, as Cron.prev does", () =>
+  it.effect("the latest tick of a week is found in a few steps, and matches Cron.prev", () =>
     Effect.gen(function*() {
       const random = chance(2)
       for (const expression of ["* * * * * *", "* * 1 * * *", "*/7 * * * *", "0 2 * * *", "0 2 1 * *"]) {

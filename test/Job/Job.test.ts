@@ -8,7 +8,7 @@ import { start, unreachable } from "../support/stubBackend.ts"
 
 type Store = ReturnType<typeof Memory.makeStoreUnsafe>
 
-/** A machine: a backend of its own on the store that all share. */
+/** A machine: a separate backend on the shared store. */
 const machine = (
   store: Store,
   replace: (real: LockBackend["Service"]) => Partial<LockBackend["Service"]> = () => ({})
@@ -31,7 +31,7 @@ const logs = () => {
 const atMostFor = "50 seconds"
 
 describe("Job.guard", () => {
-  it.effect("runs once for each tick, however many machines come and however far their clocks are apart", () =>
+  it.effect("a job runs once for each tick on 50 machines whose clocks differ", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       let runs = 0
@@ -50,7 +50,7 @@ describe("Job.guard", () => {
       assert.strictEqual(runs, 5)
     }))
 
-  it.effect("gives the tick to another machine, or not, after each way to end", () =>
+  it.effect("the outcome of a run and ifCrashed decide whether another machine may run the tick", () =>
     Effect.gen(function*() {
       const options = { atMostFor, atLeastFor: "45 seconds" } as const
       const ways = {
@@ -78,7 +78,7 @@ describe("Job.guard", () => {
       }
     }))
 
-  it.effect("after an interruption, and where the backend is closed first, does as `ifCrashed` says", () =>
+  it.effect("ifCrashed also applies after an interruption, and after the backend closes", () =>
     Effect.gen(function*() {
       for (const ifCrashed of ["again", "skip"] as const) {
         for (const end of ["interrupted", "closed"] as const) {
@@ -94,7 +94,7 @@ describe("Job.guard", () => {
       }
     }))
 
-  it.effect("learns as soon as ever that its lock is gone, also where a crash ends the tick", () =>
+  it.effect("a run notices a broken lock within one ttl, with either value of ifCrashed", () =>
     Effect.gen(function*() {
       for (const ifCrashed of ["again", "skip"] as const) {
         const { on } = yield* machine(Memory.makeStoreUnsafe())
@@ -108,7 +108,7 @@ describe("Job.guard", () => {
       }
     }))
 
-  it.effect("asks again where the backend is down at the tick, but not until after another's run", () =>
+  it.effect("a job retries through an outage, but not for so long that it could repeat another's run", () =>
     Effect.gen(function*() {
       for (const [atLeastFor, isRun] of [["45 seconds", true], ["10 seconds", false]] as const) {
         let isDown = true
@@ -128,7 +128,7 @@ describe("Job.guard", () => {
       }
     }))
 
-  it.effect("interrupts a run that takes too long, and fails with `JobOverran`", () =>
+  it.effect("a run that takes too long is interrupted, and fails with `JobOverran`", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const running = yield* Effect.forkChild(Effect.flip(on(Job.guard(Effect.never, "k", { atMostFor }))), start)
@@ -139,7 +139,7 @@ describe("Job.guard", () => {
       assert.deepStrictEqual(yield* on(Lock.inspect("k")), [])
     }))
 
-  it.effect("keeps the lock of a run that can't be interrupted, says so each minute, and `health` fails", () =>
+  it.effect("an uninterruptible overrun keeps its lock, logs each minute, and fails `health`", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const [a, b] = [yield* machine(store), yield* machine(store)]
@@ -167,7 +167,7 @@ describe("Job.guard", () => {
       assert.isTrue(Option.isSome(yield* b.on(Job.guard(Effect.void, "k", { atMostFor }))))
     }))
 
-  it.effect("counts what it skips, and warns once of a holder that keeps the job from running", () =>
+  it.effect("a job warns once about a holder that makes it skip five ticks in a row", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const [a, b] = [yield* machine(store), yield* machine(store)]
@@ -187,7 +187,7 @@ describe("Job.guard", () => {
       )
     }))
 
-  it.effect("inside its own run says that it is this very run", () =>
+  it.effect("Job.guard inside its own run is skipped, and logs why", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const { layer, lines } = logs()
@@ -201,7 +201,7 @@ describe("Job.guard", () => {
       assert.isTrue(lines.some((line) => line.includes("inside its own run")), lines.join("\n"))
     }))
 
-  it.effect("refuses wrong options before anything is asked", () =>
+  it.effect("invalid options are refused, and logged once", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const wrong = [
@@ -222,7 +222,7 @@ describe("Job.guard", () => {
           const error = yield* Effect.flip(Effect.provide(on(job), layer))
           assert.strictEqual(error._tag === "InvalidLockRequest" && error.field, field, name)
         }
-        // Nobody may wait for the fiber that it runs in.
+        // It is also logged, because the job may run in a fiber that is never joined.
         assert.lengthOf(lines, 1)
         assert.include(lines[0], `Error: job ${JSON.stringify(key)} has no more ticks: ${field} is `)
       }
@@ -230,7 +230,7 @@ describe("Job.guard", () => {
 })
 
 describe("Job.schedule", () => {
-  it.effect("goes on after an outage, a failure, an overrun and a defect", () =>
+  it.effect("a scheduled job continues after an outage, a failure, an overrun and a defect", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe(), (real) => ({
         tryAcquire: (request) =>
@@ -260,7 +260,7 @@ describe("Job.schedule", () => {
 })
 
 describe("Job.layer", () => {
-  it.effect("runs the job for the life of the layer; what a run adds to its scope ends with it", () =>
+  it.effect("the job runs while the layer lives, and each run has its own scope", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const log: Array<string> = []
@@ -283,7 +283,7 @@ describe("Job.layer", () => {
       assert.lengthOf(log, 4)
     }))
 
-  it.effect("can't be built with a date that never comes, or an expression that is none", () =>
+  it.effect("the layer fails to build with an impossible date or an invalid cron expression", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const errorOf = (expression: string) => {
@@ -298,7 +298,7 @@ describe("Job.layer", () => {
 })
 
 describe("Job.assertGuarded", () => {
-  it.effect("gives the lease where there is one, else fails", () =>
+  it.effect("assertGuarded returns the lease under a guard, and otherwise fails with NotGuarded", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const lease = yield* on(Job.guard(Job.assertGuarded("k"), "k", { atMostFor }))
@@ -307,7 +307,7 @@ describe("Job.assertGuarded", () => {
       assert.instanceOf(error, Job.NotGuarded)
     }))
 
-  it.effect("fails under a part that others can hold too, and passes under all permits", () =>
+  it.effect("assertGuarded fails under a shared part, and passes under all permits", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const check = Job.assertGuarded("k")

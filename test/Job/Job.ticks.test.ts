@@ -6,8 +6,8 @@ import { TestClock } from "effect/testing"
 import { unreachable } from "../support/stubBackend.ts"
 import { type Machine, machines, type Options, pass } from "./machines.ts"
 
-describe("a job by the calendar", () => {
-  it.effect("runs once at each tick, on machines whose clocks are minutes apart", () =>
+describe("a cron job", () => {
+  it.effect("each tick runs once on machines whose clocks are minutes apart", () =>
     Effect.gen(function*() {
       const { begin, lines, runs } = yield* machines
       for (const [name, minutes] of [["a", 0], ["b", -4], ["c", 4]] as const) {
@@ -26,7 +26,7 @@ describe("a job by the calendar", () => {
       assert.deepStrictEqual(lines, [])
     }))
 
-  it.effect("comes to its tick from a moment between two nanoseconds, too", () =>
+  it.effect("a job reaches its tick from a time between two nanoseconds", () =>
     Effect.gen(function*() {
       const { begin, runs } = yield* machines
       // As after a pause with jitter. With less than a nanosecond left a sleep is over at once, and time stands still.
@@ -36,7 +36,7 @@ describe("a job by the calendar", () => {
       assert.deepStrictEqual(runs, ["a begins 60", "a done 60"])
     }))
 
-  it.effect("says it once where atLeastFor keeps it from being run at each tick", () =>
+  it.effect("a job warns once if atLeastFor makes it skip ticks", () =>
     Effect.gen(function*() {
       const { begin, lines, runs } = yield* machines
       for (const name of ["a", "b"]) yield* begin(name, Effect.void, { atLeastFor: "90 minutes" })
@@ -46,17 +46,17 @@ describe("a job by the calendar", () => {
       assert.match(lines[0]!, /^Warn: atLeastFor of job "k" is not less than .* ticks may be skipped/)
     }))
 
-  it.effect("is taken over where the run is interrupted or its lock is lost, and not where it fails", () =>
+  it.effect("a standby takes over after an interruption or a lost lock, but not after a failure", () =>
     Effect.gen(function*() {
-      const { begin, runs, told } = yield* machines
+      const { begin, runs, linesWith } = yield* machines
       const a = yield* begin("a", Effect.sleep("20 minutes"))
       yield* begin("b", Effect.andThen(Effect.sleep("20 minutes"), Effect.fail("no")))
       yield* pass(70)
       yield* Fiber.interrupt(a.fiber)
       yield* pass(5)
       assert.deepStrictEqual(runs.splice(0), ["a begins 60", "b begins 70"])
-      assert.lengthOf(told("job \"k\" is taken over: the run of"), 1)
-      assert.isEmpty(told("ttl left"), "the run that has ended is shown with a lease")
+      assert.lengthOf(linesWith("job \"k\" is taken over: the run of"), 1)
+      assert.isEmpty(linesWith("ttl left"), "the run that has ended is shown with a lease")
       const c = yield* begin("c", Effect.sleep("20 minutes"))
       yield* pass(60)
       assert.deepStrictEqual(runs.splice(0), ["b begins 120"])
@@ -67,9 +67,9 @@ describe("a job by the calendar", () => {
       assert.match(runs.join(), /^c begins 135,c done 155$/)
     }))
 
-  it.effect("runs at no tick twice where the clock is set back, and at none that came long ago", () =>
+  it.effect("no tick runs twice when the clock is set back, and a tick long past is skipped", () =>
     Effect.gen(function*() {
-      const { begin, runs, told } = yield* machines
+      const { begin, runs, linesWith } = yield* machines
       const { clock } = yield* begin("a", Effect.void)
       yield* pass(61)
       // Before the tick that was just run.
@@ -78,43 +78,43 @@ describe("a job by the calendar", () => {
       clock.set(0)
       yield* pass(40)
       assert.deepStrictEqual(runs, ["a begins 60", "a done 60", "a begins 120", "a done 120"])
-      // As a machine that slept: its clock goes on, its timers have not.
+      // Like a machine that slept: its clock has advanced, but its timers have not.
       clock.set(80 * 60_000)
       yield* pass(30)
       assert.lengthOf(runs, 4, runs.join())
-      assert.lengthOf(told("misses its tick of 1970-01-01T03:00:00.000Z: this machine reached it"), 1)
+      assert.lengthOf(linesWith("misses its tick of 1970-01-01T03:00:00.000Z: this machine reached it"), 1)
       yield* pass(15)
       assert.strictEqual(runs.at(-1), "a done 160")
     }))
 
-  it.effect("is not run by a machine that stood still while it asked", () =>
+  it.effect("a machine that was paused during its attempt skips the tick", () =>
     Effect.gen(function*() {
-      const { begin, runs, told } = yield* machines
+      const { begin, runs, linesWith } = yield* machines
       let asked = 0
       const a = yield* begin("a", Effect.void, {}, (memory) => ({
         tryAcquire: (request) => {
-          // Its clock goes on.
+          // Its clock advances during the pause.
           if (++asked === 1) a.clock.set(20 * 60_000)
           return memory.tryAcquire(request)
         }
       }))
       yield* pass(61)
       assert.deepStrictEqual(runs, [])
-      assert.lengthOf(told("misses its tick of 1970-01-01T01:00:00.000Z: no machine is running it"), 1)
+      assert.lengthOf(linesWith("misses its tick of 1970-01-01T01:00:00.000Z: no machine is running it"), 1)
     }))
 
-  it.effect("leaves out the ticks that come while it runs, and says so", () =>
+  it.effect("ticks during a run are skipped and logged", () =>
     Effect.gen(function*() {
-      const { begin, runs, told } = yield* machines
+      const { begin, runs, linesWith } = yield* machines
       for (const name of ["a", "b"]) yield* begin(name, Effect.sleep("90 minutes"))
       yield* pass(190)
       assert.deepStrictEqual(runs.map((run) => run.slice(2)), ["begins 60", "done 150", "begins 180"])
-      assert.lengthOf(told("misses its tick of 1970-01-01T02:00:00.000Z: the previous run was still going"), 1)
+      assert.lengthOf(linesWith("misses its tick of 1970-01-01T02:00:00.000Z: the previous run was still going"), 1)
     }))
 
-  it.effect("is not mistaken for the one before by a machine that was frozen over that", () =>
+  it.effect("a standby that was frozen across a tick takes over the new tick, not the old one", () =>
     Effect.gen(function*() {
-      const { begin, runs, told } = yield* machines
+      const { begin, runs, linesWith } = yield* machines
       const due: Array<number> = []
       const work = Effect.andThen(
         Effect.map(
@@ -134,10 +134,10 @@ describe("a job by the calendar", () => {
       yield* pass(30)
       assert.deepStrictEqual(runs, ["a begins 60", "a done 80", "a begins 120", "b begins 125", "b done 145"])
       assert.deepStrictEqual(due, [60, 120, 120])
-      assert.deepStrictEqual(told("misses"), [])
+      assert.deepStrictEqual(linesWith("misses"), [])
     }))
 
-  it.effect("is closed after its run also where a try to get its lock was not answered", () =>
+  it.effect("the cooldown follows a run even if an attempt for its lock was unanswered", () =>
     Effect.gen(function*() {
       const { begin, runs } = yield* machines
       let lost = 0
@@ -160,7 +160,7 @@ describe("a job by the calendar", () => {
       assert.match(holder!.ownerId, /^closed:job-/)
     }))
 
-  it.effect("is left alone where a crash ends the tick, or the backend can't tell how a run has ended", () =>
+  it.effect("no standby takes over with ifCrashed: skip, or on a backend without cooldowns", () =>
     Effect.gen(function*() {
       const forgetful = ({ capabilities }: LockBackend["Service"]) => ({
         capabilities: { ...capabilities, closes: false }
@@ -171,20 +171,20 @@ describe("a job by the calendar", () => {
       ]
       for (const [index, [options, replace]] of ways.entries()) {
         yield* Effect.scoped(Effect.gen(function*() {
-          const { begin, runs, told } = yield* machines
+          const { begin, runs, linesWith } = yield* machines
           const a = yield* begin("a", Effect.sleep("20 minutes"), options, replace)
           yield* begin("b", Effect.sleep("20 minutes"), options, replace)
           yield* pass(70)
           yield* Fiber.interrupt(a.fiber)
           yield* pass(49)
           assert.deepStrictEqual(runs, [`a begins ${60 + index * 120}`])
-          assert.lengthOf(told("is not taken over when its run is cut short"), 2 * index)
+          assert.lengthOf(linesWith("is not taken over when its run is cut short"), 2 * index)
         }))
         yield* pass(1)
       }
     }))
 
-  it.effect("ends with its schedule, and tells the run which tick it is", () =>
+  it.effect("a job ends with its schedule, and each run can read its tick", () =>
     Effect.gen(function*() {
       const { begin } = yield* machines
       const due: Array<number> = []
@@ -201,7 +201,7 @@ describe("a job by the calendar", () => {
       assert.deepStrictEqual(due, [1, 60, 2, 120])
     }))
 
-  it.effect("is run again by the only machine after each orderly restart", () =>
+  it.effect("a single machine runs an interrupted tick again after each orderly restart", () =>
     Effect.gen(function*() {
       const { begin, runs } = yield* machines
       let machine = yield* begin("a", Effect.sleep("5 minutes"))
@@ -216,16 +216,16 @@ describe("a job by the calendar", () => {
       assert.deepStrictEqual(runs.slice(-3), ["d begins 66", "e begins 68", "e done 73"])
     }))
 
-  it.effect("is given up after three runs that interrupt themselves", () =>
+  it.effect("a tick is given up after three runs that interrupt themselves", () =>
     Effect.gen(function*() {
-      const { begin, begun, told } = yield* machines
+      const { begin, begun, linesWith } = yield* machines
       for (const name of ["a", "b", "c", "d", "e"]) yield* begin(name, Effect.delay(Effect.interrupt, "1 minute"))
       yield* pass(119)
       assert.lengthOf(begun(), 3)
-      assert.lengthOf(told("Error: job \"k\" gives up its tick of 1970-01-01T01:00:00.000Z"), 1)
+      assert.lengthOf(linesWith("Error: job \"k\" gives up its tick of 1970-01-01T01:00:00.000Z"), 1)
     }))
 
-  it.effect("is taken over after a caller that came between two runs", () =>
+  it.effect("a standby takes over after an ordinary caller held the lock between two runs", () =>
     Effect.gen(function*() {
       const { begin, runs } = yield* machines
       const a = yield* begin("a", Effect.sleep("10 minutes"))
@@ -240,9 +240,9 @@ describe("a job by the calendar", () => {
       assert.deepStrictEqual(runs, ["a begins 60", "b begins 65", "b done 65"])
     }))
 
-  it.effect("is started again if its work is the first to notice that the lock is lost", () =>
+  it.effect("a run starts again if its work is the first to notice the lost lock", () =>
     Effect.gen(function*() {
-      const { begin, runs, told } = yield* machines
+      const { begin, runs, linesWith } = yield* machines
       // As if the process had stood still for longer than its ttl.
       const standsStill = Effect.sync(() => a.clock.set(40_000))
       const a: Machine = yield* begin(
@@ -251,12 +251,12 @@ describe("a job by the calendar", () => {
       )
       yield* pass(62)
       assert.deepStrictEqual(runs, ["a begins 60", "a begins 60", "a done 60"])
-      assert.isEmpty(told("failed"))
+      assert.isEmpty(linesWith("failed"))
     }))
 
-  it.effect("is not lost in silence while the backend keeps the free lock for a waiter that never comes", () =>
+  it.effect("a job logs a missed tick if the free lock stays reserved for an absent waiter", () =>
     Effect.gen(function*() {
-      const { begin, told } = yield* machines
+      const { begin, linesWith } = yield* machines
       let isReserved = false
       const reserved = { _tag: "Held", holders: [], retryAfter: Option.none() } as const
       const a = yield* begin("a", Effect.never)
@@ -269,10 +269,10 @@ describe("a job by the calendar", () => {
       isReserved = true
       yield* Fiber.interrupt(a.fiber)
       yield* pass(20)
-      assert.lengthOf(told("misses its tick of 1970-01-01T01:00:00.000Z"), 1)
+      assert.lengthOf(linesWith("misses its tick of 1970-01-01T01:00:00.000Z"), 1)
     }))
 
-  it.effect("runs each second on a server that is 100 ms away", () =>
+  it.effect("a job can run each second on a server that is 100 ms away", () =>
     Effect.gen(function*() {
       const { begin, begun, lines } = yield* machines
       const far = <Q, A, E>(call: (request: Q) => Effect.Effect<A, E>) => (request: Q) =>
@@ -287,7 +287,7 @@ describe("a job by the calendar", () => {
       assert.deepStrictEqual([begun().length, lines], [10, []])
     }))
 
-  it.effect("is limited by atMostFor, and not by a default maxHold", () =>
+  it.effect("atMostFor limits a run, and a default maxHold does not", () =>
     Effect.gen(function*() {
       const { begin, runs } = yield* machines
       yield* Effect.provideService(begin("a", Effect.sleep("7 minutes")), LockDefaults, { maxHold: "5 minutes" })
@@ -296,8 +296,10 @@ describe("a job by the calendar", () => {
     }))
 
   for (const atLeastFor of [undefined, "25 minutes"] as const) {
-    const does = atLeastFor === undefined ? "by default stops only its tick" : "that was asked for stops all"
-    it.effect(`has a cooldown that ${does}`, () =>
+    const title = atLeastFor === undefined
+      ? "the default cooldown stops only its own tick"
+      : "atLeastFor stops all runs"
+    it.effect(title, () =>
       Effect.gen(function*() {
         const { begin, begun, lines } = yield* machines
         yield* TestClock.setTime(30 * 60_000)
@@ -316,7 +318,7 @@ describe("a job by the calendar", () => {
       }))
   }
 
-  it.effect("keeps the tick of a second schedule when a run of the first lasts past its own next tick", () =>
+  it.effect("a second schedule keeps its tick when a run of the first lasts past its next tick", () =>
     Effect.gen(function*() {
       const { begin, begun } = yield* machines
       yield* TestClock.setTime(30 * 60_000)
@@ -326,7 +328,7 @@ describe("a job by the calendar", () => {
       assert.match(begun().join(), /^a begins 60,b begins 12[12]$/)
     }))
 
-  it.effect("lets the tick of a second schedule wait for a run of the first", () =>
+  it.effect("the tick of a second schedule waits for a run of the first", () =>
     Effect.gen(function*() {
       const { begin, lines, runs } = yield* machines
       yield* TestClock.setTime(30 * 60_000)

@@ -8,7 +8,7 @@ import { start } from "../support/stubBackend.ts"
 
 export type Options = Partial<Job.JobOptions> & { readonly schedule?: Schedule.Schedule<unknown, unknown, unknown> }
 
-/** Machines that share a store, each with a backend and a clock of its own; what they did, in minutes, and said. */
+/** Machines that share a store, each with its own backend and clock. `runs` has times in minutes. */
 export const machines = Effect.clockWith((real) => Effect.succeed(machinesOf(real)))
 const machinesOf = (time: Clock.Clock) => {
   const store = Memory.makeStoreUnsafe({ clock: time })
@@ -58,12 +58,12 @@ const machinesOf = (time: Clock.Clock) => {
     })
   return {
     ...{ begin, lines, runs },
-    told: (what: string) => lines.filter((line) => line.includes(what)),
+    linesWith: (what: string) => lines.filter((line) => line.includes(what)),
     begun: () => runs.filter((run) => run.includes("begins"))
   }
 }
 
-/** In steps, so that who waits for another gets its turn. */
+/** Advances the time a minute at a time, so that waiters get their turns. */
 export const pass = (minutes: number) =>
   Effect.forEach(Array.from({ length: minutes }), () => TestClock.adjust("1 minute"), { discard: true })
 

@@ -1,4 +1,4 @@
-/** How a term ends, whatever happens at which moment: never two that lead, and never a lead that nobody has for long. */
+/** How a term ends, at any moment: there are never two leaders, and never none for long. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Scheduler, Scope, Stream } from "effect"
 import { Leader, Lock, LockBackend } from "effect-lock"
@@ -29,7 +29,7 @@ const pass = (seconds: number) => Effect.repeat(TestClock.adjust("1 second"), { 
 const every = sized({ whole: 1, sample: 7 })
 
 describe("a leader", () => {
-  it.effect("is one after the other: leader, stopping if its work takes its time, follower, at whatever moment it ends", () =>
+  it.effect("the status goes from Leader through Stopping to Follower, whenever the term ends", () =>
     Effect.gen(function*() {
       const seen = new Set<string>()
       for (const way of ["stepDown", "loss", "close"] as const) {
@@ -66,7 +66,7 @@ describe("a leader", () => {
       assert.isTrue([...seen].some((history) => history.includes("Stopping")), [...seen].join("\n"))
     }))
 
-  it.effect("that steps down as its scope closes keeps nobody waiting, and neither does one that steps down twice", () =>
+  it.effect("stepDown returns if it is called twice, and while the scope closes", () =>
     Effect.gen(function*() {
       const [on] = yield* processes(1)
       const scope = yield* Scope.make()
@@ -88,7 +88,7 @@ describe("a leader", () => {
       assert.deepStrictEqual(yield* on!(Lock.inspect("k")), [])
     }))
 
-  it.effect("is there again after the backend was away for long, and there are never two", () =>
+  it.effect("one leader is elected after a long outage, and there are never two", () =>
     Effect.gen(function*() {
       let isDown = false
       const all = yield* processes(3, (real) => ({
@@ -120,7 +120,7 @@ describe("a leader", () => {
       assert.deepStrictEqual({ leading, most, terms }, { leading: 1, most: 1, terms: 2 })
     }))
 
-  it.effect("that is told to end while the lead is on its way to it gives it back, and never begins", () =>
+  it.effect("a candidate that is interrupted during its grant releases the lock and never works", () =>
     Effect.gen(function*() {
       const [late] = yield* processes(1, (real) => ({
         tryAcquire: (request) => Effect.tap(real.tryAcquire(request), () => Effect.sleep("2 seconds"))
@@ -136,7 +136,7 @@ describe("a leader", () => {
       assert.deepStrictEqual(yield* late!(Lock.inspect("k")), [])
     }))
 
-  it.effect("is asked for no renewal when its work has ended", () =>
+  it.effect("a leader sends no renewal after its work has ended", () =>
     Effect.gen(function*() {
       let renewals = 0
       const [on] = yield* processes(1, (real) => ({
@@ -152,18 +152,18 @@ describe("a leader", () => {
     }))
 })
 
-describe("a promise that works", () => {
-  // What goes on outside of all fibers, a step at a time.
+describe("a leader whose work is a promise", () => {
+  // Work outside of any fiber, advanced one step at a time.
   const outside = () => {
     const steps = new Set<() => void>()
     return { steps, tick: Effect.sync(() => [...steps].forEach((step) => step())) }
   }
 
-  it.effect("works on beside the next leader, unless it is given the abort signal, or waited for", () =>
+  it.effect("a promise overlaps the next leader unless it gets the abort signal or is awaited", () =>
     Effect.gen(function*() {
       const ways = {
-        deaf: (work: (signal?: AbortSignal) => Promise<void>) => Effect.promise(() => work()),
-        told: (work: (signal?: AbortSignal) => Promise<void>) => Effect.promise((signal) => work(signal)),
+        ignored: (work: (signal?: AbortSignal) => Promise<void>) => Effect.promise(() => work()),
+        aborted: (work: (signal?: AbortSignal) => Promise<void>) => Effect.promise((signal) => work(signal)),
         awaited: (work: (signal?: AbortSignal) => Promise<void>) => Effect.uninterruptible(Effect.promise(() => work()))
       }
       const overlaps: Record<string, boolean> = {}
@@ -197,6 +197,6 @@ describe("a promise that works", () => {
         yield* Fiber.join(second)
         overlaps[name] = done.lastIndexOf("a") > done.indexOf("b")
       }
-      assert.deepStrictEqual(overlaps, { deaf: true, told: false, awaited: false })
+      assert.deepStrictEqual(overlaps, { ignored: true, aborted: false, awaited: false })
     }))
 })

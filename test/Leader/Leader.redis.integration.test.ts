@@ -19,8 +19,8 @@ const passUntil = (done: () => boolean) =>
     for (let seconds = 0; !done() && seconds < 500; seconds++) yield* second(5 * 2 ** Math.floor(seconds / 50))
   })
 
-describe.skipIf(!isInstalled("redis-server"))("on a Redis that refuses them, candidates", () => {
-  it.effect("go on standing, and one leads when its rules are mended", () =>
+describe.skipIf(!isInstalled("redis-server"))("candidates on a Redis that denies them access", () => {
+  it.effect("candidates keep trying, and one leads once the access rules are corrected", () =>
     Effect.gen(function*() {
       const server = yield* TestClock.withLive(redisServer())
       const rule = (words: string) => TestClock.withLive(ask(server.port, `ACL SETUSER locks ${words}`))

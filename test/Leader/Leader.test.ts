@@ -31,7 +31,7 @@ const tokenOf = (term: Lease) => Option.getOrThrow(term.fencingToken)
 const pass = (seconds: number) => Effect.repeat(TestClock.adjust("1 second"), { times: seconds - 1 })
 
 describe("Leader.run", () => {
-  it.effect("leads alone, and gives the lead back when its work has ended", () =>
+  it.effect("one process leads at a time, and the next one starts after its work has stopped", () =>
     Effect.gen(function*() {
       const [a, b] = yield* processes(2)
       const log: Array<string> = []
@@ -51,7 +51,7 @@ describe("Leader.run", () => {
       yield* pass(5)
     }))
 
-  it.effect("stops when its term is lost, and stands again", () =>
+  it.effect("a leader stops its work when the term is lost, and campaigns again", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
       const terms: Array<bigint> = []
@@ -70,7 +70,7 @@ describe("Leader.run", () => {
       yield* Fiber.interrupt(running)
     }))
 
-  it.effect("leaves the lead to others when it is taken away, by an operator or by `maxHold`", () =>
+  it.effect("another process leads after an operator or `maxHold` ends the term", () =>
     Effect.gen(function*() {
       for (const maxHold of ["1 hour", "20 seconds"] as const) {
         const leading: Array<number> = []
@@ -89,7 +89,7 @@ describe("Leader.run", () => {
       }
     }))
 
-  it.effect("ends with what its work ends with: also with the loss of a lock that the work took itself", () =>
+  it.effect("run returns its work's outcome, including the loss of a lock that the work took", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
       assert.strictEqual(yield* a!(Leader.run("k", () => Effect.succeed("done"))), "done")
@@ -103,7 +103,7 @@ describe("Leader.run", () => {
       assert.strictEqual(error._tag === "LockLost" && error.key, "inner")
     }))
 
-  it.effect("asks again through an outage, and not where no retry helps", () =>
+  it.effect("a candidate retries through an outage, and fails on an error that is not retryable", () =>
     Effect.gen(function*() {
       let failure: (() => LockBackendError) | undefined = () => unreachable("acquire")
       const [a] = yield* processes(1, (real) => ({
@@ -119,7 +119,7 @@ describe("Leader.run", () => {
       assert.strictEqual((yield* Effect.flip(a!(Leader.run("k", () => Effect.void))))._tag, "LockBackendError")
     }))
 
-  it.effect("never runs the work of a follower that is interrupted, whenever that is", () =>
+  it.effect("an interrupted follower never starts its work, whenever the interruption comes", () =>
     Effect.gen(function*() {
       for (let yields = 0; yields < 60; yields++) {
         const [a, b] = yield* processes(2)
@@ -143,7 +143,7 @@ describe("Leader.run", () => {
 })
 
 describe("Leader.layer", () => {
-  it.effect("works for the life of the layer, whose end gives the lead back", () =>
+  it.effect("the leader works while the layer lives, and releases the lock when it closes", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
       const scope = yield* Scope.make()
@@ -159,7 +159,7 @@ describe("Leader.layer", () => {
       assert.deepStrictEqual(yield* a!(Lock.inspect("k")), [])
     }))
 
-  it.effect("never ends in silence: credentials that are wrong for minutes, and then right", () =>
+  it.effect("the layer logs wrong credentials, and resumes once they are right", () =>
     Effect.gen(function*() {
       let isWrong = true
       const lines: Array<string> = []
@@ -183,7 +183,7 @@ describe("Leader.layer", () => {
       assert.lengthOf(lines.filter((line) => line.includes("has resumed")), 2)
     }))
 
-  it.effect("stands again after work that returns, fails, dies, throws or interrupts itself; the other one leads meanwhile", () =>
+  it.effect("a leader campaigns again however its work ends, and another process leads meanwhile", () =>
     Effect.gen(function*() {
       const ways = {
         returns: () => Effect.void,
@@ -214,7 +214,7 @@ describe("Leader.layer", () => {
       }
     }))
 
-  it.effect("leaves the lead to others if its work always fails", () =>
+  it.effect("a leader whose work always fails backs off, so that another process leads", () =>
     Effect.gen(function*() {
       const [a, b] = yield* processes(2)
       let tries = 0
@@ -234,7 +234,7 @@ describe("Leader.layer", () => {
 })
 
 describe("Leader.make", () => {
-  it.effect("tells who leads; `stepDown` stops the work first, and lets the other one lead", () =>
+  it.effect("`stepDown` stops the work before the next leader starts, and the status shows each step", () =>
     Effect.gen(function*() {
       const [a, b] = yield* processes(2)
       const first = yield* a!(Leader.make("k"))
@@ -266,7 +266,7 @@ describe("Leader.make", () => {
       assert.deepStrictEqual(states, ["Leader", "Stopping", "Follower"])
     }))
 
-  it.effect("leads again after `stepDown` if there is nobody else", () =>
+  it.effect("the only candidate leads again after `stepDown`", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
       const leader = yield* a!(Leader.make("k"))
@@ -277,7 +277,7 @@ describe("Leader.make", () => {
       assert.strictEqual((yield* leader.status)._tag, "Leader")
     }))
 
-  it.effect("is unhealthy while it can't ask for the lead, or its work does not stop", () =>
+  it.effect("health fails while the candidate can't campaign, or its work does not stop", () =>
     Effect.gen(function*() {
       let isDown = true
       const [a, b] = yield* processes(2, (real) => ({
@@ -311,7 +311,7 @@ describe("Leader.make", () => {
       yield* leader.health
     }))
 
-  it.effect("refuses wrong options", () =>
+  it.effect("Leader.make refuses invalid options", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
       for (
@@ -324,7 +324,7 @@ describe("Leader.make", () => {
 })
 
 describe("Leader.watch", () => {
-  it.effect("tells who leads, and each change", () =>
+  it.effect("watch emits the current leader and each change", () =>
     Effect.gen(function*() {
       const [a, b] = yield* processes(2)
       const seen: Array<string | undefined> = []
@@ -344,13 +344,13 @@ describe("Leader.watch", () => {
       assert.deepStrictEqual(seen, [undefined, "b", undefined])
     }))
 
-  it.effect("takes no reader of its key for the leader", () =>
+  it.effect("Leader.inspect does not mistake a reader for the leader", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
       assert.isTrue(Option.isNone(yield* a!(Lock.guardRead(Leader.inspect("k"), "k"))))
     }))
 
-  it.effect("does not ask without a pause", () =>
+  it.effect("watch refuses an interval that is 0 or not a duration", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)
       for (const every of [0, NaN, "soon"]) {
@@ -360,7 +360,7 @@ describe("Leader.watch", () => {
     }))
 })
 
-describe("in a fiber that nobody joins", () => {
+describe("a leader in a fiber that is never joined", () => {
   /** The errors in the log after a minute. */
   const errorsOf = (effect: Effect.Effect<unknown, unknown, LockBackend>, failure?: () => LockBackendError) =>
     Effect.gen(function*() {
@@ -378,7 +378,7 @@ describe("in a fiber that nobody joins", () => {
   const [left, ended] = ["this process has left the election of leader", "the watch of leader \"k\" has ended"]
   const down = () => unreachable("acquire")
 
-  it.effect("one line says what has ended it", () =>
+  it.effect("an error that ends an election or a watch is logged once", () =>
     Effect.gen(function*() {
       const endings = [
         [errorsOf(run({ ttl: "1 milli" })), `${left} "k": ttl is`],

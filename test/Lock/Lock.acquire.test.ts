@@ -21,7 +21,7 @@ const fixedRandom = (n: number) =>
   Effect.provideService(Random.Random, { nextDoubleUnsafe: () => n, nextIntUnsafe: () => 0 })
 
 describe("acquire and release", () => {
-  it.effect("one at a time, free after the scope, fencing tokens grow", () =>
+  it.effect("a lock has one holder at a time, is free after its scope, and its fencing tokens grow", () =>
     Effect.gen(function*() {
       const { holder, provide } = yield* backend()
       yield* Effect.gen(function*() {
@@ -40,7 +40,7 @@ describe("acquire and release", () => {
       }).pipe(provide)
     }))
 
-  it.effect("every ending gives it back: success, failure, defect, interruption", () =>
+  it.effect("the lock is released after a success, a failure, a defect and an interruption", () =>
     Effect.gen(function*() {
       const { count, holder, provide } = yield* backend()
       const endings = [
@@ -69,7 +69,7 @@ describe("acquire and release", () => {
       assert.deepStrictEqual(log, ["released", "caller's finalizer"])
     }))
 
-  it.effect("guard and guardIfAvailable: values, failures, None without running", () =>
+  it.effect("guards pass on values and failures, and guardIfAvailable skips the work if the lock is held", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       assert.strictEqual(yield* Effect.succeed(7).pipe(Lock.guard("k"), provide), 7)
@@ -81,7 +81,7 @@ describe("acquire and release", () => {
       assert.deepStrictEqual([none, ran], [Option.none(), false])
     }))
 
-  it.effect("a scope that is closed already gives the lease back at once", () =>
+  it.effect("a lease that is taken in a closed scope is released at once", () =>
     Effect.gen(function*() {
       const { holder, provide } = yield* backend()
       const scope = yield* Scope.make()
@@ -91,7 +91,7 @@ describe("acquire and release", () => {
       assert.isUndefined(yield* holder("k"))
     }))
 
-  it.effect("bad input is told before anything is sent", () =>
+  it.effect("invalid input is refused before anything is sent", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const wrong: ReadonlyArray<Effect.Effect<unknown, Errors, LockBackend | Scope.Scope>> = [
@@ -126,7 +126,7 @@ describe("waiting", () => {
       assert.isAtMost(yield* Fiber.join(at), 3002)
     }))
 
-  it.effect("delays are the schedule's: exponential, capped, full jitter; attempts are counted", () =>
+  it.effect("a waiter follows its schedule's delays, and the error counts its attempts", () =>
     Effect.gen(function*() {
       const { provide, real, sent } = yield* backend(() => ({ awaitTurn: undefined }))
       yield* hold(real, "k", "other")
@@ -147,7 +147,7 @@ describe("waiting", () => {
       assert.strictEqual(sent.at(-1)?.verb, "release") // it was willing to wait, so it leaves the queue
     }))
 
-  it.effect("wait bounds the queueing, from the call; 0 is one attempt", () =>
+  it.effect("wait limits the time from the call, and wait: 0 makes one attempt", () =>
     Effect.gen(function*() {
       const { count, provide, real } = yield* backend(() => ({ awaitTurn: undefined }))
       yield* hold(real, "k", "other")
@@ -168,7 +168,7 @@ describe("waiting", () => {
       assert.closeTo(Duration.toMillis((error as { waited: Duration.Duration }).waited), 10_000, 0.001)
     }))
 
-  it.effect("a wait of many random fractions is over on time too, whatever they sum up to", () =>
+  it.effect("a wait ends on time, whatever its random delays add up to", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend(() => ({ awaitTurn: undefined }))
       yield* hold(real, "k", "other")
@@ -184,7 +184,7 @@ describe("waiting", () => {
       }
     }))
 
-  it.effect("never sleeps past the expiry that the backend knows", () =>
+  it.effect("a waiter never sleeps past the expiry that the backend reports", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend(() => ({ awaitTurn: undefined }))
       yield* hold(real, "k", "other", 5000)
@@ -197,7 +197,7 @@ describe("waiting", () => {
       assert.strictEqual(yield* Fiber.join(at), 5001)
     }))
 
-  it.effect("a backend that pushes without end is not followed into a busy loop", () =>
+  it.effect("a backend that wakes the waiter constantly does not cause a busy loop", () =>
     Effect.gen(function*() {
       const { count, provide, real } = yield* backend(() => ({ awaitTurn: () => Effect.void }))
       yield* hold(real, "k", "other")
@@ -210,7 +210,7 @@ describe("waiting", () => {
       assert.isAtMost(count("acquire"), 10_000 / 50 + 10)
     }))
 
-  it.effect("a push that fails leaves the waiting to the polls", () =>
+  it.effect("a waiter keeps polling if awaitTurn fails", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend(() => ({ awaitTurn: () => Effect.fail(unreachable("awaitTurn")) }))
       const other = yield* hold(real, "k", "other")
@@ -226,7 +226,7 @@ describe("waiting", () => {
       yield* Fiber.join(fiber)
     }))
 
-  it.effect("LockDefaults reach every call; the call's own options win", () =>
+  it.effect("LockDefaults apply to every call, and the call's options override them", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       yield* hold(real, "k", "other")
@@ -243,7 +243,7 @@ describe("waiting", () => {
 })
 
 describe("the local queue", () => {
-  it.effect("only the head talks to the backend; waiters are served in order", () =>
+  it.effect("only the first waiter sends requests, and waiters are served in order", () =>
     Effect.gen(function*() {
       const { count, provide, real } = yield* backend(() => ({ awaitTurn: undefined }))
       const other = yield* hold(real, "k", "other")
@@ -266,7 +266,7 @@ describe("the local queue", () => {
       assert.strictEqual(count("acquire"), 51)
     }))
 
-  it.effect("waiters that are interrupted, wherever they stand, never stall the others", () =>
+  it.effect("an interrupted waiter never stalls the others, wherever it is in the queue", () =>
     Effect.gen(function*() {
       const { provide, real, service } = yield* backend()
       const other = yield* hold(real, "k", "other")
@@ -285,7 +285,7 @@ describe("the local queue", () => {
       assert.strictEqual((service.slot.state as unknown as { queues: Map<string, unknown> }).queues.size, 0)
     }))
 
-  it.effect("a cap on waiters is a typed error", () =>
+  it.effect("a caller beyond maxWaiters fails with QueueFull", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       yield* hold(real, "k", "other")
@@ -297,7 +297,7 @@ describe("the local queue", () => {
       assert.deepInclude(error, { _tag: "LockContended", reason: "QueueFull" })
     }))
 
-  it.effect("a parked waiter's own schedule counts local refusals, without I/O", () =>
+  it.effect("a queued waiter's schedule counts local refusals, and sends no request", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       yield* Effect.scoped(Effect.gen(function*() {
@@ -315,7 +315,7 @@ describe("the local queue", () => {
       })).pipe(provide)
     }))
 
-  it.effect("withLockIfAvailable never overtakes: None without I/O while somebody waits", () =>
+  it.effect("withLockIfAvailable returns None without a request while another caller waits", () =>
     Effect.gen(function*() {
       const { count, provide, real } = yield* backend(() => ({ awaitTurn: undefined }))
       const other = yield* hold(real, "k", "other")
@@ -330,7 +330,7 @@ describe("the local queue", () => {
       assert.strictEqual(count("acquire"), before)
     }))
 
-  it.effect("while others wait, the head tries at least every 2 s, whatever its own schedule says", () =>
+  it.effect("the first waiter tries at least every 2 s while others wait, whatever its schedule", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend(() => ({ awaitTurn: undefined }))
       const other = yield* hold(real, "k", "other")
@@ -346,7 +346,7 @@ describe("the local queue", () => {
       assert.isAtMost(yield* Fiber.join(patient), 60_001)
     }))
 
-  it.effect("a bounded wait behind a local holder is over on time, and names that holder", () =>
+  it.effect("a wait behind a local holder ends on time, and the error names that holder", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       yield* Effect.scoped(Effect.gen(function*() {
@@ -367,17 +367,17 @@ describe("the local queue", () => {
     }))
 })
 
-describe("waiting for oneself", () => {
+describe("a caller that waits for itself", () => {
   const self = { _tag: "LockContended", reason: "Self" } as const
 
-  it.effect("the same fiber and scope", () =>
+  it.effect("a second withLock in the same fiber and scope fails with Self", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const twice = Effect.scoped(Effect.andThen(withLock("k"), withLock("k")))
       assert.deepInclude(yield* Effect.flip(twice).pipe(provide), self)
     }))
 
-  it.effect("inside Lock.guard, lease.guard, Lock.scoped, and in what they fork", () =>
+  it.effect("a call inside Lock.guard, lease.guard, Lock.scoped or their forks fails with Self", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const again = Effect.void.pipe(Lock.guard("k"))
@@ -412,7 +412,7 @@ describe("waiting for oneself", () => {
       return yield* fiber.pollUnsafe() ?? Effect.as(Fiber.interrupt(fiber), undefined)
     })
   for (const [taken, take] of Object.entries(takes)) {
-    it.effect(`in the plain scope of ${taken}`, () =>
+    it.effect(`a call in the plain scope of ${taken} fails with Self`, () =>
       Effect.gen(function*() {
         for (const [asked, ask] of Object.entries(asks)) {
           assert.deepInclude(yield* refusalOf(Effect.andThen(take, ask)), self, asked)
@@ -420,21 +420,21 @@ describe("waiting for oneself", () => {
       }))
   }
 
-  it.effect("a reader or a permit in the plain scope of the whole lock", () =>
+  it.effect("a read lock or a permit in the plain scope of the whole lock fails with Self", () =>
     Effect.gen(function*() {
       for (const ask of [Lock.guardRead(Effect.void, "k"), permits.withPermit(Effect.void)]) {
         assert.deepInclude(yield* refusalOf(Effect.andThen(withLock("k"), ask)), self)
       }
     }))
 
-  it.effect("a guard of permits that don't fit beside those of its plain scope; but one that fits runs", () =>
+  it.effect("a guard fails with Self only if its permits don't fit beside those of its plain scope", () =>
     Effect.gen(function*() {
       const two = Effect.andThen(permits.takeScoped(1), permits.takeScoped(1))
       assert.deepInclude(yield* refusalOf(Effect.andThen(two, permits.withPermits(2)(Effect.void))), self)
       assert.strictEqual(yield* refusalOf(Effect.andThen(two, permits.withPermit(Effect.fail("it ran")))), "it ran")
     }))
 
-  it.effect("not in a plain scope for a fiber that was forked, or for detached code, which wait for an early release", () =>
+  it.effect("in a plain scope, a forked fiber and detached code wait for an early release", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const again = Lock.guard(Effect.void, "k")
@@ -451,7 +451,7 @@ describe("waiting for oneself", () => {
       }
     }))
 
-  it.effect("not for a bounded wait, another key, another backend, or detached work", () =>
+  it.effect("a bounded wait, another key, another backend and detached work do not fail with Self", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const another = yield* backend()
@@ -481,14 +481,14 @@ describe("waiting for oneself", () => {
 })
 
 describe("inspect, list, break", () => {
-  it.effect("show the holder and free it by its owner id", () =>
+  it.effect("inspect shows the holder, and break frees the lock by its owner id", () =>
     Effect.gen(function*() {
       const { holder, provide, real } = yield* backend()
       yield* hold(real, "k", "other")
       yield* Effect.gen(function*() {
         assert.deepStrictEqual((yield* Lock.inspect("k")).map((each) => each.ownerId), ["other"])
         assert.strictEqual(yield* Lock.break("k", "somebody", { now: true }), "NotHeld")
-        // It has no effect, so the lock is drained: who meant to free it is told.
+        // The option has no effect, so the lease only drains. The warning explains that.
         const { lines, result } = yield* logged(Lock.break("k", "other", { force: true } as never))
         assert.strictEqual(Result.getOrThrow(result), "Draining")
         assert.deepStrictEqual(lines, [
@@ -500,7 +500,7 @@ describe("inspect, list, break", () => {
       }).pipe(provide)
     }))
 
-  it.effect("a backend without them says so", () =>
+  it.effect("Lock.break fails with Misconfigured if the backend does not support it", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ break: undefined }))
       const error = yield* Lock.break("k", "x").pipe(Effect.flip, provide)

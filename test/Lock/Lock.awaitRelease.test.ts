@@ -1,4 +1,4 @@
-/** A release whose answer nobody waits for: `awaitRelease: false`. */
+/** `awaitRelease: false`: the caller does not wait for the reply to its release. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Option, Scope } from "effect"
 import { Lock, LockBackend, type Lost, withLock } from "effect-lock"
@@ -15,7 +15,7 @@ const slow = (ordered: boolean) => (real: Service): Partial<Service> => ({
 })
 
 describe("a release that is not awaited", () => {
-  it.effect("is sent when the scope closes, which goes on at once", () =>
+  it.effect("the scope sends the release and closes without waiting for it", () =>
     Effect.gen(function*() {
       const { count, holder, provide } = yield* backend(slow(false))
       yield* TestClock.adjust(0)
@@ -26,7 +26,7 @@ describe("a release that is not awaited", () => {
       assert.isUndefined(yield* holder("k"))
     }))
 
-  it.effect("is in front of the next caller: of its request where requests are ordered, else of its turn", () =>
+  it.effect("the next caller sends at once if requests are ordered, and otherwise waits for the release", () =>
     Effect.gen(function*() {
       for (const ordered of [true, false]) {
         const { count, provide } = yield* backend(slow(ordered))
@@ -41,7 +41,7 @@ describe("a release that is not awaited", () => {
       }
     }))
 
-  it.effect("is waited for by who takes the lock only if it is free", () =>
+  it.effect("guardIfAvailable waits for a release that is under way", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(slow(false))
       yield* TestClock.adjust(0)
@@ -51,7 +51,7 @@ describe("a release that is not awaited", () => {
       assert.deepStrictEqual(yield* Fiber.join(next), Option.some("in"))
     }))
 
-  it.effect("arrives though its caller was interrupted meanwhile, or has ended", () =>
+  it.effect("the release completes after its caller was interrupted", () =>
     Effect.gen(function*() {
       const { holder, provide } = yield* backend(slow(false))
       yield* TestClock.adjust(0)
@@ -62,7 +62,7 @@ describe("a release that is not awaited", () => {
       assert.isUndefined(yield* holder("k"))
     }))
 
-  it.effect("is waited for by the layer that closes", () =>
+  it.effect("a closing layer waits for the release", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const real = yield* Memory.make({ store })
@@ -79,10 +79,10 @@ describe("a release that is not awaited", () => {
       assert.deepStrictEqual(yield* real.inspect({ key: "k", budget }), [])
     }))
 
-  describe("where leases are handed over", () => {
+  describe("a release with hand-over", () => {
     const handing = () => ({ defaults: { handOver: "250 millis", awaitRelease: false } }) as const
 
-    it.effect("is not sent while its caller asks again at once", () =>
+    it.effect("no release is sent while the caller asks again at once", () =>
       Effect.gen(function*() {
         const { count, holder, provide } = yield* backend(handing)
         const tokens: Array<bigint> = []
@@ -97,7 +97,7 @@ describe("a release that is not awaited", () => {
         assert.isUndefined(yield* holder("k"))
       }))
 
-    it.effect("is sent if what a renewal says is still to come: the lease may be lost", () =>
+    it.effect("the lease is not reused while a renewal is unanswered, because it may be lost", () =>
       Effect.gen(function*() {
         const said = yield* Deferred.make<Lost>()
         const { count, provide } = yield* backend(() => ({ ...handing(), renew: () => Deferred.await(said) }))
@@ -116,7 +116,7 @@ describe("a release that is not awaited", () => {
         assert.strictEqual(count("acquire"), 2)
       }))
 
-    it.effect("is sent by a layer that closes in the same turn", () =>
+    it.effect("a layer that closes in the same turn sends the release", () =>
       Effect.gen(function*() {
         const store = Memory.makeStoreUnsafe()
         const scope = yield* Scope.make()

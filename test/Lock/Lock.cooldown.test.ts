@@ -1,4 +1,4 @@
-/** Locks that rest after they were given back. */
+/** Cooldowns: locks that stay closed after their release. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { Job, Lock, LockBackend, LockBackendError, Throttled, withLock, withLockIfAvailable } from "effect-lock"
@@ -24,8 +24,8 @@ const programs = (closes: boolean) =>
 const isFree = Effect.map(Effect.scoped(withLockIfAvailable("k", { restFor: 0 })), Option.isSome)
 
 for (const closes of [true, false]) {
-  describe(closes ? "a lock that the backend keeps closed" : "a lock that this process holds on to", () => {
-    it.effect("rests after a success only, on every way that a lease ends", () =>
+  describe(closes ? "a cooldown that the backend keeps" : "a cooldown that the process keeps", () => {
+    it.effect("a cooldown follows only a success, with every function that takes a lock", () =>
       Effect.gen(function*() {
         const restFor = "10 minutes"
         const ways = {
@@ -52,12 +52,12 @@ for (const closes of [true, false]) {
             assert.isFalse(yield* isFree.pipe(a.on), `${name}: ${after} minutes later, here`)
           }
           yield* TestClock.adjust("1 minute")
-          assert.isTrue(yield* isFree.pipe(b.on), `${name}: when it has rested`)
-          assert.isTrue(yield* isFree.pipe(a.on), `${name}: when it has rested, here`)
+          assert.isTrue(yield* isFree.pipe(b.on), `${name}: after the cooldown`)
+          assert.isTrue(yield* isFree.pipe(a.on), `${name}: after the cooldown, here`)
         }
       }))
 
-    it.effect("serves who waits for it when it has rested", () =>
+    it.effect("waiters get the lock after the cooldown", () =>
       Effect.gen(function*() {
         const [a, b] = yield* programs(closes)
         const end = yield* Deferred.make<void>()
@@ -80,18 +80,21 @@ for (const closes of [true, false]) {
         yield* Effect.forEach(waiting, Fiber.join)
       }))
 
-    it.effect(closes ? "outlives its layer" : "is free once its layer has closed", () =>
-      Effect.gen(function*() {
-        const [a, b] = yield* programs(closes)
-        yield* Lock.guard(Effect.void, "k", { restFor: "1 hour" }).pipe(a.on)
-        yield* a.close
-        assert.strictEqual(yield* isFree.pipe(b.on), !closes)
-      }))
+    it.effect(
+      closes ? "the cooldown outlives its layer" : "the cooldown ends when its layer closes",
+      () =>
+        Effect.gen(function*() {
+          const [a, b] = yield* programs(closes)
+          yield* Lock.guard(Effect.void, "k", { restFor: "1 hour" }).pipe(a.on)
+          yield* a.close
+          assert.strictEqual(yield* isFree.pipe(b.on), !closes)
+        })
+    )
   })
 }
 
-describe("a lock that this process holds on to", () => {
-  it.effect("and loses is told of where its holder logged, who is gone", () =>
+describe("the loss of a cooldown that the process keeps", () => {
+  it.effect("a lost cooldown is logged to the finished holder's logger", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(false)
       const lines: Array<string> = []
@@ -162,7 +165,7 @@ describe("a cooldown after an attempt that got no answer", () => {
     "Job.guard": Job.guard("k", { atMostFor: "10 minutes", atLeastFor: "1 minute" })
   }
   for (const [name, guard] of Object.entries(ways)) {
-    it.effect(`outlives its process, and a late copy never takes the lock: ${name}`, () =>
+    it.effect(`the cooldown of ${name} outlives its process, and a late copy never takes the lock`, () =>
       Effect.gen(function*() {
         const { close, holder, lateCopy, releases, run, warnings } = yield* unlucky
         yield* Fiber.join(yield* run(guard(Effect.void)))
@@ -178,7 +181,7 @@ describe("a cooldown after an attempt that got no answer", () => {
       }))
   }
 
-  it.effect("begins though the late copy came during the work, and the reply to the close was lost", () =>
+  it.effect("the cooldown begins after a late copy during the work and a lost reply to the close", () =>
     Effect.gen(function*() {
       const { faulty, holder, lateCopy, releases, run } = yield* unlucky
       yield* faulty.inject({ _tag: "LostReply", as: "reset" }, { when: isClose, times: 1 })
@@ -189,7 +192,7 @@ describe("a cooldown after an attempt that got no answer", () => {
       assert.strictEqual(yield* holder, "closed")
     }))
 
-  it.effect("is not opened by a late copy between the two releases", () =>
+  it.effect("a late copy between the two releases does not end the cooldown", () =>
     Effect.gen(function*() {
       const { faulty, holder, lateCopy, run } = yield* unlucky
       yield* faulty.inject({ _tag: "Delay", by: "3 seconds" }, { when: isRetirement })
@@ -201,7 +204,7 @@ describe("a cooldown after an attempt that got no answer", () => {
       assert.strictEqual(yield* holder, "closed")
     }))
 
-  it.effect("frees what a late copy has taken under another handle", () =>
+  it.effect("the second release frees a lock that a late copy took under another handle", () =>
     Effect.gen(function*() {
       const { holder, lateCopy, other, releases, run } = yield* unlucky
       const work = Effect.gen(function*() {
@@ -214,7 +217,7 @@ describe("a cooldown after an attempt that got no answer", () => {
       assert.strictEqual(yield* holder, "nobody")
     }))
 
-  it.effect("is not given up for a plain release when the close fails", () =>
+  it.effect("the holder sends no plain release while the close is unanswered", () =>
     Effect.gen(function*() {
       const { faulty, holder, releases, run, warnings } = yield* unlucky
       yield* faulty.inject({ _tag: "Delay", by: "20 seconds" }, { when: isClose })
@@ -229,7 +232,7 @@ describe("a cooldown after an attempt that got no answer", () => {
     }))
 
   for (const ending of ["the work", "the layer"]) {
-    it.effect(`takes two timeouts at most for both releases, when ${ending} ends`, () =>
+    it.effect(`both releases together take at most two timeouts when ${ending} ends`, () =>
       Effect.gen(function*() {
         const { close, faulty, holder, releases, run, warnings } = yield* unlucky
         yield* faulty.inject({ _tag: "Hang" }, { when: isClose, times: 1 })

@@ -23,7 +23,7 @@ const drain = ({ holder, real }: Effect.Success<ReturnType<typeof backend>>) =>
   })
 
 describe("the release of a lost lease", () => {
-  it.effect("follows the end of the guarded work, whose finalizers still run under the lock", () =>
+  it.effect("the release waits for the guarded work, whose finalizers still run under the lock", () =>
     Effect.gen(function*() {
       const world = yield* backend()
       const { count, holder, provide } = world
@@ -40,7 +40,7 @@ describe("the release of a lost lease", () => {
       assert.strictEqual(yield* Fiber.join(next), "in")
     }))
 
-  it.effect("follows the end of the region that it was acquired in", () =>
+  it.effect("the release waits for the end of the Lock.scoped that took the lease", () =>
     Effect.gen(function*() {
       const world = yield* backend()
       const { count, holder, provide } = world
@@ -60,7 +60,7 @@ describe("the release of a lost lease", () => {
       assert.deepStrictEqual([count("release"), yield* holder("k")], [1, undefined])
     }))
 
-  it.effect("is sent at once where nothing runs under the lease", () =>
+  it.effect("the release is sent at once if no work runs under the lease", () =>
     Effect.gen(function*() {
       const world = yield* backend()
       const { count, provide } = world
@@ -75,7 +75,7 @@ describe("the release of a lost lease", () => {
       yield* TestClock.adjust("5 seconds")
     }))
 
-  it.effect("does not wait for ever: what may have prolonged the lease is over a ttl after it was sent", () =>
+  it.effect("the release waits at most one ttl after the last renewal was sent", () =>
     Effect.gen(function*() {
       const { count, provide, real, sent } = yield* backend()
       const work = yield* Effect.forkChild(Lock.guard(slowly(600), "k", { ttl: "30 seconds" }).pipe(provide), start)
@@ -95,7 +95,7 @@ describe("the release of a lost lease", () => {
       assert.strictEqual(count("release"), 1)
     }))
 
-  it.effect("of a backend that closes follows the work, if that ends in time; else the lease is left to its ttl", () =>
+  it.effect("a closing layer releases after work that stops in time, and otherwise lets the lease expire", () =>
     Effect.gen(function*() {
       // The first sleep of a test must not be in a finalizer of an interrupted fiber.
       yield* TestClock.adjust(0)
@@ -121,7 +121,7 @@ describe("the release of a lost lease", () => {
 })
 
 describe("a layer that closes", () => {
-  it.effect("waits no longer than the work under it takes to stop", () =>
+  it.effect("a closing layer waits only until the guarded work has stopped", () =>
     Effect.gen(function*() {
       for (const work of [Lock.guard(Effect.never, "k"), Lock.scoped(Effect.andThen(withLock("k"), Effect.never))]) {
         const scope = yield* Scope.make()
@@ -135,8 +135,8 @@ describe("a layer that closes", () => {
     }))
 })
 
-describe("no work starts without its lock", () => {
-  it.effect("if the layer closes while the attempt is in flight: the call fails, and the grant is released", () =>
+describe("work whose lease ends before it starts", () => {
+  it.effect("the call fails and the grant is released if the layer closes during the attempt", () =>
     Effect.gen(function*() {
       const work = Effect.uninterruptible(Effect.die("it has started"))
       for (const program of [Lock.guard(work, "k"), Effect.scoped(Effect.andThen(withLock("k"), work))]) {
@@ -152,7 +152,7 @@ describe("no work starts without its lock", () => {
       }
     }))
 
-  it.effect("if the lease is lost between its grant and the start of its guard", () =>
+  it.effect("the work does not start if the lease is lost between the grant and the guard", () =>
     Effect.gen(function*() {
       // The warning about a degraded grant is written in between, by a logger that blocks the thread for a ttl.
       const { provide } = yield* backend((real) => ({
@@ -174,8 +174,8 @@ describe("no work starts without its lock", () => {
     }))
 })
 
-describe("what is left of a lease that has ended", () => {
-  it.effect("nothing in a scope that lives on", () =>
+describe("memory after a lease has ended", () => {
+  it.effect("a lost lease leaves no finalizer in a long-lived scope", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       const scope = yield* Scope.make()
@@ -190,7 +190,7 @@ describe("what is left of a lease that has ended", () => {
       yield* Scope.close(scope, Exit.void)
     }))
 
-  it.effect("nothing in the context of a daemon that starts itself anew from inside", () =>
+  it.effect("the context does not grow in a daemon that restarts itself under its lock", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const regions: Array<number> = []
@@ -209,7 +209,7 @@ describe("what is left of a lease that has ended", () => {
       for (const isScoped of [() => false, () => true, (left: number) => left % 2 === 0]) {
         yield* daemon(isScoped)(20).pipe(provide)
         yield* TestClock.adjust("1 minute")
-        // Its own, and the one before while that ends.
+        // The current region, and the previous one while it ends.
         assert.lengthOf(regions, 21)
         assert.isAtMost(Math.max(...regions.splice(0)), 2, String(isScoped))
       }
@@ -217,7 +217,7 @@ describe("what is left of a lease that has ended", () => {
 })
 
 describe("maxHold", () => {
-  it.effect("ends the trust, whatever was renewed, and says so; others are in soon after", () =>
+  it.effect("maxHold ends the lease despite renewals, the error names it, and the lock is then free", () =>
     Effect.gen(function*() {
       for (const fails of [false, true]) {
         const { provide, sent } = yield* backend((real) =>
@@ -240,7 +240,7 @@ describe("maxHold", () => {
       }
     }))
 
-  it.effect("is reached whatever renewEvery is, without a false alarm, and also if a renewal fails once", () =>
+  it.effect("a lease stays healthy until maxHold with a long renewEvery, even if one renewal fails", () =>
     Effect.gen(function*() {
       for (const maxHold of [22_000, 28_000, 29_000, 35_000, 47_000, 50_000]) {
         for (const failures of [0, 1]) {
@@ -258,7 +258,7 @@ describe("maxHold", () => {
       }
     }))
 
-  it.effect("ends a lease that is not renewed, too", () =>
+  it.effect("maxHold also ends a lease that is not renewed", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const options = { ttl: "30 seconds", maxHold: "4 seconds", renewEvery: false } as const
@@ -268,8 +268,8 @@ describe("maxHold", () => {
     }))
 })
 
-describe("a late grant that was given back", () => {
-  it.effect("is listened for under the id that is asked with", () =>
+describe("a late grant that could not be used", () => {
+  it.effect("the waiter then awaits its turn under the owner id of its attempts", () =>
     Effect.gen(function*() {
       const listening: Array<string> = []
       let late = true

@@ -1,5 +1,5 @@
 /**
- * Contention, outage and loss are told apart, at every moment at which a call may end.
+ * Contention, outage and loss cause different errors, at whatever moment a call ends.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Fiber, Option } from "effect"
@@ -17,8 +17,8 @@ const busy = new LockBackendError({
   reason: new Throttled({ detail: "503", retryAfter: Option.none() })
 })
 
-describe("a wait that ends in the line", () => {
-  it.effect("is contention, also if the holder leaves at that very moment", () =>
+describe("a wait that ends in the local queue", () => {
+  it.effect("a waiter never reports an outage if the holder leaves just as the wait ends", () =>
     Effect.gen(function*() {
       for (let offset = -2; offset <= 2; offset++) {
         const { count, provide } = yield* backend()
@@ -40,7 +40,7 @@ describe("a wait that ends in the line", () => {
       }
     }))
 
-  it.effect("is an outage behind one whose first try was not answered yet", () =>
+  it.effect("a waiter fails with TimedOut if the first waiter's attempt is still unanswered", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.never }))
       const call = (options: LockOptions) =>
@@ -53,7 +53,7 @@ describe("a wait that ends in the line", () => {
       assert.include(String(error), "1s")
     }))
 
-  it.effect("is an outage behind one who is in an outage, each by its own budget", () =>
+  it.effect("waiters behind a caller in an outage fail with the outage, each after its own limit", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
       const call = (options: LockOptions) =>
@@ -73,7 +73,7 @@ describe("a wait that ends in the line", () => {
       yield* Fiber.interrupt(patient)
     }))
 
-  it.effect("is contention, also if who is in front was granted too little of a lease and lost it again", () =>
+  it.effect("a waiter fails with LockContended if the first waiter got a short grant and lost it", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend((real) => ({
         tryAcquire: (request) =>
@@ -96,8 +96,8 @@ describe("a wait that ends in the line", () => {
     }))
 })
 
-describe("one who does not wait", () => {
-  it.effect("is told of the outage of whoever is in front, and not that somebody has the lock", () =>
+describe("a caller that does not wait", () => {
+  it.effect("the caller fails with the first waiter's outage, not with contention", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
       const patient = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide), start)
@@ -113,7 +113,7 @@ describe("one who does not wait", () => {
       yield* Fiber.interrupt(patient)
     }))
 
-  it.effect("comes next behind a release that is under way, and waits for no more than that", () =>
+  it.effect("the caller waits for a release that is under way, and for nothing else", () =>
     Effect.gen(function*() {
       for (const [answers, expected] of [[true, "in"], [false, undefined]] as const) {
         const { provide } = yield* backend((real) => ({
@@ -130,14 +130,14 @@ describe("one who does not wait", () => {
         yield* TestClock.adjust("600 millis")
         const next = yield* Effect.forkChild(Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide), start)
         const third = yield* Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide)
-        assert.isTrue(Option.isNone(third), "who comes next is in front of it")
+        assert.isTrue(Option.isNone(third), "the earlier caller is ahead of it")
         yield* TestClock.adjust("30 seconds")
         assert.deepStrictEqual(yield* Fiber.join(next), Option.fromUndefinedOr(expected))
         yield* Fiber.join(holder)
       }
     }))
 
-  it.effect("asks again, within one operation timeout, where the server is busy and says so", () =>
+  it.effect("the caller retries within one operation timeout if the server throttles it", () =>
     Effect.gen(function*() {
       for (const [refusals, gets] of [[2, true], [1000, false]] as const) {
         let asked = 0
@@ -157,8 +157,8 @@ describe("one who does not wait", () => {
     }))
 })
 
-describe("what a loss is told with", () => {
-  it.effect("the failure that the work had of its own, if it was lost while its finalizers ran", () =>
+describe("the errors of a lost lease", () => {
+  it.effect("LockLost comes with the work's own failure if the lease is lost during the finalizers", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       yield* TestClock.adjust(0)
@@ -184,7 +184,7 @@ describe("what a loss is told with", () => {
 })
 
 describe("a caller that was interrupted", () => {
-  it.effect("gives back what it was granted at that moment, so that it can ask again in the same scope", () =>
+  it.effect("an interrupted caller releases its late grant, and can ask again in the same scope", () =>
     Effect.gen(function*() {
       const { holder, provide } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.tap(real.tryAcquire(request), () => Effect.sleep("200 millis"))
@@ -203,8 +203,8 @@ describe("a caller that was interrupted", () => {
     }))
 })
 
-describe("waiting for oneself", () => {
-  it.effect("is told only of a lease that nothing else would end", () =>
+describe("a caller that waits for itself", () => {
+  it.effect("the caller waits instead of failing with Self if its first lease will end without it", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       for (const options of [{ renewEvery: false }, { maxHold: "20 seconds" }] as const) {

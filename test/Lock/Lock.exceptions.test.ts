@@ -1,7 +1,7 @@
 /**
- * What a program supplies may throw: its tracer, logger, metrics, clock, randomness, schedule, observers, options. One
- * run counts every call of each; then the same run is made once for each call, which throws. A lease beside it, in the
- * same context, must go on: renewed, told of its loss in time, given back. Nothing may be left of any of them.
+ * A program's tracer, logger, metrics, clock, randomness, schedule, observers and options may throw. One run counts
+ * the calls of each, and is then repeated with each call throwing in turn. Another lease in the same context must still
+ * be renewed, report its loss in time, and be released. No state may be left behind.
  */
 import { assert, describe, it } from "@effect/vitest"
 import {
@@ -54,7 +54,7 @@ class Supplied {
     if (call === fault.call || (fault.forGood && call > fault.call)) throw new Error(`${kind} throws at call ${call}`)
   }
 
-  /** `object`, whose every method counts as a call; of one `of` plain values, every look at a property. */
+  /** Wraps `object` so that each method call, or each read of a property, counts as a call. */
   watched<A extends object>(kind: Kind, object: A, of: "methods" | "properties"): A {
     return new Proxy(object, {
       get: (target, name) => {
@@ -106,9 +106,9 @@ const seeded = {
 const budget = Duration.seconds(1)
 
 /**
- * A caller waits for a lock, works under it, observed, through an outage of its renewals, and loses it; takes it again
- * and gives it back. All the time `beside` is held in the same context, and lost at last; so is `apart`, in one that is
- * well. `third` is given back at last.
+ * A caller waits for a lock, works under it through an outage of its renewals, loses it, takes it again and releases
+ * it. Meanwhile `beside` is held in the same context and `apart` in a healthy one, and both are lost at the end.
+ * `third` is released at the end.
  */
 const run = (fault?: Fault) =>
   Effect.gen(function*() {
@@ -176,7 +176,7 @@ const run = (fault?: Fault) =>
     const what = fault === undefined ? "nothing throws" : JSON.stringify(fault)
     const left = yield* holderOf("mine")
     assert.isUndefined(left, `${what}: the lock is left held`)
-    // A fiber whose observer throws does not tell those behind it that it has ended: Effect's own, and its owner's.
+    // Effect skips a fiber's later observers after one throws, so the parent never sees that fiber end.
     const ended = fault?.kind === "observer" ? [again] : [first, again]
     for (const fiber of ended) assert.isDefined(fiber.pollUnsafe(), `${what}: a caller hangs`)
     for (const [key, fiber] of [["beside", beside], ["apart", apart]] as const) {
@@ -189,13 +189,13 @@ const run = (fault?: Fault) =>
       const error = exit === undefined ? Option.none() : Exit.findErrorOption(exit)
       assert.isTrue(
         Option.isSome(error) && error.value._tag === "LockLost" && error.value.reason === "Taken",
-        `${what}: ${key} was not told of its loss`
+        `${what}: ${key} did not fail with LockLost`
       )
     }
     assert.isDefined(yield* holderOf("third"), `${what}: the third lease was not renewed`)
     third.interruptUnsafe()
     yield* TestClock.adjust("1 second")
-    assert.isUndefined(yield* holderOf("third"), `${what}: the third lease was not given back`)
+    assert.isUndefined(yield* holderOf("third"), `${what}: the third lease was not released`)
     yield* Scope.close(scope, Exit.void)
     const state = service.slot.state as unknown as {
       readonly queues: ReadonlyMap<string, unknown>
@@ -204,7 +204,7 @@ const run = (fault?: Fault) =>
       readonly timerEntries: number
     }
     const rest = [state.queues.size, state.leases.size, state.acquiring, state.timerEntries]
-    assert.deepStrictEqual(rest, [0, 0, 0, 0], `${what}: queues, leases, acquisitions, kept times`)
+    assert.deepStrictEqual(rest, [0, 0, 0, 0], `${what}: queues, leases, acquisitions, timer entries`)
     return supplied.calls
   })
 
@@ -212,9 +212,9 @@ const quiet = Effect.provideService(Logger.CurrentLoggers, new Set())
 /** Of kinds that are called by the hundred, a sample has every 17th call. */
 const most = sized({ whole: Infinity, sample: 60 })
 
-describe("what a program supplies throws", () => {
+describe("exceptions from the services and options of a program", () => {
   for (const kind of kinds) {
-    it.effect(`${kind}: at each of its calls, and from each on`, () =>
+    it.effect(`leases survive if the ${kind} throws at one call, or from that call on`, () =>
       Effect.gen(function*() {
         const calls = (yield* run()).get(kind)!
         assert.isAbove(calls, 0, `${kind} is never called`)

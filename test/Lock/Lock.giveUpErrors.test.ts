@@ -1,5 +1,5 @@
 /**
- * Contention is told as contention and an outage as an outage, whatever the moment at which a wait ends.
+ * A caller that gives up reports contention as contention and an outage as an outage, whenever its wait ends.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -8,8 +8,8 @@ import * as memory from "effect-lock/layers/Memory"
 import { sized } from "../support/size.ts"
 import { verdictOf } from "./verdicts.ts"
 
-describe("whoever gives up", () => {
-  it.effect("is told what was so", () =>
+describe("the error of a caller that gives up", () => {
+  it.effect("a caller that gives up gets the error that matches the cause", () =>
     Effect.gen(function*() {
       const counts = { ran: 0, contention: 0, outage: 0 }
       const histories = sized({ whole: 10_000, sample: 400 })

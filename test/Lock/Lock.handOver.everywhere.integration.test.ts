@@ -9,59 +9,62 @@ const callers = 16
 // With all that means something in the names of some server.
 const namespace = "hand over/{1}:%2F*"
 
-describe("callers of one process pass the lock on without a request, each with a larger fencing token", () => {
+describe("hand-over on every backend", () => {
   for (const backend of backendsAndStores) {
-    it.live.skipIf(isMissing(backend))(`on ${backend.name}`, () =>
-      Effect.gen(function*() {
-        const make = yield* backend.start
-        const real = yield* make(namespace)
-        let requests = 0
-        const counted = <Request, A, E>(verb: (request: Request) => Effect.Effect<A, E>) => (request: Request) =>
-          Effect.suspend(() => {
-            requests++
-            return verb(request)
-          })
-        const service = yield* LockBackend.make({
-          ...real,
-          tryAcquire: counted(real.tryAcquire),
-          renew: counted(real.renew),
-          release: counted(real.release)
-        })
-        const tokens: Array<bigint> = []
-        const lease = Effect.tap(
-          withLock("k", { ttl: "60 seconds", handOver: "15 seconds" }),
-          ({ fencingToken }) =>
-            Effect.sync(() => {
-              tokens.push(...Option.toArray(fencingToken))
+    it.live.skipIf(isMissing(backend))(
+      `callers on ${backend.name} pass the lock on without a request, and any tokens grow`,
+      () =>
+        Effect.gen(function*() {
+          const make = yield* backend.start
+          const real = yield* make(namespace)
+          let requests = 0
+          const counted = <Request, A, E>(verb: (request: Request) => Effect.Effect<A, E>) => (request: Request) =>
+            Effect.suspend(() => {
+              requests++
+              return verb(request)
             })
-        )
-        yield* Effect.gen(function*() {
-          const first = yield* lease
-          // Who looks into another namespace is told of this one.
-          const { listAllNamespaces } = yield* make("")
-          const seen = listAllNamespaces === undefined ? undefined : yield* Stream.runCollect(listAllNamespaces())
-          const cannotTell = ["memory", "memcached"].includes(backend.name)
-          assert.deepStrictEqual(
-            seen?.find(({ key }) => key === "k"),
-            cannotTell ? undefined : { namespace, key: "k" }
+          const service = yield* LockBackend.make({
+            ...real,
+            tryAcquire: counted(real.tryAcquire),
+            renew: counted(real.renew),
+            release: counted(real.release)
+          })
+          const tokens: Array<bigint> = []
+          const lease = Effect.tap(
+            withLock("k", { ttl: "60 seconds", handOver: "15 seconds" }),
+            ({ fencingToken }) =>
+              Effect.sync(() => {
+                tokens.push(...Option.toArray(fencingToken))
+              })
           )
-          const others = []
-          for (let i = 1; i < callers; i++) {
-            others.push(yield* Effect.forkDetach(Effect.scoped(lease), { startImmediately: true }))
+          yield* Effect.gen(function*() {
+            const first = yield* lease
+            // A backend in another namespace lists this one too.
+            const { listAllNamespaces } = yield* make("")
+            const seen = listAllNamespaces === undefined ? undefined : yield* Stream.runCollect(listAllNamespaces())
+            const cannotTell = ["memory", "memcached"].includes(backend.name)
+            assert.deepStrictEqual(
+              seen?.find(({ key }) => key === "k"),
+              cannotTell ? undefined : { namespace, key: "k" }
+            )
+            const others = []
+            for (let i = 1; i < callers; i++) {
+              others.push(yield* Effect.forkDetach(Effect.scoped(lease), { startImmediately: true }))
+            }
+            yield* first.release
+            yield* Effect.forEach(others, Fiber.join)
+          }).pipe(Effect.scoped, Effect.provideService(LockBackend, service))
+          assert.strictEqual(requests, 2)
+          if (real.capabilities.fencing.grade === "none") {
+            return assert.lengthOf(tokens, 0)
           }
-          yield* first.release
-          yield* Effect.forEach(others, Fiber.join)
-        }).pipe(Effect.scoped, Effect.provideService(LockBackend, service))
-        assert.strictEqual(requests, 2)
-        if (real.capabilities.fencing.grade === "none") {
-          return assert.lengthOf(tokens, 0)
-        }
-        assert.deepStrictEqual(
-          tokens,
-          Array.from({ length: callers }, (_, index) => tokens[0]! + BigInt(index))
-        )
-        const next = yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, real))
-        assert.isTrue(Option.getOrThrow(next.fencingToken) > tokens.at(-1)!)
-      }))
+          assert.deepStrictEqual(
+            tokens,
+            Array.from({ length: callers }, (_, index) => tokens[0]! + BigInt(index))
+          )
+          const next = yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, real))
+          assert.isTrue(Option.getOrThrow(next.fencingToken) > tokens.at(-1)!)
+        })
+    )
   }
 })

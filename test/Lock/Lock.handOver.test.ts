@@ -23,8 +23,8 @@ const caller = (got: Array<{ ownerId: string; token: bigint }>, work: Duration.I
 
 const asked = (sent: ReadonlyArray<{ readonly verb: string }>) => sent.map(({ verb }) => verb).join(" ")
 
-describe("a lease is handed over", () => {
-  it.effect("to those who wait, in order, each with a larger token, for one grant and one release", () =>
+describe("hand-over", () => {
+  it.effect("waiters get the lease in order, with growing tokens, for one grant and one release", () =>
     Effect.gen(function*() {
       const { provide, real, sent } = yield* backend()
       const got: Array<{ ownerId: string; token: bigint }> = []
@@ -42,7 +42,7 @@ describe("a lease is handed over", () => {
       assert.isTrue(next._tag === "Acquired" && tokenOf(next) > got[9]!.token)
     }))
 
-  it.effect("also to a caller with a short maxHold, which keeps its place in the line", () =>
+  it.effect("a caller with a short maxHold keeps its place in the queue and gets the hand-over", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const order: Array<number> = []
@@ -55,7 +55,7 @@ describe("a lease is handed over", () => {
       assert.deepStrictEqual([order, asked(sent)], [[0, 1, 2], "acquire release"])
     }))
 
-  it.effect("at most for a while, so that other processes get it too", () =>
+  it.effect("a busy process does not keep another process out", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const ours = yield* Memory.make({ store })
@@ -75,7 +75,7 @@ describe("a lease is handed over", () => {
       assert.isDefined(exit)
     }))
 
-  it.effect("and after that the next of this process leaves the lock to others, where the backend has no queue", () =>
+  it.effect("after its hand-overs a process lets other processes in, though the backend has no queue", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const defaults = { handOver: "250 millis" } as const
@@ -99,12 +99,12 @@ describe("a lease is handed over", () => {
       })
       yield* Effect.forever(other).pipe(Effect.provideService(LockBackend, theirs), Effect.forkChild(start))
       yield* TestClock.adjust("2 seconds")
-      // Once 63 have passed on what they had; then others are known to want it, and nine do.
+      // The first grant serves 64 callers. Once another process is known to wait, a grant serves 10.
       assert.isAtMost(Math.max(...waits.slice(1)), 20)
       assert.isAtLeast(waits.length, 40)
     }))
 
-  it.effect("and nobody stands aside for longer than that, however slow the backend was", () =>
+  it.effect("the next caller holds back for at most handOver, however slow the backend is", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.andThen(Effect.sleep("3 seconds"), real.tryAcquire(request))
@@ -117,7 +117,7 @@ describe("a lease is handed over", () => {
       assert.isAtMost(sent[2]!.at - sent[1]!.at, 250)
     }))
 
-  it.effect("not while a guard of it still runs", () =>
+  it.effect("a lease is not handed over while one of its guards still runs", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const order: Array<string> = []
@@ -141,7 +141,7 @@ describe("a lease is handed over", () => {
       yield* TestClock.adjust("2 seconds")
     }))
 
-  it.effect("on to the next, or back, when who got it is interrupted before it runs", () =>
+  it.effect("a lease passes to the next waiter, or is released, if its receiver is interrupted first", () =>
     Effect.gen(function*() {
       const { provide, real, sent } = yield* backend()
       const scope = yield* Scope.make()
@@ -168,7 +168,7 @@ describe("a lease is handed over", () => {
       assert.deepStrictEqual(yield* real.inspect({ key: "k", budget: Duration.seconds(1) }), [])
     }))
 
-  it.effect("is asked for anew when the process stood still between hand-over and use", () =>
+  it.effect("the receiver asks the backend again if the process stalled after the hand-over", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const clock = yield* Clock.Clock
@@ -197,14 +197,18 @@ describe("a lease is handed over", () => {
     }))
 
   const unlike: ReadonlyArray<readonly [string, LockOptions, LockOptions]> = [
-    ["another ttl", { ttl: "30 seconds", safetyMargin: "1 second" }, { ttl: "20 seconds", safetyMargin: "1 second" }],
-    ["another margin", {}, { safetyMargin: "3 seconds" }],
-    ["other metadata", { metadata: { job: "a" } }, { metadata: { job: "b" } }],
-    ["a holder that does not want it", { handOver: false }, {}],
-    ["a caller that does not want it", {}, { handOver: false }]
+    [
+      "the callers have different ttls",
+      { ttl: "30 seconds", safetyMargin: "1 second" },
+      { ttl: "20 seconds", safetyMargin: "1 second" }
+    ],
+    ["the callers have different margins", {}, { safetyMargin: "3 seconds" }],
+    ["the callers have different metadata", { metadata: { job: "a" } }, { metadata: { job: "b" } }],
+    ["the holder has handOver: false", { handOver: false }, {}],
+    ["the waiter has handOver: false", {}, { handOver: false }]
   ]
   for (const [what, first, second] of unlike) {
-    it.effect(`not to one with ${what}`, () =>
+    it.effect(`a lease is not handed over if ${what}`, () =>
       Effect.gen(function*() {
         const { provide, sent } = yield* backend()
         const fibers = []
@@ -217,7 +221,7 @@ describe("a lease is handed over", () => {
       }))
   }
 
-  it.effect("not after a while, not beyond the tokens that came with it", () =>
+  it.effect("hand-overs end when the grant's tokens or its time are used up", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const fibers = []
@@ -232,7 +236,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("acquire"), 6)
     }))
 
-  it.effect("63 times at most, also where there are no tokens", () =>
+  it.effect("a grant is handed over at most 63 times, also without tokens", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend((real) => ({
         capabilities: {
@@ -248,7 +252,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("acquire"), 2)
     }))
 
-  it.effect("not for longer than a quarter of the ttl, whatever it says", () =>
+  it.effect("hand-overs last at most a quarter of the ttl, whatever handOver is", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const options = { ttl: "4 seconds", handOver: "4 seconds" } as const
@@ -261,7 +265,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("acquire"), 2)
     }))
 
-  it.effect("not if the lock is to rest", () =>
+  it.effect("a lease with a cooldown is not handed over", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const fibers = []
@@ -273,7 +277,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("release"), 2)
     }))
 
-  it.effect("not for longer than it says, from the grant on", () =>
+  it.effect("handOver limits the time from the grant", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const fibers = []
@@ -283,7 +287,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("acquire"), 2)
     }))
 
-  it.effect("not with less trust than a grant must have", () =>
+  it.effect("a lease with less trust than a new grant needs is not handed over", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend((real) => ({
         tryAcquire: (request) =>
@@ -301,7 +305,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("acquire"), 2)
     }))
 
-  it.effect("not if it has tokens and reserves none", () =>
+  it.effect("a lease is not handed over if the backend has tokens but reserves no range", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend((real) => ({
         capabilities: { ...real.capabilities, tokensPerGrant: undefined }
@@ -313,7 +317,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("acquire"), 3)
     }))
 
-  it.effect("not while a renewal fails, nor when it was drained and that is known", () =>
+  it.effect("a lease is not handed over while its renewal fails", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend(() => ({ renew: () => Effect.fail(unreachable("renew")) }))
       const options = { ttl: "400 millis", renewEvery: "40 millis", handOver: "100 millis" } as const
@@ -326,7 +330,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("acquire"), 2)
     }))
 
-  it.effect("and with it the renewal under way: what it says is for who has the lease now", () =>
+  it.effect("the reply to a renewal in flight applies to the receiver of the hand-over", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({
         renew: () => Effect.delay(Effect.succeed({ _tag: "Lost" as const, reason: "Gone" as const }), "20 millis")
@@ -343,7 +347,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(lost._tag === "LockLost" && lost.reason, "Gone")
     }))
 
-  it.effect("not after an attempt that stayed without an answer", () =>
+  it.effect("a lease is not handed over after an unanswered attempt", () =>
     Effect.gen(function*() {
       let tries = 0
       const { count, provide } = yield* backend((real) => ({
@@ -356,7 +360,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(count("release"), 2)
     }))
 
-  it.effect("not when the layer closes", () =>
+  it.effect("a lease is not handed over when the layer closes", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const service = yield* Memory.make().pipe(Scope.provide(scope))
@@ -372,7 +376,7 @@ describe("a lease is handed over", () => {
       }
     }))
 
-  it.effect("what the one before holds on to is not trusted any more", () =>
+  it.effect("the previous holder's lease is Released, and can't affect the receiver", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const scope = yield* Scope.make()
@@ -388,7 +392,7 @@ describe("a lease is handed over", () => {
       assert.isTrue(Exit.isSuccess(yield* Fiber.await(second)))
     }))
 
-  it.effect("a caller whose wait ended is passed over", () =>
+  it.effect("a hand-over skips a caller whose wait has ended", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(start))
@@ -400,7 +404,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(asked(sent), "acquire release")
     }))
 
-  it.effect("not to a caller on another clock", () =>
+  it.effect("a lease is not handed over to a caller with another clock", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const clock = yield* Clock.Clock
@@ -415,7 +419,7 @@ describe("a lease is handed over", () => {
       assert.strictEqual(asked(sent), "acquire release acquire release")
     }))
 
-  it.effect("9 times and for 50 ms at most where the backend had refused us: others wait, too", () =>
+  it.effect("after a refusal, a grant is handed over at most 9 times and for at most 50 ms", () =>
     Effect.gen(function*() {
       for (const [work, holders] of [[1, 10], [30, 2]] as const) {
         const { provide, real } = yield* backend()
@@ -431,7 +435,7 @@ describe("a lease is handed over", () => {
       }
     }))
 
-  it.effect("for longer if it is one of several permits", () =>
+  it.effect("after a refusal, a grant of one of several permits is handed over for longer", () =>
     Effect.gen(function*() {
       const cases = [
         [Permits.make("k", 2).takeScoped(1), 4],
@@ -454,7 +458,7 @@ describe("a lease is handed over", () => {
       }
     }))
 
-  it.effect("not to one whose wait ends in the very moment", () =>
+  it.effect("a lease is not handed over to a caller whose wait ends at that moment", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const first = yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(start))

@@ -1,4 +1,4 @@
-/** `Lock.health`: what a probe asks. */
+/** `Lock.health`, the check for a liveness probe. */
 import { assert, describe, it } from "@effect/vitest"
 import { DateTime, Duration, Effect, Fiber, Option } from "effect"
 import { Leader, Lock } from "effect-lock"
@@ -6,7 +6,7 @@ import { TestClock } from "effect/testing"
 import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
 
 describe("Lock.health", () => {
-  it.effect("says how much is held and waited for; that somebody else has a lock is healthy", () =>
+  it.effect("health counts holders and waiters, and contention is healthy", () =>
     Effect.gen(function*() {
       const { provide, real, sent } = yield* backend()
       assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })
@@ -18,10 +18,10 @@ describe("Lock.health", () => {
       yield* TestClock.adjust("1 minute")
       const before = sent.length
       assert.deepStrictEqual(yield* provide(Lock.health), { held: 1, waiting: 2 })
-      assert.strictEqual(sent.length, before, "it asks nobody")
+      assert.strictEqual(sent.length, before, "health sends no request")
     }))
 
-  it.effect("does not count who stands by for a lead, whose outage it tells all the same", () =>
+  it.effect("health does not count a leader's standby, but reports its outage", () =>
     Effect.gen(function*() {
       let down = false
       const { provide, real } = yield* backend((real) => ({
@@ -36,7 +36,7 @@ describe("Lock.health", () => {
       assert.isTrue(Option.isSome((yield* Effect.flip(provide(Lock.health))).outage))
     }))
 
-  it.effect("fails while something is held and not renewed, and while work outlives its lease", () =>
+  it.effect("health fails while a renewal is overdue, and while work outlives its lease", () =>
     Effect.gen(function*() {
       let down = true
       const { provide } = yield* backend((real) => ({
@@ -66,7 +66,7 @@ describe("Lock.health", () => {
       assert.deepStrictEqual(yield* provide(Lock.health), { held: 1, waiting: 0 })
     }))
 
-  it.effect("fails while the backend does and somebody waits for it", () =>
+  it.effect("health fails while a caller waits through an outage", () =>
     Effect.gen(function*() {
       let down = true
       const { provide } = yield* backend((real) => ({
@@ -85,7 +85,7 @@ describe("Lock.health", () => {
       assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })
     }))
 
-  it.effect("an outage that nobody waits for any more is nobody's trouble", () =>
+  it.effect("health ignores an outage once no caller waits", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
       const caller = yield* Effect.forkChild(Effect.exit(provide(Lock.guard(Effect.void, "k"))), start)

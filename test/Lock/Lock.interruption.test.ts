@@ -10,11 +10,11 @@ import { heldKeys, locked, sweep, traces } from "../support/interruptions.ts"
 import { sized } from "../support/size.ts"
 import { hold, start } from "../support/stubBackend.ts"
 
-describe("interrupt at every operation", () => {
+describe("interruption at every operation", () => {
   let swept = 0
 
   it.live(
-    "of an uncontended withLock, guard and withLockIfAvailable: nothing stays locked",
+    "an interrupted withLock, guard or withLockIfAvailable of a free lock leaves nothing locked",
     () =>
       Effect.gen(function*() {
         let positions = 0
@@ -39,7 +39,7 @@ describe("interrupt at every operation", () => {
   )
 
   it.live(
-    "while waiting for another process: the other's lock alone is left, and nobody is in line",
+    "an interrupted waiter leaves only the other process's lock, and no place in a queue",
     () =>
       Effect.gen(function*() {
         const { interrupted, left } = yield* sweep(
@@ -60,13 +60,13 @@ describe("interrupt at every operation", () => {
       })
   )
 
-  it.live("of a waiter in line: the turn passes on to the next", () =>
+  it.live("the next waiter is served when the waiter before it is interrupted", () =>
     Effect.gen(function*() {
       let served = 0
       const { interrupted, left } = yield* sweep(
         ({ service }) =>
           Effect.gen(function*() {
-            // Holder, then the one who is interrupted, then one who must be served whatever happens to it.
+            // The holder, the waiter that is interrupted, and a waiter that must be served in any case.
             const holder = yield* Effect.yieldNow.pipe(
               Effect.repeat({ times: 3 }),
               Lock.guard("k"),
@@ -94,7 +94,7 @@ describe("interrupt at every operation", () => {
       ["readers and a writer on one connection", [reading, reading, renewing("k"), reading], 1]
     ] as const
   ) {
-    it.live(`of ${name}: no lock and no connection stays taken`, () =>
+    it.live(`an interruption of ${name} leaves no lock and no connection taken`, () =>
       Effect.gen(function*() {
         const all = Effect.forEach(calls, Effect.asVoid<unknown, unknown, LockBackend>, { concurrency: "unbounded" })
         const { interrupted, left } = yield* sweep(
@@ -109,7 +109,7 @@ describe("interrupt at every operation", () => {
   }
 
   const least = sized({ whole: 10_000, sample: 4000 })
-  it(`those were more than ${least.toLocaleString("en")} positions`, () => {
+  it(`the sweeps covered at least ${least.toLocaleString("en")} positions`, () => {
     assert.isAtLeast(swept, least)
   })
 

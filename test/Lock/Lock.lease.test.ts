@@ -14,7 +14,7 @@ const lostOf = (exit: Exit.Exit<unknown, unknown>): LockLost => {
 }
 
 describe("renewal", () => {
-  it.effect("keeps a lease for an hour, at least every ttl / 3", () =>
+  it.effect("a lease is renewed every third of its ttl for an hour, until it is released", () =>
     Effect.gen(function*() {
       const { count, holder, provide } = yield* backend()
       const fiber = yield* Effect.never.pipe(Lock.guard("k"), noJitter, provide, Effect.forkChild(start))
@@ -51,7 +51,7 @@ describe("renewal", () => {
       })).pipe(provide)
     }))
 
-  it.effect("maxHold ends it, so that a wedged holder can't keep the lock for ever", () =>
+  it.effect("maxHold ends the renewals, so that a stuck holder can't keep the lock forever", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const fiber = yield* Effect.never.pipe(
@@ -66,7 +66,7 @@ describe("renewal", () => {
       assert.strictEqual(lostOf(yield* Fiber.join(fiber)).reason, "Expired")
     }))
 
-  it.effect("an outage shorter than the remaining trust is survived; jeopardy is seen and left again", () =>
+  it.effect("a lease survives an outage shorter than its trust, and is InJeopardy meanwhile", () =>
     Effect.gen(function*() {
       let down = false
       const { provide } = yield* backend((real) => ({
@@ -105,7 +105,7 @@ describe("renewal", () => {
       })).pipe(provide)
     }))
 
-  it.effect("ensure renews only if too little is left, and refuses what no lease has", () =>
+  it.effect("ensure renews only if too little is left, and refuses more than a lease can last", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       yield* Effect.scoped(Effect.gen(function*() {
@@ -136,7 +136,7 @@ describe("renewal", () => {
       assert.strictEqual((yield* Effect.flip(lease.ensure("16 seconds")))._tag, "LockLost")
     }))
 
-  it.effect("ensure says why a renewal that was confirmed has left too little", () =>
+  it.effect("ensure reports why a confirmed renewal left too little time", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({ renew: (request) => Effect.delay(real.renew(request), 2000) }))
       const causes = [
@@ -154,7 +154,7 @@ describe("renewal", () => {
 })
 
 describe("loss", () => {
-  it.effect("a renewal that hangs can't hide it: told at sent + ttl − margin, to the millisecond", () =>
+  it.effect("a lease whose renewal hangs is lost exactly at sent + ttl − margin", () =>
     Effect.gen(function*() {
       for (const hang of [Effect.never, Effect.uninterruptible(Effect.never)]) {
         const { holder, provide } = yield* backend(() => ({ renew: () => hang }))
@@ -179,7 +179,7 @@ describe("loss", () => {
       }
     }))
 
-  it.effect("the last backend error is its cause", () =>
+  it.effect("the cause of LockLost is the last backend error", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ renew: () => Effect.fail(unreachable("renew")) }))
       const fiber = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, provide, Effect.forkChild(start))
@@ -188,7 +188,7 @@ describe("loss", () => {
       assert.strictEqual((lost.cause as LockBackendError).reason._tag, "Unreachable")
     }))
 
-  it.effect("Taken and Gone are told by the backend, and nobody else's lock is released", () =>
+  it.effect("a renewal reports Taken or Gone, and the new holder's lock is not released", () =>
     Effect.gen(function*() {
       const { holder, provide, real } = yield* backend()
       const fiber = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, provide, Effect.forkChild(start))
@@ -237,7 +237,7 @@ describe("loss", () => {
       assert.strictEqual(count("renew"), 1)
     }))
 
-  it.effect("if that renewal says that another has it, that is contention and no outage", () =>
+  it.effect("the caller fails with LockContended if the renewal of a late grant reports Taken", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.tap(real.tryAcquire(request), () => Effect.sleep("3300 millis")),
@@ -253,7 +253,7 @@ describe("loss", () => {
       assert.strictEqual((yield* Fiber.join(fiber))._tag, "LockContended")
     }))
 
-  it.effect("if that renewal fails it is asked for again, with the same owner id", () =>
+  it.effect("the caller asks again with the same owner id if the renewal of a late grant fails", () =>
     Effect.gen(function*() {
       let slow = true
       const { provide, sent } = yield* backend((real) => ({
@@ -280,7 +280,7 @@ describe("loss", () => {
       assert.strictEqual(lease.ownerId, acquires[1]!.ownerId)
     }))
 
-  it.effect("is final: a renewal that succeeds later does not undo it, nor does a clock set back", () =>
+  it.effect("a loss is final, even if a renewal succeeds later or the clock is set back", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
         renew: (request) => Effect.tap(real.renew(request), () => Effect.sleep("2 seconds"))
@@ -299,7 +299,7 @@ describe("loss", () => {
       })).pipe(provide)
     }))
 
-  it.effect("a machine that slept: the wall clock alone ends it, at the next check and at the next tick", () =>
+  it.effect("after the machine sleeps, the wall clock ends the lease at the next check or timer", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const real = yield* Clock.Clock
@@ -321,7 +321,7 @@ describe("loss", () => {
       }).pipe(provide, Effect.provideService(Clock.Clock, clock), Effect.scoped)
     }))
 
-  it.effect("a clock that is set back does not hide that it is set forward again by less", () =>
+  it.effect("a forward step of the clock ends the lease, even after a larger backward step", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const real = yield* Clock.Clock
@@ -342,7 +342,7 @@ describe("loss", () => {
       }).pipe(provide, Effect.provideService(Clock.Clock, clock), Effect.scoped)
     }))
 
-  it.effect("a stalled event loop: the body ends after trust, before any timer: LockLost, not success", () =>
+  it.effect("a guard fails with LockLost if its work blocks the event loop beyond the trust", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const real = yield* Clock.Clock
@@ -354,7 +354,7 @@ describe("loss", () => {
       assert.strictEqual(error._tag, "LockLost")
     }))
 
-  it.effect("a body that can't be interrupted delays the interruption, not the loss", () =>
+  it.effect("uninterruptible work does not delay the loss, and the next caller gets the lock", () =>
     Effect.gen(function*() {
       const { holder, provide, real } = yield* backend()
       const late = yield* Effect.uninterruptible(Effect.sleep("15 seconds")).pipe(
@@ -398,7 +398,7 @@ describe("loss", () => {
       assert.isTrue(Exit.isFailure(exit) && Cause.hasDies(exit.cause))
     }))
 
-  it.effect("Lock.scoped interrupts the region of the lost lease; Effect.scoped does not look", () =>
+  it.effect("Lock.scoped interrupts its work when the lease is lost, and Effect.scoped does not", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const region = Effect.gen(function*() {
@@ -414,7 +414,7 @@ describe("loss", () => {
       assert.strictEqual(lostOf(yield* Fiber.join(strict)).reason, "Expired")
     }))
 
-  it.effect("Lock.scoped: not the leases of inner scopes, nor one released early", () =>
+  it.effect("Lock.scoped ignores the leases of inner scopes, and leases that were released early", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const fiber = yield* Lock.scoped(Effect.gen(function*() {
@@ -430,7 +430,7 @@ describe("loss", () => {
 })
 
 describe("release", () => {
-  it.effect("early and idempotent; guards and later checks fail Released; the lock is free", () =>
+  it.effect("an early release frees the lock once, and later uses of the lease fail with Released", () =>
     Effect.gen(function*() {
       const { count, holder, provide } = yield* backend()
       yield* Effect.scoped(Effect.gen(function*() {
@@ -448,7 +448,7 @@ describe("release", () => {
       assert.strictEqual(count("release"), 1)
     }))
 
-  it.effect("is sent only after the renewal in flight has stopped", () =>
+  it.effect("the release is sent only after the renewal in flight has stopped", () =>
     Effect.gen(function*() {
       let renewing = false
       const { provide, sent } = yield* backend((real) => ({
@@ -482,7 +482,7 @@ describe("release", () => {
       assert.strictEqual(sent.at(-1)?.verb, "release")
     }))
 
-  it.effect("failing: retried, then left to the ttl; closing a scope never hangs longer than its budget", () =>
+  it.effect("a failed release is retried, and a hanging one delays its scope by at most two timeouts", () =>
     Effect.gen(function*() {
       let failures = 2
       const flaky = yield* backend((real) => ({
@@ -503,7 +503,7 @@ describe("release", () => {
       yield* Fiber.join(two)
     }))
 
-  it.effect("frees the local slot even if the backend never answers", () =>
+  it.effect("the next local caller gets the lock even if the release is never answered", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend(() => ({ release: () => Effect.never }))
       const first = yield* Effect.void.pipe(Lock.guard("k"), provide, Effect.forkChild(start))

@@ -87,33 +87,35 @@ const onFiles = <A, E>(self: Effect.Effect<A, E, LockBackend>) =>
     return Effect.provide(self, layer)
   })).pipe(Effect.provide(NodeServices.layer))
 
-const told = (count: number) => count.toLocaleString("en")
+const formatted = (count: number) => count.toLocaleString("en")
 
 const waiters = { memory: 10_000, files: sized({ whole: 10_000, sample: 2000 }) }
 
-describe(`${told(waiters.memory)} waiters on one key in one process`, () => {
-  it.live("memory: all served, in order, nothing left behind", () => onMemory(manyWaiters(waiters.memory)))
+describe(`${formatted(waiters.memory)} waiters on one key in one process`, () => {
+  it.live("all waiters on the memory backend are served in order, and no state is left", () =>
+    onMemory(manyWaiters(waiters.memory)))
 })
 
-describe(`${told(waiters.files)} waiters on one key in one process`, () => {
-  it.live("files: all served, in order, nothing left behind", () => onFiles(manyWaiters(waiters.files)))
+describe(`${formatted(waiters.files)} waiters on one key in one process`, () => {
+  it.live("all waiters on the file backend are served in order, and no state is left", () =>
+    onFiles(manyWaiters(waiters.files)))
 })
 
 // The heap may grow by what code that is compiled meanwhile takes, over however many cycles.
 const rounds = sized({ whole: { memory: 100_000, files: 2000 }, sample: { memory: 10_000, files: 500 } })
 
-describe("acquire and release over and over", () => {
+describe("repeated acquire and release", () => {
   it.live(
-    `memory: ${told(rounds.memory)} cycles leave heap, handles and fibers where they were`,
+    `${formatted(rounds.memory)} cycles in memory leave the heap, handles and fibers unchanged`,
     () => onMemory(noGrowth(rounds.memory, 800_000))
   )
   it.live(
-    `files: ${told(rounds.files)} cycles leave heap, handles and fibers where they were`,
+    `${formatted(rounds.files)} cycles on files leave the heap, handles and fibers unchanged`,
     () => onFiles(noGrowth(rounds.files, 400_000))
   )
 })
 
-/** How many entries of sets and maps `self` walks over. A look at all leases is such a walk. */
+/** Counts the entries of sets and maps that `self` iterates over, to detect a scan of all leases. */
 const stepsOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
   Effect.scoped(Effect.gen(function*() {
     let steps = 0
@@ -152,7 +154,7 @@ describe("many keys in one call", () => {
     return fiber
   })
 
-  const stories: Readonly<
+  const scenarios: Readonly<
     Record<string, (way: Way, keys: ReadonlyArray<string>) => Effect.Effect<unknown, unknown, LockBackend>>
   > = {
     "the work asks for each lease, and takes further locks": (way, keys) =>
@@ -185,10 +187,10 @@ describe("many keys in one call", () => {
       })
   }
 
-  const stepsForEach = (count: number, story: (typeof stories)[string], way: Way) =>
+  const stepsForEach = (count: number, scenario: (typeof scenarios)[string], way: Way) =>
     Effect.gen(function*() {
       yield* TestClock.adjust(0)
-      const steps = yield* stepsOf(story(way, keysOf(count)))
+      const steps = yield* stepsOf(scenario(way, keysOf(count)))
       assert.deepStrictEqual(yield* Lock.health, { held: 0, waiting: 0 })
       assert.deepStrictEqual(yield* traces, [0, 0, 0])
       return steps / count
@@ -196,19 +198,19 @@ describe("many keys in one call", () => {
 
   const many = sized({ whole: 50_000, sample: 1000 })
   for (const [name, way] of Object.entries(ways)) {
-    for (const [what, story] of Object.entries(stories)) {
-      it.effect(`${name}: one of ${told(many)} keys takes no more steps than one of 100 if ${what}`, () =>
+    for (const [what, scenario] of Object.entries(scenarios)) {
+      it.effect(`${name} takes about as many steps a key for ${formatted(many)} keys as for 100 if ${what}`, () =>
         Effect.gen(function*() {
-          const few = yield* stepsForEach(100, story, way)
+          const few = yield* stepsForEach(100, scenario, way)
           assert.isAbove(few, 0)
-          assert.isAtMost(yield* stepsForEach(many, story, way), 1.5 * few)
+          assert.isAtMost(yield* stepsForEach(many, scenario, way), 1.5 * few)
         }))
     }
   }
 
   const most = sized({ whole: 50_000, sample: 10_000 })
   for (const [name, way] of Object.entries(ways).slice(0, 2)) {
-    it.effect(`${name}: each of ${told(most)} keys takes less than 5 kB, and the work runs`, () =>
+    it.effect(`${name} needs less than 5 kB for each of ${formatted(most)} keys`, () =>
       onMemory(Effect.gen(function*() {
         yield* TestClock.adjust(0)
         const [keys, before] = [keysOf(most), yield* heap]

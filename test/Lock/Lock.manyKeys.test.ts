@@ -19,8 +19,8 @@ const programs = (count: number) =>
       })))
   })
 
-describe("keys that are no list", () => {
-  it.effect("are refused, also a string, which would be taken for its characters", () =>
+describe("keys that are not a list", () => {
+  it.effect("a value that is not a list is refused, and so is a string", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       for (const keys of ["account/7", "a", "", Object("account/7"), 7, { key: "a" }, undefined, null]) {
@@ -34,7 +34,7 @@ describe("keys that are no list", () => {
     }))
 })
 
-describe("keys without an end", () => {
+describe("very long lists of keys", () => {
   function* endless(keyAt: (index: number) => string) {
     for (let index = 0;; index++) yield keyAt(index)
   }
@@ -44,7 +44,7 @@ describe("keys without an end", () => {
     [Lock.withLockOfAny(endless((index) => "a".repeat(index + 1))), "key is "]
   ] as const
 
-  it.effect("are refused before anything is sent", () =>
+  it.effect("an endless list is refused before anything is sent", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       for (const [ask, message] of lists) {
@@ -55,7 +55,7 @@ describe("keys without an end", () => {
       assert.isEmpty(sent)
     }))
 
-  it.effect("but a key that is repeated counts once", () =>
+  it.effect("a repeated key counts once against the limit", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       assert.lengthOf(yield* provide(Lock.withLocks(Array.from({ length: 1_000_001 }, () => "a"))), 1)
@@ -63,7 +63,7 @@ describe("keys without an end", () => {
 })
 
 describe("the locks of all keys", () => {
-  it.effect("are taken in one order, so that nobody waits in a circle, and released together", () =>
+  it.effect("locks are taken in one order, so that callers can't deadlock", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       const inside = new Set<string>()
@@ -93,7 +93,7 @@ describe("the locks of all keys", () => {
       assert.deepStrictEqual(taken, new Map([["x", 30], ["y", 30], ["z", 30]]))
     }))
 
-  it.effect("taken inside of one that comes after them are worth a warning, once", () =>
+  it.effect("a caller that takes locks out of order inside another lock gets one warning", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       const lines: Array<string> = []
@@ -109,7 +109,7 @@ describe("the locks of all keys", () => {
       assert.lengthOf(lines.filter((line) => line.includes("the lock \"a\" is taken while \"b\" is held")), 2)
     }))
 
-  it.effect("share one wait, and who does not get the next gives back those before at once", () =>
+  it.effect("all keys share one wait, and a caller that gives up releases the earlier keys at once", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       yield* a!.on(withLock("b"))
@@ -132,7 +132,7 @@ describe("the locks of all keys", () => {
       assert.deepStrictEqual(left, [])
     }))
 
-  it.effect("leave nothing when the caller is interrupted in the middle", () =>
+  it.effect("a caller that is interrupted halfway releases the earlier keys", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       yield* a!.on(withLock("c"))
@@ -143,7 +143,7 @@ describe("the locks of all keys", () => {
       assert.deepStrictEqual([...yield* b!.holders("a"), ...yield* b!.holders("b")], [])
     }))
 
-  it.effect("end the work, and the region that took them, when one of them is lost", () =>
+  it.effect("the loss of one lock interrupts the work of guardAll and of Lock.scoped", () =>
     Effect.gen(function*() {
       const ways = {
         guardAll: Effect.never.pipe(Lock.guardAll(["a", "b"])),
@@ -160,7 +160,7 @@ describe("the locks of all keys", () => {
       }
     }))
 
-  it.effect("stay taken until the work has stopped, which is told the first loss", () =>
+  it.effect("all locks stay held until the work has stopped, and the error names the first loss", () =>
     Effect.gen(function*() {
       const { count, provide, real } = yield* backend()
       const work = Effect.onInterrupt(Effect.never, () => Effect.sleep("15 seconds"))
@@ -175,7 +175,7 @@ describe("the locks of all keys", () => {
       assert.strictEqual(count("release"), 3)
     }))
 
-  it.effect("start no work if the first is lost during the wait for the last", () =>
+  it.effect("the work does not start if the first lock is lost during the wait for the last", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       const other = yield* steal(real, "b")
@@ -187,7 +187,7 @@ describe("the locks of all keys", () => {
       assert.include<object>(yield* Fiber.join(caller), { _tag: "LockLost", key: "a" })
     }))
 
-  it.effect("end the work of guardAll when one of them is released, but not that of Lock.scoped", () =>
+  it.effect("an early release of one lock ends the work of guardAll, but not of Lock.scoped", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const work = Effect.flatMap(Lock.current("b"), (lease) => Option.getOrThrow(lease).release)
@@ -198,7 +198,7 @@ describe("the locks of all keys", () => {
       assert.deepStrictEqual(found.map(Option.isSome), [true, false])
     }))
 
-  it.effect("are refused without a key, or with one that can't be, before anything is sent", () =>
+  it.effect("an empty list, an invalid key and an invalid slice are refused before anything is sent", () =>
     Effect.gen(function*() {
       const [a] = yield* programs(1)
       for (const [keys, field] of [[[], "keys"], [["a", ""], "key"]] as const) {
@@ -212,7 +212,7 @@ describe("the locks of all keys", () => {
 })
 
 describe("the lock of any key", () => {
-  it.effect("is held by as many as there are keys, everybody is served, and each key's token grows", () =>
+  it.effect("each key has one holder at a time, every caller is served, and each key's token grows", () =>
     Effect.gen(function*() {
       const all = yield* programs(3)
       const tokens = new Map<string, bigint>()
@@ -239,7 +239,7 @@ describe("the lock of any key", () => {
       assert.deepStrictEqual(seen, { inside: 0, most: 3, served: 60 })
     }))
 
-  it.effect("is contention when the wait is over, and leaves nothing", () =>
+  it.effect("the caller fails with LockContended when its wait is over, and the error covers the whole wait", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       yield* a!.on(Lock.withLocks(["a", "b"]))
@@ -258,7 +258,7 @@ describe("the lock of any key", () => {
       assert.isAtLeast(error.attempts, 6)
     }))
 
-  it.effect("is refused at once to who holds them all, and would wait for itself", () =>
+  it.effect("a caller that holds all the keys fails with Self at once", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       const all = ["a", "b"]
@@ -279,7 +279,7 @@ describe("the lock of any key", () => {
 })
 
 describe("the lease of the running code", () => {
-  it.effect("is found by its key in a guard and in a region, and nowhere else", () =>
+  it.effect("Lock.current finds a lease by its key in a guard and in Lock.scoped, and nowhere else", () =>
     Effect.gen(function*() {
       const [a] = yield* programs(1)
       const found = Effect.map(Lock.current("k"), Option.map(({ key }) => key))

@@ -38,7 +38,7 @@ describe("outage", () => {
       assert.strictEqual(new Set(acquires.map((each) => each.ownerId)).size, 1)
     }))
 
-  it.effect("a refusal from before a call does not outweigh a failure since", () =>
+  it.effect("a refusal from before a call does not hide an outage during the call", () =>
     Effect.gen(function*() {
       let isDown = false
       const { provide, real } = yield* backend((real) => ({
@@ -93,8 +93,8 @@ describe("outage", () => {
     "has a short schedule": Lock.guard(Effect.void, "k", { schedule: Schedule.recurs(2) })
   }
   for (const [name, call] of Object.entries(impatient)) {
-    for (const [server, told] of [["down", "Unreachable"], ["silent", "TimedOut"], ["up", "contention"]] as const) {
-      it.effect(`a caller that ${name} hears of ${told} from the attempt before it, if the server is ${server}`, () =>
+    for (const [server, reported] of [["down", "Unreachable"], ["silent", "TimedOut"], ["up", "contention"]] as const) {
+      it.effect(`a caller that ${name} reports ${reported} from the attempt before it if the server is ${server}`, () =>
         Effect.gen(function*() {
           const { provide } = yield* backend((real) => ({
             tryAcquire: (request) =>
@@ -118,12 +118,12 @@ describe("outage", () => {
           const outcome = Exit.isSuccess(exit)
             ? (exit.value as Option.Option<void>)._tag
             : tags(Option.getOrThrow(Exit.findErrorOption(exit)))
-          assert.strictEqual(outcome.replace(/None|LockContended/, "contention"), told)
+          assert.strictEqual(outcome.replace(/None|LockContended/, "contention"), reported)
         }))
     }
   }
 
-  it.effect("where nothing was ever sent, nothing is released; where one try may have been applied, it is", () =>
+  it.effect("a caller that gives up sends a release only if an attempt may have been applied", () =>
     Effect.gen(function*() {
       const neverSent = new LockBackendError({
         backend: "test",
@@ -149,7 +149,7 @@ describe("outage", () => {
       }
     }))
 
-  it.effect("nobody waits for ever in silence: the error is told after outageBudget, also with wait: forever", () =>
+  it.effect("a caller fails after outageBudget, even if it would wait forever", () =>
     Effect.gen(function*() {
       const { holder, provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
       const fiber = yield* Effect.scoped(withLock("k", { outageBudget: "20 seconds" })).pipe(
@@ -164,7 +164,7 @@ describe("outage", () => {
       assert.isUndefined(yield* holder("k"))
     }))
 
-  it.effect("a hung driver, even an uninterruptible one, is TimedOut after operationTimeout", () =>
+  it.effect("a call to a hanging driver fails with TimedOut after operationTimeout, even if uninterruptible", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.uninterruptible(Effect.never) }))
       const fiber = yield* Effect.scoped(withLockIfAvailable("k", { ttl: "9 seconds", operationTimeout: "2 seconds" }))
@@ -173,7 +173,7 @@ describe("outage", () => {
       assert.strictEqual(tags(yield* Fiber.join(fiber)), "TimedOut")
     }))
 
-  it.effect("what can't be helped by asking again fails at once; a defect is a Protocol error", () =>
+  it.effect("an error that is not retryable fails the call at once, and a defect is a Protocol error", () =>
     Effect.gen(function*() {
       const denied = new LockBackendError({
         backend: "test",
@@ -194,7 +194,7 @@ describe("outage", () => {
       }
     }))
 
-  it.effect("Throttled is respected: no try before retryAfter", () =>
+  it.effect("a throttled caller does not retry before retryAfter", () =>
     Effect.gen(function*() {
       let throttled = true
       const { provide, sent } = yield* backend((real) => ({
@@ -212,7 +212,7 @@ describe("outage", () => {
       assert.deepStrictEqual(sent.filter((each) => each.verb === "acquire").map((each) => each.at), [0, 7000])
     }))
 
-  it.effect("a wait that ends in an outage tells the outage; one that was refused before tells contention", () =>
+  it.effect("a wait that ends in an outage reports the outage, or contention if it was refused before", () =>
     Effect.gen(function*() {
       let down = true
       const { provide, real } = yield* backend((real) => ({
@@ -231,7 +231,7 @@ describe("outage", () => {
       assert.strictEqual(tags(yield* Fiber.join(two)), "LockContended")
     }))
 
-  it.effect("waiters parked behind a head in outage are told the outage too, together and on time", () =>
+  it.effect("waiters behind a caller in an outage fail with the outage, together and on time", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend(() => ({ tryAcquire: () => Effect.never }))
       const fibers: Array<Fiber.Fiber<string>> = []
@@ -249,12 +249,12 @@ describe("outage", () => {
       assert.strictEqual(fibers.filter((fiber) => fiber.pollUnsafe() !== undefined).length, 500)
       // 5 s for the first answer, 20 s of outage, one more attempt and its release.
       yield* TestClock.adjust("25 seconds")
-      const told = new Set(yield* Effect.forEach(fibers, Fiber.join))
-      assert.deepStrictEqual([...told], ["TimedOut"])
+      const reported = new Set(yield* Effect.forEach(fibers, Fiber.join))
+      assert.deepStrictEqual([...reported], ["TimedOut"])
       assert.isAtMost(count("acquire"), 10)
     }))
 
-  it.effect("recovers within a poll once the backend is back", () =>
+  it.effect("a waiter gets the lock within one poll after the outage ends", () =>
     Effect.gen(function*() {
       let down = true
       const { provide } = yield* backend((real) => ({
@@ -273,7 +273,7 @@ describe("outage", () => {
 })
 
 describe("giving up", () => {
-  it.effect("an interrupt while an attempt is in flight: the attempt ends, then a release is sent", () =>
+  it.effect("an interrupted caller lets its attempt finish, and then sends a release", () =>
     Effect.gen(function*() {
       const { holder, provide, sent } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.tap(real.tryAcquire(request), () => Effect.sleep("1 second"))
@@ -287,7 +287,7 @@ describe("giving up", () => {
       assert.deepStrictEqual(sent.map((each) => each.verb), ["acquire", "release"])
     }))
 
-  it.effect("a caller that gives up on a hung backend is out within two operation timeouts", () =>
+  it.effect("an interrupted caller leaves a hanging backend within two operation timeouts", () =>
     Effect.gen(function*() {
       const hang = () => Effect.uninterruptible(Effect.never)
       const { provide } = yield* backend(() => ({ tryAcquire: hang, release: hang }))
@@ -322,7 +322,7 @@ describe("giving up", () => {
 })
 
 describe("a backend whose layer closes first", () => {
-  it.effect("ends in a clean release and LockLost(BackendClosed)", () =>
+  it.effect("the lease is released, and is lost with BackendClosed", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const observer = yield* Memory.make({ store })
@@ -331,7 +331,7 @@ describe("a backend whose layer closes first", () => {
       assert.deepStrictEqual(yield* observer.inspect({ key: "k", budget: Duration.seconds(1) }), [])
     }))
 
-  it.effect("guards are interrupted, waiters fail, later calls are Misconfigured; the driver is still open", () =>
+  it.effect("guards, waiters and later calls fail, and the release is sent before the driver closes", () =>
     Effect.gen(function*() {
       let open = true
       let releasedWhileOpen = 0
@@ -368,7 +368,7 @@ describe("a backend whose layer closes first", () => {
       assert.strictEqual(tags(after), "Misconfigured")
     }))
 
-  it.effect("a caller waiting at the head lets go before the driver closes", () =>
+  it.effect("a caller that waits for another process fails with Misconfigured", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const other = yield* Memory.make({ store })

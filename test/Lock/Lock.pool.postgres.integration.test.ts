@@ -43,7 +43,7 @@ const witness = (port: number, leases: ReadonlySet<Lease>, count: number) =>
   }).pipe(Effect.scoped)
 
 describe.skipIf(!hasPostgres)("a crowd on two connections to PostgreSQL", () => {
-  it.live("never trusts a lease for longer than the server keeps it, over dead connections and a failover", () =>
+  it.live("no lease is trusted for longer than the server keeps it, through dead connections and a failover", () =>
     Effect.gen(function*() {
       const primary = yield* postgresServer("synchronous_standby_names=*")
       const replica = yield* postgresServerIn({ PRIMARY: String(primary.port) })

@@ -18,7 +18,7 @@ const assertOverload = (error: unknown): void => {
   )
 }
 
-/** One connection, which the renewals of 12 locks keep busy for good. A timeout is one second. */
+/** One connection that the renewals of 12 locks keep busy. The operation timeout is one second. */
 const fullOfRenewals = Effect.gen(function*() {
   const made = yield* pooled({ connections: 1, roundTrip: 100 })
   const { lines, logged } = log()
@@ -39,7 +39,7 @@ const fullOfRenewals = Effect.gen(function*() {
 })
 
 describe("a burst of callers", () => {
-  it.effect("is served in order, and the server is not called unreachable", () =>
+  it.effect("callers are served in order, and the log reports overload instead of an outage", () =>
     Effect.gen(function*() {
       const { link, provide } = yield* pooled({ connections: 2 })
       const { lines, logged } = log()
@@ -54,7 +54,7 @@ describe("a burst of callers", () => {
       assert.match(lines[0]!, /answers, but this process has more requests than its 2 connections can carry/)
     }))
 
-  it.effect("costs no lease, even if it wants more than the pool can renew", () =>
+  it.effect("no lease is lost, even if callers want more locks than the pool can renew", () =>
     Effect.gen(function*() {
       const { count, link, provide } = yield* pooled({ connections: 2, roundTrip: 50 })
       const { lines, logged } = log()
@@ -70,7 +70,7 @@ describe("a burst of callers", () => {
       yield* Effect.andThen(fork(Fiber.interrupt(callers)), TestClock.adjust("10 seconds"))
     }))
 
-  it.effect("sends no more attempts than a slow server answers in time, however large the pool is", () =>
+  it.effect("the core sends no more attempts than a slow server answers in time, whatever the pool's size", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({ connections: 128, workers: 1 })
       const { lines, logged } = log()
@@ -82,7 +82,7 @@ describe("a burst of callers", () => {
       assert.isEmpty(lines.filter((line) => !line.includes("answers, but")))
     }))
 
-  it.effect("uses the whole pool for a server that is only distant, also if it was nearer before", () =>
+  it.effect("the core uses the whole pool for a distant server, even if it was nearer before", () =>
     Effect.gen(function*() {
       const { link, provide } = yield* pooled({ connections: 32 })
       for (const roundTrip of [2, 800]) {
@@ -99,7 +99,7 @@ describe("a burst of callers", () => {
       }
     }))
 
-  it.effect("trusts a lease from when its attempt was sent, not from when it began to wait", () =>
+  it.effect("a lease is trusted from when its attempt was sent, not from when it began to wait", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* pooled({ connections: 1, roundTrip: 100 })
       const left = (n: number) =>
@@ -113,7 +113,7 @@ describe("a burst of callers", () => {
       assert.strictEqual(count("renew"), 0)
     }))
 
-  it.effect("that poll for held locks does not keep out a caller for a free one", () =>
+  it.effect("callers that poll for held locks do not keep out a caller for a free one", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* pooled({ connections: 1, roundTrip: 50 })
       const options = { ttl: "4 seconds" } as const
@@ -128,17 +128,17 @@ describe("a burst of callers", () => {
       yield* Effect.andThen(fork(Fiber.interrupt(pollers)), TestClock.adjust("10 seconds"))
     }))
 
-  it.effect("with a short wait hears how the attempt before it ends, if that waits for a connection", () =>
+  it.effect("a caller with a short wait gets the outcome of the queued attempt before it", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({ connections: 1 })
       const call = (n: number) => timed(Lock.guard(Effect.sleep(1000), `k${n % 50}`, { wait: 100 }))
       const callers = yield* fork(many(100, call).pipe(provide))
       yield* TestClock.adjust("10 seconds")
-      const told = (yield* Fiber.join(callers)).map(({ error }) => error?._tag)
-      assert.deepStrictEqual(told, [...Array(50).fill(undefined), ...Array(50).fill("LockContended")])
+      const errors = (yield* Fiber.join(callers)).map(({ error }) => error?._tag)
+      assert.deepStrictEqual(errors, [...Array(50).fill(undefined), ...Array(50).fill("LockContended")])
     }))
 
-  it.effect("of jobs runs each of them, though each attempt may be too late", () =>
+  it.effect("every job of a burst runs, though its attempt waits for a connection", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({ connections: 1, roundTrip: 50 })
       const { lines, logged } = log()
@@ -149,7 +149,7 @@ describe("a burst of callers", () => {
       assert.isEmpty(lines.filter((line) => !line.includes("answers, but")))
     }))
 
-  it.effect("for any of several keys waits for longer than the outage budget", () =>
+  it.effect("withLockOfAny waits for a connection for longer than the outage budget", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({ connections: 1, roundTrip: 50 })
       const any = (n: number) => Effect.scoped(Lock.withLockOfAny([`a${n}`, `b${n}`], { ttl: "2 seconds" }))
@@ -160,7 +160,7 @@ describe("a burst of callers", () => {
 })
 
 describe("renewals", () => {
-  it.effect("go in the order in which their leases end", () =>
+  it.effect("renewals are sent in the order in which their leases end", () =>
     Effect.gen(function*() {
       const { holders, run } = yield* fullOfRenewals
       yield* Effect.andThen(fork(Fiber.interrupt(holders)), TestClock.adjust("5 seconds"))
@@ -176,7 +176,7 @@ describe("renewals", () => {
       assert.isUndefined((yield* Fiber.join(urgent)).error)
     }))
 
-  it.effect("that the backend combines keep 1,000 locks on two connections, and leave room for callers", () =>
+  it.effect("combined renewals keep 1,000 locks on two connections, and leave room for callers", () =>
     Effect.gen(function*() {
       let roundTrip = 0
       const slowly = <A, E>(self: Effect.Effect<A, E>) => Effect.suspend(() => Effect.delay(self, roundTrip))
@@ -205,7 +205,7 @@ describe("renewals", () => {
       yield* Effect.andThen(fork(Fiber.interruptAll(holders)), TestClock.adjust("1 minute"))
     }))
 
-  it.effect("are not held back by attempts that hang", () =>
+  it.effect("attempts that hang do not hold back renewals", () =>
     Effect.gen(function*() {
       const { link, provide } = yield* pooled({ connections: 2 })
       link.hangs = (operation, key) => operation === "acquire" && key !== "held"
@@ -215,7 +215,7 @@ describe("renewals", () => {
       yield* Fiber.join(held)
     }))
 
-  it.effect("are not sent for a lease that has ended while they waited", () =>
+  it.effect("a queued renewal is dropped if its lease ends first", () =>
     Effect.gen(function*() {
       const { link, provide, sent } = yield* pooled({ connections: 1 })
       const slow = { ttl: "40 seconds", operationTimeout: "10 seconds", renewEvery: "500 millis" } as const
@@ -240,9 +240,9 @@ describe("renewals", () => {
     }))
 })
 
-describe("while renewals fill the pool", () => {
+describe("a pool that is full of renewals", () => {
   for (const [wait, took] of [[0, 2000], [500, 2000], [7500, 7500]] as const) {
-    it.effect(`a caller with a wait of ${wait} ms learns it after ${took} ms, and nothing is sent for it`, () =>
+    it.effect(`a caller with a wait of ${wait} ms fails after ${took} ms, and sends nothing`, () =>
       Effect.gen(function*() {
         const { count, holders, options, run } = yield* fullOfRenewals
         const caller = yield* run(Lock.guard(Effect.void, "k", { ...options, wait }))
@@ -256,7 +256,7 @@ describe("while renewals fill the pool", () => {
       }))
   }
 
-  it.effect("a caller that waits forever reads it in the log once a minute, and those behind it get the error", () =>
+  it.effect("a caller that waits forever logs the overload once a minute, and callers behind it fail", () =>
     Effect.gen(function*() {
       const { holders, lines, options, provide, run } = yield* fullOfRenewals
       const first = yield* run(Lock.guard(Effect.void, "k", options))
@@ -276,7 +276,7 @@ describe("while renewals fill the pool", () => {
       assert.isUndefined((yield* Fiber.join(first)).error)
     }))
 
-  it.effect("a caller whose wait went to other holders of permits is told of contention", () =>
+  it.effect("a caller that spent its wait on other holders of permits fails with LockContended", () =>
     Effect.gen(function*() {
       const { link, provide, real } = yield* pooled({ connections: 1 })
       const other = yield* pooled({ roundTrip: 0 }, real)
@@ -317,7 +317,7 @@ describe("while renewals fill the pool", () => {
 describe("a release that waits for a connection", () => {
   const options = { ttl: "30 seconds", operationTimeout: "1 second" } as const
 
-  it.effect("keeps a holder for two timeouts at most, and is still sent before the layer closes", () =>
+  it.effect("a queued release delays its holder by at most two timeouts, and is sent before the layer closes", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const { count, link, provide, real, store } = yield* pooled({ connections: 1, roundTrip: 2 }).pipe(
@@ -339,7 +339,7 @@ describe("a release that waits for a connection", () => {
       assert.isTrue([...store.spaces.values()].every(({ grants }) => grants.size === 0))
     }))
 
-  it.effect("does not make a layer close more slowly in an outage", () =>
+  it.effect("queued releases do not slow down the closing of a layer in an outage", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const { link, provide } = yield* pooled({ connections: 2, roundTrip: 2 }).pipe(Scope.provide(scope))
@@ -351,7 +351,7 @@ describe("a release that waits for a connection", () => {
       assert.isAtMost((yield* Fiber.join(closing)).took, 2001)
     }))
 
-  it.effect("keeps an interrupted waiter for one timeout at most, and still takes it out of the server's queue", () =>
+  it.effect("an interrupted waiter leaves within one timeout, and its queued release is still sent", () =>
     Effect.gen(function*() {
       const { count, link, provide, real } = yield* pooled({ connections: 1, roundTrip: 2 })
       yield* many(60, (n) => hold(real, `k${n}`, "other"))
@@ -366,7 +366,7 @@ describe("a release that waits for a connection", () => {
 })
 
 describe("the pool", () => {
-  it.effect("is an outage when nothing is answered for a timeout", () =>
+  it.effect("callers report an outage if no request is answered for a timeout", () =>
     Effect.gen(function*() {
       const { link, provide } = yield* pooled({ connections: 2 })
       const { lines, logged } = log()
@@ -384,7 +384,7 @@ describe("the pool", () => {
       assert.isFalse(lines.some((line) => line.includes("answers, but")))
     }))
 
-  it.effect("lets waiting callers go as soon as the layer closes", () =>
+  it.effect("queued callers fail as soon as the layer closes", () =>
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const { link, provide } = yield* pooled({ connections: 1 }).pipe(Scope.provide(scope))
@@ -400,7 +400,7 @@ describe("the pool", () => {
       yield* Fiber.join(closing)
     }))
 
-  it.effect("counts the waiting operations on the parts of one lock as one, up to 128 of them", () =>
+  it.effect("up to 128 queued operations on the parts of one lock count as one", () =>
     Effect.gen(function*() {
       const slowly = <A, E>(self: Effect.Effect<A, E>) => Effect.delay(self, "20 millis")
       const { provide, sent } = yield* backend((real) => ({
@@ -421,7 +421,7 @@ describe("the pool", () => {
     }))
 
   for (const connections of [0, 1.5, Number.NaN]) {
-    it.effect(`can't have ${connections} connections`, () =>
+    it.effect(`a backend with ${connections} connections is Misconfigured`, () =>
       Effect.gen(function*() {
         const { provide } = yield* backend(() => ({ connections }))
         const error = yield* Effect.flip(Lock.guard(Effect.void, "k").pipe(provide))

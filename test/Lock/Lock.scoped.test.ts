@@ -1,5 +1,5 @@
 /**
- * A lease that is lost in a scope: `Lock.scoped` interrupts the work, and under `Effect.scoped` the log says that it goes on.
+ * A lease that is lost in a scope: `Lock.scoped` interrupts the work, and `Effect.scoped` only logs a warning.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
@@ -11,8 +11,8 @@ import { backend, hold, start, steal } from "../support/stubBackend.ts"
 
 type Work = Effect.Effect<unknown, unknown, LockBackend>
 
-/** Runs `work`, and takes the key "k" from it. Gives how it has ended a minute later, if it has, and its lines of a loss. */
-const robbed = (work: Work) =>
+/** Runs `work` and steals the key "k". Returns its outcome a minute later, and the log lines about the loss. */
+const afterSteal = (work: Work) =>
   Effect.gen(function*() {
     const { provide, real } = yield* backend()
     yield* hold(real, "taken", "another")
@@ -26,7 +26,7 @@ const robbed = (work: Work) =>
       return exit
     }))
     const exit = yield* Effect.fromResult(result)
-    const end = exit === undefined ? "goes on" : Option.getOrUndefined(Exit.findErrorOption(exit))
+    const end = exit === undefined ? "still runs" : Option.getOrUndefined(Exit.findErrorOption(exit))
     return { end, losses: lines.filter((line) => line.includes("was lost")) }
   })
 
@@ -41,25 +41,25 @@ const takes = {
   takeScoped: Permits.make("k", 3).takeScoped(1)
 }
 
-describe("Lock.scoped is interrupted when a lease in its scope is lost", () => {
+describe("the loss of a lease in Lock.scoped", () => {
   for (const [name, take] of Object.entries(takes)) {
-    it.effect(`that ${name} took in detached code`, () =>
+    it.effect(`the loss of a lease that ${name} took in detached code interrupts Lock.scoped`, () =>
       Effect.gen(function*() {
-        const { end } = yield* robbed(forever(take).pipe(Lock.detached, Lock.scoped))
+        const { end } = yield* afterSteal(forever(take).pipe(Lock.detached, Lock.scoped))
         assert.include(end, { _tag: "LockLost", key: "k" })
       }))
   }
 
-  it.effect("that a fiber from elsewhere took", () =>
+  it.effect("the loss of a lease that another fiber took in its scope interrupts Lock.scoped", () =>
     Effect.gen(function*() {
       const given = yield* Deferred.make<Scope.Scope>()
       const worker = Effect.flatMap(Deferred.await(given), (scope) => Scope.provide(withLock("k"), scope))
       const owner = Lock.scoped(forever(Effect.flatMap(Effect.scope, (scope) => Deferred.succeed(given, scope))))
-      const { end } = yield* robbed(Effect.andThen(Effect.forkChild(worker), owner))
+      const { end } = yield* afterSteal(Effect.andThen(Effect.forkChild(worker), owner))
       assert.include(end, { _tag: "LockLost", key: "k" })
     }))
 
-  it.effect("which only the detached code holds: the rest waits its turn", () =>
+  it.effect("only the detached code holds its lease, and the rest of Lock.scoped waits for it", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const worker = Effect.gen(function*() {
@@ -80,8 +80,9 @@ describe("Lock.scoped is interrupted when a lease in its scope is lost", () => {
     }))
 })
 
-describe("the line about a lost lease", () => {
-  const goesOn = /\. The work in its scope goes on without the lock.* use Lock\.scoped instead of Effect\.scoped$/
+describe("the log line about a lost lease", () => {
+  const unguardedWarning =
+    /\. The work in its scope goes on without the lock.* use Lock\.scoped instead of Effect\.scoped$/
 
   const unguarded: Readonly<Record<string, Work>> = {
     ...Object.fromEntries(Object.entries(takes).map(([name, take]) => [name, Effect.scoped(forever(take))])),
@@ -97,19 +98,19 @@ describe("the line about a lost lease", () => {
     )
   }
   for (const [name, work] of Object.entries(unguarded)) {
-    it.effect(`says that the work goes on, and names Lock.scoped: ${name}`, () =>
+    it.effect(`the line warns that the work continues and suggests Lock.scoped, for ${name}`, () =>
       Effect.gen(function*() {
-        const { end, losses } = yield* robbed(work)
-        assert.deepStrictEqual([end, losses.length], ["goes on", 1])
-        assert.match(losses[0]!, goesOn)
+        const { end, losses } = yield* afterSteal(work)
+        assert.deepStrictEqual([end, losses.length], ["still runs", 1])
+        assert.match(losses[0]!, unguardedWarning)
       }))
   }
 
-  it.effect("says so too if the layer closes before the scope", () =>
+  it.effect("the line also suggests Lock.scoped if the layer closes before the scope", () =>
     Effect.gen(function*() {
       const { lines } = yield* logged(Effect.scoped(Effect.provide(withLock("k"), Memory.layer())))
       assert.lengthOf(lines, 1)
-      assert.match(lines[0]!, goesOn)
+      assert.match(lines[0]!, unguardedWarning)
     }))
 
   const guarded: Readonly<Record<string, Work>> = {
@@ -128,9 +129,9 @@ describe("the line about a lost lease", () => {
     "a job": Job.guard(Effect.never, "k", { atMostFor: "1 hour" })
   }
   for (const [name, work] of Object.entries(guarded)) {
-    it.effect(`says that the work may be incomplete: ${name}`, () =>
+    it.effect(`the line warns that the work may be incomplete, for ${name}`, () =>
       Effect.gen(function*() {
-        const { losses } = yield* robbed(work)
+        const { losses } = yield* afterSteal(work)
         assert.lengthOf(losses, 1)
         assert.match(losses[0]!, /\. The work under it may be incomplete$/)
       }))

@@ -1,4 +1,4 @@
-/** What a status and `inspect` say of a drain and of a cooldown, on every backend. */
+/** How a status and `inspect` report a drain and a cooldown, on every backend. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Schedule, Schema } from "effect"
 import { Lock, LockBackend, Status } from "effect-lock"
@@ -22,48 +22,51 @@ const withoutEviction: BackendUnderTest = {
   )
 }
 
-describe("a drain and a cooldown show as what they are", () => {
+describe("the status on every backend", () => {
   for (const backend of [...backendsAndStores, withoutEviction]) {
-    it.live.skipIf(isMissing(backend))(`on ${backend.name}`, () =>
-      Effect.gen(function*() {
-        const make = yield* backend.start
-        const [holder, operator] = [verbsWithin(budget, yield* make("status")), yield* make("status")]
-        const { closes, drain, parts } = operator.capabilities
-        const lineOf = (key: string) =>
-          Effect.gen(function*() {
-            const [status, holders] = [yield* Lock.status(key), yield* Lock.inspect(key)]
-            const states = ({ draining, ownerId, rests }: typeof holders[number]) => [ownerId, draining, rests]
-            assert.deepStrictEqual(status.holders.map(states), holders.map(states))
-            assert.strictEqual(Option.isSome(status.waiters), ["redis", "postgres"].includes(backend.name))
-            const back = yield* Schema.decodeEffect(codec)(yield* Schema.encodeEffect(codec)(status))
-            assert.deepStrictEqual(back.holders.map(({ since }) => since), status.holders.map(({ since }) => since))
-            return Status.format(back)
-          }).pipe(
-            Effect.retry({
-              schedule: Schedule.spaced(200),
-              times: 20,
-              while: ({ _tag }) => _tag === "LockBackendError"
-            }),
-            Effect.provideService(LockBackend, operator)
-          )
-        assert.strictEqual(yield* lineOf("k"), "free")
-        yield* holder.acquire("a", { ttl })
-        assert.strictEqual(yield* lineOf("k"), "held")
-        if (drain) {
-          yield* operator.break!({ key: "k", ownerId: "a", now: false, budget })
-          assert.strictEqual(yield* lineOf("k"), "held, draining")
-        }
-        if (closes === true) {
-          const { handle } = yield* holder.acquire("b", { key: "rests", ttl })
-          yield* holder.release("b", { key: "rests", handle: Option.some(handle), closedFor: ttl })
-          assert.match(yield* lineOf("rests"), /^in a cooldown( for another [^,]*)?$/)
-        }
-        if (parts !== true) return
-        for (const ownerId of ["c", "d"]) {
-          yield* holder.acquire(ownerId, { key: "parts", ttl, part: { permits: 2, limit: 5 } })
-        }
-        yield* operator.break!({ key: "parts", ownerId: "c", now: false, budget })
-        assert.strictEqual(yield* lineOf("parts"), "4 of 5 permits held, 1 draining")
-      }))
+    it.live.skipIf(isMissing(backend))(
+      `the status on ${backend.name} shows holders, and any drain, cooldown and permits`,
+      () =>
+        Effect.gen(function*() {
+          const make = yield* backend.start
+          const [holder, operator] = [verbsWithin(budget, yield* make("status")), yield* make("status")]
+          const { closes, drain, parts } = operator.capabilities
+          const lineOf = (key: string) =>
+            Effect.gen(function*() {
+              const [status, holders] = [yield* Lock.status(key), yield* Lock.inspect(key)]
+              const states = ({ draining, ownerId, rests }: typeof holders[number]) => [ownerId, draining, rests]
+              assert.deepStrictEqual(status.holders.map(states), holders.map(states))
+              assert.strictEqual(Option.isSome(status.waiters), ["redis", "postgres"].includes(backend.name))
+              const back = yield* Schema.decodeEffect(codec)(yield* Schema.encodeEffect(codec)(status))
+              assert.deepStrictEqual(back.holders.map(({ since }) => since), status.holders.map(({ since }) => since))
+              return Status.format(back)
+            }).pipe(
+              Effect.retry({
+                schedule: Schedule.spaced(200),
+                times: 20,
+                while: ({ _tag }) => _tag === "LockBackendError"
+              }),
+              Effect.provideService(LockBackend, operator)
+            )
+          assert.strictEqual(yield* lineOf("k"), "free")
+          yield* holder.acquire("a", { ttl })
+          assert.strictEqual(yield* lineOf("k"), "held")
+          if (drain) {
+            yield* operator.break!({ key: "k", ownerId: "a", now: false, budget })
+            assert.strictEqual(yield* lineOf("k"), "held, draining")
+          }
+          if (closes === true) {
+            const { handle } = yield* holder.acquire("b", { key: "rests", ttl })
+            yield* holder.release("b", { key: "rests", handle: Option.some(handle), closedFor: ttl })
+            assert.match(yield* lineOf("rests"), /^in a cooldown( for another [^,]*)?$/)
+          }
+          if (parts !== true) return
+          for (const ownerId of ["c", "d"]) {
+            yield* holder.acquire(ownerId, { key: "parts", ttl, part: { permits: 2, limit: 5 } })
+          }
+          yield* operator.break!({ key: "parts", ownerId: "c", now: false, budget })
+          assert.strictEqual(yield* lineOf("parts"), "4 of 5 permits held, 1 draining")
+        })
+    )
   }
 })

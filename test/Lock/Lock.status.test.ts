@@ -39,7 +39,7 @@ const take = (service: Service, ownerId: string, part: { permits: number; limit:
   })
 
 describe("a status", () => {
-  it.effect("of a free lock has no limit, and no waiters where the backend has no queue", () =>
+  it.effect("the status of a free lock has no limit, and no waiters if the backend has no queue", () =>
     Effect.gen(function*() {
       const status = yield* on((yield* backend()).service)(Permits.status("k"))
       assert.deepStrictEqual(
@@ -52,7 +52,7 @@ describe("a status", () => {
       assert.strictEqual(Status.format(status), "free")
     }))
 
-  it.effect("sums permits and readers, under the smallest limit", () =>
+  it.effect("the status sums permits and readers, and shows the smallest limit", () =>
     Effect.gen(function*() {
       const { service } = yield* backend()
       yield* caller(service, Lock.guardRead("k", hour))
@@ -65,7 +65,7 @@ describe("a status", () => {
       assert.strictEqual(yield* lineOn(service), "1 of 9 permits held and 1 reader")
     }))
 
-  it.effect("has a whole lock as 1 of 1, and a cooldown as 0 of 0, which does not drain", () =>
+  it.effect("a whole lock counts as 1 of 1, and a cooldown as 0 of 0 and not draining", () =>
     Effect.gen(function*() {
       const { service } = yield* backend()
       const held = yield* on(service)(Lock.guard(Lock.status("k"), "k", { restFor: "1 minute" }))
@@ -76,7 +76,7 @@ describe("a status", () => {
       assert.strictEqual(Status.format(closed), "in a cooldown for another 1m")
     }))
 
-  it.effect("counts each waiter of this process once, whether the backend knows it or not", () =>
+  it.effect("each waiter of this process counts once, whether or not the backend knows it", () =>
     Effect.gen(function*() {
       const { service, store } = yield* backend()
       const other = yield* Memory.make({ store })
@@ -91,7 +91,7 @@ describe("a status", () => {
       assert.strictEqual(yield* lineOn(service), "3 of 5 permits held")
     }))
 
-  it.effect("counts the callers behind a holder of this process, through a hand-over", () =>
+  it.effect("the callers behind a local holder are counted, also after a hand-over", () =>
     Effect.gen(function*() {
       const { service } = yield* backend()
       const guard = Lock.guard("k", { ...hour, handOver: "1 second" })
@@ -102,7 +102,7 @@ describe("a status", () => {
       assert.strictEqual(yield* lineOn(service), "held; 1 waiting in this process")
     }))
 
-  it.effect("lists 100 waiters, and counts neither a holder's place nor this process's own twice", () =>
+  it.effect("the status lists 100 waiters, and counts no holder or local waiter twice", () =>
     Effect.gen(function*() {
       const ahead = Array.from({ length: 120 }, (_, n) => waiterOf({ ownerId: `w${n}`, since: n }, 40_000))
       const { real, service } = yield* backend((real) => ({
@@ -123,7 +123,7 @@ describe("a status", () => {
       )
     }))
 
-  it.effect("goes through JSON and back by its schema, and into a log without one", () =>
+  it.effect("a status survives a round trip through its schema, and JSON.stringify works on it", () =>
     Effect.gen(function*() {
       const waiter = waiterOf({ ownerId: "w", part: reader, since: 1000.5, metadata: { a: "\u0000\"" } }, 3000)
       const { service } = yield* backend((real) => ({
@@ -159,7 +159,7 @@ describe("a status", () => {
       })
     }))
 
-  it.effect("counts more holders than it lists. A backend without the member is inspected, and can't", () =>
+  it.effect("the status counts more holders than it lists, unless the backend has only inspect", () =>
     Effect.gen(function*() {
       const { real, service: older } = yield* backend(() => ({ status: undefined }))
       yield* take(real, "first", { permits: 2, limit: 5000 })
@@ -173,7 +173,7 @@ describe("a status", () => {
       assert.strictEqual(Status.format(status), "at least 1000 holders")
     }))
 
-  it.effect("comes from a backend with only the four operations", () =>
+  it.effect("a backend with only the four required operations has a status", () =>
     Effect.gen(function*() {
       const service = yield* KeyValueLock.make(KeyValueStore.make())
       yield* Effect.replicateEffect(caller(service, Lock.guard("k")), 3)
@@ -181,7 +181,7 @@ describe("a status", () => {
       assert.isTrue(Option.isNone((yield* on(service)(Lock.status("k"))).waiters))
     }))
 
-  it("on Redlock shows a drain once too few masters would renew", () => {
+  it("a Redlock holder is draining once too few masters would renew it", () => {
     const drains = (...states: ReadonlyArray<boolean>) => {
       const record = { ownerId: "a", fence: 1, since: 0, remaining: 1, metadata: {} }
       const records = states.map((isDraining) => isDraining ? { ...record, isDraining } : record)
@@ -191,7 +191,7 @@ describe("a status", () => {
     assert.deepStrictEqual(found, [false, true, true, false])
   })
 
-  it.effect("fails as inspect does, on a backend service of one's own too", () =>
+  it.effect("status fails like inspect, also with a custom backend service", () =>
     Effect.gen(function*() {
       class Own extends Context.Service<Own, Service>()("test/Own") {}
       const { inject, service } = yield* FaultyBackend.make((yield* backend()).real)
@@ -209,7 +209,7 @@ describe("a status", () => {
       assert.lengthOf(yield* Fiber.join(hanging), 1)
     }))
 
-  it.effect("on records is one read, and shows a reservation for as long as its waiter asks", () =>
+  it.effect("a status on records takes one read, and shows a reservation while its waiter asks", () =>
     Effect.gen(function*() {
       const records = new MemoryRecords()
       const open = Records.make(records.store())

@@ -55,8 +55,8 @@ const measured = (id: string) =>
       snapshots.filter((each) => each.id === id).map((each) => [each.attributes?.["error.type"] ?? "", valueOf(each)])
     ))
 
-describe("what is built on locks", () => {
-  it.effect("leases that pass from caller to caller are counted, and their spans say the how-manieth it is", () =>
+describe("the telemetry of the modules built on locks", () => {
+  it.effect("hand-overs are counted, and each span has the number of its hand-over", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const traced = recorder()
@@ -70,7 +70,7 @@ describe("what is built on locks", () => {
       assert.deepStrictEqual(yield* measured("effect_lock.handed_over"), { "": 2 })
     }).pipe(freshMetrics))
 
-  it.effect("any one of several keys is given up once, however often each of them was refused", () =>
+  it.effect("withLockOfAny counts as contended once, however often its keys were refused", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const held = Effect.forEach(["a", "b"], (key) => withLock(key))
@@ -86,7 +86,7 @@ describe("what is built on locks", () => {
       assert.strictEqual(yield* contended, 1)
     }).pipe(freshMetrics))
 
-  it.effect("runs of jobs are measured by how they ended, and those that are skipped are counted", () =>
+  it.effect("the runs of jobs are measured by outcome, and skipped runs are counted", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const job = <E>(effect: Effect.Effect<unknown, E>) =>
@@ -101,7 +101,7 @@ describe("what is built on locks", () => {
       assert.deepStrictEqual(yield* measured("effect_lock.job.skipped"), { "": 1 })
     }).pipe(freshMetrics))
 
-  it.effect("fencing tokens that a resource refuses are counted by why", () =>
+  it.effect("rejected fencing tokens are counted by reason", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const late = Effect.gen(function*() {
@@ -116,7 +116,7 @@ describe("what is built on locks", () => {
       assert.deepStrictEqual(yield* measured("effect_lock.fence.rejected"), refused)
     }).pipe(freshMetrics))
 
-  it.effect("whoever leads is counted while it does", () =>
+  it.effect("a leader is counted while it leads", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const leaders = measured("effect_lock.leader.count")
@@ -124,7 +124,7 @@ describe("what is built on locks", () => {
       assert.deepStrictEqual(yield* leaders, { "": 0 })
     }).pipe(freshMetrics))
 
-  it.effect("whoever stands by for a lead or a job is no waiter, and its time is nobody's waiting time", () =>
+  it.effect("a standby counts neither as a waiter nor in the waiting time", () =>
     Effect.gen(function*() {
       const seen = Effect.all([metric("standby.count"), metric("waiter.count"), metric("wait.duration")])
       const store = Memory.makeStoreUnsafe()
@@ -178,7 +178,7 @@ const failureOf = ({ status }: Tracer.NativeSpan) =>
 const linksOf = ({ links }: Tracer.NativeSpan) => links.map(({ span }) => span.traceId)
 
 describe("spans", () => {
-  it.effect("Lock.wait and Lock.hold are beside each other; the work and its renewals run under Lock.hold", () =>
+  it.effect("Lock.wait and Lock.hold are siblings, and the work and renewals are children of Lock.hold", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const work = Effect.withSpan(Effect.sleep("21 seconds"), "work")
@@ -201,7 +201,7 @@ describe("spans", () => {
           assert.strictEqual(span.attributes.get("effect_lock.backend"), "memory")
           assert.match(String(span.attributes.get("effect_lock.owner_id")), /^[0-9a-f]{32}$/)
         }
-        // Who is born under a span that has ended is in nobody's picture.
+        // A trace viewer hides a span that starts after its parent has ended.
         const parent = Option.getOrUndefined(span.parent)
         const ended = parent?._tag === "Span" && parent.status._tag === "Ended" ? parent.status.endTime : span.startTime
         assert.isAtLeast(Number(ended - span.startTime), 0, span.name)
@@ -212,7 +212,7 @@ describe("spans", () => {
       assert.strictEqual(held._tag === "Ended" && held.endTime - held.startTime, 21_000_000_000n)
     }))
 
-  it.effect("a span that the caller has begun since stays around the guarded work", () =>
+  it.effect("a span that the caller opens after the acquisition stays the parent of the guarded work", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const { tree } = yield* observed(
@@ -252,7 +252,7 @@ describe("spans", () => {
       assert.strictEqual(of("Lock.hold").attributes.get("error.type"), "Taken")
     }))
 
-  it.effect("who only wants what is free has not failed when it is not", () =>
+  it.effect("the span of guardIfAvailable does not fail if the lock is held", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       yield* hold(real, "k", "other")
@@ -261,7 +261,7 @@ describe("spans", () => {
       assert.strictEqual(of("Lock.wait").attributes.get("effect_lock.outcome"), "contended")
     }))
 
-  it.effect("a waiter's leads to the trace of the holder, in this process and in another, once", () =>
+  it.effect("a waiter's span links to the holder's trace, in the same process and in another", () =>
     Effect.gen(function*() {
       const { provide, store } = yield* backend()
       const work = Effect.sleep("1 minute")
@@ -274,7 +274,7 @@ describe("spans", () => {
       for (const { of } of waiters) assert.deepStrictEqual(linksOf(of("Lock.wait")).slice(0, 1), [traceId])
     }))
 
-  it.effect("a trace that a holder only pretends to have is no link", () =>
+  it.effect("an invalid traceparent in a holder's metadata creates no link", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       const zeros = "0".repeat(32)
@@ -298,7 +298,7 @@ describe("spans", () => {
       assert.deepStrictEqual(linked, [...strange.map(() => []), [id]])
     }))
 
-  it.effect("metadata: false tells no trace, and who is not traced has none to tell", () =>
+  it.effect("a holder stores its traceparent only if it is traced, allows metadata and has room for it", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const seen = Effect.map(Lock.inspect("k"), ([holder]) => Object.keys(holder!.metadata))
@@ -312,7 +312,7 @@ describe("spans", () => {
 })
 
 describe("metrics", () => {
-  it.effect("count acquisitions, contention, losses by reason, backend errors; show what is held and waiting", () =>
+  it.effect("metrics count acquisitions, contention, losses, backend errors, leases and waiters", () =>
     Effect.gen(function*() {
       let down = false
       const { provide, real } = yield* backend((real) => ({
@@ -356,7 +356,7 @@ describe("metrics", () => {
       }).pipe(provide)
     }).pipe(freshMetrics))
 
-  it.effect("what several instances of one process hold, and wait for, adds up", () =>
+  it.effect("the leases and waiters of several backends in one process add up", () =>
     Effect.gen(function*() {
       const held = metric("lease.count", { "effect_lock.state": "held" })
       const hold = Lock.guard(Effect.never, "k")
@@ -381,7 +381,7 @@ describe("metrics", () => {
 })
 
 describe("log lines", () => {
-  it.effect("what degrades grants is said once, and again when it was gone meanwhile", () =>
+  it.effect("a degraded grant is logged once, and again after a recovery or a change", () =>
     Effect.gen(function*() {
       const lines: Array<unknown> = []
       const logger = Logger.make<unknown, void>(({ message }) => void lines.push(message))
@@ -411,7 +411,7 @@ describe("log lines", () => {
     return { lines, annotations, provide: Effect.provide(Logger.layer([logger])) }
   }
 
-  it.effect("an outage, jeopardy, loss and a failed release, in the context of the acquisition; nothing else", () =>
+  it.effect("an outage, jeopardy, a loss and a failed release are each logged once, with annotations", () =>
     Effect.gen(function*() {
       const log = listening()
       const { provide } = yield* backend(() => ({
@@ -445,7 +445,7 @@ describe("log lines", () => {
 
   const outageBegins = /^Warn: memory is unreachable \(Unreachable: ECONNRESET\); retrying for (30s|29s \d+ms)$/
 
-  it.effect("an outage is told when it begins and when it is over, however many wait", () =>
+  it.effect("an outage is logged when it begins and when it ends, however many callers wait", () =>
     Effect.gen(function*() {
       const log = listening()
       let down = true
@@ -467,7 +467,7 @@ describe("log lines", () => {
       assert.match(log.lines[1]!, /^Info: memory is reachable again, after it failed for \d/)
     }))
 
-  it.effect("a server that refuses for a while is not called unreachable", () =>
+  it.effect("a server that throttles is not logged as unreachable", () =>
     Effect.gen(function*() {
       const log = listening()
       let isBusy = true
@@ -487,7 +487,7 @@ describe("log lines", () => {
       ])
     }))
 
-  it.effect("an outage is told that a job asks through, which does not wait for a lock", () =>
+  it.effect("a job logs an outage, though it does not wait for its lock", () =>
     Effect.gen(function*() {
       const log = listening()
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
@@ -499,7 +499,7 @@ describe("log lines", () => {
       assert.match(log.lines[0]!, outageBegins)
     }))
 
-  it.effect("a long wait is told once, with the holder, whether it is of this process or not", () =>
+  it.effect("a long wait is logged once with its holder, whether that is local or not", () =>
     Effect.gen(function*() {
       const log = listening()
       const { provide, real } = yield* backend()

@@ -16,15 +16,15 @@ const slowAnswers = (ordered: boolean | undefined) => (real: Service): Partial<S
     )
 })
 
-/** A holder that is done, and one who waits behind it. */
+/** A holder that finishes after a second, and a waiter behind it. */
 const two = Effect.gen(function*() {
   const first = yield* Effect.sleep("1 second").pipe(Lock.guard("k"), Effect.forkDetach(start))
   const second = yield* Effect.succeed("served").pipe(Lock.guard("k"), Effect.forkDetach(start))
   return [first, second] as const
 })
 
-describe("the next in line", () => {
-  it.effect("of an ordered backend asks right behind the release", () =>
+describe("the next local waiter", () => {
+  it.effect("on an ordered backend the next waiter asks right after the release is sent", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend(slowAnswers(true))
       const [first, second] = yield* provide(two)
@@ -33,7 +33,7 @@ describe("the next in line", () => {
         sent.map(({ at, verb }) => [verb, at]),
         [["acquire", 0], ["release", 1000], ["acquire", 1000], ["release", 1000]]
       )
-      // Whoever gives back still waits for its own answer.
+      // The first holder still waits for the reply to its release.
       assert.isUndefined(first.pollUnsafe())
       yield* TestClock.adjust(answerAfter)
       assert.strictEqual(yield* Fiber.join(second), "served")
@@ -41,7 +41,7 @@ describe("the next in line", () => {
     }))
 
   for (const ordered of [false, undefined]) {
-    it.effect(`of a backend with ordered ${ordered} asks after its answer`, () =>
+    it.effect(`the next waiter asks after the release's reply if ordered is ${ordered}`, () =>
       Effect.gen(function*() {
         const { provide, sent } = yield* backend(slowAnswers(ordered))
         const [, second] = yield* provide(two)
@@ -52,7 +52,7 @@ describe("the next in line", () => {
       }))
   }
 
-  it.effect("is refused, and waits, where a release that came first was lost", () =>
+  it.effect("the next waiter is refused and keeps waiting if the release before it was lost", () =>
     Effect.gen(function*() {
       let lost = 0
       const { count, holder, provide } = yield* backend((real) => ({
@@ -70,7 +70,7 @@ describe("the next in line", () => {
       assert.isUndefined(yield* holder("k"))
     }))
 
-  it.effect("who will not wait is told of the holder that is giving back, not of an outage", () =>
+  it.effect("a caller that does not wait reports contention, not an outage, during a release", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
         capabilities: { ...real.capabilities, ordered: true },

@@ -1,4 +1,4 @@
-/** Fibers that make way for others after every few steps: what one waits for may come while it turns to waiting. */
+/** Fibers that yield every few steps: an event may arrive just as a fiber begins to wait for it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Exit, Fiber, Schedule, Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
@@ -7,14 +7,14 @@ import { MaxOpsBeforeYield } from "effect/Scheduler"
 import { TestClock } from "effect/testing"
 import { hold, start } from "../support/stubBackend.ts"
 
-/** For which numbers of steps `run` takes any time. */
-const late = <E, R>(run: (impatient: typeof identity, steps: number) => Effect.Effect<void, E, R>) =>
+/** The numbers of steps between yields at which `run` takes any virtual time. */
+const late = <E, R>(run: (yielding: typeof identity, steps: number) => Effect.Effect<void, E, R>) =>
   Effect.gen(function*() {
     const late: Array<number> = []
     for (let steps = 5; steps < 100; steps++) {
       const since = yield* Clock.currentTimeMillis
-      const impatient: typeof identity = Effect.provideService(MaxOpsBeforeYield, steps)
-      const timed = Effect.andThen(run(impatient, steps), Clock.currentTimeMillis)
+      const yielding: typeof identity = Effect.provideService(MaxOpsBeforeYield, steps)
+      const timed = Effect.andThen(run(yielding, steps), Clock.currentTimeMillis)
       const fiber = yield* Effect.forkChild(timed, start)
       for (let turn = 0; turn < 500 && fiber.pollUnsafe() === undefined; turn++) yield* Effect.yieldNow
       yield* TestClock.adjust("2 hours")
@@ -25,10 +25,10 @@ const late = <E, R>(run: (impatient: typeof identity, steps: number) => Effect.E
 
 const identity = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> => self
 
-describe("a fiber that makes way for others at any step", () => {
-  it.effect("closes a backend as soon as its callers have let go", () =>
+describe("a fiber that yields at any step", () => {
+  it.effect("a backend closes as soon as its callers have stopped", () =>
     Effect.gen(function*() {
-      const slow = yield* late((impatient) =>
+      const slow = yield* late((yielding) =>
         Effect.gen(function*() {
           const scope = yield* Scope.make()
           const backend = yield* Scope.provide(Memory.make({}), scope)
@@ -38,35 +38,35 @@ describe("a fiber that makes way for others at any step", () => {
               start
             )
           const callers = yield* Effect.forEach(["a", "a", "a", "b"], ask)
-          yield* impatient(Scope.close(scope, Exit.void))
+          yield* yielding(Scope.close(scope, Exit.void))
           yield* Fiber.awaitAll(callers)
         })
       )
       assert.deepStrictEqual(slow, [])
     }))
 
-  it.effect("hears that the lock is free", () =>
+  it.effect("a waiter notices at once that the lock is free", () =>
     Effect.gen(function*() {
-      const slow = yield* late((impatient, turns) =>
+      const slow = yield* late((yielding, turns) =>
         Effect.scoped(Effect.gen(function*() {
           let isFree = false
-          let tell: () => void = () => {}
+          let notify: () => void = () => {}
           const real = yield* Memory.make({})
-          const told = yield* LockBackend.make({
+          const notifying = yield* LockBackend.make({
             ...real,
             awaitTurn: () =>
               Effect.callback((resume) => {
-                tell = () => isFree && resume(Effect.void)
-                tell()
+                notify = () => isFree && resume(Effect.void)
+                notify()
               })
           })
           const other = yield* hold(real, "k", "other")
           const asked = Effect.scoped(withLock("k", { schedule: Schedule.spaced("1 hour") }))
-          const waiter = yield* Effect.forkChild(impatient(Effect.provideService(asked, LockBackend, told)), start)
+          const waiter = yield* Effect.forkChild(yielding(Effect.provideService(asked, LockBackend, notifying)), start)
           for (let turn = 0; turn < turns; turn++) yield* Effect.yieldNow
           yield* other.release
           isFree = true
-          tell()
+          notify()
           yield* Fiber.join(waiter)
         }))
       )

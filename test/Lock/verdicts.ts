@@ -1,6 +1,6 @@
 /**
- * Random callers of two processes, holders and outages in virtual time, judged by what the server answered and who had the
- * lock, and by nothing else.
+ * Random callers and outages in two processes, in virtual time. Each error is judged only by the server's replies and
+ * by who held the lock.
  */
 import { assert } from "@effect/vitest"
 import { Clock, Duration, Effect, Exit, Fiber, Option } from "effect"
@@ -18,7 +18,7 @@ export interface Library {
 interface Caller {
   readonly process: number
   readonly at: number
-  /** Milliseconds; `undefined` for who takes the lock only if it is free. */
+  /** Milliseconds; `undefined` for a caller that takes the lock only if it is free. */
   readonly wait: number | undefined
   readonly outageBudget: number
   readonly holds: number
@@ -74,7 +74,7 @@ const plan = (seed: number) => {
   }
   const callers = Array.from({ length: 2 + draw.below(5) }, caller)
   return {
-    // Moments at which something goes wrong: a wait that ends just as somebody else's stay does.
+    // The risky moment: a wait that ends just as another caller releases.
     callers: callers.map((each, index): Caller => {
       const other = callers[index - 1]
       if (other === undefined || each.wait === undefined || draw.chance(0.6)) return each
@@ -155,37 +155,41 @@ const play = ({ core, memory }: Library, { callers, outages }: ReturnType<typeof
     return { answers, stays, ended: yield* Effect.forEach(calls, Fiber.join) }
   })
 
-/** What is wrong with what a caller was told; at the very millisecond of an event either is right. */
+/** Why a caller's outcome is wrong, if it is. At the exact millisecond of an event, both outcomes are right. */
 const complaint = (
   { answers, stays }: { readonly answers: ReadonlyArray<Answer>; readonly stays: ReadonlyArray<Stay> },
   { at, caller, told }: Ended
 ): string | undefined => {
   if (told === "ran") return undefined
   // The try that was under way, and the release of what it may have taken.
-  if (at > caller.at + (caller.wait ?? 0) + 2 * operationTimeout + 10) return "told long after the wait was over"
+  if (at > caller.at + (caller.wait ?? 0) + 2 * operationTimeout + 10) {
+    return "the caller failed long after its wait was over"
+  }
   const mine = answers.filter(({ process }) => process === caller.process)
   const conclusive = mine.filter((answer) => answer.at <= at && answer.what !== "none").sort((a, b) => a.at - b.at)
   const local = stays.filter(({ process }) => process === caller.process)
   if (told === "contention") {
     const somebodyWasIn = local.some(({ from, to }) => from <= at && to >= caller.at - 10)
-    // Who does not wait is told so behind a caller of the same process that is just asking, too.
+    // A caller that does not wait also reports contention while a local caller's attempt is in flight.
     const somebodyAsks = (caller.wait ?? 0) === 0 && mine.some((answer) => answer.sent <= at && answer.at >= at)
     if (somebodyWasIn || somebodyAsks || conclusive.at(-1)?.what === "Held") return undefined
-    return "told of a holder that nobody saw"
+    return "the caller reported a holder that was never seen"
   }
-  if (!mine.some((answer) => answer.what === "none" && answer.sent <= at)) return "told of an outage that there was not"
+  if (!mine.some((answer) => answer.what === "none" && answer.sent <= at)) {
+    return "the caller reported an outage that did not happen"
+  }
   if (local.some(({ from, to }) => from < at && to > at)) {
-    return "told of an outage behind a caller of the same process that has the lock"
+    return "the caller reported an outage while a local caller held the lock"
   }
   const last = conclusive.at(-1)
   const isSpent = at - (last?.at ?? 0) >= Math.min(caller.outageBudget, at - caller.at) - 1
   if ((caller.wait ?? 0) > 0 && !isSpent && last?.what === "Held" && last.at > caller.at && last.at < at) {
-    return "told of an outage although the last answer was that somebody has it"
+    return "the caller reported an outage though the last reply was a refusal"
   }
   return undefined
 }
 
-/** What the callers of one history were told, and what was wrong with that, if anything was. */
+/** The outcomes of one history's callers, and the first that is wrong. */
 export const verdictOf = (library: Library, seed: number) =>
   Effect.gen(function*() {
     const scenario = plan(seed)

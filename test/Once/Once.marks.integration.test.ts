@@ -1,4 +1,4 @@
-/** Marks in stores that take different keys for one, refuse long names, fail and forget. */
+/** Marks in stores that fold different keys into one, refuse long names, fail and lose data. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -39,7 +39,7 @@ interface Asked {
   readonly meanwhile?: Effect.Effect<unknown, unknown>
 }
 
-/** Asks for a step in a new process; answers what is said, and how often it was done by that. */
+/** Runs a step as a new process would. Returns the outcome, and how often the work ran. */
 const ask = <E>(
   store: Once.MarkStore<E>,
   key: string,
@@ -55,15 +55,15 @@ const ask = <E>(
     // A key of a step may be longer than a lock's.
     return Once.run("steps", step(key, () => work)).pipe(
       Effect.match({ onFailure: (error) => error, onSuccess: ({ _tag }) => ({ _tag }) }),
-      Effect.map((outcome) => ({ outcome, said: (outcome as { readonly _tag: string })._tag, runs })),
+      Effect.map((outcome) => ({ outcome, tag: (outcome as { readonly _tag: string })._tag, runs })),
       Effect.provide(Memory.layer())
     )
   })
 
-const says = <E>(store: Once.MarkStore<E>, key: string, said: string, asked?: Asked) =>
+const expectOutcome = <E>(store: Once.MarkStore<E>, key: string, tag: string, asked?: Asked) =>
   Effect.map(ask(store, key, asked), (answer) => {
-    assert.strictEqual(answer.said, said, `${key}: ${String(answer.outcome)}`)
-    assert.strictEqual(answer.runs, said === "Done" || said === "Broken" ? 1 : 0, key)
+    assert.strictEqual(answer.tag, tag, `${key}: ${String(answer.outcome)}`)
+    assert.strictEqual(answer.runs, tag === "Done" || tag === "Broken" ? 1 : 0, key)
     return answer.outcome
   })
 
@@ -76,15 +76,15 @@ const alike = ["refund/Ab9x", "refund/aB9X", "refund/Ab9x ", "refund/Áb9x", lon
 
 const keepsApart = <E>(store: Once.MarkStore<E>) =>
   Effect.gen(function*() {
-    for (const key of alike) yield* says(store, key, "Done")
-    for (const key of alike) yield* says(store, key, "AlreadyDone")
-    for (const key of alike) yield* says(store, key, "DoneDifferently", { fingerprint: "2" })
+    for (const key of alike) yield* expectOutcome(store, key, "Done")
+    for (const key of alike) yield* expectOutcome(store, key, "AlreadyDone")
+    for (const key of alike) yield* expectOutcome(store, key, "DoneDifferently", { fingerprint: "2" })
   })
 
 describe("the mark of a step", () => {
-  it.effect("is no other key's, in a store that folds case and limits names", () => keepsApart(folding()))
+  it.effect("similar keys have separate marks in a store that folds case and limits names", () => keepsApart(folding()))
 
-  it.live("is no other key's, in files", () =>
+  it.live("similar keys have separate marks in files", () =>
     Effect.gen(function*() {
       const folder = yield* Effect.acquireRelease(
         Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-marks-"))),
@@ -95,31 +95,34 @@ describe("the mark of a step", () => {
     }))
 
   for (const server of mysqls) {
-    it.live.skipIf(!server.isThere)(`is no other key's, in a table of ${server.name}`, () =>
-      Effect.gen(function*() {
-        const client = yield* yield* mysqlDatabase(server)
-        yield* client`ALTER DATABASE CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci`.unprepared
-        const store = KeyValueStore.KeyValueStore.pipe(
-          Effect.provide(KeyValueStore.layerSql()),
-          Effect.provideService(SqlClient, client)
-        )
-        yield* keepsApart(yield* store)
-      }))
+    it.live.skipIf(!server.isThere)(
+      `similar keys have separate marks in a table of ${server.name}`,
+      () =>
+        Effect.gen(function*() {
+          const client = yield* yield* mysqlDatabase(server)
+          yield* client`ALTER DATABASE CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci`.unprepared
+          const store = KeyValueStore.KeyValueStore.pipe(
+            Effect.provide(KeyValueStore.layerSql()),
+            Effect.provideService(SqlClient, client)
+          )
+          yield* keepsApart(yield* store)
+        })
+    )
   }
 
-  it.effect("is found under either of its names, if the store refuses the other", () =>
+  it.effect("a mark is found under either name if the store refuses the other", () =>
     Effect.gen(function*() {
       for (const at of [0, 1]) {
         const name = (yield* Once.markNames("seed"))[at]!
         const refused = folding()
         refused.refuses.set = (asked) => asked === name
         // What can't be written under its own name fails the call, but not the next one.
-        assert.propertyVal(yield* ask(refused, "seed"), "said", at === 0 ? "Refused" : "Done")
-        yield* says(refused, "seed", "AlreadyDone")
+        assert.propertyVal(yield* ask(refused, "seed"), "tag", at === 0 ? "Refused" : "Done")
+        yield* expectOutcome(refused, "seed", "AlreadyDone")
       }
     }))
 
-  it.effect("is there for every version when the process has died before it was written a second time", () =>
+  it.effect("every version finds a mark whose process died between its two writes", () =>
     Effect.gen(function*() {
       const store = folding()
       let writes = 0
@@ -130,49 +133,49 @@ describe("the mark of a step", () => {
       yield* Effect.exit(ask(dying, "seed"))
       assert.strictEqual(writes, 2)
       assert.include(yield* store.get("seed"), "fingerprint")
-      yield* says(store, "seed", "AlreadyDone")
+      yield* expectOutcome(store, "seed", "AlreadyDone")
     }))
 
-  it.effect("may be where the store does not answer: then nothing is done", () =>
+  it.effect("the work does not run if the store refuses to read either name", () =>
     Effect.gen(function*() {
       for (const key of ["seed", long]) {
         const store = folding()
         for (const refused of yield* Once.markNames(key)) {
           store.refuses.get = (name) => name === refused
-          yield* says(store, key, "Refused")
+          yield* expectOutcome(store, key, "Refused")
         }
       }
     }))
 
-  it.effect("is not written over one that may be another key's", () =>
+  it.effect("a mark never overwrites a value that may belong to another key", () =>
     Effect.gen(function*() {
       const store = folding()
       for (const other of [earlier(), "a setting of the user's"]) {
         const key = `seed ${other.length}`
-        yield* says(store, key, "Done", { meanwhile: store.set(key.toUpperCase(), other) })
+        yield* expectOutcome(store, key, "Done", { meanwhile: store.set(key.toUpperCase(), other) })
         assert.strictEqual(yield* store.get(key), other)
-        yield* says(store, key, "AlreadyDone")
+        yield* expectOutcome(store, key, "AlreadyDone")
       }
-      yield* says(store, "Rates", "Done")
-      yield* says(store, "rates", "Done")
+      yield* expectOutcome(store, "Rates", "Done")
+      yield* expectOutcome(store, "rates", "Done")
       assert.include(yield* store.get("rates"), `"Rates"`)
     }))
 
-  it.effect("of an earlier version counts", () =>
+  it.effect("a mark that an earlier version wrote counts", () =>
     Effect.gen(function*() {
       const store = folding()
       yield* store.set("seed", earlier())
-      yield* says(store, "seed", "AlreadyDone")
-      yield* says(store, "seed", "DoneDifferently", { fingerprint: "2" })
+      yield* expectOutcome(store, "seed", "AlreadyDone")
+      yield* expectOutcome(store, "seed", "DoneDifferently", { fingerprint: "2" })
       // It may be the one of "seed": the store can't tell.
-      yield* says(store, "SEED", "AlreadyDone")
+      yield* expectOutcome(store, "SEED", "AlreadyDone")
       yield* store.set("broken", earlier("1", "no space left"))
-      yield* says(store, "broken", "FailedBefore")
+      yield* expectOutcome(store, "broken", "FailedBefore")
     }))
 })
 
-describe("a mark is removed", () => {
-  it.effect("under the names that the error says, whichever are there, or under the key alone", () =>
+describe("the removal of a mark", () => {
+  it.effect("a step runs again after removing the names in the error, or only the key", () =>
     Effect.gen(function*() {
       const both = yield* Once.markNames("seed")
       assert.deepStrictEqual(both, ["effect-lock-mark-seed", "seed"])
@@ -183,7 +186,7 @@ describe("a mark is removed", () => {
           const store = folding()
           yield* ask(store, "seed", asked)
           for (const name of both) if (!there!.includes(name)) yield* store.remove(name)
-          const outcome = yield* says(store, "seed", error)
+          const outcome = yield* expectOutcome(store, "seed", error)
           assert(outcome instanceof Once.FailedBefore || outcome instanceof Once.DoneDifferently)
           assert.deepStrictEqual(outcome.names, there)
           assert.include(
@@ -191,17 +194,17 @@ describe("a mark is removed", () => {
             `remove its mark from the store: ${there!.map((name) => `"${name}"`).join(" and ")}.`
           )
           for (const name of removed!) yield* store.remove(name)
-          yield* says(store, "seed", "Done")
-          yield* says(store, "seed", "AlreadyDone")
+          yield* expectOutcome(store, "seed", "Done")
+          yield* expectOutcome(store, "seed", "AlreadyDone")
         }
       }
     }))
 
-  it.effect("and what an earlier version has done since counts", () =>
+  it.effect("a success that an earlier version wrote replaces a recorded failure", () =>
     Effect.gen(function*() {
       const store = folding()
-      yield* says(store, "seed", "Broken", { fails: true })
+      yield* expectOutcome(store, "seed", "Broken", { fails: true })
       yield* store.set("seed", earlier())
-      yield* says(store, "seed", "AlreadyDone")
+      yield* expectOutcome(store, "seed", "AlreadyDone")
     }))
 })

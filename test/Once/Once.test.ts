@@ -15,7 +15,7 @@ const processes = (count: number) =>
   })
 
 describe("Once.run", () => {
-  it.effect("is done by one of 30 processes, and found done by the others", () =>
+  it.effect("one of 30 processes does the work, and the others get its result", () =>
     Effect.gen(function*() {
       let version: string | undefined
       let works = 0
@@ -36,7 +36,7 @@ describe("Once.run", () => {
       assert.isTrue(outcomes.every(({ value }) => value === "v2"))
     }))
 
-  it.effect("is done by the next one if the lock of the first is lost", () =>
+  it.effect("the next process does the work if the first loses its lock", () =>
     Effect.gen(function*() {
       const [a, b] = yield* processes(2)
       let by: string | undefined
@@ -60,7 +60,7 @@ describe("Once.marks", () => {
     Effect.provide(KeyValueStore.layerMemory)
   )
 
-  it.effect("tells that a step is done, by whom it is asked next, and refuses another one of that name", () =>
+  it.effect("a marked step is AlreadyDone next time, and another fingerprint is refused", () =>
     Effect.gen(function*() {
       const [on] = yield* processes(1)
       const kept = yield* store
@@ -77,7 +77,7 @@ describe("Once.marks", () => {
       assert.match(foreign.message, /something else/)
     }))
 
-  it.effect("lets the next one try after a failure, or nobody", () =>
+  it.effect("ifFailed decides whether the next caller retries a failed step", () =>
     Effect.gen(function*() {
       const [on] = yield* processes(1)
       for (const ifFailed of ["next", "stop"] as const) {
@@ -93,7 +93,7 @@ describe("Once.marks", () => {
       }
     }))
 
-  it.effect("does not take an interruption for a failure", () =>
+  it.effect("an interruption does not count as a failure", () =>
     Effect.gen(function*() {
       const [on] = yield* processes(1)
       const { step } = Once.marks(yield* store, { fingerprint: "3", ifFailed: "stop" })

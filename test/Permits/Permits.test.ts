@@ -32,7 +32,7 @@ const slow = (real: Service): Partial<Service> => ({
 
 describe("permits", () => {
   for (const handOver of [false, "250 millis"] as const) {
-    it.effect(`let the limit run at once over three processes, and no more (handOver: ${handOver})`, () =>
+    it.effect(`three processes use the whole limit and never exceed it (handOver: ${handOver})`, () =>
       Effect.gen(function*() {
         const store = Memory.makeStoreUnsafe()
         const services = yield* all(3, () => Memory.make({ store, defaults: { handOver } }))
@@ -49,7 +49,7 @@ describe("permits", () => {
       }))
   }
 
-  it.effect("take one request and one release each, and are renewed each by itself", () =>
+  it.effect("each permit takes one attempt and one release, and is renewed separately", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const callers = yield* fork(provide(all(2, () => Permits.make("k", 2).withPermit(Effect.sleep("35 seconds")))))
@@ -58,7 +58,7 @@ describe("permits", () => {
       assert.deepStrictEqual([count("acquire"), count("renew"), count("release")], [2, 6, 2])
     }))
 
-  it.effect("that are free go to as many simultaneous callers that don't wait", () =>
+  it.effect("simultaneous callers that don't wait get all free permits", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(slow)
       const callers = yield* fork(
@@ -68,7 +68,7 @@ describe("permits", () => {
       assert.strictEqual((yield* Fiber.join(callers)).filter(Option.isSome).length, 5)
     }))
 
-  it.effect("are not refused because a larger request that does not wait was", () =>
+  it.effect("the refusal of a large request that does not wait does not block a smaller one", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(slow)
       const three = Permits.make("k", 3)
@@ -79,7 +79,7 @@ describe("permits", () => {
       assert.deepStrictEqual((yield* Fiber.join(both)).map(Option.isSome), [false, true])
     }))
 
-  it.effect("are not taken past a waiting caller of the same process, and nothing is sent to learn that", () =>
+  it.effect("a caller that does not wait can't pass a local waiter, and sends no request", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const three = Permits.make("k", 3)
@@ -90,7 +90,7 @@ describe("permits", () => {
       assert.strictEqual(count("acquire"), before)
     }))
 
-  it.effect("of a dead process are free after their ttl, and the living keep theirs", () =>
+  it.effect("a dead process's permits are free after their ttl, and live holders keep theirs", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       const two = Permits.make("k", 2, { ttl: "10 seconds" })
@@ -107,7 +107,7 @@ describe("permits", () => {
       assert.strictEqual(yield* living.state, "Held")
     }))
 
-  it.effect("end the work of the one holder whose permit is lost", () =>
+  it.effect("a lost permit ends only its own holder's work", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const [first, second] = yield* Effect.forEach(
@@ -122,7 +122,7 @@ describe("permits", () => {
       assert.isUndefined(second!.pollUnsafe())
     }))
 
-  it.effect("that this process gives back go to its waiting caller at once, where the backend wakes nobody", () =>
+  it.effect("a released permit goes to a local waiter at once, even on a backend that only polls", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({
         awaitTurn: undefined,
@@ -133,7 +133,7 @@ describe("permits", () => {
       assert.isDefined(callers.pollUnsafe())
     }))
 
-  it.effect("tell an outage as one, also after an earlier caller was refused", () =>
+  it.effect("a caller reports an outage even if an earlier caller was refused", () =>
     Effect.gen(function*() {
       let isDown = false
       const { provide } = yield* backend((real) => ({
@@ -151,7 +151,7 @@ describe("permits", () => {
       assert.strictEqual(yield* failure, "LockBackendError")
     }))
 
-  it.effect("tell an outage as one to a caller that does not wait, though another was refused meanwhile", () =>
+  it.effect("a caller that does not wait reports an outage even if another was refused meanwhile", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend((real) => ({
         tryAcquire: (request) =>
@@ -167,7 +167,7 @@ describe("permits", () => {
       assert.strictEqual((yield* Fiber.join(hasty))._tag, "LockBackendError")
     }))
 
-  it.effect("tell an outage as one, though the caller's own unanswered attempt made another's refusal", () =>
+  it.effect("a caller reports an outage even if its unanswered attempt caused another's refusal", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) =>
@@ -181,7 +181,7 @@ describe("permits", () => {
       assert.strictEqual((yield* Fiber.join(writer))._tag, "LockBackendError")
     }))
 
-  it.effect("tell a silent backend as an outage to a caller in line, though this process holds a permit", () =>
+  it.effect("a waiter reports a silent backend as an outage even if this process holds a permit", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real, sent) => ({
         tryAcquire: (request) => Effect.suspend(() => sent.length > 1 ? Effect.never : real.tryAcquire(request))
@@ -196,7 +196,7 @@ describe("permits", () => {
       ])
     }))
 
-  it.effect("are given back when the answer to the attempt was lost", () =>
+  it.effect("a permit is released if the reply to its attempt was lost", () =>
     Effect.gen(function*() {
       const { holder, provide } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.andThen(real.tryAcquire(request), Effect.fail(unreachable("acquire")))
@@ -206,7 +206,7 @@ describe("permits", () => {
       assert.isUndefined(yield* holder("k"))
     }))
 
-  it.effect("are lost and given back when the layer closes", () =>
+  it.effect("permits are lost and released when the layer closes", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const scope = yield* Scope.make()
@@ -227,7 +227,7 @@ describe("permits", () => {
       assert.isEmpty(yield* Lock.inspect("k").pipe(on(yield* Memory.make({ store }))))
     }))
 
-  it.effect("work on a backend service of one's own", () =>
+  it.effect("permits work with a custom backend service", () =>
     Effect.gen(function*() {
       class Exports extends Context.Service<Exports, Service>()("test/Exports") {}
       const { holder, service } = yield* backend()
@@ -236,10 +236,10 @@ describe("permits", () => {
     }))
 })
 
-describe("a permit is handed over", () => {
+describe("the hand-over of permits", () => {
   const handing = () => backend(() => ({ defaults: { handOver: "250 millis" } }))
 
-  it.effect("to a waiting caller of the same process, without a request", () =>
+  it.effect("a permit passes to a local waiter without a request", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* handing()
       const { seen, work } = gauge()
@@ -251,7 +251,7 @@ describe("a permit is handed over", () => {
     }))
 
   for (const [permits, limit] of [[2, 2], [1, 1]] as const) {
-    it.effect(`but not to a caller that wants ${permits} of ${limit} instead of 1 of 2`, () =>
+    it.effect(`1 of 2 permits is not handed over to a caller that wants ${permits} of ${limit}`, () =>
       Effect.gen(function*() {
         const { provide } = yield* handing()
         const two = Permits.make("k", 2)
@@ -264,7 +264,7 @@ describe("a permit is handed over", () => {
       }))
   }
 
-  it.effect("but not from reader to reader past a waiting writer", () =>
+  it.effect("a read lock is not handed over past a waiting writer", () =>
     Effect.gen(function*() {
       const { provide } = yield* handing()
       const order: Array<string> = []
@@ -278,7 +278,7 @@ describe("a permit is handed over", () => {
 })
 
 describe("readers", () => {
-  it.effect("run together, and a writer of another process gets in though they never stop coming", () =>
+  it.effect("readers run together, and a steady stream of them does not starve a writer", () =>
     Effect.gen(function*() {
       const store = Memory.makeStoreUnsafe()
       const [readers, writer] = yield* all(2, () => Memory.make({ store }))
@@ -293,7 +293,7 @@ describe("readers", () => {
       assert.strictEqual(seen.now, 5)
     }))
 
-  it.effect("are refused while a writer has the lock, here or elsewhere", () =>
+  it.effect("a reader is refused while a local or remote writer holds the lock", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       yield* provide(withLock("here"))
@@ -305,7 +305,7 @@ describe("readers", () => {
       assert.isTrue(Option.isSome(yield* provide(Lock.withReadLockIfAvailable("free"))))
     }))
 
-  it.effect("have a lease without a fencing token, and ignore a default rest", () =>
+  it.effect("a reader has no fencing token, and ignores a default restFor", () =>
     Effect.gen(function*() {
       const { holder, provide } = yield* backend()
       const read = Effect.provideService(Lock.guardRead(Lock.current("k"), "k"), LockDefaults, { restFor: "1 hour" })
@@ -313,7 +313,7 @@ describe("readers", () => {
       assert.isUndefined(yield* holder("k"))
     }))
 
-  it.effect("may be very many", () =>
+  it.effect("thousands of readers can hold a lock at once", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const count = sized({ whole: 100_000, sample: 2000 })
@@ -326,7 +326,7 @@ describe("readers", () => {
     }))
 })
 
-describe("a caller that would wait for itself is told at once", () => {
+describe("a caller that would wait for its own part", () => {
   type Around = <E>(self: Effect.Effect<void, E, LockBackend>) => Effect.Effect<void, unknown, LockBackend>
   const ways: Readonly<Record<string, Around>> = {
     writer: Lock.guard("k"),
@@ -335,7 +335,7 @@ describe("a caller that would wait for itself is told at once", () => {
   }
   for (const [outer, around] of Object.entries(ways)) {
     for (const [inner, within] of Object.entries(ways)) {
-      it.effect(`a ${inner} inside of a ${outer}`, () =>
+      it.effect(`a ${inner} inside a ${outer} fails with Self`, () =>
         Effect.gen(function*() {
           const { provide } = yield* backend()
           assert.include(yield* Effect.flip(provide(around(within(Effect.void)))), { reason: "Self" })
@@ -343,7 +343,7 @@ describe("a caller that would wait for itself is told at once", () => {
     }
   }
 
-  it.effect("a writer in the scope of its own read lock; but permits add up in one scope", () =>
+  it.effect("a writer in the scope of its own read lock fails with Self, but permits add up", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       yield* provide(Lock.withReadLock("k"))
@@ -356,7 +356,7 @@ describe("a caller that would wait for itself is told at once", () => {
 describe("parts in one Lock.scoped", () => {
   const permit = Permits.make("k", 2).takeScoped(1)
 
-  it.effect("add up, also in detached code, and the loss of any of them ends the work", () =>
+  it.effect("parts add up, also in detached code, and the loss of any of them ends the work", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       for (const take of [permit, Lock.withReadLock("k")]) {
@@ -371,7 +371,7 @@ describe("parts in one Lock.scoped", () => {
       }
     }))
 
-  it.effect("wait for one that a worker releases early", () =>
+  it.effect("a request beyond the limit waits for a part that a worker releases early", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const one = Effect.flatMap(permit, (lease) => Effect.forkChild(Effect.delay(lease.release, "1 second")))
@@ -382,7 +382,7 @@ describe("parts in one Lock.scoped", () => {
       assert.isTrue(Option.isSome(yield* Fiber.join(work)))
     }))
 
-  it.effect("are refused beside the whole lock, in an inner scope, and under a guard", () =>
+  it.effect("a part fails with Self beside the whole lock, in an inner scope, and under a guard", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       for (
@@ -400,7 +400,7 @@ describe("parts in one Lock.scoped", () => {
 })
 
 describe("a reader that does not wait", () => {
-  it.effect("does not overtake a writer that waits in its process, behind a reader that is not answered yet", () =>
+  it.effect("a reader does not pass a local writer that waits behind an unanswered reader", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.delay(real.tryAcquire(request), request.willWait ? 20 : 0)
@@ -417,7 +417,7 @@ describe("a reader that does not wait", () => {
     }))
 })
 
-describe("nothing is sent", () => {
+describe("checks before a request is sent", () => {
   const wrong: ReadonlyArray<readonly [field: string, limit: unknown, permits: unknown, options?: object]> = [
     ...[0, -1, 1.5, NaN, Infinity, 1_000_001, "5", undefined, null].map((limit) => ["limit", limit, 1] as const),
     ...[0, -1, 1.5, NaN, 6, "1", undefined].map((permits) => ["permits", 5, permits] as const),
@@ -425,7 +425,7 @@ describe("nothing is sent", () => {
     ["ttl", 5, 1, { ttl: -1 }]
   ]
 
-  it.effect("for a request that can't be", () =>
+  it.effect("an invalid limit, count or option is refused before anything is sent", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       for (const [field, limit, permits, options] of wrong) {
@@ -435,7 +435,7 @@ describe("nothing is sent", () => {
       assert.isEmpty(sent)
     }))
 
-  it.effect("to a backend without parts, and the error names what works there", () =>
+  it.effect("a backend without parts fails with Misconfigured, and the error names an alternative", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend((real) => ({ capabilities: { ...real.capabilities, parts: undefined } }))
       for (const call of [Permits.make("k", 5).withPermit(Effect.void), Lock.guardRead(Effect.void, "k")]) {
@@ -447,14 +447,14 @@ describe("nothing is sent", () => {
     }))
 })
 
-describe("operators see parts", () => {
+describe("parts as operators see them", () => {
   const holding = Effect.gen(function*() {
     yield* Permits.make("exports", 5).takeScoped(2)
     yield* Permits.make("exports", 10).takeScoped(1)
     yield* Lock.withReadLock("index")
   })
 
-  it.effect("in the list, each holder by itself", () =>
+  it.effect("Lock.list shows each holder of a part", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       yield* provide(holding)
@@ -466,7 +466,7 @@ describe("operators see parts", () => {
       assert.deepStrictEqual(JSON.parse(JSON.stringify(holders[0])).part, { permits: 2, limit: 5 })
     }))
 
-  it("in a refusal, with the backend's bound where that is reached", () => {
+  it("Holder.format sums the parts of a refusal, and names a backend's bound that was reached", () => {
     const none = Option.none()
     const words = (metadata: Holder.Holder["metadata"]) =>
       Holder.format({ ownerId: "%shared", since: none, remaining: none, fencingToken: none, metadata })
@@ -475,7 +475,7 @@ describe("operators see parts", () => {
     assert.strictEqual(words({ permits: "\u001b[2J" }), "several callers")
   })
 
-  it.effect("in the metrics and in the health", () =>
+  it.effect("the metrics and the health count permits and readers", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const gauges = Effect.map(
@@ -491,7 +491,7 @@ describe("operators see parts", () => {
       assert.deepStrictEqual(yield* gauges, [{ value: 0 }, { value: 0 }])
     }).pipe(Effect.provideService(Metric.MetricRegistry, new Map())))
 
-  it.effect("in what is said of a permit that is not renewed", () =>
+  it.effect("the health message names the part whose renewal is overdue", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ renew: () => Effect.fail(unreachable("renew")) }))
       yield* provide(Permits.make("exports", 5).takeScoped(2))

@@ -19,8 +19,8 @@ const starts = () => {
 
 const range = (count: number) => Array.from({ length: count }, (_, n) => n)
 
-describe("callers behind the turn", () => {
-  it.effect("fill the limit in one round trip, in order, and do not ask beyond it", () =>
+describe("local waiters that ask together", () => {
+  it.effect("waiters fill the limit in one round trip, in order, and do not ask beyond it", () =>
     Effect.gen(function*() {
       const made = yield* pooled({})
       const { by, work } = starts()
@@ -36,7 +36,7 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual(traces(made), [0, 0, 0, 0])
     }))
 
-  it.effect("may need different numbers of permits, as far as they all fit", () =>
+  it.effect("waiters with different numbers of permits ask together as far as they fit", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({})
       const { by, work } = starts()
@@ -49,7 +49,7 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual([by(20), by(400), by(Infinity)], [range(4), range(4), range(6)])
     }))
 
-  it.effect("do not pass a writer", () =>
+  it.effect("readers do not pass a waiting writer", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({})
       const { by, work } = starts()
@@ -61,7 +61,7 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual([by(400), by(800), by(Infinity)], [range(3), range(4), range(7)])
     }))
 
-  it.effect("stop asking when another process has the room, keep their order, and ask together again later", () =>
+  it.effect("waiters stop asking while another process has the room, and resume in order", () =>
     Effect.gen(function*() {
       const { provide, real, sent } = yield* pooled({})
       const other = yield* pooled({ roundTrip: 0 }, real)
@@ -78,7 +78,7 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual(by(1000 + 7 * 20), range(40))
     }))
 
-  it.effect("do not all ask again for each permit that another process frees", () =>
+  it.effect("a permit that another process frees does not make all waiters ask again", () =>
     Effect.gen(function*() {
       const { provide, real, sent } = yield* pooled({})
       const other = yield* pooled({ roundTrip: 0 }, real)
@@ -93,7 +93,7 @@ describe("callers behind the turn", () => {
       assert.isAtMost(askers.size, 1 + 5 * 2)
     }))
 
-  it.effect("take no hand-over while they ask", () =>
+  it.effect("a waiter whose attempt is in flight gets no hand-over", () =>
     Effect.gen(function*() {
       const made = yield* pooled({})
       const permits = Permits.make("k", 3, { handOver: "250 millis" })
@@ -105,7 +105,7 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual(traces(made), [0, 0, 0, 0])
     }))
 
-  it.effect("do not keep a hand-over from the caller behind them", () =>
+  it.effect("a hand-over skips waiters that are asking, and goes to the one behind them", () =>
     Effect.gen(function*() {
       const made = yield* pooled({})
       const { by, work } = starts()
@@ -117,7 +117,7 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual([by(30), made.count("acquire")], [[0, 3], 3])
     }))
 
-  it.effect("ask with a new owner id after a refusal, because a backend may retire the old one", () =>
+  it.effect("a waiter uses a new owner id after a refusal, because a backend may retire the old one", () =>
     Effect.gen(function*() {
       const retired = new Set<string>()
       const { provide, real } = yield* backend((real) => ({
@@ -135,7 +135,7 @@ describe("callers behind the turn", () => {
       assert.strictEqual(retired.size, 4)
     }))
 
-  it.effect("release what an unanswered attempt may have taken, before they wait again", () =>
+  it.effect("a waiter releases what its unanswered attempt may have taken before it waits again", () =>
     Effect.gen(function*() {
       let attempts = 0
       const made = yield* backend((real) => ({
@@ -153,7 +153,7 @@ describe("callers behind the turn", () => {
       assert.deepStrictEqual(traces(made), [0, 0, 0, 0])
     }))
 
-  it.effect("report an outage, not contention, if their attempts fail", () =>
+  it.effect("waiters report an outage, not contention, if their attempts fail", () =>
     Effect.gen(function*() {
       const { link, provide } = yield* pooled({})
       link.hangs = () => true
@@ -164,14 +164,14 @@ describe("callers behind the turn", () => {
     }))
 })
 
-describe("readers are no contention for a reader", () => {
+describe("many readers with little patience", () => {
   const ways = {
     "a wait of a second": { wait: 1000 },
     "a wait of 1 ms": { wait: 1 },
     "no retries": { schedule: Schedule.recurs(0) }
   }
   for (const [name, options] of Object.entries(ways)) {
-    it.effect(`with ${name}, however many they are`, () =>
+    it.effect(`400 readers with ${name} all get the lock`, () =>
       Effect.gen(function*() {
         const made = yield* pooled({})
         const readers = yield* fork(
@@ -183,7 +183,7 @@ describe("readers are no contention for a reader", () => {
         assert.deepStrictEqual(traces(made), [0, 0, 0, 0])
       }))
 
-    it.effect(`with ${name}, but a writer is`, () =>
+    it.effect(`readers with ${name} fail with LockContended behind a writer`, () =>
       Effect.gen(function*() {
         const { provide, real } = yield* pooled({})
         yield* hold(real, "k", "writer")
@@ -191,8 +191,8 @@ describe("readers are no contention for a reader", () => {
           many(200, () => Effect.flip(Lock.guardRead(Effect.void, "k", options))).pipe(provide)
         )
         yield* TestClock.adjust("1 minute")
-        const told = (yield* Fiber.join(readers)).map((error) => error._tag === "LockContended" && error.reason)
-        assert.deepStrictEqual([...new Set(told)], ["wait" in options ? "WaitOver" : "ScheduleOver"])
+        const errors = (yield* Fiber.join(readers)).map((error) => error._tag === "LockContended" && error.reason)
+        assert.deepStrictEqual([...new Set(errors)], ["wait" in options ? "WaitOver" : "ScheduleOver"])
       }))
   }
 })

@@ -5,24 +5,27 @@ import { urls } from "../support/servers/urls.ts"
 import { sized } from "../support/size.ts"
 import { effectLock, run, until } from "./commandLine.ts"
 
-describe("locks by the URL of", { concurrent: true }, () => {
+describe("the command line on each backend", { concurrent: true }, () => {
   const some = urls.filter(({ scheme }) => scheme === "gs" || scheme === "etcd")
   for (const { isInstalled, scheme, url } of sized({ whole: urls, sample: some })) {
-    it.live.skipIf(!isInstalled)(`${scheme}: are one command's at a time`, () =>
-      Effect.gen(function*() {
-        // The prefix of the gs: URL has no slash at its end.
-        const env = { EFFECT_LOCK_URL: yield* url, EFFECT_LOCK_ACCEPT_SPELLING: "objectPrefix" }
-        const holder = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; read line"], { env })
-        yield* until("it runs", () => holder.said() !== "" || holder.complained() !== "")
-        assert.strictEqual(holder.complained(), "")
-        const [other, seen] = yield* Effect.all([
-          run(["run", "--try", "a", "--", "true"], { env }),
-          run(["inspect", "--quiet", "a"], { env })
-        ], { concurrency: 2 })
-        assert.deepStrictEqual([other.code, seen.code], [75, 0], other.complained + seen.complained)
-        holder.write("end\n")
-        assert.strictEqual(yield* holder.ended, 0, holder.complained())
-        assert.strictEqual((yield* run(["run", "a", "--", "true"], { env })).code, 0)
-      }))
+    it.live.skipIf(!isInstalled)(
+      `one command at a time holds a lock at a ${scheme}: URL`,
+      () =>
+        Effect.gen(function*() {
+          // The prefix of the gs: URL has no slash at its end.
+          const env = { EFFECT_LOCK_URL: yield* url, EFFECT_LOCK_ACCEPT_SPELLING: "objectPrefix" }
+          const holder = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; read line"], { env })
+          yield* until("it runs", () => holder.said() !== "" || holder.complained() !== "")
+          assert.strictEqual(holder.complained(), "")
+          const [other, seen] = yield* Effect.all([
+            run(["run", "--try", "a", "--", "true"], { env }),
+            run(["inspect", "--quiet", "a"], { env })
+          ], { concurrency: 2 })
+          assert.deepStrictEqual([other.code, seen.code], [75, 0], other.complained + seen.complained)
+          holder.write("end\n")
+          assert.strictEqual(yield* holder.ended, 0, holder.complained())
+          assert.strictEqual((yield* run(["run", "a", "--", "true"], { env })).code, 0)
+        })
+    )
   }
 })

@@ -51,7 +51,7 @@ export interface Options {
 
 export interface Running {
   readonly pid: number
-  /** All that it said so far, and its children with it. */
+  /** Its standard output so far, including that of its children. */
   readonly said: () => string
   readonly complained: () => string
   readonly write: (text: string) => void
@@ -99,7 +99,7 @@ const textOf = (stream: NodeJS.ReadableStream): () => string => {
   return () => text
 }
 
-/** Its end, when all that it said was heard. */
+/** Its exit, after all its output was read. */
 const endOf = (child: ChildProcess): Effect.Effect<number | string> => {
   const closed = new Promise<number | string>((resolve) => {
     child.once("close", (code, signal) => resolve(code ?? signal ?? "?"))
@@ -123,18 +123,18 @@ export const until = (what: string, isSo: () => boolean): Effect.Effect<void> =>
   Effect.gen(function*() {
     const deadline = performance.now() + 120_000
     while (!isSo()) {
-      if (performance.now() > deadline) return yield* Effect.die(new Error(`in vain for two minutes: ${what}`))
+      if (performance.now() > deadline) return yield* Effect.die(new Error(`waited two minutes until ${what}`))
       yield* Effect.sleep("10 millis")
     }
   })
 
-/** A folder of its own. */
+/** A temporary folder. */
 export const folder = Effect.acquireRelease(
   Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-cli-"))),
   (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
 )
 
-/** Locks of its own, in files, as a variable of the environment. */
+/** The environment for file locks in a temporary folder. */
 export const files = Effect.map(folder, (folder) => ({ EFFECT_LOCK_URL: `file://${folder}/locks` }))
 
 /** Whether a process runs; a zombie does not. */
@@ -146,7 +146,7 @@ export const isRunning = (pid: number): boolean => {
   }
 }
 
-/** Those that a process has started, by a word of their command lines. */
+/** The children of a process whose command lines match. */
 export const childrenOf = (pid: number, what: RegExp): ReadonlyArray<number> =>
   readdirSync("/proc").flatMap((name) => {
     try {

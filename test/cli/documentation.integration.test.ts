@@ -19,10 +19,10 @@ const commands = [...page.matchAll(/^.*\beffect-lock"?,? "?run"?,? .*$/gm)].flat
 })
 
 describe("docs/cli.md", { concurrent: true }, () => {
-  it("never lets npx or npm download a package of this name", () =>
+  it("the page never lets npx or npm download a package of this name", () =>
     assert.notMatch(page, /npx (-p )?effect-lock|npm install (-g )?effect-lock\s/))
 
-  it("has a recipe for each place", () => assert.isAtLeast(commands.length, 6))
+  it("the page has at least six commands to run", () => assert.isAtLeast(commands.length, 6))
 
   for (const args of commands) {
     it.live(`effect-lock ${args.join(" ")} works`, () =>

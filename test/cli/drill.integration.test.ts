@@ -1,4 +1,4 @@
-/** `drill` on real servers: one that is failed over as it should be, and two that take themselves for one. */
+/** `drill` on real servers: a correct failover, and two masters behind one address. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, readFileSync } from "node:fs"
@@ -12,34 +12,34 @@ import { effectLock, folder, until } from "./commandLine.ts"
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 const options = ["--workers", "4", "--ttl", "3s"]
 
-interface Told {
+interface Report {
   readonly handOvers: number
   readonly overlaps: ReadonlyArray<string>
   readonly violations: ReadonlyArray<string>
 }
 
-const told = (text: string): ReadonlyArray<Told> => text.split("\n").slice(0, -1).map((line) => JSON.parse(line))
+const reportsIn = (text: string): ReadonlyArray<Report> => text.split("\n").slice(0, -1).map((line) => JSON.parse(line))
 
 describe.skipIf(!isInstalled("redis-server"))("a drill", { concurrent: true }, () => {
-  whole("of a coordinated failover finds one holder at a time", () =>
+  whole("a drill through a coordinated failover finds one holder at a time", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const { url } = yield* redisBalancer(() => pair.master().port)
       const at = yield* folder
       const drill = yield* effectLock(["drill", ...options, "--for", "1h", "--json", "--svg", `${at}/drill.svg`, url])
-      const handOvers = () => told(drill.said()).at(-1)?.handOvers ?? 0
+      const handOvers = () => reportsIn(drill.said()).at(-1)?.handOvers ?? 0
       yield* until("the lock changes hands", () => handOvers() > 2)
       yield* pair.switchOver
       const before = handOvers()
       yield* until("it does so on the other server", () => handOvers() > before + 2)
       drill.signal("SIGINT")
       assert.strictEqual(yield* drill.ended, 0, drill.said() + drill.complained())
-      const last = told(drill.said()).at(-1)!
+      const last = reportsIn(drill.said()).at(-1)!
       assert.deepStrictEqual([last.overlaps, last.violations], [[], []])
       assert.include(readFileSync(`${at}/drill.svg`, "utf8"), "<rect")
     }))
 
-  it.live("of one address over two masters finds two holders at once", () =>
+  it.live("a drill of two masters behind one address finds two holders at once", () =>
     Effect.gen(function*() {
       const servers = yield* Effect.all([redisServer(), redisServer()])
       const { url } = yield* redisBalancer((connection) => servers[connection % 2]!.port)
@@ -50,14 +50,14 @@ describe.skipIf(!isInstalled("redis-server"))("a drill", { concurrent: true }, (
       assert.match(drill.said(), /^ +nobody │/m)
     }))
 
-  it.live("whose picture can't be written says so before, and not after it", () =>
+  it.live("a drill fails before it starts if its picture can't be written", () =>
     Effect.gen(function*() {
       const drill = yield* effectLock(["drill", "--svg", "/nowhere/drill.svg", "redis://127.0.0.1:1"])
       assert.strictEqual(yield* drill.ended, 64)
       assert.match(drill.complained(), /^effect-lock: --svg: ENOENT/)
     }))
 
-  it.live("of a server that is not there says so at once", () =>
+  it.live("a drill exits with 69 if the server is down", () =>
     Effect.gen(function*() {
       const drill = yield* effectLock(["drill", ...options, "--url", "redis://127.0.0.1:1"])
       assert.strictEqual(yield* drill.ended, 69)

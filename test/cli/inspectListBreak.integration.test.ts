@@ -8,7 +8,7 @@ import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { effectLock, files, folder, program, quoted, run, start, until } from "./commandLine.ts"
 
-/** Somebody holds a lock; who, and where. */
+/** Starts a command that holds a lock. Returns it, its environment and its owner id. */
 const held = (key: string, script = "exec sleep 600") =>
   Effect.gen(function*() {
     const env = yield* files
@@ -20,8 +20,8 @@ const held = (key: string, script = "exec sleep 600") =>
     return { env, holder, ownerId: holder.said().trim() }
   })
 
-describe("an operator", { concurrent: true }, () => {
-  it.live("sees who holds a lock, in words, as JSON, or by the exit code", () =>
+describe("inspect, list and break", { concurrent: true }, () => {
+  it.live("inspect and list show the holder in words, as JSON, or by the exit code", () =>
     Effect.gen(function*() {
       const { env, ownerId } = yield* held("a b")
       const ask = (...args: ReadonlyArray<string>) => run(args, { env })
@@ -54,16 +54,19 @@ describe("an operator", { concurrent: true }, () => {
       assert.deepStrictEqual([none.code, none.said], [1, ""])
     }))
 
-  it.live("is told each change once", () =>
+  it.live("--watch prints each change once", () =>
     Effect.gen(function*() {
       const { env, holder, ownerId } = yield* held("a")
       const watches = yield* Effect.forEach(
         [["inspect", "--watch", "a"], ["list", "--watch"]],
         (args) => effectLock(args, { env })
       )
-      yield* until("they tell of it", () => watches.every((watch) => watch.said().includes(ownerId)))
+      yield* until("both watches show the holder", () => watches.every((watch) => watch.said().includes(ownerId)))
       holder.signal("SIGTERM")
-      yield* until("they tell of its end", () => watches.every((watch) => watch.said().includes("\"holders\":[]")))
+      yield* until(
+        "both watches show the release",
+        () => watches.every((watch) => watch.said().includes("\"holders\":[]"))
+      )
       for (const watch of watches) {
         const lines = watch.said().trim().split("\n").map((line) => JSON.parse(line))
         assert.deepStrictEqual(lines.map(({ holders, key }) => [key, holders.length]), [["a", 1], ["a", 0]])
@@ -73,7 +76,7 @@ describe("an operator", { concurrent: true }, () => {
     }))
 
   it.live.skipIf(!isInstalled("script"))(
-    "sees it drawn anew in the same place at a terminal",
+    "--watch redraws its output in place at a terminal",
     () =>
       Effect.gen(function*() {
         const { env } = yield* held("a")
@@ -85,7 +88,7 @@ describe("an operator", { concurrent: true }, () => {
       })
   )
 
-  it.live("takes a lock from the holder that was meant, and from no other", () =>
+  it.live("break --now frees the lock only for the right owner id", () =>
     Effect.gen(function*() {
       const { env, holder, ownerId } = yield* held("a")
       const wrong = yield* run(["break", "--now", "a", "0".repeat(32)], { env })
@@ -96,7 +99,7 @@ describe("an operator", { concurrent: true }, () => {
       assert.strictEqual(yield* holder.ended, 79)
     }))
 
-  it.live("lets a holder end what it does, without --now", () =>
+  it.live("break without --now lets the holder's command clean up", () =>
     Effect.gen(function*() {
       const { env, holder, ownerId } = yield* held(
         "a",
@@ -110,7 +113,7 @@ describe("an operator", { concurrent: true }, () => {
 })
 
 describe("a command that is printed", { concurrent: true }, () => {
-  /** Whether it frees the lock, in a shell that has the program, and locks of its own. */
+  /** Runs the printed `break` command in a shell whose environment names other locks. */
   const pasted = (said: string, env: Readonly<Record<string, string>> = {}) =>
     Effect.gen(function*() {
       const at = yield* folder
@@ -121,7 +124,7 @@ describe("a command that is printed", { concurrent: true }, () => {
       return { code: yield* shell.ended, complained: shell.complained() }
     })
 
-  it.live("works as it is pasted, whatever the names are, and leads to the namespace that has the lock", () =>
+  it.live("a printed command works when pasted, with any names, and names the lock's namespace", () =>
     Effect.gen(function*() {
       const { EFFECT_LOCK_URL: url } = yield* files
       const key = "--it's `false` $HOME"
@@ -149,7 +152,7 @@ describe("a command that is printed", { concurrent: true }, () => {
     }))
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "has no password, and finds it where it was",
+    "a printed command has no password, and takes it from EFFECT_LOCK_URL",
     () =>
       Effect.gen(function*() {
         const { port } = yield* redisServer("--requirepass", "s3cr3t")
@@ -166,15 +169,15 @@ describe("a command that is printed", { concurrent: true }, () => {
   )
 })
 
-describe("an answer", { concurrent: true }, () => {
-  /** As a shell's `effect-lock … | reader`; what the program says of itself at the end, after its exit code. */
+describe("the standard output", { concurrent: true }, () => {
+  /** Runs `effect-lock … | reader` in a shell, which adds the exit code to standard error. */
   const piped = (args: ReadonlyArray<string>, reader: string, env: Readonly<Record<string, string>>) =>
     Effect.map(
       start(["sh", "-c", `{ "$@"; echo "ended with $?" >&2; } | ${reader}`, "sh", ...program, ...args], { env }),
       (running) => ({ ...running, done: Effect.map(running.ended, () => [running.said(), running.complained()]) })
     )
 
-  it.live("is whole, however slowly it is read", () =>
+  it.live("the output is complete, however slowly it is read", () =>
     Effect.gen(function*() {
       const { EFFECT_LOCK_URL } = yield* files
       yield* Effect.gen(function*() {
@@ -192,16 +195,16 @@ describe("an answer", { concurrent: true }, () => {
       }).pipe(Effect.scoped, Effect.provide(FromUrl.layer(Redacted.make(EFFECT_LOCK_URL))))
     }))
 
-  it.live("ends in silence when nobody reads on, as a watch under head", () =>
+  it.live("a watch ends silently when its reader closes the pipe", () =>
     Effect.gen(function*() {
       const { env, holder } = yield* held("a")
       const watch = yield* piped(["list", "--watch"], "head -n 1", env)
-      yield* until("it tells of the lock", () => watch.said() !== "")
+      yield* until("the watch shows the lock", () => watch.said() !== "")
       holder.signal("SIGTERM")
       assert.strictEqual((yield* watch.done)[1], "ended with 141\n")
     }))
 
-  it.live("that can't be written is a failure", () =>
+  it.live("output that can't be written exits with 70", () =>
     Effect.gen(function*() {
       const full = yield* start(["sh", "-c", `"$@" > /dev/full`, "sh", ...program, "list"], { env: yield* files })
       assert.deepStrictEqual(
@@ -212,13 +215,13 @@ describe("an answer", { concurrent: true }, () => {
 })
 
 describe("the command line", { concurrent: true }, () => {
-  it.live("takes no locks of this machine for those of a variable that was set to nothing", () =>
+  it.live("an empty EFFECT_LOCK_URL is refused, and does not select local locks", () =>
     Effect.map(run(["list"], { env: { EFFECT_LOCK_URL: "" } }), ({ code, complained }) => {
       assert.strictEqual(code, 64)
       assert.include(complained, "the lock URL is empty")
     }))
 
-  it.live("helps, completes and tells its version, wherever its locks are", () =>
+  it.live("help, completions and the version work even with an invalid URL", () =>
     Effect.gen(function*() {
       const env = { EFFECT_LOCK_URL: "nonsense" }
       const [version, help, completions, nothing] = yield* Effect.all([

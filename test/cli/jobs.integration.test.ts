@@ -6,11 +6,11 @@ import * as FromUrl from "effect-lock/fromUrl"
 import { settableClock } from "../stress/torture/workerFaults.ts"
 import { files, run, until } from "./commandLine.ts"
 
-// Tomorrow, because files expire by the clock of whoever reads them.
+// Tomorrow, because file locks expire by the reader's clock.
 const day = new Date(Date.now() + 24 * 3_600_000).toISOString().slice(0, 10)
 
-describe("an operator", () => {
-  it.live("reads how the last tick of a job ended, and has it run again", () =>
+describe("a job on the command line", () => {
+  it.live("inspect shows how a job's last tick ended, and rerun runs it again", () =>
     Effect.gen(function*() {
       const env = yield* files
       const ask = (...args: ReadonlyArray<string>) => run(args, { env })

@@ -1,5 +1,5 @@
 /**
- * The command has ended before anybody else has its lock, whatever becomes of the command line, its watchdog and the server.
+ * The command ends before another gets its lock, whatever happens to the command line, its watchdog and the server.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -30,8 +30,8 @@ const worker = (log: string, ...words: ReadonlyArray<string>) => [
 const size = (log: string) => existsSync(log) ? statSync(log).size : 0
 const times = (log: string) => readFileSync(log, "utf8").trimEnd().split("\n").map(Number)
 
-/** One works, another waits; something happens to the first; the other one works. */
-const succeeds = (
+/** One command works and another waits. After `happens` to the first, the two must never work at the same time. */
+const checkSuccession = (
   env: Readonly<Record<string, string>>,
   happens: (first: Running) => Effect.Effect<unknown>,
   words: ReadonlyArray<string> = ["deaf"]
@@ -52,26 +52,27 @@ const succeeds = (
 
 const signal = (name: NodeJS.Signals) => (first: Running) => Effect.sync(() => first.signal(name))
 
-describe.skipIf(!isInstalled("redis-server"))("on Redis the command has ended before the next one starts", () => {
+describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", () => {
   const redis = Effect.map(redisServer(), (server) => ({ server, env: { EFFECT_LOCK_URL: server.url } }))
 
   for (const name of ["SIGKILL", "SIGSTOP"] as const) {
-    it.live(`if the command line gets ${name}`, () =>
+    it.live(`the command ends before the next one starts if the command line gets ${name}`, () =>
       Effect.gen(function*() {
         const { server } = yield* redis
-        // Side by side, each with a lock of its own.
+        // Side by side, each with its own lock.
         yield* Effect.forEach(
           Array.from({ length: sized({ whole: 20, sample: 1 }) }, (_, round) => `round-${round}`),
-          (EFFECT_LOCK_NAMESPACE) => succeeds({ EFFECT_LOCK_URL: server.url, EFFECT_LOCK_NAMESPACE }, signal(name)),
+          (EFFECT_LOCK_NAMESPACE) =>
+            checkSuccession({ EFFECT_LOCK_URL: server.url, EFFECT_LOCK_NAMESPACE }, signal(name)),
           { concurrency: 4 }
         )
       }))
   }
 
-  whole("if the watchdog is killed, and says so", () =>
+  whole("the command is stopped with a message if the watchdog is killed", () =>
     Effect.gen(function*() {
       const { env } = yield* redis
-      const first = yield* succeeds(
+      const first = yield* checkSuccession(
         env,
         ({ pid }) =>
           Effect.sync(() => childrenOf(pid, /watchdog\.mjs/).forEach((watchdog) => process.kill(watchdog, "SIGKILL")))
@@ -82,11 +83,13 @@ describe.skipIf(!isInstalled("redis-server"))("on Redis the command has ended be
 
   for (const words of [["deaf"], []]) {
     whole(
-      `if the server hangs and the command ${words[0] === "deaf" ? "ignores" : "obeys"} SIGTERM`,
+      `the command ends before the next one starts if the server hangs and it ${
+        words[0] === "deaf" ? "ignores" : "obeys"
+      } SIGTERM`,
       () =>
         Effect.gen(function*() {
           const { env, server } = yield* redis
-          const first = yield* succeeds(env, (first) =>
+          const first = yield* checkSuccession(env, (first) =>
             Effect.gen(function*() {
               yield* server.signal("SIGSTOP")
               assert.strictEqual(yield* first.ended, 79)
@@ -97,7 +100,7 @@ describe.skipIf(!isInstalled("redis-server"))("on Redis the command has ended be
     )
   }
 
-  whole("and a command whose lock was handed over runs for as long as it wants", () =>
+  whole("a command that waited for its lock runs to its end", () =>
     Effect.gen(function*() {
       const { env } = yield* redis
       const first = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; read line"], { env })
@@ -109,7 +112,7 @@ describe.skipIf(!isInstalled("redis-server"))("on Redis the command has ended be
       assert.strictEqual(yield* second.ended, 0, second.complained())
     }))
 
-  it.live("if the server forgets everything", () =>
+  it.live("the command is stopped if the server loses its data", () =>
     Effect.gen(function*() {
       const { env, server } = yield* redis
       const at = yield* folder
@@ -123,29 +126,30 @@ describe.skipIf(!isInstalled("redis-server"))("on Redis the command has ended be
 })
 
 if (sized({ whole: hasPostgres, sample: false })) {
-  describe("on PostgreSQL the command has ended before the next one starts", () => {
-    it.live("if the command line gets SIGKILL", () =>
+  describe("a lost lock on PostgreSQL", () => {
+    it.live("the command ends before the next one starts if the command line gets SIGKILL", () =>
       Effect.gen(function*() {
         const { port } = yield* postgresServer()
         yield* Effect.scoped(Effect.flatMap(postgresClient(port), (client) => on(client)(Sql.migrate())))
         const EFFECT_LOCK_URL = `postgres://postgres@127.0.0.1:${port}/postgres`
         yield* Effect.forEach(
           ["a", "b", "c"],
-          (EFFECT_LOCK_NAMESPACE) => succeeds({ EFFECT_LOCK_URL, EFFECT_LOCK_NAMESPACE }, signal("SIGKILL"))
+          (EFFECT_LOCK_NAMESPACE) => checkSuccession({ EFFECT_LOCK_URL, EFFECT_LOCK_NAMESPACE }, signal("SIGKILL"))
         )
       }))
   })
 }
 
-describe("on files the command has ended before the next one starts", () => {
-  // In the end the command line does it by itself, at the others its watchdog.
+describe("a lost lock on files", () => {
+  // In each case the watchdog stops the command.
   for (const name of sized({ whole: ["SIGSTOP", "SIGKILL", "SIGQUIT"], sample: ["SIGSTOP"] } as const)) {
-    it.live(`if the command line gets ${name}`, () => Effect.flatMap(files, (env) => succeeds(env, signal(name))))
+    it.live(`the command ends before the next one starts if the command line gets ${name}`, () =>
+      Effect.flatMap(files, (env) => checkSuccession(env, signal(name))))
   }
 })
 
 describe("a command line that is stopped with Ctrl-Z for longer than its ttl", () => {
-  it.live("has lost its lock and its command when it goes on", () =>
+  it.live("the command is killed, and the command line exits with 79 when it resumes", () =>
     Effect.gen(function*() {
       const env = yield* files
       const first = yield* effectLock(["run", "--ttl", "2s", "a", "--", "sh", "-c", "echo $$; exec sleep 600"], { env })
@@ -158,8 +162,8 @@ describe("a command line that is stopped with Ctrl-Z for longer than its ttl", (
     }))
 })
 
-describe("on files a dead command line's lock is free when its command has ended", () => {
-  it.live("however long the watchdog takes to end it", () =>
+describe("the file lock of a killed command line", () => {
+  it.live("the lock stays held until the watchdog has ended the command, however long that takes", () =>
     Effect.gen(function*() {
       const env = yield* files
       const log = `${yield* folder}/log`
@@ -170,7 +174,7 @@ describe("on files a dead command line's lock is free when its command has ended
       watchdogs.forEach((watchdog) => process.kill(watchdog, "SIGSTOP"))
       first.signal("SIGKILL")
       yield* until("the command line is dead", () => !isRunning(first.pid))
-      // It works on, so nobody else may.
+      // The command still runs, so the lock must stay held.
       assert.strictEqual((yield* run(["run", "--try", "a", "--", "true"], { env })).code, 75)
       watchdogs.forEach((watchdog) => process.kill(watchdog, "SIGCONT"))
       assert.strictEqual((yield* run(["run", "a", "--", "true"], { env })).code, 0)
@@ -180,7 +184,7 @@ describe("on files a dead command line's lock is free when its command has ended
     }))
 
   it.live(
-    "not before, with a contender that looks each millisecond and other work beside",
+    "a waiter that polls each millisecond under load gets the lock only after the command ends",
     () =>
       Effect.gen(function*() {
         const rounds = sized({ whole: 25, sample: 2 })

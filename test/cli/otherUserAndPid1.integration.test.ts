@@ -12,7 +12,7 @@ const hasNamespaces = spawnSync("unshare", ["--pid", "--fork", "--mount-proc", "
 
 describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: true }, () => {
   // As sudo does: a program of root's that anybody may start.
-  const stranger = Effect.map(folder, (at) => {
+  const withSudo = Effect.map(folder, (at) => {
     const sudo = `${at}/sudo`
     copyFileSync(execFileSync("sh", ["-c", "command -v setpriv"], { encoding: "utf8" }).trim(), sudo)
     chmodSync(sudo, 0o4755)
@@ -31,9 +31,9 @@ describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: tr
     }
   })
 
-  it.live("keeps the lock until it ends, and that is said with a code of its own", () =>
+  it.live("a command that can't be stopped keeps the lock until it ends, and the exit code is 81", () =>
     Effect.gen(function*() {
-      const { at, run: start } = yield* stranger
+      const { at, run: start } = yield* withSudo
       const script = `echo $$ > ${at}/pid; while ! test -f ${at}/end; do sleep 0.05; done`
       const running = yield* start(["--at-most-for", "1s", "--grace", "100ms"], script)
       yield* until("it can't be stopped", () => running.complained().includes("could not be stopped"))
@@ -48,13 +48,16 @@ describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: tr
       assert.strictEqual(yield* running.ended, 81, running.complained())
     }))
 
-  it.live("gets no signal, and that is said at once", () =>
+  it.live("a signal that can't be forwarded is reported at once", () =>
     Effect.gen(function*() {
-      const { at, run: start } = yield* stranger
+      const { at, run: start } = yield* withSudo
       const running = yield* start([], `echo here; while ! test -f ${at}/end; do sleep 0.05; done; exit 3`)
       yield* until("it runs", () => running.said() !== "")
       running.signal("SIGTERM")
-      yield* until("it is said", () => /cannot be sent SIGTERM: put sudo before/.test(running.complained()))
+      yield* until(
+        "the failure is reported",
+        () => /cannot be sent SIGTERM: put sudo before/.test(running.complained())
+      )
       execFileSync("touch", [`${at}/end`])
       assert.strictEqual(yield* running.ended, 3)
     }))
@@ -63,11 +66,11 @@ describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: tr
     start(["setpriv", `--reuid=${nobody}`, `--regid=${nobody}`, "--clear-groups", ...program, ...args], { env })
 })
 
-describe.skipIf(!hasNamespaces)("as process 1", { concurrent: true }, () => {
+describe.skipIf(!hasNamespaces)("the command line as process 1", { concurrent: true }, () => {
   const contained = (args: ReadonlyArray<string>, env: Readonly<Record<string, string>>) =>
     start(["unshare", "--pid", "--fork", "--mount-proc", "--kill-child", ...program, ...args], { env })
 
-  it.live("a zombie that nobody reaps does not keep the lock", () =>
+  it.live("an unreaped zombie does not keep the lock", () =>
     Effect.gen(function*() {
       const running = yield* contained(["run", "a", "--", "sh", "-c", "(sleep 600 &) ; exit 4"], yield* files)
       assert.strictEqual(yield* running.ended, 4)
@@ -85,7 +88,7 @@ describe.skipIf(!hasNamespaces)("as process 1", { concurrent: true }, () => {
 })
 
 describe("a key that is held by a dead command line", () => {
-  it.live("is free for the next one", () =>
+  it.live("the next command gets the lock", () =>
     Effect.gen(function*() {
       const env = yield* files
       const first = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; exec sleep 600"], { env })
@@ -94,8 +97,8 @@ describe("a key that is held by a dead command line", () => {
       assert.strictEqual((yield* run(["run", "--wait", "1m", "a", "--", "true"], { env })).code, 0)
     }))
 
-  // A fencing token is there for it.
-  it.live("is free while what has left the command's session works on", () =>
+  // Only a fencing token protects against such a process.
+  it.live("the lock is free even if a process that left the command's session still runs", () =>
     Effect.gen(function*() {
       const env = yield* files
       const first = yield* effectLock(["run", "a", "--", "sh", "-c", "setsid sh -c 'echo $$; exec sleep 600' & wait"], {

@@ -1,4 +1,4 @@
-/** `run --permits` and `run --read`, and what `inspect`, `list` and `break` say of their parts. */
+/** `run --permits` and `run --read`, and how `inspect`, `list` and `break` show their parts. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { redisServer } from "../support/servers/RedisServer.ts"
@@ -17,7 +17,7 @@ const holding = (env: Readonly<Record<string, string>>, ...how: ReadonlyArray<st
 
 describe.concurrent("parts on the command line", () => {
   it.live.skipIf(!isInstalled("redis-server"))(
-    "two of two permits run, a third is refused, one is broken",
+    "two commands hold two permits, and a third is refused until one is broken",
     () =>
       Effect.gen(function*() {
         const env = { EFFECT_LOCK_URL: (yield* redisServer()).url }

@@ -10,17 +10,17 @@ import { effectLock, files, folder, isRunning, program, run, start, until } from
 
 const sh = (script: string) => ["--", "sh", "-c", script]
 
-/** The table of exit codes: what is asked, the code, what is said about it. */
+/** The table of exit codes: the case, its arguments, the code, and the message. */
 const codes: ReadonlyArray<
   readonly [what: string, args: ReadonlyArray<string>, code: number | string, line?: RegExp, url?: string]
 > = [
-  ["the command's own", ["a", ...sh("exit 7")], 7],
+  ["a command that exits with 7", ["a", ...sh("exit 7")], 7],
   ["a command that died of SIGTERM", ["a", ...sh("kill -TERM $$")], "SIGTERM"],
   ["a command that died of SIGINT", ["a", ...sh("kill -INT $$")], "SIGINT"],
   ["a command that died of SIGHUP", ["a", ...sh("kill -HUP $$")], "SIGHUP"],
   ["a command that died of SIGKILL", ["a", ...sh("kill -KILL $$")], 137],
   ["a command that died of SIGSEGV", ["a", ...sh("kill -SEGV $$")], 139],
-  ["a command that is not there", ["a", "--", "no-such-command"], 127, /no-such-command: not found/],
+  ["a command that does not exist", ["a", "--", "no-such-command"], 127, /no-such-command: not found/],
   ["a command that can't be run", ["a", "--", "/etc/passwd"], 126, /\/etc\/passwd: not executable/],
   ["no command", ["a"], 64, /run a -- \.\/backup\.sh/],
   ["no --", ["a", "true"], 64, /unexpected|unknown/i],
@@ -28,12 +28,12 @@ const codes: ReadonlyArray<
   ["a key that begins with a dash", ["--try", "--", "-a", ...sh(`test "$EFFECT_LOCK_KEY" = -a`)], 0],
   ["an empty key", ["", "--", "true"], 64, /key/],
   ["a time without its unit", ["--ttl", "10", "a", "--", "true"], 64, /500ms, 30s/],
-  ["a ttl that can't be", ["--ttl", "1ms", "a", "--", "true"], 64, /ttl/],
-  ["an option that there is not", ["--tll", "10s", "a", "--", "true"], 64, /--tll/],
-  ["a URL that can't be", ["a", "--", "true"], 64, /redis: takes one host/, "redis://:s3cr3t@a:1,b:2"],
-  ["a server that is not there", ["--try", "a", "--", "true"], 69, /Unreachable/, "redis://127.0.0.1:1"],
+  ["an invalid ttl", ["--ttl", "1ms", "a", "--", "true"], 64, /ttl/],
+  ["an unknown option", ["--tll", "10s", "a", "--", "true"], 64, /--tll/],
+  ["an invalid URL", ["a", "--", "true"], 64, /redis: takes one host/, "redis://:s3cr3t@a:1,b:2"],
+  ["a server that is down", ["--try", "a", "--", "true"], 69, /Unreachable/, "redis://127.0.0.1:1"],
   [
-    "locks that can't be kept closed",
+    "a cooldown on a backend without cooldowns",
     ["--at-least-for", "10s", "a", "--", "true"],
     78,
     /closed/,
@@ -59,12 +59,12 @@ const codes: ReadonlyArray<
   )
 ]
 
-describe("the exit code of", { concurrent: true }, () => {
-  // Each second one in `npm test`.
+describe("exit codes", { concurrent: true }, () => {
+  // The sample runs every second case.
   for (
     const [what, args, expected, line, url] of codes.filter((_, index) => index % sized({ whole: 1, sample: 2 }) === 0)
   ) {
-    it.live(`${what} is ${expected}`, () =>
+    it.live(`run ends with ${expected} for ${what}`, () =>
       Effect.gen(function*() {
         const env = url === undefined ? yield* files : { EFFECT_LOCK_URL: url }
         const { code, complained, said } = yield* run(["run", ...args], { env })
@@ -78,7 +78,7 @@ describe("the exit code of", { concurrent: true }, () => {
   }
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "a server that refuses the password is 77, and the password is not told",
+    "run exits with 77 for a wrong password, and does not print it",
     () =>
       Effect.gen(function*() {
         const { port } = yield* redisServer("--requirepass", "right")
@@ -90,7 +90,7 @@ describe("the exit code of", { concurrent: true }, () => {
       })
   )
 
-  it.live("a fault of its own is 70, and its command is ended", () =>
+  it.live("run exits with 70 after an internal error, and its command is ended", () =>
     Effect.gen(function*() {
       const [node, bin] = program
       const fault = "data:text/javascript,process.on('SIGUSR2', () => { throw new Error('boom') })"
@@ -104,7 +104,7 @@ describe("the exit code of", { concurrent: true }, () => {
       yield* until("the command has ended", () => !isRunning(Number(running.said())))
     }))
 
-  it.live("an installation with a part missing is 70, and nothing is run", () =>
+  it.live("an installation with a missing file exits with 70, and runs nothing", () =>
     Effect.gen(function*() {
       const [node, bin] = program
       const at = yield* folder
@@ -122,7 +122,7 @@ describe("the exit code of", { concurrent: true }, () => {
       assert.match(verify[2], /^effect-lock: [^\n]*BackendLaws[^\n]+\n$/)
     }))
 
-  it.live("Windows is 78", () =>
+  it.live("run exits with 78 on Windows", () =>
     Effect.gen(function*() {
       const [node, bin] = program
       const windows = "data:text/javascript,Object.defineProperty(process, 'platform', { value: 'win32' })"
@@ -131,7 +131,7 @@ describe("the exit code of", { concurrent: true }, () => {
       assert.match(running.complained(), /^effect-lock: does not run on Windows/)
     }))
 
-  it.live("somebody else's having the lock is 75, 80 after a wait, or what -E says", () =>
+  it.live("run exits with 75 if the lock is held, with 80 after a wait, or with the code of -E", () =>
     Effect.gen(function*() {
       const env = yield* files
       const holder = yield* effectLock(["run", "a", "--metadata", "job=x", ...sh("echo here; exec sleep 600")], { env })
@@ -151,7 +151,7 @@ describe("the exit code of", { concurrent: true }, () => {
         codes.map(({ code }) => code),
         [75, 80, 9, 0, 0]
       )
-      // What is no failure is not said, or cron would mail it.
+      // Nothing is printed without a failure, because cron would mail it.
       assert.strictEqual(codes.pop()?.complained, "")
       for (const { complained } of codes) {
         assert.match(complained, /held by owner [0-9a-f]{32}, .*job=x.* effect-lock break .* a [0-9a-f]{32}\n$/)
@@ -162,21 +162,21 @@ describe("the exit code of", { concurrent: true }, () => {
 })
 
 describe("the command", { concurrent: true }, () => {
-  it.live("is told of its lock, gets the standard input, and no shell in between", () =>
+  it.live("the command gets its lock's variables and the standard input, without a shell", () =>
     Effect.gen(function*() {
       const env = { ...yield* files, EFFECT_LOCK_NAMESPACE: "app" }
-      const told = yield* run(["run", "a b", "--", "env"], { env: { ...env, EFFECT_LOCK_FENCING_TOKEN: "old" } })
-      assert.match(told.said, /^EFFECT_LOCK_KEY=a b$/m)
-      assert.match(told.said, /^EFFECT_LOCK_OWNER_ID=[0-9a-f]{32}$/m)
-      assert.match(told.said, /^EFFECT_LOCK_FENCING_TOKEN=\d+$/m)
-      assert.include(told.said, `EFFECT_LOCK_URL=${env.EFFECT_LOCK_URL}\n`)
-      assert.match(told.said, /^EFFECT_LOCK_NAMESPACE=app$/m)
+      const printed = yield* run(["run", "a b", "--", "env"], { env: { ...env, EFFECT_LOCK_FENCING_TOKEN: "old" } })
+      assert.match(printed.said, /^EFFECT_LOCK_KEY=a b$/m)
+      assert.match(printed.said, /^EFFECT_LOCK_OWNER_ID=[0-9a-f]{32}$/m)
+      assert.match(printed.said, /^EFFECT_LOCK_FENCING_TOKEN=\d+$/m)
+      assert.include(printed.said, `EFFECT_LOCK_URL=${env.EFFECT_LOCK_URL}\n`)
+      assert.match(printed.said, /^EFFECT_LOCK_NAMESPACE=app$/m)
       const counted = yield* run(["run", "a", "--", "cat", "-", "/dev/null"], { env, stdin: "one\n$HOME *\n" })
       assert.deepStrictEqual([counted.code, counted.said], [0, "one\n$HOME *\n"])
     }))
 
   // With a child that ignores SIGTERM too.
-  it.live("ends with all that it leaves running, unless --leave or its own session", () =>
+  it.live("the command's leftover processes are ended, except with --leave or in their own session", () =>
     Effect.gen(function*() {
       const env = yield* files
       const at = yield* folder
@@ -197,7 +197,7 @@ describe("the command", { concurrent: true }, () => {
       for (const name of ["b", "c"]) process.kill(pidOf(name), "SIGKILL")
     }))
 
-  it.live("is ended alone with --foreground, without what it has started", () =>
+  it.live("--foreground ends only the command, not its children", () =>
     Effect.gen(function*() {
       const options = ["--foreground", "--at-most-for", "1s"]
       const script = "sleep 600 > /dev/null 2>&1 & echo $!; wait"
@@ -207,7 +207,7 @@ describe("the command", { concurrent: true }, () => {
       process.kill(Number(said), "SIGKILL")
     }))
 
-  it.live("of a job runs once for each tick, and again after a failure", () =>
+  it.live("a command with --at-least-for runs once for each tick, and again after a failure", () =>
     Effect.gen(function*() {
       const env = yield* files
       const at = yield* folder
@@ -233,7 +233,7 @@ describe("the command", { concurrent: true }, () => {
       assert.match(rests.complained, /stays closed after its last run/)
     }))
 
-  it.live("that asks for its own lock again is told why it waits", () =>
+  it.live("a command that asks for its own lock gets a message that explains the wait", () =>
     Effect.gen(function*() {
       const env = yield* files
       const again = (key: string) => run(["run", "a", "--", ...program, "run", "-w", "1s", key, "--", "true"], { env })
@@ -245,7 +245,7 @@ describe("the command", { concurrent: true }, () => {
       )
     }))
 
-  it.live("waits for its turn", () =>
+  it.live("commands with the same key run one after another", () =>
     Effect.gen(function*() {
       const env = yield* files
       const at = yield* folder

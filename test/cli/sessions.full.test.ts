@@ -22,7 +22,7 @@ const installed = Effect.map(folder, (at) => {
 const pidIn = (text: string): number => Number(/^\d+$/m.exec(text)?.[0])
 
 describe("a crontab's line", () => {
-  it.live("runs once for each tick, and leaves nothing to mail", () =>
+  it.live("the documented line runs once for each tick, and prints nothing for cron to mail", () =>
     Effect.gen(function*() {
       const { at, bin } = yield* installed
       const [PATH = "", entry = ""] = block("cron").trim().split("\n")
@@ -43,7 +43,7 @@ describe("a crontab's line", () => {
 })
 
 describe.skipIf(!isInstalled("systemd-analyze"))("the unit of systemd", () => {
-  it.live("is one that systemd takes without a complaint", () =>
+  it.live("systemd-analyze accepts the documented unit", () =>
     Effect.gen(function*() {
       const at = yield* folder
       writeFileSync(`${at}/backup.service`, block("ini"))
@@ -53,7 +53,7 @@ describe.skipIf(!isInstalled("systemd-analyze"))("the unit of systemd", () => {
 })
 
 describe("a script", () => {
-  it.live("that locks itself runs once, under the lock", () =>
+  it.live("a script that locks itself runs once, under the lock", () =>
     Effect.gen(function*() {
       const { at, bin } = yield* installed
       const line = page.split("\n").find((line) => line.startsWith("[ \"$EFFECT_LOCK_KEY\""))
@@ -64,7 +64,7 @@ describe("a script", () => {
       assert.deepStrictEqual([yield* script.ended, script.said()], [0, "a b under backup\n"], script.complained())
     }))
 
-  it.live("without standard input, output and error gets its exit code", () =>
+  it.live("a script without standard streams still gets the command's exit code", () =>
     Effect.gen(function*() {
       const closed = ["sh", "-c", `exec "$@" <&- >&- 2>&-`, "sh"] as const
       const job = yield* start([...closed, ...program, "run", "a", "--", "sh", "-c", "echo x; cat; exit 5"], {
@@ -78,7 +78,7 @@ describe("a signal", { concurrent: true }, () => {
   const work = "trap 'echo heard' TERM INT; echo $$; while test ! -f end; do sleep 0.05; done; exit 0"
 
   it.live.skipIf(!isInstalled("bash"))(
-    "for a step of CI, which only the step's shell gets, reaches the command",
+    "a signal to the shell of a CI step reaches the command",
     () =>
       Effect.gen(function*() {
         const at = yield* folder
@@ -87,7 +87,7 @@ describe("a signal", { concurrent: true }, () => {
         const shell = yield* start(["bash", "-e", "step.sh"], { env: yield* files, cwd: at })
         yield* until("the command works", () => pidIn(shell.said()) > 0)
         shell.signal("SIGINT")
-        yield* until("it has heard", () => shell.said().includes("heard"))
+        yield* until("the command gets the signal", () => shell.said().includes("heard"))
         writeFileSync(`${at}/end`, "")
         assert.strictEqual(yield* shell.ended, 0)
       })
@@ -96,7 +96,7 @@ describe("a signal", { concurrent: true }, () => {
   // Between npm and the command line there is a shell, which dies of it and passes nothing on.
   for (const words of [["npx", "effect-lock", "run", "a", "--", "sh", "work.sh"], ["npm", "run", "locked"]] as const) {
     it.live.skipIf(!isInstalled("npm"))(
-      `for ${words[0]} may end that alone: the command works on, and has its lock`,
+      `the command keeps its lock if a signal ends only ${words[0]}`,
       () =>
         Effect.gen(function*() {
           const { at, bin } = yield* installed
@@ -123,7 +123,7 @@ describe("a signal", { concurrent: true }, () => {
   }
 
   it.live.skipIf(!isInstalled("script"))(
-    "of a terminal that is closed ends the command, and the lock is free",
+    "closing the terminal ends the command and frees the lock",
     () =>
       Effect.gen(function*() {
         const env = yield* files
@@ -145,19 +145,19 @@ describe("a signal", { concurrent: true }, () => {
       yield* until("the command works", () => pidIn(job.said()) > 0)
       job.signal("SIGHUP")
       job.signal("SIGTERM")
-      yield* until("it has heard the other one", () => job.said().includes("heard"))
+      yield* until("the command gets SIGTERM", () => job.said().includes("heard"))
       writeFileSync(`${at}/end`, "")
       assert.strictEqual(yield* job.ended, 0)
     }))
 
-  it.live("for all processes of a service is heard by the command, whose lock is given back", () =>
+  it.live("a signal to all processes of a service reaches the command, and the lock is released", () =>
     Effect.gen(function*() {
       const env = yield* files
       const at = yield* folder
       const job = yield* effectLock(["run", "a", "--", "sh", "-c", work], { env, cwd: at })
       yield* until("the command works", () => pidIn(job.said()) > 0)
       for (const pid of [...allOf(job.pid), pidIn(job.said())]) process.kill(pid, "SIGTERM")
-      yield* until("it has heard", () => job.said().includes("heard"))
+      yield* until("the command gets the signal", () => job.said().includes("heard"))
       writeFileSync(`${at}/end`, "")
       assert.strictEqual(yield* job.ended, 0)
       assert.strictEqual((yield* run(["run", "--try", "a", "--", "true"], { env })).code, 0)
@@ -177,7 +177,7 @@ describe("SIGKILL for all processes at once", { concurrent: true }, () => {
       yield* until("they are gone", () => !all.some(isRunning))
     })
 
-  it.live("frees a lock in files", () =>
+  it.live("a file lock is free at once after all its processes are killed", () =>
     Effect.gen(function*() {
       const env = yield* files
       yield* killed(env, "a", "1h")
@@ -185,7 +185,7 @@ describe("SIGKILL for all processes at once", { concurrent: true }, () => {
     }))
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "leaves a lock on Redis until its ttl is over",
+    "a lock on Redis stays until its ttl is over after all its processes are killed",
     () =>
       Effect.gen(function*() {
         const env = { EFFECT_LOCK_URL: (yield* redisServer()).url }
@@ -199,7 +199,7 @@ describe("SIGKILL for all processes at once", { concurrent: true }, () => {
 
 describe("the standard streams", () => {
   // What is written to such a pipe fails when it is full.
-  it.live("stay as they are, for the command and for whoever else has them", () =>
+  it.live("the standard streams stay blocking, for the command and for other processes that share them", () =>
     Effect.gen(function*() {
       const env = yield* files
       const holder = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; read line"], { env })

@@ -19,7 +19,7 @@ process.stdin.on("data", (text) => {
 `
 
 describe("signals", { concurrent: true }, () => {
-  it.live("reach the command, each once, and Ctrl-Z stops it", () =>
+  it.live("each signal reaches the command once, and Ctrl-Z stops it", () =>
     Effect.gen(function*() {
       const env = yield* files
       const running = yield* effectLock(["run", "a", "--", process.execPath, "-e", listener], { env })
@@ -32,14 +32,14 @@ describe("signals", { concurrent: true }, () => {
       running.signal("SIGTSTP")
       yield* until("both are stopped", () => isStopped(pid) && isStopped(running.pid))
       running.signal("SIGCONT")
-      yield* until("it goes on", () => !isStopped(pid))
+      yield* until("it resumes", () => !isStopped(pid))
       running.write("end\n")
       assert.strictEqual(yield* running.ended, 7)
       assert.strictEqual(running.said(), `ready ${pid}\n${forwarded.join("\n")}\nread end\n\n`)
       assert.strictEqual(running.complained(), "")
     }))
 
-  it.live("that end a program end one that waits for the lock, and others do nothing", () =>
+  it.live("a terminating signal ends a waiter, and other signals do not", () =>
     Effect.gen(function*() {
       const env = yield* files
       const at = yield* folder
@@ -55,8 +55,8 @@ describe("signals", { concurrent: true }, () => {
             waiter.signal("SIGTSTP")
             yield* until("it is stopped", () => isStopped(waiter.pid))
             waiter.signal("SIGCONT")
-            yield* until("it goes on", () => !isStopped(waiter.pid))
-            // Node would open its debugger, and say so.
+            yield* until("it resumes", () => !isStopped(waiter.pid))
+            // By default, Node opens its debugger on SIGUSR1.
             for (const harmless of ["SIGUSR1", "SIGUSR2", "SIGWINCH"] as const) waiter.signal(harmless)
             waiter.signal(signal)
             const code = yield* waiter.ended
@@ -69,11 +69,11 @@ describe("signals", { concurrent: true }, () => {
       assert.deepStrictEqual(codes, ["SIGINT", "SIGTERM", "SIGHUP", 131])
       holder.signal("SIGTERM")
       yield* holder.ended
-      // Nobody who left is waited for.
+      // The waiters that left do not block the lock.
       assert.strictEqual((yield* run(["run", "a", "--", "true"], { env })).code, 0)
     }))
 
-  it("of one kind within a tenth of a second are one", () => {
+  it("signals of one kind within a tenth of a second count as one", () => {
     const echoes = new DuplicateSignals()
     const heard = [0, 60, 120, 230, 231].filter((now) => !echoes.isDuplicate("SIGINT", now))
     assert.deepStrictEqual(heard, [0, 230])
@@ -89,7 +89,7 @@ const terminal = (words: string, env: Readonly<Record<string, string>>) =>
 
 const isStopped = (pid: number) => /^State:\s+T/m.test(readFileSync(`/proc/${pid}/status`, "utf8"))
 
-describe.skipIf(!isInstalled("script") || !isInstalled("bash"))("at a terminal", { concurrent: true }, () => {
+describe.skipIf(!isInstalled("script") || !isInstalled("bash"))("signals at a terminal", { concurrent: true }, () => {
   for (const option of sized({ whole: ["", "--foreground"], sample: [""] })) {
     it.live(`the command ${option} reads what is typed, and gets Ctrl-C once`, () =>
       Effect.gen(function*() {
@@ -100,14 +100,14 @@ describe.skipIf(!isInstalled("script") || !isInstalled("bash"))("at a terminal",
         const shell = yield* terminal(`exec ${quoted(program)} run ${option} a -- ${command}`, env)
         yield* until("it listens", () => shell.said().includes("ready"))
         shell.write("\x03")
-        yield* until("it has heard", () => shell.said().includes("SIGINT"))
+        yield* until("the command gets the signal", () => shell.said().includes("SIGINT"))
         shell.write("hello\n")
         assert.strictEqual(yield* shell.ended, 7, shell.said())
         assert.include(shell.said(), "read hello")
         assert.lengthOf(shell.said().match(/SIGINT/g) ?? [], 1, shell.said())
       }))
 
-    it.live(`Ctrl-Z stops the command ${option}, and fg lets it go on`, () =>
+    it.live(`Ctrl-Z stops the command ${option}, and fg resumes it`, () =>
       Effect.gen(function*() {
         const env = yield* files
         const at = yield* folder
@@ -123,7 +123,7 @@ describe.skipIf(!isInstalled("script") || !isInstalled("bash"))("at a terminal",
         const pid = Number(readFileSync(`${at}/pid`, "utf8"))
         yield* until("it is stopped", () => isStopped(pid))
         shell.write("fg\n")
-        yield* until("it goes on", () => !isStopped(pid))
+        yield* until("it resumes", () => !isStopped(pid))
         shell.write("\x03")
         yield* until("it has ended", () => !isRunning(pid))
         shell.write("exit\n")

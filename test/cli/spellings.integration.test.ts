@@ -20,7 +20,7 @@ const refusal = (name: string): RegExp =>
 describe("a variable behind a byte order mark", { concurrent: true }, () => {
   const commands = [["run", "k", "--", "echo"], ["inspect", "k"], ["list"], ["break", "k", "o"], ["verify"], ["drill"]]
   for (const args of commands) {
-    it.live(`is refused by ${args[0]}`, () =>
+    it.live(`${args[0]} refuses a URL variable behind a byte order mark`, () =>
       Effect.gen(function*() {
         const { code, complained, said } = yield* withFile(
           "\ufeffEFFECT_LOCK_URL=redis://:s3cr3t@127.0.0.1:1\r\n",
@@ -32,7 +32,7 @@ describe("a variable behind a byte order mark", { concurrent: true }, () => {
       }))
   }
 
-  it.live("is refused if it is the namespace, or one that a backend reads", () =>
+  it.live("a namespace or a backend's variable behind a byte order mark is refused", () =>
     Effect.gen(function*() {
       const urls = {
         EFFECT_LOCK_NAMESPACE: "memory:?namespace=other",
@@ -45,7 +45,7 @@ describe("a variable behind a byte order mark", { concurrent: true }, () => {
       }
     }))
 
-  it.live("is refused if the file is UTF-16, of which Node reads nothing", () =>
+  it.live("an env file in UTF-16, of which Node reads nothing, is refused", () =>
     Effect.gen(function*() {
       const { code, complained } = yield* withFile(Buffer.from("\ufeffEFFECT_LOCK_URL=memory:\r\n", "utf16le"), [
         "list"
@@ -61,7 +61,7 @@ describe("a variable behind a byte order mark", { concurrent: true }, () => {
     ["the URL has the same namespace", "EFFECT_LOCK_NAMESPACE=app", ["--url", "memory:?namespace=app"], {}]
   ]
   for (const [why, line, args, env] of harmless) {
-    it.live(`is ignored if ${why}`, () =>
+    it.live(`the variable is ignored if ${why}`, () =>
       Effect.gen(function*() {
         const ended = yield* withFile(`\ufeff${line}\n`, ["list", "--json", ...args], env)
         assert.deepStrictEqual(ended, { code: 0, said: "", complained: "" })
@@ -70,7 +70,7 @@ describe("a variable behind a byte order mark", { concurrent: true }, () => {
 })
 
 describe("an odd namespace", { concurrent: true }, () => {
-  it.live("keeps its place, with one line on standard error and none on standard output", () =>
+  it.live("a namespace with quotes is used as it is, with one warning on standard error", () =>
     Effect.gen(function*() {
       const env = { ...yield* files, EFFECT_LOCK_NAMESPACE: "\"app\"" }
       const [json, quiet] = [yield* run(["inspect", "--json", "k"], { env }), yield* run(["list", "--quiet"], { env })]
@@ -82,14 +82,14 @@ describe("an odd namespace", { concurrent: true }, () => {
       assert.isTrue(existsSync(path.join(env.EFFECT_LOCK_URL.slice("file://".length), "n-%22app%22")))
     }))
 
-  it.live("gets no warning once it is accepted", () =>
+  it.live("an odd namespace gets no warning once it is accepted", () =>
     Effect.gen(function*() {
       const env = { ...yield* files, EFFECT_LOCK_ACCEPT_SPELLING: "namespace" }
       const ended = yield* run(["run", "--namespace", "app/", "k", "--", "true"], { env })
       assert.deepStrictEqual(ended, { code: 0, said: "", complained: "" })
     }))
 
-  it.live("that differs from the URL's gets a warning, and is used", () =>
+  it.live("a namespace that differs from the URL's gets a warning, and is used", () =>
     Effect.gen(function*() {
       const env = { EFFECT_LOCK_URL: "memory:?namespace=other", EFFECT_LOCK_NAMESPACE: "app" }
       const { complained } = yield* run(["list"], { env })

@@ -1,4 +1,4 @@
-/** What `inspect` and `list` say of permits, waiters and drains. */
+/** How `inspect` and `list` show permits, waiters and drains. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
@@ -12,7 +12,7 @@ const ttl = Duration.hours(1)
 
 describe("the status on the command line", () => {
   it.live.skipIf(!isInstalled("redis-server"))(
-    "is in words and in JSON, where a waiter's text stays text",
+    "inspect and list show the status in words and JSON, and escape a waiter's text",
     () =>
       Effect.gen(function*() {
         const { open, server, visitor: { call, driver } } = yield* start()
@@ -54,7 +54,7 @@ describe("the status on the command line", () => {
       })
   )
 
-  it.effect("costs a long list a bounded number of requests, and no more after a failure", () =>
+  it.effect("a long list costs a bounded number of status requests, and no more after a failure", () =>
     Effect.gen(function*() {
       let [asked, isDown] = [0, false]
       const { provide, real } = yield* backend((real) => ({

@@ -1,4 +1,4 @@
-/** `verify` on a real server, and on two that take themselves for one. */
+/** `verify` on a real server, and on two masters behind one address. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { redisBalancer } from "../support/servers/RedisBalancer.ts"
@@ -11,7 +11,7 @@ import { run } from "./commandLine.ts"
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 
 describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, () => {
-  whole("says that a Redis keeps all laws, and what it can promise", () =>
+  whole("verify reports that a Redis keeps all laws, and lists its guarantees", () =>
     Effect.gen(function*() {
       const { url } = yield* redisServer()
       const { code, complained, said } = yield* run(["verify", url])
@@ -20,7 +20,7 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
       assert.strictEqual(complained, "")
     }))
 
-  whole("names the laws that two masters behind one address break", () =>
+  whole("verify names the laws that two masters behind one address break", () =>
     Effect.gen(function*() {
       const servers = yield* Effect.all([redisServer(), redisServer()])
       const { url } = yield* redisBalancer((connection) => servers[connection % 2]!.port)
@@ -31,13 +31,13 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
       assert.include(findings.filter(({ finding }) => finding === "Broken").map(({ law }) => law).join(), "exclusion/")
     }))
 
-  it.live("warns of a place that is spelled oddly", () =>
+  it.live("verify warns about an oddly spelled prefix", () =>
     Effect.gen(function*() {
       const url = "s3://user:password@my-locks/locks?region=us-east-1&endpoint=http://127.0.0.1:1"
       assert.include((yield* run(["verify", url])).complained, "objectPrefix \"locks\" has no slash at its end")
     }))
 
-  it.live("of a server that is not there, or of none, says so", () =>
+  it.live("verify fails if the server is down, or the URL has no server", () =>
     Effect.gen(function*() {
       assert.strictEqual((yield* run(["verify", "redis://127.0.0.1:1"])).code, 69)
       for (const url of [["memory:"], ["--url", "memory:"]]) {

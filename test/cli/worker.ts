@@ -1,5 +1,5 @@
 /**
- * What runs under a lock in tests: writes the time down as long as it lives. `worker.ts LOG [deaf] [MILLIS]`
+ * A command for tests that logs the time for as long as it lives. `worker.ts LOG [deaf] [MILLIS]`
  */
 import { openSync, writeSync } from "node:fs"
 

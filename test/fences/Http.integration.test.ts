@@ -11,7 +11,7 @@ import { leaseWith } from "./leases.ts"
 const older = { value: 1n, ownerId: "a", backend: "redis" }
 const seen = { value: 2n, ownerId: "b", backend: "redis" }
 
-/** Serves `app` behind the middleware; answers how to send it something. */
+/** Serves `app` behind the middleware, and returns a function that sends it requests. */
 const serve = (
   app: Effect.Effect<HttpServerResponse.HttpServerResponse, Fence.FenceRejected>,
   options?: HttpFence.Options
@@ -38,7 +38,7 @@ const serve = (
 const empty = Effect.succeed(HttpServerResponse.empty())
 
 describe("the fence of an HTTP server", () => {
-  it.live("lets reads through without a token, and no writes, unless it is told to", () =>
+  it.live("a read needs no token, and a write needs one unless required is false", () =>
     Effect.gen(function*() {
       const strict = yield* serve(empty)
       const lax = yield* serve(empty, { required: false })
@@ -49,7 +49,7 @@ describe("the fence of an HTTP server", () => {
       assert.strictEqual(yield* statusOf(HttpClientRequest.post(lax.url), lax), 204)
     }))
 
-  it.live("refuses a header that it can't read, and knows the one of its page", () =>
+  it.live("the middleware accepts the documented header, and refuses a malformed one", () =>
     Effect.gen(function*() {
       const { send, url } = yield* serve(empty)
       const shown = (text: string) =>
@@ -63,7 +63,7 @@ describe("the fence of an HTTP server", () => {
       }
     }))
 
-  it.live("decides which resource a request is for, if it is told how", () =>
+  it.live("the resource option decides which resource a request is for", () =>
     Effect.gen(function*() {
       const { context, url } = yield* serve(empty, { resource: () => "one for all" })
       const put = (value: bigint, key: string) =>
@@ -77,7 +77,7 @@ describe("the fence of an HTTP server", () => {
       assert.strictEqual(refusal.resource, "one for all")
     }))
 
-  it.live("leaves a refusal inside of the handler to the handler", () =>
+  it.live("a FenceRejected from inside the handler is an ordinary server error", () =>
     Effect.gen(function*() {
       const inner = Fence.reject("another", older, seen)
       const { send, url } = yield* serve(inner)

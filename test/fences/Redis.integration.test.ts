@@ -8,7 +8,7 @@ import { slots } from "../support/servers/RedisServer.ts"
 import { leaseWith } from "./leases.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("the fence of a script", () => {
-  it.live("leaves it its keys, its arguments, its answer and its errors", () =>
+  it.live("a fenced script keeps its keys, arguments, result and errors", () =>
     Effect.gen(function*() {
       const { visitor } = yield* start()
       const { run } = yield* RedisFence.claim(visitor.driver, yield* leaseWith(1n))
@@ -18,7 +18,7 @@ describe.skipIf(!isInstalled("redis-server"))("the fence of a script", () => {
       assert.instanceOf(error, Fence.RegisterError)
     }))
 
-  it.live("is in the slot of the data, on a cluster", () =>
+  it.live("the fence is in the same cluster slot as its data", () =>
     Effect.gen(function*() {
       const { visitor } = yield* start("--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1")
       yield* visitor.call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))

@@ -16,7 +16,7 @@ import { read } from "../repo/documentation/pages.ts"
 import { hasPostgres } from "../support/servers/PostgresServer.ts"
 import { sized } from "../support/size.ts"
 import { inDatabase, makeTables } from "./counters.ts"
-import { keepsTheRules } from "./rules.ts"
+import { testFenceRules } from "./rules.ts"
 
 const databases = [
   ["PostgreSQL", hasPostgres, postgresDatabase()],
@@ -33,9 +33,9 @@ const registerOn = (sql: SqlClient, options?: SqlFence.Options) =>
   )
 
 for (const [name, isThere, database] of databases) {
-  keepsTheRules(name, isThere, Effect.flatMap(database, (open) => Effect.andThen(makeTables(open), inDatabase(open))))
+  testFenceRules(name, isThere, Effect.flatMap(database, (open) => Effect.andThen(makeTables(open), inDatabase(open))))
 
-  const ground = Effect.gen(function*() {
+  const setUp = Effect.gen(function*() {
     const open = yield* database
     const sql = yield* open
     yield* on(sql)(SqlFence.migrate({ table: "fences" }))
@@ -53,13 +53,13 @@ for (const [name, isThere, database] of databases) {
   })
 
   describe.skipIf(!isThere)(`a fence in ${name}`, () => {
-    it.live("is a part of the transaction: what is refused or fails leaves nothing", () =>
+    it.live("the fence is part of the transaction, so refused or failed work is rolled back", () =>
       Effect.gen(function*() {
-        const { note, notes, register, sql } = yield* ground
+        const { note, notes, register, sql } = yield* setUp
         yield* register.claim("r", token(1n))
         yield* register.within("r", token(1n), note("a"))
         const own = yield* Effect.flip(register.within("r", token(1n), Effect.andThen(note("b"), note("a"))))
-        assert.isTrue(isSqlError(own), "an error of the work stays what it is")
+        assert.isTrue(isSqlError(own), "the work's error is passed on unchanged")
         yield* register.claim("r", token(2n))
         const both = sql.withTransaction(Effect.andThen(note("c"), register.within("r", token(1n), note("d"))))
         assert.instanceOf(yield* Effect.flip(both), Fence.FenceRejected)
@@ -67,7 +67,7 @@ for (const [name, isThere, database] of databases) {
       }))
 
     for (const [version, { fences: tables }] of releases) {
-      it.live(`of the version ${version} gains a column while processes that don't know it show their tokens`, () =>
+      it.live(`the table of version ${version} gains a column while older processes claim tokens`, () =>
         Effect.gen(function*() {
           const open = yield* database
           const clients = yield* Effect.all(Array.from({ length: sized({ whole: 8, sample: 1 }) }, () => open))
@@ -100,7 +100,7 @@ for (const [name, isThere, database] of databases) {
             ([row = {}]) => Object.keys(row)
           )
           const all = yield* columns
-          assert.include(all, later.name, "who needs the column finds none after migrate")
+          assert.include(all, later.name, "the column is missing after migrate")
           yield* on(sql)(SqlFence.migrate())
           assert.deepStrictEqual(yield* columns, all, "migrate of an earlier version changes the table of a later one")
           yield* register.claim("not seen before", token(1n))
@@ -112,9 +112,9 @@ for (const [name, isThere, database] of databases) {
         }))
     }
 
-    it.live("says so where its table is missing", () =>
+    it.live("a claim fails with RegisterError if the table is missing", () =>
       Effect.gen(function*() {
-        const { sql } = yield* ground
+        const { sql } = yield* setUp
         const layer = SqlFence.layer({ table: "elsewhere" }).pipe(Layer.provide(Layer.succeed(SqlClient, sql)))
         const claimed = Effect.flatMap(Fence.Register, (register) => register.claim("r", token(1n)))
         const error = yield* Effect.flip(Effect.provide(claimed, layer))
@@ -125,7 +125,7 @@ for (const [name, isThere, database] of databases) {
 }
 
 describe.skipIf(!hasPostgres)("a fence in PostgreSQL", () => {
-  it.live("keeps a later holder waiting until the guarded transaction has ended", () =>
+  it.live("a later holder waits until the guarded transaction has ended", () =>
     Effect.gen(function*() {
       const open = yield* databases[0][2]
       const [one, other] = [yield* open, yield* open]
@@ -154,7 +154,7 @@ describe.skipIf(!hasPostgres)("a fence in PostgreSQL", () => {
       assert.deepStrictEqual(done, ["written", "claimed"])
     }))
 
-  it.live("in a row of its own, as the manual shows it, refuses all holders but the last that claimed", () =>
+  it.live("the manual's fence in a data row refuses every holder but the last that claimed", () =>
     Effect.gen(function*() {
       const sql = yield* Effect.flatten(databases[0][2])
       yield* sql`CREATE TABLE ledger AS SELECT 1 AS id, 100 AS balance, 0::bigint AS fence, '' AS holder`

@@ -10,7 +10,7 @@ export type Way = readonly [isDone: boolean, answer: boolean | "lost"]
 
 export class Lost extends Data.TaggedError("Lost") {}
 
-/** `ways` are those of the next writes; after them the store answers as it does. */
+/** `ways` scripts the next writes. After them the store behaves normally. */
 export const conditionalStore = (ways: Array<Way> = []) => {
   let stored: Fence.Stored<number> | undefined
   const store: Fence.ConditionalStore<number, Lost, never> = {

@@ -1,4 +1,4 @@
-/** A counter in each kind of resource that can have a fence, as a process reaches it that is told where it is. */
+/** A counter in each kind of resource that can have a fence. */
 import { NodeHttpClient, NodeHttpServer } from "@effect/platform-node"
 import { Effect, Layer, type Scope } from "effect"
 import { Fence, type Lease } from "effect-lock"
@@ -11,14 +11,14 @@ import { Redis } from "ioredis"
 import { createServer } from "node:http"
 import { clientOf, type Open } from "../backends/sql/clients.ts"
 
-/** What a holder has that has shown its token. */
-export interface Hand {
+/** Access to the counter for a holder that has claimed the fence. */
+export interface Access {
   readonly read: Effect.Effect<number>
   readonly write: (value: number) => Effect.Effect<void, Fence.FenceRejected>
 }
 
 export interface Counter {
-  readonly claim: (lease: Lease) => Effect.Effect<Hand, Fence.FenceRejected>
+  readonly claim: (lease: Lease) => Effect.Effect<Access, Fence.FenceRejected>
   readonly reset: (seen: Fence.Token, to: Fence.Token) => Effect.Effect<void, Fence.FenceRejected>
   /** As if there were no fence. */
   readonly read: Effect.Effect<number>
@@ -27,7 +27,7 @@ export interface Counter {
 
 const name = "counter"
 
-/** Whatever else goes wrong is a mistake of the test. */
+/** Any other error is a defect of the test. */
 export const orRefused = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, Fence.FenceRejected, R> =>
   Effect.catch(self, (error) => error instanceof Fence.FenceRejected ? Effect.fail(error) : Effect.die(error))
 
@@ -117,7 +117,7 @@ const overHttp = (url: string) =>
     return counter
   })
 
-/** Serves a counter that is kept in memory, with its fence before it; answers its address. */
+/** Serves a counter in memory behind a fence, and returns its address. */
 export const serveCounter = Effect.gen(function*() {
   const context = yield* Layer.build(
     Layer.mergeAll(NodeHttpServer.layer(() => createServer(), { port: 0, host: "127.0.0.1" }), Fence.layerMemory)
@@ -148,6 +148,6 @@ export const makeTables = (open: Open) =>
     yield* sql`INSERT INTO counter (n) VALUES (0)`
   })).pipe(Effect.orDie)
 
-/** By words, for a process that is told them. */
+/** A counter by its kind and address, as a worker gets them in its arguments. */
 export const counterOf = (kind: string, place: string): Effect.Effect<Counter, never, Scope.Scope> =>
   kind === "redis" ? inRedis(place) : kind === "http" ? overHttp(place) : inDatabase(clientOf(kind, place, 20_000))

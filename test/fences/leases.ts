@@ -3,7 +3,7 @@ import { Effect, Logger, Option } from "effect"
 import { withLock } from "effect-lock"
 import { backend } from "../support/stubBackend.ts"
 
-/** Each is of another holder, as if its backend had lost its memory in between. */
+/** Each lease belongs to a new holder, as if the backend had lost its data in between. */
 export const leaseWith = (value: bigint, name = "redis") =>
   Effect.gen(function*() {
     const { provide } = yield* backend((real) => ({

@@ -1,4 +1,4 @@
-/** A sample of `npm run stress -- fences`: processes that stand still for longer than their leases last. */
+/** A sample of `npm run stress -- fences`: processes that pause for longer than their leases last. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -7,7 +7,7 @@ import { clientOf } from "../backends/sql/clients.ts"
 import { makeTables } from "./counters.ts"
 import { crew, folder } from "./trial.ts"
 
-it.live("updates of processes that are paused are lost if they show the token with the write, and not before the first read", () =>
+it.live("paused processes lose updates if they claim at the write, and none if they claim before the read", () =>
   Effect.gen(function*() {
     const file = path.join(yield* folder, "counter.db")
     yield* makeTables(clientOf("sqlite", file, 10_000))

@@ -4,16 +4,16 @@ import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { inConditionalStore } from "./conditionalStore.ts"
 import { counterOf, inMemory, serveCounter } from "./counters.ts"
-import { keepsTheRules } from "./rules.ts"
+import { testFenceRules } from "./rules.ts"
 
-keepsTheRules("memory", true, inMemory)
-keepsTheRules("a store with conditional writes", true, inConditionalStore)
-keepsTheRules(
+testFenceRules("memory", true, inMemory)
+testFenceRules("a store with conditional writes", true, inConditionalStore)
+testFenceRules(
   "Redis",
   isInstalled("redis-server"),
   Effect.flatMap(redisServer(), ({ port }) => counterOf("redis", `${port}`))
 )
-keepsTheRules(
+testFenceRules(
   "an HTTP server",
   true,
   Effect.gen(function*() {

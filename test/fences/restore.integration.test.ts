@@ -7,7 +7,7 @@ import { etcdServer, keepEtcd } from "../support/servers/EtcdServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 
 describe.skipIf(!isInstalled("etcd"))("the fence behind an etcd that was restored", () => {
-  it.live("lets one of two holders pass that have the same number", () =>
+  it.live("the fence admits only one of two holders with the same token", () =>
     Effect.gen(function*() {
       const server = yield* etcdServer()
       const restore = yield* keepEtcd(server)

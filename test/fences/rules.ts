@@ -1,4 +1,4 @@
-/** What every resource with a fence refuses, and what it does not: for the tests of each. */
+/** The rules that every resource with a fence must keep. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
 import type { Lease } from "effect-lock"
@@ -8,16 +8,16 @@ import { leaseWith } from "./leases.ts"
 /** When a holder shows its token: never, with its write, or before it reads. */
 type When = "never" | "with the write" | "before the first read"
 
-/** A holder that reads, is paused, and writes when the next one has read. Answers how many acknowledged updates are lost. */
+/** A holder reads, pauses, and writes after the next holder has read. Returns the number of lost updates. */
 const lateWrite = (counter: Counter, old: Lease, next: Lease, when: When) =>
   Effect.gen(function*() {
     const { claim, read, write } = counter
     const begin = Effect.fnUntraced(function*(lease: Lease) {
-      const hand = when === "before the first read" ? yield* claim(lease) : { read, write }
-      const count = yield* hand.read
+      const access = when === "before the first read" ? yield* claim(lease) : { read, write }
+      const count = yield* access.read
       const put = when === "with the write"
-        ? Effect.flatMap(claim(lease), (hand) => hand.write(count + 1))
-        : hand.write(count + 1)
+        ? Effect.flatMap(claim(lease), (access) => access.write(count + 1))
+        : access.write(count + 1)
       return Effect.match(put, { onSuccess: () => 1, onFailure: () => 0 })
     })
     const before = yield* read
@@ -31,13 +31,13 @@ const lateWrite = (counter: Counter, old: Lease, next: Lease, when: When) =>
 const tokens = [999_999_999_999_999_999n, 1_800_000_000_000_000_001n, 1_800_000_000_000_000_002n] as const
 
 /** Registers the tests of a resource, each on a counter that is made for it. */
-export const keepsTheRules = (
+export const testFenceRules = (
   name: string,
   isThere: boolean,
   made: Effect.Effect<Counter, unknown, Scope.Scope>
 ): void => {
   describe.skipIf(!isThere)(`the fence of ${name}`, () => {
-    it.live("refuses an earlier holder once a later one has claimed, and says who", () =>
+    it.live("the fence refuses an earlier holder after a later claim, and the error names both", () =>
       Effect.gen(function*() {
         const { claim, read } = yield* made
         const [first, second, third] = yield* Effect.forEach(tokens, (token) => leaseWith(token))
@@ -56,7 +56,7 @@ export const keepsTheRules = (
         assert.strictEqual(yield* read, 4)
       }))
 
-    it.live("saves every update if it is shown the token before the first read, and only then", () =>
+    it.live("no update is lost if holders claim before their first read, and only then", () =>
       Effect.gen(function*() {
         const counter = yield* made
         const lost: Record<string, number> = {}
@@ -67,18 +67,18 @@ export const keepsTheRules = (
         assert.deepStrictEqual(lost, { "never": 1, "with the write": 1, "before the first read": 0 })
       }))
 
-    it.live("lets one of two holders pass that have the same number, as often as it likes", () =>
+    it.live("the fence admits only the first of two holders with the same token, repeatedly", () =>
       Effect.gen(function*() {
         const { claim, read } = yield* made
         const [one, other] = [yield* leaseWith(7n), yield* leaseWith(7n)]
-        const hand = yield* claim(one)
+        const access = yield* claim(one)
         assert.strictEqual((yield* Effect.flip(claim(other))).reason, "SameToken")
         yield* (yield* claim(one)).write(1)
-        yield* hand.write(2)
+        yield* access.write(2)
         assert.strictEqual(yield* read, 2)
       }))
 
-    it.live("can be led back when the locks have moved to another backend, whose holders alone pass then", () =>
+    it.live("after a reset to another backend, the fence admits only that backend's holders", () =>
       Effect.gen(function*() {
         const { claim, read, reset } = yield* made
         const [old, stale] = [yield* leaseWith(1_000_000n), yield* leaseWith(1_000_001n)]

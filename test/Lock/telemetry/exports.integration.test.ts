@@ -44,8 +44,8 @@ const served = <A, E, R>(use: (address: string) => Effect.Effect<A, E, R>) =>
 
 const on = (service: LockBackend["Service"]) => Effect.provideService(LockBackend, service)
 
-describe("Prometheus scrapes", () => {
-  it.live("two instances of one process, which add up", () =>
+describe("a scrape by Prometheus", () => {
+  it.live("the metrics of two backends in one process add up", () =>
     Effect.scoped(Effect.gen(function*() {
       const labels = ["backend=memory", "namespace=two"]
       const [first, second] = [
@@ -68,7 +68,7 @@ describe("Prometheus scrapes", () => {
       ).pipe(on(second))
     })))
 
-  it.live("an outage of 30 seconds", () =>
+  it.live("the metrics and probes show an outage of 30 seconds, and the recovery", () =>
     Effect.scoped(Effect.gen(function*() {
       const labels = ["backend=memory", "namespace=outage"]
       const memory = yield* MemoryLock.make({ namespace: "outage" })
@@ -111,7 +111,7 @@ describe("Prometheus scrapes", () => {
       ).pipe(on(service))
     })))
 
-  it.live("a holder that stood still for longer than its ttl", () =>
+  it.live("the metrics show the loss of a holder that was paused for longer than its ttl", () =>
     Effect.scoped(Effect.gen(function*() {
       const fs = yield* FileSystem.FileSystem
       const directory = yield* fs.makeTempDirectoryScoped()
@@ -168,13 +168,15 @@ interface Batch {
   readonly resourceLogs?: readonly [{ readonly scopeLogs: readonly [{ readonly logRecords: ReadonlyArray<Line> }] }]
 }
 
-/** A Collector, and what it was told. */
+/** A Collector, and the batches that it received. */
 const collector = Effect.gen(function*() {
-  const told: Array<Batch> = []
+  const batches: Array<Batch> = []
   const server: Server = createServer((request, reply) => {
     const parts: Array<Buffer> = []
     request.on("data", (part) => parts.push(part)).on("end", () => {
-      if (/^\/v1\/(metrics|traces|logs)$/.test(request.url ?? "")) told.push(JSON.parse(String(Buffer.concat(parts))))
+      if (/^\/v1\/(metrics|traces|logs)$/.test(request.url ?? "")) {
+        batches.push(JSON.parse(String(Buffer.concat(parts))))
+      }
       reply.setHeader("content-type", "application/json").end("{}")
     })
   })
@@ -182,16 +184,16 @@ const collector = Effect.gen(function*() {
     Effect.promise(() => new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve))),
     () => Effect.sync(() => server.close())
   )
-  return { told, url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
+  return { batches, url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
 })
 
 const attributesOf = ({ attributes }: { readonly attributes: ReadonlyArray<Attribute> }) =>
   Object.fromEntries(attributes.map(({ key, value }) => [key, value.stringValue]))
 
-describe("a Collector of OpenTelemetry receives", () => {
-  it.live("metrics with their units, spans that failed and where they belong, and lines with what they are about", () =>
+describe("the export to an OpenTelemetry Collector", () => {
+  it.live("the Collector receives metrics with units, spans with parents and status, and annotated logs", () =>
     Effect.scoped(Effect.gen(function*() {
-      const { told, url } = yield* collector
+      const { batches, url } = yield* collector
       const memory = yield* MemoryLock.make({ namespace: "otlp" })
       const renewed = yield* Deferred.make<void>()
       let renewals = 0
@@ -212,14 +214,14 @@ describe("a Collector of OpenTelemetry receives", () => {
         Effect.provide(openTelemetry(url))
       )
       // All of it is sent when the layer closes, at the latest.
-      const metrics = told.flatMap(({ resourceMetrics }) => resourceMetrics?.[0].scopeMetrics[0].metrics ?? [])
+      const metrics = batches.flatMap(({ resourceMetrics }) => resourceMetrics?.[0].scopeMetrics[0].metrics ?? [])
       for (const [name, { type, unit }] of Object.entries(definitions)) {
         const metric = metrics.find((each) => each.name === name)
         if (type === "histogram" && metric === undefined) continue
         assert.strictEqual(metric?.unit, unit, name)
         assert.isDefined(metric?.[type === "counter" ? "sum" : type], name)
       }
-      const spans = told.flatMap(({ resourceSpans }) => resourceSpans?.[0].scopeSpans[0].spans ?? [])
+      const spans = batches.flatMap(({ resourceSpans }) => resourceSpans?.[0].scopeSpans[0].spans ?? [])
       const of = (name: string) => spans.filter((span) => span.name === name)
       const [[caller], [hold], [failed, , good]] = [of("caller"), of("Lock.hold"), of("Lock.renew")]
       assert.strictEqual(hold?.parentSpanId, caller?.spanId)
@@ -227,7 +229,7 @@ describe("a Collector of OpenTelemetry receives", () => {
       // What went well has the status 0 or 1, by the version of Effect.
       assert.deepStrictEqual([failed?.status.code === 2, good?.status.code === 2], [true, false])
       assert.strictEqual(attributesOf(failed!)["error.type"], "Unreachable")
-      const lines = told.flatMap(({ resourceLogs }) => resourceLogs?.[0].scopeLogs[0].logRecords ?? [])
+      const lines = batches.flatMap(({ resourceLogs }) => resourceLogs?.[0].scopeLogs[0].logRecords ?? [])
       const outage = lines.find(({ body }) => /is unreachable/.test(body.stringValue))
       assert.deepInclude(attributesOf(outage!), {
         "effect_lock.backend": "memory",
@@ -237,8 +239,8 @@ describe("a Collector of OpenTelemetry receives", () => {
     })))
 })
 
-describe("names", () => {
-  it("are those of the page for operators; others' stay", () => {
+describe("prometheusName", () => {
+  it("the library's metrics get their documented names, and other names stay unchanged", () => {
     assert.deepStrictEqual(
       ["effect_lock.lost", "effect_lock.lease.count", "effect_lock.renew.margin", "http.requests", "toString"].map(
         prometheusName

@@ -1,6 +1,6 @@
 /**
- * A process that holds a lock on files and can be scraped: `frozenWorker.ts DIRECTORY`. It says where, that it holds the
- * lock, and how it has lost it; then it can still be scraped, until it is told to end.
+ * A process that holds a file lock and can be scraped: `frozenWorker.ts DIRECTORY`. It prints its address, the grant and
+ * the loss, and keeps serving until it reads a line.
  */
 import { NodeHttpServer, NodeRuntime, NodeServices } from "@effect/platform-node"
 import { Console, Effect, Layer, Logger, Stdio } from "effect"
@@ -31,7 +31,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   )
 })
 
-// Standard output is for what the test hears.
+// Standard output is reserved for messages to the test.
 const logging = Layer.succeed(Logger.LogToStderr, true)
 
 obey(worker).pipe(Effect.provide(Layer.merge(NodeServices.layer, logging)), NodeRuntime.runMain)

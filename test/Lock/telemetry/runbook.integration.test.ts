@@ -33,7 +33,7 @@ const namespace = "billing"
 
 interface Server {
   readonly service: LockBackend["Service"]
-  /** Does what an operator would type, and tells what it printed. */
+  /** Runs a command as an operator would, and returns its output. */
   readonly type: (command: string) => Effect.Effect<string>
 }
 
@@ -161,26 +161,35 @@ const servers: ReadonlyArray<
   ]
 ]
 
-describe("a lock is stuck: with the server's own tools", () => {
+describe("the runbook for a stuck lock", () => {
   for (const [name, program, words, start] of servers) {
-    it.live.skipIf(program !== true && !isInstalled(program))(`on ${name}`, () =>
-      Effect.scoped(Effect.gen(function*() {
-        const { service, type } = yield* start
-        const [look = "", ...free] = commands.find(([first = ""]) => first.includes(words)) ?? assert.fail(words)
-        const key = "invoices/2026-11"
-        const next = Lock.guardIfAvailable(Effect.void, key).pipe(Effect.provideService(LockBackend, service))
-        // Another process's.
-        const reply = yield* service.tryAcquire({
-          ...{ key, ownerId: "a".repeat(32), ttl: Duration.minutes(5), willWait: false, budget: Duration.seconds(10) },
-          metadata: service.defaults!.metadata as Readonly<Record<string, string>>
-        })
-        assert.strictEqual(reply._tag, "Acquired")
-        const shown = yield* type(look)
-        assert.include(shown, "a".repeat(32))
-        assert.include(shown, hostname())
-        assert.include(shown, String(process.pid))
-        yield* type(free.at(-1)!)
-        assert.isTrue(Option.isSome(yield* next))
-      })).pipe(Effect.provide(NodeServices.layer)))
+    it.live.skipIf(program !== true && !isInstalled(program))(
+      `the documented commands show the holder and free the lock on ${name}`,
+      () =>
+        Effect.scoped(Effect.gen(function*() {
+          const { service, type } = yield* start
+          const [look = "", ...free] = commands.find(([first = ""]) => first.includes(words)) ?? assert.fail(words)
+          const key = "invoices/2026-11"
+          const next = Lock.guardIfAvailable(Effect.void, key).pipe(Effect.provideService(LockBackend, service))
+          // Another process's.
+          const reply = yield* service.tryAcquire({
+            ...{
+              key,
+              ownerId: "a".repeat(32),
+              ttl: Duration.minutes(5),
+              willWait: false,
+              budget: Duration.seconds(10)
+            },
+            metadata: service.defaults!.metadata as Readonly<Record<string, string>>
+          })
+          assert.strictEqual(reply._tag, "Acquired")
+          const shown = yield* type(look)
+          assert.include(shown, "a".repeat(32))
+          assert.include(shown, hostname())
+          assert.include(shown, String(process.pid))
+          yield* type(free.at(-1)!)
+          assert.isTrue(Option.isSome(yield* next))
+        })).pipe(Effect.provide(NodeServices.layer))
+    )
   }
 })

@@ -46,7 +46,7 @@ const refuses = (rule: Rule, history: Partial<History>, why: RegExp) => {
 }
 
 describe("R1: tokens never fall", () => {
-  it("growing ones are accepted, and a refused call with a small one", () =>
+  it("growing tokens pass, and so does a rejected write with a small token", () =>
     accepts("R1", {
       calls: [
         write("a", 1, 10, 20),
@@ -56,23 +56,23 @@ describe("R1: tokens never fall", () => {
       ]
     }))
 
-  it("one that falls is refused", () =>
+  it("a token that falls is a violation", () =>
     refuses("R1", { calls: [write("b", 2, 30, 40), write("a", 1, 31, 31)] }, /token 1 .* after one with 2/))
 
-  it("two holds with one token are refused", () =>
+  it("two holds with one token are a violation", () =>
     refuses("R1", { calls: [write("a", 1, 10, 20), write("b", 1, 30, 40)] }, /given to two holds, a and b/))
 
-  it("keys have tokens of their own", () =>
+  it("each key has its own tokens", () =>
     accepts("R1", { calls: [write("b", 2, 30, 40), { ...write("a", 1, 31, 31), key: "other" }] }))
 })
 
-describe("R2: nothing comes within its trust after a larger token", () => {
+describe("R2: no trusted write follows a larger token", () => {
   const late = [write("b", 2, 30, 40), { ...write("a", 1, 31, 32), accepted: false }]
 
-  it("what comes after its trust is accepted: that is what the token is for", () =>
+  it("a late write after its trust has ended passes, because the token exists for that", () =>
     accepts("R2", { calls: [write("b", 2, 30, 40), { ...write("a", 1, 31, 31), accepted: false }] }))
 
-  it("what comes within it is refused, whether the register took it or not", () => {
+  it("a late write within its trust is a violation, whether or not the register accepted it", () => {
     refuses("R2", { calls: late }, /a with token 1 trusts its lease of k for 1.0 ms more .* larger token 2 of b/)
     refuses("R2", { calls: [late[0]!, { ...late[1]!, accepted: true }] }, /larger token 2/)
   })
@@ -90,7 +90,7 @@ describe("R2: nothing comes within its trust after a larger token", () => {
     refuses("R2", { calls: late, kills: new Map([["worker of a", 31.5]]) }, /larger token/)
   })
 
-  it("without tokens, two trusted holds at once are refused", () => {
+  it("without tokens, two trusted holds at once are a violation", () => {
     const overlap = [write("a", undefined, 10, 40), write("b", undefined, 30, 50)]
     refuses("R2", { calls: overlap }, /b trusts .* while a trusts/)
     accepts("R2", { calls: [write("a", undefined, 10, 30), write("b", undefined, 30, 50)] })
@@ -98,7 +98,7 @@ describe("R2: nothing comes within its trust after a larger token", () => {
     accepts("R2", { calls: [overlap[0]!, { ...overlap[1]!, deadline: 30 }] })
   })
 
-  it("a backend that was made to forget is not blamed for what it forgot, and for nothing else", () => {
+  it("an overlap is excused only if the backend lost its data during the first hold", () => {
     const calls = [write("a", undefined, 10, 40), write("b", undefined, 30, 50)]
     const holds = [hold("a", undefined, 9, 40), hold("b", undefined, 29, 50)]
     accepts("R2", { calls, holds, dataLosses: [20] })
@@ -106,15 +106,15 @@ describe("R2: nothing comes within its trust after a larger token", () => {
   })
 })
 
-describe("R3: counters count", () => {
-  it("as many as were accepted are accepted", () =>
+describe("R3: no update is lost", () => {
+  it("a counter that equals its accepted writes passes", () =>
     accepts("R3", { counters: new Map([["k", { value: 3, written: 3 }]]) }))
-  it("a lost write is refused", () =>
+  it("a lost write is a violation", () =>
     refuses("R3", { counters: new Map([["k", { value: 2, written: 3 }]]) }, /k is 2 after 3/))
 })
 
 describe("R4: one mutex", () => {
-  it("holds after each other are accepted", () =>
+  it("consecutive holds pass", () =>
     accepts("R4", {
       holds: [
         hold("a", 1, 10, 40, { endedAt: 20, returnedAt: 21 }),
@@ -122,36 +122,36 @@ describe("R4: one mutex", () => {
       ]
     }))
 
-  it("a grant within the trust of another is refused", () => {
+  it("a grant within the trust of another is a violation", () => {
     refuses("R4", { holds: [hold("a", 1, 10, 40), hold("b", 2, 22, 50)] }, /no order explains the acquire of b/)
     refuses("R4", { holds: [hold("a", undefined, 10, 40), hold("b", undefined, 22, 50)] }, /acquire of b/)
   })
 
-  it("a dead holder's lock may be given away, and that of one whose clock was set", () => {
+  it("a lock may be granted again after its holder died or its holder's clock was set", () => {
     const holds = [hold("a", 1, 10, 40), hold("b", 2, 22, 50)]
     accepts("R4", { holds, kills: new Map([["worker of a", 15]]) })
     accepts("R4", { holds, clockChanges: [{ worker: "worker of a", at: 15 }] })
     refuses("R4", { holds, kills: new Map([["worker of a", 30]]) }, /acquire of b/)
   })
 
-  it("a smaller token later is refused", () =>
+  it("a later grant with a smaller token is a violation", () =>
     refuses(
       "R4",
       { holds: [hold("a", 2, 10, 20, { endedAt: 15, returnedAt: 16 }), hold("b", 1, 22, 50)] },
       /acquire of b/
     ))
 
-  it("keys are mutexes of their own", () =>
+  it("each key is a separate mutex", () =>
     accepts("R4", { holds: [hold("a", 1, 10, 40), { ...hold("b", 2, 22, 50), key: "other" }] }))
 })
 
-describe("R8: a job rests after a success", () => {
+describe("R8: a cooldown follows a job's success", () => {
   const run = hold("a", 1, 10, 40, { endedAt: 20, returnedAt: 21, cooldown: 50 })
 
-  it("what begins after the rest is accepted", () => accepts("R8", { holds: [run, hold("b", 2, 60, 90)] }))
-  it("what begins within it is refused", () =>
+  it("a run that begins after the cooldown passes", () => accepts("R8", { holds: [run, hold("b", 2, 60, 90)] }))
+  it("a run that begins within the cooldown is a violation", () =>
     refuses("R8", { holds: [run, hold("b", 2, 50, 90)] }, /b began k 40.0 ms after a, which succeeded/))
-  it("a run that did not succeed within its trust closes nothing", () => {
+  it("a run that did not succeed within its trust starts no cooldown", () => {
     accepts("R8", { holds: [{ ...run, returnedAt: 41 }, hold("b", 2, 50, 90)] })
     accepts("R8", { holds: [hold("a", 1, 10, 40, { endedAt: 20, cooldown: 50 }), hold("b", 2, 50, 90)] })
   })
@@ -161,11 +161,11 @@ describe("R5 to R7: afterwards", () => {
   const well: Aftermath = { recoveries: new Map([["k", 12]]), residue: [], complaints: [] }
   const rulesOf = (aftermath: Partial<Aftermath>) => judgeAftermath({ ...well, ...aftermath }).map(({ rule }) => rule)
 
-  it("all is well", () => assert.deepStrictEqual(rulesOf({}), []))
-  it("a key that nobody acquires again is refused", () =>
+  it("a clean aftermath passes", () => assert.deepStrictEqual(rulesOf({}), []))
+  it("a key that is never acquired again violates R5", () =>
     assert.deepStrictEqual(rulesOf({ recoveries: new Map([["k", 12], ["l", undefined]]) }), ["R5"]))
-  it("what is left is refused", () => assert.deepStrictEqual(rulesOf({ residue: ["a key"] }), ["R6"]))
-  it("what is said on standard error is refused", () =>
+  it("leftover state violates R6", () => assert.deepStrictEqual(rulesOf({ residue: ["a key"] }), ["R6"]))
+  it("output on standard error violates R7", () =>
     assert.deepStrictEqual(rulesOf({ complaints: ["a warning"] }), ["R7"]))
 })
 

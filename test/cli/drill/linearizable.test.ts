@@ -21,16 +21,16 @@ const refuses = (hold: string, ...history: ReadonlyArray<Operation>) =>
   assert.strictEqual(firstImpossible(history)?.hold, hold)
 
 describe("linearizability", () => {
-  it("nothing happened, or one hold that never ended, is fine", () => {
+  it("an empty history and a single hold are linearizable", () => {
     accepts()
     accepts(acquire("a", 0, 1, 7))
     accepts(acquire("a", 0, 1, 7), end("a", 5))
   })
 
-  it("holds after each other are fine", () =>
+  it("consecutive holds are linearizable", () =>
     accepts(acquire("a", 0, 1, 1), end("a", 2, 3), acquire("b", 4, 5, 2), end("b", 6, 7)))
 
-  it("a waiter may ask long before, and be told long after", () => {
+  it("a waiter may ask long before its grant, and get the reply long after", () => {
     accepts(acquire("b", 0, 30, 2), acquire("a", 1, 2, 1), end("a", 20, 25), end("b", 40, 41))
     accepts(acquire("a", 0, 1, 1), end("a", 10, 50), acquire("b", 0, 12, 2), end("b", 13, 14))
   })
@@ -51,12 +51,12 @@ describe("linearizability", () => {
     refuses("b", acquire("a", 0, 9, 2), end("a", 9.5, 10), acquire("b", 1, 8, 1), end("b", 11, 12))
   })
 
-  it("an end that nobody saw comes in time for the next grant", () => {
+  it("an unobserved end may take effect just before the next grant", () => {
     accepts(acquire("a", 0, 1, 1), end("a", 10), acquire("b", 2, 12, 2), end("b", 13, 14), acquire("c", 15, 16, 3))
     refuses("b", acquire("a", 0, 1, 1), end("a", 10), acquire("b", 2, 9, 2), end("b", 13, 14))
   })
 
-  it("an acquisition of which nothing is known hinders nobody", () =>
+  it("an acquisition with an unknown outcome blocks no other", () =>
     accepts(
       acquire("a", 0, 1, 1),
       { kind: "acquire", hold: "x", invoked: 1, returned: Infinity, unknown: true },
@@ -64,11 +64,11 @@ describe("linearizability", () => {
       acquire("b", 4, 5, 2)
     ))
 
-  it("ten thousand operations take no time, and one wrong one among them is found", () => {
+  it("one wrong operation among ten thousand is found", () => {
     const history: Array<Operation> = []
     for (let i = 0; i < 5000; i++) {
       const at = 10 * i
-      // Each asks three turns ahead; every seventh end is seen by nobody.
+      // Each asks three turns ahead, and every seventh end is unobserved.
       history.push(acquire(`h${i}`, at - 25, at + 1, i), end(`h${i}`, at + 5, i % 7 === 0 ? Infinity : at + 14))
     }
     accepts(...history)

@@ -15,7 +15,7 @@ const hold = (id: string, grantedAt: number, endedAt: number | undefined, deadli
 })
 
 describe("overlaps", () => {
-  it("are seen between neighbours and beyond them, and not where trust had run out", () => {
+  it("overlaps are found between any two holds, unless the first one's trust had ended", () => {
     const count = (...holds: ReadonlyArray<Hold>) => overlapsOf(holds).length
     assert.strictEqual(count(hold("a", 0, 10), hold("b", 10, 20), hold("c", 20, 30)), 0)
     assert.strictEqual(count(hold("b", 9, 20), hold("a", 0, 10)), 1)
@@ -24,7 +24,7 @@ describe("overlaps", () => {
     assert.strictEqual(count(hold("a", 0, undefined, 11), hold("b", 10, 20)), 1)
   })
 
-  it("are excused only of a lock that was asked for before the server was itself again", () => {
+  it("an overlap is excused only if the first lock was requested before the server recovered", () => {
     const upheavals = [{ from: 50, to: 60 }]
     const both = (...holds: ReadonlyArray<Hold>) => {
       const { excused, found } = judgeOverlaps(holds, upheavals)

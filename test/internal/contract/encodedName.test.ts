@@ -4,26 +4,26 @@ import { decode, encode, fileName, longest } from "../../../src/internal/contrac
 import { hostileKeys } from "../../../src/testing/BackendLaws.ts"
 
 describe("encodedName", () => {
-  it("keeps lower case, digits, - and _, and escapes every other byte, upper case and dots too", () => {
+  it("encode keeps lower case, digits, - and _, and escapes every other byte", () => {
     assert.strictEqual(encode("job_1-a"), "job_1-a")
     assert.strictEqual(encode("A.b/é"), "%41%2Eb%2F%C3%A9")
     assert.strictEqual(encode("%41"), "%2541")
     assert.strictEqual(encode(""), "")
   })
 
-  it("gives every hostile key a name of its own, also on a disk that folds case", () => {
+  it("every hostile key gets a distinct name, also on a disk that folds case", () => {
     const names = new Set(hostileKeys.map((key) => encode(key).toLowerCase()))
     assert.strictEqual(names.size, new Set(hostileKeys).size)
   })
 
-  it("decodes what it encoded, and nothing else", () => {
+  it("decode reverses encode, and refuses every other name", () => {
     for (const key of hostileKeys) assert.strictEqual(decode(encode(key)), key)
     for (const foreign of ["A", "a.b", "%", "%4", "%4z", "%2f", "%61", "%FF", "a/b", "..", " "]) {
       assert.strictEqual(decode(foreign), undefined, foreign)
     }
   })
 
-  it("encodes a prefix as a prefix", () => {
+  it("the encoding of a prefix is a prefix of the encoding", () => {
     for (const key of hostileKeys) {
       const characters = [...key]
       for (const length of [0, 1, 2, characters.length - 1]) {
@@ -32,7 +32,7 @@ describe("encodedName", () => {
     }
   })
 
-  it.effect("names no file that leaves its directory, is reserved, or is too long", () =>
+  it.effect("a file name never leaves its directory, is reserved, or is too long", () =>
     Effect.gen(function*() {
       for (const key of hostileKeys) {
         const name = yield* fileName("l", key)
@@ -41,7 +41,7 @@ describe("encodedName", () => {
       }
     }))
 
-  it.effect("hashes what is too long, under a prefix that no encoded name has", () =>
+  it.effect("a long key is hashed, under a prefix that no encoded name has", () =>
     Effect.gen(function*() {
       const short = yield* fileName("l", "x".repeat(longest))
       const long = yield* fileName("l", "x".repeat(longest + 1))

@@ -17,7 +17,7 @@ const tick = Date.parse("2026-11-21T02:00:00Z")
 const states = ["since", "open", "again", "once", "done", "failed", "gaveup", "over"] as const
 
 describe("the stored forms of a job", () => {
-  it("are these", () => {
+  it("the record's key, the run's prefix and the record's id keep their released forms", () => {
     assert.strictEqual(Format.recordKeyOf("nightly-report"), "effect-lock/tick/6743ba10a2b2c4879cf6af5c75140be7")
     assert.deepStrictEqual(
       [Format.runPrefix(tick, undefined), Format.runPrefix(tick, "soft"), Format.runPrefix(tick, "firm")],
@@ -29,7 +29,7 @@ describe("the stored forms of a job", () => {
     )
   })
 
-  it("are read back as they were written, and are no longer than the laws try", () => {
+  it("owner ids are read back as written, and are no longer than those that the laws test", () => {
     const random = chance(1)
     const time = () => Math.floor(random() ** 3 * Date.parse("5000-01-01T00:00:00Z"))
     for (let round = 0; round < 500; round++) {
@@ -51,7 +51,7 @@ describe("the stored forms of a job", () => {
     }
   })
 
-  it("are not seen in other owner ids, and every time in them is a date", () => {
+  it("other owner ids are not read as records or runs, and every time read is a valid date", () => {
     const random = chance(2)
     const pieces = [...states, "closed:", "-", "-", "-", "-", "-", "0", "zzzzz", "Z", "\n", "%shared", id]
     let found = 0
@@ -69,7 +69,7 @@ describe("the stored forms of a job", () => {
 })
 
 describe("sha256", () => {
-  it("agrees with Node's, at every length of a key", () => {
+  it("sha256 agrees with Node's at every length of a key", () => {
     const random = chance(3)
     const letters = ["a", "Z", "/", "ü", "語", "🔒"]
     for (let length = 0; length <= 512; length++) {

@@ -24,7 +24,7 @@ const errorOf = <A>(exit: Exit.Exit<A, LockBackendError> | undefined): LockBacke
 }
 
 describe("an answer", () => {
-  it.effect("at once is passed on without a timer", () =>
+  it.effect("an immediate answer is returned without a timer", () =>
     Effect.gen(function*() {
       const { on, sleeps } = yield* countingSleeps
       assert.strictEqual(yield* on(callWithTimeout(timers, call, Effect.succeed("yes"))), "yes")
@@ -33,7 +33,7 @@ describe("an answer", () => {
       assert.strictEqual(sleeps.started, 0)
     }))
 
-  it.effect("later, within the budget, is passed on, and the timer ends", () =>
+  it.effect("an answer within the budget is returned, and the timer ends", () =>
     Effect.gen(function*() {
       const { on, sleeps } = yield* countingSleeps
       const answer = yield* Deferred.make<string, LockBackendError>()
@@ -49,12 +49,12 @@ describe("an answer", () => {
       assert.strictEqual(sleeps.pending, 0)
     }))
 
-  it.effect("at once is passed on even if there is no budget left", () =>
+  it.effect("an immediate answer is returned even if no budget is left", () =>
     Effect.gen(function*() {
       assert.strictEqual(yield* callWithTimeout(timers, { ...call, budget: 0 }, Effect.succeed("yes")), "yes")
     }))
 
-  it.effect("is given in the caller's own context", () =>
+  it.effect("the call runs in the caller's context", () =>
     Effect.gen(function*() {
       const Name = Context.Reference<string>("test/Name", { defaultValue: () => "default" })
       const asked = callWithTimeout(timers, call, Effect.andThen(Effect.yieldNow, Name)).pipe(
@@ -65,7 +65,7 @@ describe("an answer", () => {
 })
 
 describe("no answer", () => {
-  it.effect("within the budget is TimedOut, at the millisecond, with what was asked", () =>
+  it.effect("an unanswered call fails with TimedOut exactly at its budget, and names the operation", () =>
     Effect.gen(function*() {
       const fiber = yield* fork(callWithTimeout(timers, call, Effect.never))
       yield* TestClock.adjust(999)
@@ -82,21 +82,21 @@ describe("no answer", () => {
       )
     }))
 
-  it.effect("from a driver that can't be interrupted is TimedOut just as early", () =>
+  it.effect("an uninterruptible call times out just as early", () =>
     Effect.gen(function*() {
       const fiber = yield* fork(callWithTimeout(timers, call, hang))
       yield* TestClock.adjust(1_000)
       assert.strictEqual(errorOf(fiber.pollUnsafe()).reason._tag, "TimedOut")
     }))
 
-  it.effect("from a driver whose clean-up hangs is TimedOut just as early", () =>
+  it.effect("a call whose clean-up hangs times out just as early", () =>
     Effect.gen(function*() {
       const fiber = yield* fork(callWithTimeout(timers, call, Effect.ensuring(Effect.never, hang)))
       yield* TestClock.adjust(1_000)
       assert.strictEqual(errorOf(fiber.pollUnsafe()).reason._tag, "TimedOut")
     }))
 
-  it.effect("ends by telling the call to stop", () =>
+  it.effect("the timeout interrupts the call", () =>
     Effect.gen(function*() {
       let stopped = 0
       yield* fork(callWithTimeout(timers, call, Effect.onInterrupt(Effect.never, () => Effect.sync(() => stopped++))))
@@ -106,7 +106,7 @@ describe("no answer", () => {
       assert.strictEqual(stopped, 1)
     }))
 
-  it.effect("and then a late one changes nothing", () =>
+  it.effect("an answer after the timeout changes nothing", () =>
     Effect.gen(function*() {
       let answered = 0
       const late = Effect.andThen(stubborn(5_000, "yes"), () => Effect.sync(() => answered++))
@@ -119,14 +119,14 @@ describe("no answer", () => {
       assert.strictEqual(errorOf(exit).reason._tag, "TimedOut")
     }))
 
-  it.effect("where there is no budget is TimedOut at once", () =>
+  it.effect("a call without a budget times out at once", () =>
     Effect.gen(function*() {
       const fiber = yield* fork(callWithTimeout(timers, { ...call, budget: 0 }, Effect.never))
       yield* TestClock.adjust(0)
       assert.strictEqual(errorOf(fiber.pollUnsafe()).reason._tag, "TimedOut")
     }))
 
-  it("timedOut is the same error, for whoever measured the time himself", () => {
+  it("timedOut builds the same error for code that measures the time itself", () => {
     const error = timedOut({ ...call, budget: 250 })
     assert.deepStrictEqual((error.reason as TimedOut).after, Duration.millis(250))
   })
@@ -146,7 +146,7 @@ describe("a call that ends in another way", () => {
     ["rejects", Effect.promise(() => Promise.reject(boom))]
   ]
   for (const [how, self] of deaths) {
-    it.effect(`${how}: a Protocol error with its cause, which is not tried again`, () =>
+    it.effect(`a call that ${how} fails with a Protocol error that has the cause and is not retryable`, () =>
       Effect.gen(function*() {
         const fiber = yield* fork(callWithTimeout(timers, call, self))
         yield* TestClock.adjust(10)
@@ -156,7 +156,7 @@ describe("a call that ends in another way", () => {
       }))
   }
 
-  it.effect("fails, and its clean-up dies: a defect, because of that failure", () =>
+  it.effect("a call that fails and whose clean-up dies is a Protocol error, caused by the failure", () =>
     Effect.gen(function*() {
       const denied = new LockBackendError({
         backend: "test",
@@ -170,7 +170,7 @@ describe("a call that ends in another way", () => {
       assert.deepStrictEqual([errorOf(exit).reason._tag, errorOf(exit).cause], ["Protocol", denied])
     }))
 
-  it.effect("interrupts itself: Unreachable, tried again; the caller is not interrupted by it", () =>
+  it.effect("a call that interrupts itself fails with Unreachable, and does not interrupt the caller", () =>
     Effect.gen(function*() {
       for (const self of [Effect.interrupt, Effect.andThen(Effect.yieldNow, Effect.interrupt)]) {
         const error = errorOf(yield* Effect.exit(callWithTimeout(timers, call, self)))
@@ -180,7 +180,7 @@ describe("a call that ends in another way", () => {
 })
 
 describe("an interrupted caller", () => {
-  it.effect("tells the call to stop and waits until it has", () =>
+  it.effect("an interrupted caller interrupts the call and waits for it to stop", () =>
     Effect.gen(function*() {
       const log: Array<string> = []
       const cleanUp = Effect.andThen(Effect.sleep(200), Effect.sync(() => log.push("cleaned up")))
@@ -195,7 +195,7 @@ describe("an interrupted caller", () => {
       assert.isTrue(Exit.hasInterrupts(yield* Fiber.await(fiber)))
     }))
 
-  it.effect("is out at once if the call stops at once, and leaves no timer", () =>
+  it.effect("an interrupted caller leaves at once if the call stops at once, and leaves no timer", () =>
     Effect.gen(function*() {
       const { on, sleeps } = yield* countingSleeps
       const fiber = yield* fork(on(callWithTimeout(timers, call, Effect.never)))
@@ -204,7 +204,7 @@ describe("an interrupted caller", () => {
       assert.strictEqual(sleeps.pending, 0)
     }))
 
-  it.effect("is out when the budget of the call is spent, even if the call never stops", () =>
+  it.effect("an interrupted caller leaves when the budget is spent, even if the call never stops", () =>
     Effect.gen(function*() {
       const fiber = yield* fork(callWithTimeout(timers, call, hang))
       yield* TestClock.adjust(600)
@@ -215,7 +215,7 @@ describe("an interrupted caller", () => {
       assert.isDefined(fiber.pollUnsafe(), "still waiting after the budget")
     }))
 
-  it.effect("is out within another budget at the latest", () =>
+  it.effect("an interrupted caller exits as interrupted within one more budget", () =>
     Effect.gen(function*() {
       const fiber = yield* fork(callWithTimeout(timers, call, hang))
       yield* TestClock.adjust(600)
@@ -224,7 +224,7 @@ describe("an interrupted caller", () => {
       assert.isTrue(Exit.hasInterrupts(fiber.pollUnsafe() ?? Exit.void))
     }))
 
-  it.effect("in an uninterruptible region does not cut the call short: its answer comes, then the interruption", () =>
+  it.effect("an uninterruptible caller gets the answer first, and is interrupted afterwards", () =>
     Effect.gen(function*() {
       const seen: Array<string> = []
       const attempt = Effect.tap(

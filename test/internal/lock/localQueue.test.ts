@@ -48,7 +48,7 @@ const refused = new LockBackendError({
 })
 
 describe("the turn", () => {
-  it.effect("is the first caller's at once; the others are parked", () =>
+  it.effect("the first caller has the turn at once, and the others are parked", () =>
     Effect.gen(function*() {
       const { caller, of } = yield* makeQueues
       const queue = of()
@@ -61,7 +61,7 @@ describe("the turn", () => {
       assert.deepStrictEqual([a.wakes, b.wakes, c.wakes], [[], [], []])
     }))
 
-  it.effect("passes on in the order of coming", () =>
+  it.effect("the turn passes on in the order of arrival", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers, queue } = queues.line(5)
@@ -76,7 +76,7 @@ describe("the turn", () => {
       assert.deepStrictEqual(callers.map(({ wakes }) => wakes), [[], ["turn"], ["turn"], ["turn"], ["turn"]])
     }))
 
-  it.effect("is given at once, and told through the scheduler, not on the giver's stack", () =>
+  it.effect("the turn passes at once, but the wake-up goes through the scheduler", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers: [a, b], queue } = queues.line(2)
@@ -86,7 +86,7 @@ describe("the turn", () => {
       assert.deepStrictEqual(b!.wakes, ["turn"])
     }))
 
-  it.effect("is kept for a caller that is not parked at that moment, and told to one that parks meanwhile", () =>
+  it.effect("the turn is kept for a caller that is not parked, and wakes one that parks meanwhile", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers: [a, b, c], queue } = queues.line(3)
@@ -94,15 +94,15 @@ describe("the turn", () => {
       queue.leave(a!.place)
       yield* delivered
       assert.strictEqual(b!.place.woken, "turn")
-      const told: Array<Wake> = []
+      const wakeUps: Array<Wake> = []
       c!.place.wake = undefined
       queue.leave(b!.place)
-      c!.place.wake = () => told.push(c!.place.woken!)
+      c!.place.wake = () => wakeUps.push(c!.place.woken!)
       yield* delivered
-      assert.deepStrictEqual(told, ["turn"])
+      assert.deepStrictEqual(wakeUps, ["turn"])
     }))
 
-  it.effect("passes on also if its new owner left before it ran", () =>
+  it.effect("the turn passes on if its new owner leaves before it runs", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers, queue } = queues.line(3)
@@ -129,15 +129,15 @@ describe("the turn", () => {
       while (served < 9_999) {
         const before = served
         yield* delivered
-        assert.isAbove(served, before, "the line came to a stop")
+        assert.isAbove(served, before, "the queue has stalled")
       }
       assert.deepStrictEqual([queue.isFree, queue.parked, queues.size], [true, 0, 0])
     }))
 })
 
-describe("leaving", () => {
+describe("a caller that leaves", () => {
   for (const leaving of [1, 2, 3, 4]) {
-    it.effect(`place ${leaving} of the line: the others keep their order, the turn stays where it is`, () =>
+    it.effect(`the others keep their order and the turn when caller ${leaving} leaves`, () =>
       Effect.gen(function*() {
         const queues = yield* makeQueues
         const { callers, queue } = queues.line(5)
@@ -156,7 +156,7 @@ describe("leaving", () => {
       }))
   }
 
-  it.effect("twice changes nothing", () =>
+  it.effect("leaving twice changes nothing", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers, queue } = queues.line(4)
@@ -168,7 +168,7 @@ describe("leaving", () => {
       assert.strictEqual(d!.place.state, "turn")
     }))
 
-  it.effect("without having entered changes nothing for those who have", () =>
+  it.effect("leaving without having entered changes nothing", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers, queue } = queues.line(2)
@@ -176,7 +176,7 @@ describe("leaving", () => {
       assert.deepStrictEqual([states(callers), queue.parked, queues.queues.size], [["turn", "parked"], 1, 1])
     }))
 
-  it.effect("the turn takes its lease and its nudge along; what the backend said stays for the next", () =>
+  it.effect("leaving the turn clears its grant and nudge, and keeps the last refusal and outage", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers: [a], queue } = queues.line(2)
@@ -199,8 +199,8 @@ describe("leaving", () => {
     }))
 })
 
-describe("who pauses at the head", () => {
-  it.effect("is nudged by the first that comes to wait behind it", () =>
+describe("the first waiter's pause", () => {
+  it.effect("only the first caller that queues behind it wakes the first waiter", () =>
     Effect.gen(function*() {
       const { caller, of } = yield* makeQueues
       const queue = of()
@@ -216,7 +216,7 @@ describe("who pauses at the head", () => {
 })
 
 describe("an outage", () => {
-  it.effect("ends the waiting of those whose budget is spent, from its start or their coming, and nobody else's", () =>
+  it.effect("an outage fails only waiters whose budget is spent, counted from its start or their arrival", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers, queue } = queues.line(6, [
@@ -237,7 +237,7 @@ describe("an outage", () => {
       assert.deepStrictEqual(states(callers), ["left", "left", "turn", "parked", "left", "parked"])
     }))
 
-  it.effect("whoever was told of it leaves without disturbing the line", () =>
+  it.effect("a waiter that an outage failed can leave without disturbing the queue", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers, queue } = queues.line(4, [{}, { outageBudget: 0 }, {}, {}])
@@ -250,7 +250,7 @@ describe("an outage", () => {
 })
 
 describe("close", () => {
-  it.effect("tells everybody in line, wakes the head from its pause, and leaves the turn to its owner", () =>
+  it.effect("close fails all parked callers, wakes the first waiter, and leaves it the turn", () =>
     Effect.gen(function*() {
       const queues = yield* makeQueues
       const { callers, queue } = queues.line(3)
@@ -266,7 +266,7 @@ describe("close", () => {
 })
 
 describe("the queue of a key", () => {
-  it.effect("is one for all callers while somebody is in it, and goes with the last", () =>
+  it.effect("all callers of a key share one queue, which is removed with the last of them", () =>
     Effect.gen(function*() {
       const { caller, of, queues } = yield* makeQueues
       const queue = of()
@@ -282,7 +282,7 @@ describe("the queue of a key", () => {
       assert.notStrictEqual(of(), queue)
     }))
 
-  it.effect("starts afresh when it comes again: no outage, no refusal of the old one", () =>
+  it.effect("a new queue has no outage or refusal of the old one", () =>
     Effect.gen(function*() {
       const { caller, of } = yield* makeQueues
       const first = caller()
@@ -293,7 +293,7 @@ describe("the queue of a key", () => {
       assert.deepStrictEqual([of().outage, of().refusedBy], [undefined, undefined])
     }))
 
-  it.effect("is not taken from those who are in it by one who left an older queue of the same key", () =>
+  it.effect("leaving an old queue does not remove the new queue of the same key", () =>
     Effect.gen(function*() {
       const { caller, of, queues } = yield* makeQueues
       const [a, b] = [caller(), caller()]
@@ -306,7 +306,7 @@ describe("the queue of a key", () => {
       assert.strictEqual(queues.get("k"), newer)
     }))
 
-  it.effect("coming and leaving at random is what a plain list would do, and leaves nothing behind", () =>
+  it.effect("random entering and leaving behaves like a plain list, and leaves nothing behind", () =>
     Effect.gen(function*() {
       const { caller, of, queues } = yield* makeQueues
       let seed = 7
@@ -336,7 +336,7 @@ describe("the queue of a key", () => {
 })
 
 describe("callers of one process", () => {
-  it.live("never meet at the backend, wherever the scheduler stops them", () =>
+  it.live("local callers never contend at the backend, wherever the scheduler pauses them", () =>
     Effect.gen(function*() {
       let seed = 1
       const draw = (below: number) => {

@@ -7,18 +7,18 @@ import { backend } from "../../support/stubBackend.ts"
 const ids = (count: number) => Effect.map(OwnerIds, (next) => Array.from({ length: count }, () => next()))
 
 describe("owner ids", () => {
-  it.effect("are 128 bits in lower-case hexadecimal", () =>
+  it.effect("an owner id is 128 bits in lower-case hexadecimal", () =>
     Effect.gen(function*() {
       for (const id of yield* ids(1_000)) assert.match(id, /^[0-9a-f]{32}$/)
     }))
 
-  it.effect("never repeat, also beyond one draw of randomness and between two readings of the reference", () =>
+  it.effect("100,000 owner ids from two reads of the reference are all different", () =>
     Effect.gen(function*() {
       const all = [...yield* ids(50_000), ...yield* ids(50_000)]
       assert.strictEqual(new Set(all).size, 100_000)
     }))
 
-  it.effect("use every bit: each is set in about half of them", () =>
+  it.effect("each bit is set in about half of the owner ids", () =>
     Effect.gen(function*() {
       const count = 10_000
       const set = Array.from({ length: 128 }, () => 0)
@@ -30,14 +30,14 @@ describe("owner ids", () => {
       for (const times of set) assert.closeTo(times, count / 2, 10 * Math.sqrt(count) / 2)
     }))
 
-  it.effect("come from the platform's secure randomness, a seeded Random repeats nothing", () =>
+  it.effect("a seeded Random does not repeat owner ids", () =>
     Effect.gen(function*() {
       const first = yield* ids(100).pipe(Random.withSeed("seed"))
       const second = yield* ids(100).pipe(Random.withSeed("seed"))
       assert.strictEqual(new Set([...first, ...second]).size, 200)
     }))
 
-  it.effect("are what the backend is sent, fresh for each lease, and can be pinned", () =>
+  it.effect("each lease sends a fresh owner id to the backend, and OwnerIds can replace them", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const acquired = yield* Effect.all([withLock("a"), withLock("b")]).pipe(provide)

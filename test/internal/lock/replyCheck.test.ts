@@ -22,7 +22,7 @@ const isHolder = Schema.is(Holder)
 const held = (each: unknown) => isHeld({ _tag: "Held", holders: [each as Holder], retryAfter: Option.none() })
 
 describe("replies", () => {
-  it("holders are what the schema of holders says", () => {
+  it("the check of a holder agrees with the Holder schema", () => {
     const fields = Object.keys(holder)
     const options = [...anything, ...anything.map(Option.some), Option.none()]
     const candidates = [
@@ -39,7 +39,7 @@ describe("replies", () => {
     assert.isBelow(good, candidates.length / 2)
   })
 
-  it("a refusal has a list of holders", () => {
+  it("a refusal without a list of holders is invalid", () => {
     for (const holders of [undefined, null, holder, "", { length: 0 }]) {
       assert.isFalse(isHeld({ _tag: "Held", holders, retryAfter: Option.none() } as unknown as Held))
     }

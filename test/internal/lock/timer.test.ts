@@ -52,13 +52,13 @@ const makeTimer = Effect.gen(function*() {
     state,
     sleeps,
     now,
-    /** Takes in a lease that is due in `millis`, and lets it go when it was. */
+    /** Schedules a lease that is due in `millis`, and cancels it once it was called. */
     once: (millis: number, ttl?: number) => {
       const lease = new FakeLease(now().monotonic + millis, drop, ttl)
       timer.schedule(lease, now())
       return lease
     },
-    /** Takes in a lease that is due every `millis`. */
+    /** Schedules a lease that is due every `millis`. */
     every: (millis: number, ttl?: number) => {
       const lease = new FakeLease(
         now().monotonic + millis,
@@ -73,8 +73,8 @@ const makeTimer = Effect.gen(function*() {
   }
 })
 
-describe("what is due", () => {
-  it.effect("is called when it is due, in the order of that, whatever the order of coming", () =>
+describe("entries that are due", () => {
+  it.effect("entries are called in the order of their due times, not of their scheduling", () =>
     Effect.gen(function*() {
       const { timer, now } = yield* makeTimer
       const order: Array<number> = []
@@ -96,7 +96,7 @@ describe("what is due", () => {
       assert.strictEqual(timer.size, 0)
     }))
 
-  it.effect("is called at the millisecond, not at the next tick", () =>
+  it.effect("an entry is called at its exact millisecond, not at the next tick", () =>
     Effect.gen(function*() {
       const { every, once } = yield* makeTimer
       const slow = every(1_000)
@@ -106,7 +106,7 @@ describe("what is due", () => {
       assert.deepStrictEqual(slow.calledAt, [1_000, 2_000, 3_000, 4_000, 5_000])
     }))
 
-  it.effect("already is called at once", () =>
+  it.effect("an overdue entry is called at once", () =>
     Effect.gen(function*() {
       const { once } = yield* makeTimer
       const late = once(-5)
@@ -115,7 +115,7 @@ describe("what is due", () => {
       assert.deepStrictEqual([late.calledAt, now.calledAt], [[0], [0]])
     }))
 
-  it.effect("follows its lease: earlier or later, as told by keep", () =>
+  it.effect("scheduling an entry again moves it earlier or later", () =>
     Effect.gen(function*() {
       const { timer, now, once } = yield* makeTimer
       const [a, b, c] = [once(400), once(500), once(600)]
@@ -128,7 +128,7 @@ describe("what is due", () => {
       assert.strictEqual(timer.size, 0)
     }))
 
-  it.effect("is not called again and again at the same moment by a lease that sets nothing later", () =>
+  it.effect("an entry that stays due is not called in a loop at the same moment", () =>
     Effect.gen(function*() {
       const { timer, now } = yield* makeTimer
       const stuck = new FakeLease(10, () => {})
@@ -140,7 +140,7 @@ describe("what is due", () => {
       assert.isAtMost(stuck.calls.length, 11)
     }))
 
-  it.effect("does not keep the others waiting: a stuck lease, and one that is due behind it", () =>
+  it.effect("an entry that stays due does not delay the others", () =>
     Effect.gen(function*() {
       const { timer, now, once } = yield* makeTimer
       timer.schedule(new FakeLease(10, () => {}), now())
@@ -149,7 +149,7 @@ describe("what is due", () => {
       assert.deepStrictEqual(other.calledAt, [10])
     }))
 
-  it.effect("is called in time, and told the true time, after another has blocked the thread", () =>
+  it.effect("entries are called promptly and with the true time after one has blocked the thread", () =>
     Effect.gen(function*() {
       const { timer, now, once, state } = yield* makeTimer
       const blocking = new FakeLease(10, (lease) => {
@@ -162,7 +162,7 @@ describe("what is due", () => {
       assert.deepStrictEqual([together.calledAt, meanwhile.calledAt, afterwards.calledAt], [[910], [910], [960]])
     }))
 
-  it.effect("is called again soon if it threw, and nobody else waits for that", () =>
+  it.effect("an entry that throws is called again soon, and does not delay the others", () =>
     Effect.gen(function*() {
       const { every, timer, now } = yield* makeTimer
       const broken = new FakeLease(10, (lease) => {
@@ -177,8 +177,8 @@ describe("what is due", () => {
     }))
 })
 
-describe("a lease that leaves", () => {
-  it.effect("is not called any more, and the others are, wherever it stood", () =>
+describe("cancelled entries", () => {
+  it.effect("a cancelled entry is not called and the others are, wherever it was in the heap", () =>
     Effect.gen(function*() {
       for (const leaving of [0, 1, 2, 3, 4, 5, 6]) {
         const { timer, once } = yield* makeTimer
@@ -190,7 +190,7 @@ describe("a lease that leaves", () => {
       }
     }))
 
-  it.effect("twice, or without having come, changes nothing", () =>
+  it.effect("cancelling twice, or cancelling an unknown entry, changes nothing", () =>
     Effect.gen(function*() {
       const { timer, once } = yield* makeTimer
       const [a, b] = [once(10), once(20)]
@@ -202,7 +202,7 @@ describe("a lease that leaves", () => {
       assert.deepStrictEqual([a.calls.length, b.calls.length], [0, 1])
     }))
 
-  it.effect("while another is called at the same moment is not called", () =>
+  it.effect("an entry that another cancels at the same moment is not called", () =>
     Effect.gen(function*() {
       const { timer, now } = yield* makeTimer
       const second = new FakeLease(10, () => {})
@@ -216,7 +216,7 @@ describe("a lease that leaves", () => {
       assert.deepStrictEqual([first.calls.length, second.calls.length, timer.size], [1, 0, 0])
     }))
 
-  it.effect("makes room for others at the same moment, while more are due", () =>
+  it.effect("a callback can cancel its entry and schedule others while more are due", () =>
     Effect.gen(function*() {
       const { timer, now, once } = yield* makeTimer
       const came: Array<FakeLease> = []
@@ -234,7 +234,7 @@ describe("a lease that leaves", () => {
       assert.strictEqual(timer.size, 0)
     }))
 
-  it.effect("can come back", () =>
+  it.effect("a cancelled entry can be scheduled again", () =>
     Effect.gen(function*() {
       const { timer, now, once } = yield* makeTimer
       const lease = once(10)
@@ -247,7 +247,7 @@ describe("a lease that leaves", () => {
 })
 
 describe("the timer", () => {
-  it.effect("is one for all leases, and none soon after the last has left", () =>
+  it.effect("one sleep serves all entries, and ends soon after the last is cancelled", () =>
     Effect.gen(function*() {
       const { timer, once, state } = yield* makeTimer
       assert.strictEqual(state.sleeping, 0)
@@ -261,7 +261,7 @@ describe("the timer", () => {
       assert.deepStrictEqual([timer.size, state.sleeping], [0, 0])
     }))
 
-  it.effect("stands for a moment after leases that are taken and left again and again, and serves all of them", () =>
+  it.effect("the timer idles briefly, so that repeated short leases share its sleep", () =>
     Effect.gen(function*() {
       const { timer, once, sleeps, state } = yield* makeTimer
       for (let round = 0; round < 100; round++) {
@@ -273,7 +273,7 @@ describe("the timer", () => {
       assert.strictEqual(state.sleeping, 0)
     }))
 
-  it.effect("ends with the last lease that was called, too", () =>
+  it.effect("the timer stops after it has called the last entry", () =>
     Effect.gen(function*() {
       const { once, state } = yield* makeTimer
       once(10)
@@ -281,7 +281,7 @@ describe("the timer", () => {
       assert.strictEqual(state.sleeping, 0)
     }))
 
-  it.effect("is started again for whoever comes after that", () =>
+  it.effect("a stopped timer starts again for a new entry", () =>
     Effect.gen(function*() {
       const { once, state } = yield* makeTimer
       for (let round = 0; round < 3; round++) {
@@ -293,7 +293,7 @@ describe("the timer", () => {
       }
     }))
 
-  it.effect("is brought forward for an earlier lease, and left alone for a later one", () =>
+  it.effect("an earlier entry shortens the sleep, and a later one does not change it", () =>
     Effect.gen(function*() {
       const { once, sleeps, state } = yield* makeTimer
       once(500)
@@ -305,7 +305,7 @@ describe("the timer", () => {
       assert.deepStrictEqual([sleeps, state.sleeping], [[500, 200], 1])
     }))
 
-  it.effect("never sleeps longer than a second", () =>
+  it.effect("the timer never sleeps longer than a second", () =>
     Effect.gen(function*() {
       const { once, sleeps } = yield* makeTimer
       const lease = once(3_600_000, 86_400_000)
@@ -315,7 +315,7 @@ describe("the timer", () => {
       assert.strictEqual(lease.calls.length, 0)
     }))
 
-  it.effect("never sleeps longer than a tenth of the shortest ttl", () =>
+  it.effect("the timer never sleeps longer than a tenth of the shortest ttl", () =>
     Effect.gen(function*() {
       const { once, sleeps } = yield* makeTimer
       once(30_000, 30_000)
@@ -340,8 +340,8 @@ describe("the timer", () => {
     }))
 })
 
-describe("a wall clock that runs ahead of the monotonic one", () => {
-  it.effect("makes every lease look again at the next tick, with that wall clock, though nothing is due", () =>
+describe("steps of the wall clock", () => {
+  it.effect("after a step, every entry is called at the next tick, though none is due", () =>
     Effect.gen(function*() {
       const { once, every, state } = yield* makeTimer
       const leases = [once(60_000), once(90_000), every(120_000)]
@@ -352,7 +352,7 @@ describe("a wall clock that runs ahead of the monotonic one", () => {
       assert.deepStrictEqual(leases.map(({ calls }) => calls), Array(3).fill([{ monotonic: 6_000, wall: 3_606_000 }]))
     }))
 
-  it.effect("once for each step, not at every tick after it", () =>
+  it.effect("entries are called once for each step, not at every tick after it", () =>
     Effect.gen(function*() {
       const { every, state } = yield* makeTimer
       const lease = every(3_600_000)
@@ -364,7 +364,7 @@ describe("a wall clock that runs ahead of the monotonic one", () => {
       assert.deepStrictEqual(lease.calledAt, [1_000, 11_000])
     }))
 
-  it.effect("also when it is set back, and when it is set forward again by less", () =>
+  it.effect("a backward step counts too, and so does a smaller forward step after it", () =>
     Effect.gen(function*() {
       const { every, state } = yield* makeTimer
       const lease = every(3_600_000)
@@ -377,7 +377,7 @@ describe("a wall clock that runs ahead of the monotonic one", () => {
       assert.deepStrictEqual(lease.calledAt, [1_000, 6_000])
     }))
 
-  it.effect("creeping, less at each tick than is noticed: noticed when it adds up", () =>
+  it.effect("small drifts are noticed when they add up", () =>
     Effect.gen(function*() {
       const { every, state } = yield* makeTimer
       const lease = every(3_600_000)
@@ -389,7 +389,7 @@ describe("a wall clock that runs ahead of the monotonic one", () => {
       assert.isAtMost(lease.calls.length, 10)
     }))
 
-  it.effect("while nobody is kept is no concern of whoever comes next", () =>
+  it.effect("a step while the timer is empty does not affect the next entry", () =>
     Effect.gen(function*() {
       const { every, once, state } = yield* makeTimer
       once(10)
@@ -400,12 +400,12 @@ describe("a wall clock that runs ahead of the monotonic one", () => {
       assert.deepStrictEqual(lease.calledAt, [])
     }))
 
-  it.effect("a lease that lets itself and others go while everybody looks", () =>
+  it.effect("a callback can cancel its own entry and others during a sweep", () =>
     Effect.gen(function*() {
       const { timer, now, state } = yield* makeTimer
       const leases: Array<FakeLease> = []
       for (let i = 0; i < 10; i++) {
-        // Each takes the next two with it.
+        // Each also cancels the next two.
         const act = (lease: FakeLease) => {
           for (const gone of leases.slice(leases.indexOf(lease), leases.indexOf(lease) + 3)) timer.cancel(gone)
         }
@@ -420,7 +420,7 @@ describe("a wall clock that runs ahead of the monotonic one", () => {
 })
 
 describe("many leases", () => {
-  it.effect("10,000: each is called once, on time and in order, by one timer; the dropped ones never", () =>
+  it.effect("10,000 entries are each called once, on time and in order, unless they are cancelled", () =>
     Effect.gen(function*() {
       const { timer, now, sleeps, state } = yield* makeTimer
       const called: Array<number> = []
@@ -450,7 +450,7 @@ describe("many leases", () => {
       assert.isAtMost(sleeps.length, 2_100)
     }))
 
-  it.effect("coming, going and changing at random: always called by the time that a plain list says", () =>
+  it.effect("entries that are scheduled, moved and cancelled at random are always called on time", () =>
     Effect.gen(function*() {
       let seed = 42
       const draw = (below: number) => {

@@ -1,9 +1,9 @@
-/** Time as the core keeps it, for tests of what waits. */
+/** The core's timers, for tests of code that waits. */
 import { Clock, type Duration, Effect } from "effect"
 import { Timer } from "../../../src/internal/lock/timer.ts"
 import type { Timers } from "../../../src/internal/lock/waitForCallback.ts"
 
-/** Timers as an instance has them, one for each clock. */
+/** One timer for each clock, as a backend's state has them. */
 const kept = new Map<Clock.Clock, Timer>()
 
 export const timers: Timers = {

@@ -26,7 +26,7 @@ const makeSource = () => {
 const turns = Effect.promise(() => new Promise((resolve) => setImmediate(() => setImmediate(resolve))))
 
 describe("signalWithin", () => {
-  it.effect("a signal ends it with its value; the registration is undone once and the timer is gone", () =>
+  it.effect("a signal ends the wait with its value, unregisters once, and stops the timer", () =>
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
@@ -48,7 +48,7 @@ describe("signalWithin", () => {
       assert.isTrue(second > first)
     }))
 
-  it.effect("a signal given while registering ends it at once, without a timer", () =>
+  it.effect("a signal during the registration ends the wait at once, without a timer", () =>
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
@@ -61,7 +61,7 @@ describe("signalWithin", () => {
       assert.deepStrictEqual([source.registered, source.undone, sleeps.started], [1, 1, 0])
     }))
 
-  it.effect("time ends it with undefined, at the millisecond", () =>
+  it.effect("the wait returns undefined exactly when its time is over", () =>
     Effect.gen(function*() {
       const source = makeSource()
       const fiber = yield* Effect.forkChild(signalWithin(timers, 1_000, source.register), start)
@@ -71,7 +71,7 @@ describe("signalWithin", () => {
       assert.deepStrictEqual([fiber.pollUnsafe(), source.undone], [Exit.succeed(undefined), 1])
     }))
 
-  it.effect("no time at all, or less, is over at once", () =>
+  it.effect("a wait of 0 or less ends at once", () =>
     Effect.gen(function*() {
       for (const millis of [0, -5, -Infinity]) {
         const source = makeSource()
@@ -80,7 +80,7 @@ describe("signalWithin", () => {
       }
     }))
 
-  it.effect("interruption ends it; the registration is undone once and the timer is gone", () =>
+  it.effect("an interruption ends the wait, unregisters once, and stops the timer", () =>
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
@@ -91,7 +91,7 @@ describe("signalWithin", () => {
       assert.deepStrictEqual([source.undone, sleeps.pending], [1, 0])
     }))
 
-  it.effect("for ever waits without a timer, until a signal", () =>
+  it.effect("an infinite wait needs no timer, and ends with a signal", () =>
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
@@ -117,7 +117,7 @@ describe("signalWithin", () => {
       assert.strictEqual(source.undone, 2)
     }))
 
-  it.effect("two endings at the same moment undo it once: signal, time and interruption in any order", () =>
+  it.effect("any two of signal, timeout and interruption at the same moment unregister once", () =>
     Effect.gen(function*() {
       const endings = {
         signal: (source: ReturnType<typeof makeSource>) => Effect.sync(() => source.signal!("now")),
@@ -163,7 +163,7 @@ describe("signalWithin", () => {
       }
     }))
 
-  it.live("many at once have one timer, and leave neither that nor a registration behind", () =>
+  it.live("many waits share one timer, and leave no timer or registration behind", () =>
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
@@ -175,7 +175,7 @@ describe("signalWithin", () => {
       assert.strictEqual(sleeps.pending, 1)
       yield* Fiber.interruptAll(fibers)
       assert.deepStrictEqual([source.registered, source.undone], [1_000, 1_000])
-      // In vain for ever if it stays.
+      // If the timer stays, the test times out here.
       yield* Effect.repeat(turns, { until: () => sleeps.pending === 0 })
     }))
 })

@@ -14,8 +14,8 @@ import { certificate, certificateFor } from "../../support/servers/certificate.t
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
-/** A server that looks at the certificate of whoever comes, and hangs up. */
-const doorkeeper = (scheme: string, own: { readonly key: Buffer; readonly cert: Buffer }) =>
+/** A server that records each client's certificate, and hangs up. */
+const recordingServer = (scheme: string, own: { readonly key: Buffer; readonly cert: Buffer }) =>
   Effect.gen(function*() {
     let seen: string | undefined
     const secured = tls.createServer({ ...own, requestCert: true, rejectUnauthorized: false }, (socket) => {
@@ -56,10 +56,10 @@ describe.skipIf(!isInstalled("openssl"))("a client certificate that is replaced"
   const servers = certificateFor("IP:127.0.0.1,DNS:localhost")
   const certificates = Effect.runSync(Effect.cached(Effect.all([servers, certificate, certificate])))
   for (const scheme of ["rediss", "etcds", "memcacheds", "postgres", "nats+tls", "mongodb"]) {
-    it.live(`is shown by the next connection of ${scheme}:`, () =>
+    it.live(`the next ${scheme}: connection presents the new certificate`, () =>
       Effect.gen(function*() {
         const [own, first, second] = yield* certificates
-        const { forget, port, seen } = yield* doorkeeper(scheme, own)
+        const { forget, port, seen } = yield* recordingServer(scheme, own)
         const folder = yield* Effect.acquireRelease(
           Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-replaced-"))),
           (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
@@ -99,7 +99,7 @@ describe.skipIf(!isInstalled("openssl"))("a client certificate that is replaced"
 })
 
 it.live.skipIf(!isInstalled("openssl"))(
-  "a client's certificate or key that can't be used is named",
+  "the error names a client certificate or key that can't be used",
   () =>
     Effect.gen(function*() {
       const [{ cert, key }, other] = yield* Effect.all([certificate, certificate])
@@ -114,7 +114,7 @@ it.live.skipIf(!isInstalled("openssl"))(
         (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
       )
       const port = yield* closedPort
-      const told = (layer: ReturnType<typeof FromUrl.layer>) =>
+      const errorOf = (layer: ReturnType<typeof FromUrl.layer>) =>
         Effect.map(
           Effect.flip(Effect.provide(Lock.inspect("k"), layer)),
           (error) => error._tag === "LockBackendError" ? `${error.reason._tag}: ${error.reason.detail}` : error._tag
@@ -135,20 +135,20 @@ it.live.skipIf(!isInstalled("openssl"))(
         writeFileSync(path.join(folder, "cert"), cert)
         writeFileSync(path.join(folder, "key"), key)
         for (const url of urls) {
-          const words = yield* told(FromUrl.layer(Redacted.make(url)))
+          const words = yield* errorOf(FromUrl.layer(Redacted.make(url)))
           assert.match(words, /^Misconfigured: /, url)
           assert.match(words, expected, url)
         }
         assert.match(
-          yield* told(Redis.layer({ options: { host: "127.0.0.1", port, tls: { cert, key } } })),
+          yield* errorOf(Redis.layer({ options: { host: "127.0.0.1", port, tls: { cert, key } } })),
           /^Misconfigured: .*cert and key must be PEM and belong together/
         )
       }
       writeFileSync(path.join(folder, "both"), `${cert}${locked}`)
       const mongodb =
         `mongodb://127.0.0.1:${port}/d?tls=true&tlsCertificateKeyFile=${folder}/both&operationTimeout=300ms`
-      assert.match(yield* told(FromUrl.layer(Redacted.make(mongodb))), /^Misconfigured: .* has a passphrase/)
+      assert.match(yield* errorOf(FromUrl.layer(Redacted.make(mongodb))), /^Misconfigured: .* has a passphrase/)
       const withPassword = Redacted.make(`${mongodb}&tlsCertificateKeyFilePassword=x`)
-      assert.match(yield* told(FromUrl.layer(withPassword)), /^(Unreachable|TimedOut): /)
+      assert.match(yield* errorOf(FromUrl.layer(withPassword)), /^(Unreachable|TimedOut): /)
     })
 )

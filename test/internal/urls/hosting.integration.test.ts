@@ -1,4 +1,4 @@
-/** URLs as hosting services give them, used as they are: only the host is another. */
+/** URLs as hosting services give them, with only the host replaced. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option, type Scope } from "effect"
 import { withLock, withLockIfAvailable } from "effect-lock"
@@ -96,10 +96,10 @@ const given: Readonly<Record<string, string>> = {
   Railway: "redis://default:aB3xYz@redis.railway.internal:6379?family=0"
 }
 
-describe.skipIf(!isInstalled("openssl"))("a URL as it is given by", { concurrent: true }, () => {
+describe.skipIf(!isInstalled("openssl"))("the URLs of hosting services", { concurrent: true }, () => {
   for (const [service, url] of Object.entries(given)) {
     const { isThere, port } = kinds[/^(postgres|mysql|redis)/.exec(url)![0]]!
-    it.live.skipIf(!isThere)(service, () =>
+    it.live.skipIf(!isThere)(`a URL from ${service} works unchanged`, () =>
       Effect.gen(function*() {
         const place = `127.0.0.1:${yield* port(new URL(url).pathname.slice(1))}`
         const locks = () =>

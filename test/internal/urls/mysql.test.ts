@@ -19,13 +19,13 @@ const modes: Readonly<Record<string, object | undefined>> = {
   "ssl={\"rejectUnauthorized\":false}": unchecked,
   "sslaccept=strict": identity,
   "sslaccept=accept_invalid_certs": unchecked,
-  // An authority that is named is asked.
+  // A URL that names an authority has the certificate checked against it.
   [`ca=${import.meta.filename}`]: authority,
   [`ssl-mode=REQUIRED&ca=${import.meta.filename}`]: authority
 }
 
 for (const [query, expected] of Object.entries(modes)) {
-  it.effect(`mysql://h/db?${query.replace(import.meta.dirname, "")}`, () =>
+  it.effect(`mysql://h/db?${query.replace(import.meta.dirname, "")} selects the right TLS checks`, () =>
     Effect.gen(function*() {
       const { isOptional, ssl } = yield* mysqlEncryption(Result.getOrThrow(parse(`mysql://h/db?${query}`)))
       const { ca: _, ...checks } = { ca: undefined, ...ssl }

@@ -145,11 +145,11 @@ const bad: ReadonlyArray<string> = [
 
 describe("the URL of a lock server", () => {
   for (const [text, expected] of Object.entries(good)) {
-    it(`${text} is read`, () => {
+    it(`${text} is parsed`, () => {
       const address = Result.getOrThrow(parse(text))
       const found = plain(address)
       assert.deepStrictEqual({ ...found, ...expected }, found)
-      // What is shown says the same, without what is secret.
+      // The shown form parses to the same address, without its secrets.
       const again = plain(Result.getOrThrow(parse(address.shown.replaceAll("***", "x"))))
       const discreet = ({ options, ...rest }: typeof found) => ({
         ...{ ...rest, password: rest.password === undefined ? undefined : "x" },
@@ -161,20 +161,20 @@ describe("the URL of a lock server", () => {
   }
 
   for (const text of bad) {
-    it(`${text} is refused, and none of its secrets shown`, () => {
+    it(`${text} is refused without showing its secrets`, () => {
       const read = parse(text)
       if (Result.isSuccess(read)) return assert.fail("it was read")
       const { detail } = read.failure
       assert.notInclude(detail, secret)
       assert.isAtMost(detail.length, 400)
-      // With a scheme that there is, a right one is shown.
+      // The error for a known scheme includes an example.
       const scheme = /^[a-z+0-9]+(?=:)/.exec(text)?.[0] ?? ""
       if (Object.hasOwn(forms, scheme)) assert.match(detail, /; example: [a-z+0-9]+:/)
       else assert.match(detail, /memory: file: redis:/)
     })
   }
 
-  // What is in the way is named, with what to write instead.
+  // The error names the mistake, and what to write instead.
   const named: ReadonlyArray<readonly [text: string, word: RegExp]> = [
     ["", /the lock URL is empty/],
     [" \n", /the lock URL is empty/],
@@ -198,12 +198,12 @@ describe("the URL of a lock server", () => {
     ["redis://h\nredis://i", /newlines/]
   ]
   for (const [text, word] of named) {
-    it(`${JSON.stringify(text)} is refused in a word`, () => {
+    it(`the error for ${JSON.stringify(text)} names the mistake`, () => {
       assert.match(Result.getOrThrow(Result.flip(parse(text))).detail, word)
     })
   }
 
-  it("shows no secret among the options of MongoDB's driver, and nothing that may be the rest of one", () => {
+  it("the shown URL hides secret options of MongoDB's driver, and any possible rest of them", () => {
     for (const name of ["tlsCertificateKeyFilePassword", "PROXYPASSWORD", "authMechanismProperties", "passphrase"]) {
       const { shown } = Result.getOrThrow(parse(`mongodb://h/d?tls=true&${name}=${secret}&${secret}=1&ttl=1s`))
       assert.strictEqual(shown, `mongodb://h/d?tls=true&${name}=***&ttl=1000ms`)
@@ -215,7 +215,7 @@ describe("the URL of a lock server", () => {
     Schema.makeFilter((text) => text.isWellFormed() && !/^\.{1,2}$|[/\0]/.test(text))
   )
 
-  it.effect.prop("reads what is percent-encoded, whatever it is and whatever stands around it", {
+  it.effect.prop("any percent-encoded text is parsed, also with quotes or white space around the URL", {
     ...{ user: text, password: text, database: text, namespace: text },
     around: Schema.Literals(["", "\"", "'", "\n", " ", "\r\n", "\uFEFF"])
   }, ({ around, database, namespace, password, user }) =>
@@ -228,7 +228,7 @@ describe("the URL of a lock server", () => {
 
   const odd = Schema.Array(Schema.Literals([..."@:/?#&=%[]{}$,. \"'a1\n"])).check(Schema.isMaxLength(6))
 
-  it.effect.prop("shows no password in a refusal, wherever it was not encoded", {
+  it.effect.prop("an error never shows a password, even one that was not encoded", {
     ...{ before: odd, after: odd },
     scheme: Schema.Literals([
       "redis",
@@ -249,7 +249,7 @@ describe("the URL of a lock server", () => {
       if (Result.isFailure(read)) assert.notInclude(read.failure.detail, secret)
     }), seeded)
 
-  it("the page has every scheme and every option, and no others", () => {
+  it("docs/cli.md lists every scheme and every option, and no others", () => {
     const page = readFileSync("docs/cli.md", "utf8").split("\n## URLs\n")[1] ?? ""
     const options = new Set(Object.values<Form>(forms).flatMap(optionNames))
     for (const name of options) assert.match(page, new RegExp(`\`${name}[\`=]`))
@@ -260,7 +260,7 @@ describe("the URL of a lock server", () => {
     }
   })
 
-  it("the right ones that are shown are right", () => {
+  it("the example of each scheme parses", () => {
     for (const { example } of Object.values(forms)) assert.isTrue(Result.isSuccess(parse(example)), example)
   })
 

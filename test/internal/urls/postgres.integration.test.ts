@@ -1,4 +1,4 @@
-/** How PostgreSQL is reached by URL: a server that only looks at how somebody comes, and refuses the login. */
+/** How a URL connects to PostgreSQL, against a server that records each connection and refuses the login. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Random, Redacted, type Scope } from "effect"
 import { Lock } from "effect-lock"
@@ -12,16 +12,16 @@ import { loginReader } from "../../../src/internal/urls/postgresStream.ts"
 import { type Certificate, certificate } from "../../support/servers/certificate.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
-const complaint = (code: string): Buffer => {
+const errorResponse = (code: string): Buffer => {
   const fields = `SFATAL\0C${code}\0Mno\0\0`
   return Buffer.from(`E\0\0\0${String.fromCharCode(fields.length + 4)}${fields}`, "latin1")
 }
 
-/** What it says to somebody who asks for TLS; `is broken` hangs up instead of a handshake, a thief asks for the password. */
-type Manner = "has TLS" | "has none" | "is broken" | "is full" | "is starting" | "is a thief"
+/** How it answers a request for TLS: `is broken` hangs up during the handshake, and a thief asks for the password. */
+type Behaviour = "has TLS" | "has none" | "is broken" | "is full" | "is starting" | "is a thief"
 
-/** Where it listens, and what came to it: each start of a session, and whether that was encrypted. */
-const lookout = (manner: Manner, own: Certificate, place?: string) =>
+/** Returns its port, and each start of a session with whether it was encrypted. */
+const recordingServer = (behaviour: Behaviour, own: Certificate, place?: string) =>
   Effect.map(
     Effect.acquireRelease(
       Effect.callback<{ readonly server: net.Server; readonly seen: Array<string> }>((resume) => {
@@ -32,12 +32,12 @@ const lookout = (manner: Manner, own: Certificate, place?: string) =>
             if (hello.readInt32BE(4) !== 80_877_103) {
               const [words = ""] = hello.toString("latin1", 8).split("\0client_encoding")
               seen.push(`${how} ${words.replaceAll("\0", " ")}`)
-              return socket.end(complaint(manner === "is starting" ? "57P03" : "28P01"))
+              return socket.end(errorResponse(behaviour === "is starting" ? "57P03" : "28P01"))
             }
-            if (manner === "is full") return socket.end(complaint("53300"))
-            socket.write(manner === "has none" ? "N" : manner === "is a thief" ? "R\0\0\0\x08\0\0\0\x03" : "S")
-            if (manner === "has none" || manner === "is a thief") return greet(socket, how)
-            if (manner === "is broken") return socket.once("data", () => socket.destroy())
+            if (behaviour === "is full") return socket.end(errorResponse("53300"))
+            socket.write(behaviour === "has none" ? "N" : behaviour === "is a thief" ? "R\0\0\0\x08\0\0\0\x03" : "S")
+            if (behaviour === "has none" || behaviour === "is a thief") return greet(socket, how)
+            if (behaviour === "is broken") return socket.once("data", () => socket.destroy())
             greet(new tls.TLSSocket(socket, { ...own, isServer: true }), "encrypted")
           })
         }
@@ -65,7 +65,7 @@ const refusal = (url: string) =>
 describe.skipIf(!isInstalled("openssl"))("PostgreSQL by URL", { concurrent: true }, () => {
   const certificates = Effect.runSync(Effect.cached(Effect.all([certificate, certificate])))
   const session = "user u database d application_name @effect/sql-pg"
-  const ways: ReadonlyArray<readonly [Manner, query: string, seen: ReadonlyArray<string>, refusal: string]> = [
+  const ways: ReadonlyArray<readonly [Behaviour, query: string, seen: ReadonlyArray<string>, refusal: string]> = [
     ["has TLS", "", [`encrypted ${session}`, `plain ${session}`], "Unauthorized"],
     ["has TLS", "sslmode=allow", [`plain ${session}`, `encrypted ${session}`], "Unauthorized"],
     ["has none", "sslmode=allow", [`plain ${session}`], "Unauthorized"],
@@ -86,14 +86,14 @@ describe.skipIf(!isInstalled("openssl"))("PostgreSQL by URL", { concurrent: true
     ["has TLS", "sslmode=require&sslrootcert=system", [], "Misconfigured"],
     ["has TLS", "sslmode=no-verify&sslrootcert=other", [`encrypted ${session}`], "Unauthorized"]
   ]
-  for (const [manner, query, expected, why] of ways) {
-    it.live(`?${query}, a server that ${manner}: ${expected.join() || why}`, () =>
+  for (const [behaviour, query, expected, why] of ways) {
+    it.live(`?${query} on a server that ${behaviour} sends ${expected.join() || "no login"} and is ${why}`, () =>
       Effect.gen(function*() {
         const [own, other] = yield* certificates
         const files = yield* folder
         writeFileSync(path.join(files, "own"), own.cert)
         writeFileSync(path.join(files, "other"), other.cert)
-        const { port, seen } = yield* lookout(manner, own)
+        const { port, seen } = yield* recordingServer(behaviour, own)
         const options = query.replace(/(?<=sslrootcert=)(own|other)$/, `${files}/$1`)
         assert.strictEqual(
           yield* refusal(`postgres://u@127.0.0.1:${port}/d?ttl=5m&operationTimeout=1m&connect_timeout=60&${options}`),
@@ -103,11 +103,11 @@ describe.skipIf(!isInstalled("openssl"))("PostgreSQL by URL", { concurrent: true
       }))
   }
 
-  it.live("a socket, and what else libpq has in its URLs", () =>
+  it.live("a URL can name a Unix socket and libpq's other parameters", () =>
     Effect.gen(function*() {
       const [own] = yield* certificates
       const at = yield* folder
-      const { seen } = yield* lookout("has TLS", own, path.join(at, ".s.PGSQL.5433"))
+      const { seen } = yield* recordingServer("has TLS", own, path.join(at, ".s.PGSQL.5433"))
       const options =
         "ttl=5m&operationTimeout=1m&dbname=e&application_name=locks&options=-c%20x%3D1&connect_timeout=0&sslmode=require"
       const encoded = encodeURIComponent(at)
@@ -124,7 +124,7 @@ it.effect("a login is read alike however its bytes are split", () =>
   Effect.gen(function*() {
     const message = (type: string, body: string) =>
       Buffer.from(`${type}\0\0\0${String.fromCharCode(body.length + 4)}${body}`, "latin1")
-    const [ok, error, foreign] = [message("R", "\0\0\0\0"), complaint("28000"), Buffer.from("HTTP/1.1 400 E")]
+    const [ok, error, foreign] = [message("R", "\0\0\0\0"), errorResponse("28000"), Buffer.from("HTTP/1.1 400 E")]
     const kinds = [message("R", "\0\0\0\x0aSCRAM-SHA-256\0\0"), message("v", ""), message("N", "E"), ok, error, foreign]
     for (let round = 0; round < 500; round++) {
       const sent = yield* Effect.forEach(

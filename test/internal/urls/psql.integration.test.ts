@@ -1,4 +1,4 @@
-/** A URL leads where it leads `psql`: one real server under several pg_hba.conf, and each `sslmode`. */
+/** A URL connects as `psql` does: one real server under several pg_hba.conf, with each `sslmode`. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Redacted } from "effect"
 import { Lock } from "effect-lock"
@@ -103,7 +103,7 @@ const set: ReadonlyArray<readonly [rules: ReadonlyArray<string>, login: string, 
 
 describe.skipIf(!hasPostgres || !existsSync(psql) || !isInstalled("openssl"))("PostgreSQL by URL", () => {
   for (const [rules, login, ssl = "on"] of set) {
-    it.live(`is reached as by psql: ${rules.join(", ")}; ssl = ${ssl}; as ${login}`, () =>
+    it.live(`each sslmode connects as psql does with ${rules.join(", ")}; ssl = ${ssl}; as ${login}`, () =>
       Effect.gen(function*() {
         const { byLocks, byPsql, configure } = yield* server
         yield* configure(rules, ssl)
@@ -114,7 +114,7 @@ describe.skipIf(!hasPostgres || !existsSync(psql) || !isInstalled("openssl"))("P
       }))
   }
 
-  it.live("goes without TLS only where the mode allows it, also with an authority", () =>
+  it.live("a connection goes without TLS only if the mode allows it, also with an authority", () =>
     Effect.gen(function*() {
       const { byLocks, configure, data } = yield* server
       yield* configure(["hostnossl trust"], "on")
@@ -125,7 +125,7 @@ describe.skipIf(!hasPostgres || !existsSync(psql) || !isInstalled("openssl"))("P
       }
     }))
 
-  it.live("goes without TLS if the client's key can't be used, as psql does", () =>
+  it.live("a connection goes without TLS if the client's key can't be used, as psql does", () =>
     Effect.gen(function*() {
       const { byLocks, byPsql, configure, data, write } = yield* server
       yield* configure(["host trust"], "on")
@@ -134,7 +134,7 @@ describe.skipIf(!hasPostgres || !existsSync(psql) || !isInstalled("openssl"))("P
       assert.deepStrictEqual([yield* byLocks("app", files), yield* byPsql("app", files)], ["plain", "plain"])
     }))
 
-  it.live("names the cause, not the way that the server does not take", () =>
+  it.live("the error names the real cause, not the kind of connection that the server rejects", () =>
     Effect.gen(function*() {
       const { byLocks, configure } = yield* server
       for (const way of ["hostssl", "hostnossl"]) {
@@ -148,7 +148,7 @@ describe.skipIf(!hasPostgres || !existsSync(psql) || !isInstalled("openssl"))("P
     }))
 
   // The driver has begun SCRAM, and trusts no server that leaves it unfinished.
-  it.live("is refused with a wrong password for SCRAM, where psql gets in the other way without one", () =>
+  it.live("a wrong SCRAM password is refused, though psql then gets in without TLS or password", () =>
     Effect.gen(function*() {
       const { byLocks, byPsql, configure } = yield* server
       yield* configure(["hostssl scram-sha-256", "hostnossl trust"], "on")

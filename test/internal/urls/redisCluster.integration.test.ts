@@ -1,4 +1,4 @@
-/** For which names the certificates of a Redis Cluster may be that a URL leads to. */
+/** Which names the certificates of a Redis Cluster must have for a URL to connect. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Lock } from "effect-lock"
@@ -31,7 +31,7 @@ const clusterOf = (name: string, isAnnouncedByName: boolean) =>
     return server
   })
 
-/** What somebody gets who asks for a lock: the lock, or the reason why not. */
+/** Asks for a lock. Returns "the lock", or the reason for the failure. */
 const asked = (host: string, { tlsPort }: { readonly tlsPort: number }, more = "") =>
   Lock.guard(Effect.succeed("the lock"), "k", { wait: 0, ttl: "5 minutes", operationTimeout: "1 minute" }).pipe(
     Effect.catchTag("LockBackendError", ({ reason }) => Effect.succeed(`${reason._tag}: ${reason.detail}`)),
@@ -50,14 +50,14 @@ describe.skipIf(!isAble).concurrent("a Redis Cluster by URL", () => {
     ["IP:127.0.0.1", "by address", "localhost", /^the lock$/]
   ] as const
   for (const [name, how, host, expected] of cases) {
-    it.live(`whose certificate is for ${name}, which announces its nodes ${how}, asked for as ${host}`, () =>
+    it.live(`a certificate for ${name} is ${expected === otherNames ? "refused" : "accepted"} at ${host}, with nodes announced ${how}`, () =>
       Effect.gen(function*() {
         const server = yield* clusterOf(name, how === "by name")
         assert.match(yield* asked(host, server, `?ca=${server.ca}`), expected)
       }))
   }
 
-  it.live("whose authority many trust has to have a certificate for the name, not for an address that it leads to", () =>
+  it.live("a certificate of a public authority must match the URL's name, not the address behind it", () =>
     Effect.gen(function*() {
       const [named, nameless] = [yield* clusterOf("DNS:localhost", false), yield* clusterOf("IP:127.0.0.1", false)]
       yield* Effect.acquireRelease(
