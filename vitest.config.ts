@@ -12,7 +12,7 @@ const conditions = [source, "node", "development|production"]
 // load changed copies of the sources.
 const alone = [
   "test/Lock/Lock.load.test.ts",
-  "test/backends/gcs/Gcs.sockets.integration.test.ts",
+  "test/backends/gcs/Gcs.credentialsAndOptions.integration.test.ts",
   "test/stress/leaks/**/*.test.ts",
   "test/stress/simulation/**/*.test.ts",
   "test/Lock/telemetry/**/*.test.ts",

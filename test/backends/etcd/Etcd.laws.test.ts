@@ -2,16 +2,34 @@
  * The laws of the port, on a real etcd.
  */
 import { NodeHttpClient } from "@effect/platform-node"
-import { describe, it } from "@effect/vitest"
+import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Layer, Scope } from "effect"
 import * as Etcd from "effect-lock/layers/Etcd"
 import { afterAll } from "vitest"
-import { LawEnvironment } from "../../../src/testing/BackendLaws.ts"
+import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
 import { testLaws } from "../../../src/testing/vitest.ts"
-import { etcdServer } from "../../support/servers/EtcdServer.ts"
+import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { backend } from "./etcdLocks.ts"
 
 const installed = isInstalled("etcd")
+
+// This law restarts its server, so it can't share one with the others.
+describe.skipIf(!installed)("etcd that is restored from an older state", { concurrent: true }, () => {
+  it.live("etcd keeps the law fencing/over-a-rewind", () =>
+    Effect.gen(function*() {
+      const server = yield* etcdServer()
+      const make = Effect.map(backend({ endpoints: [server.url] }), ({ service }) => service)
+      const law = all.find(({ id }) => id === "fencing/over-a-rewind")
+      const environment = LawEnvironment.make({
+        first: yield* make,
+        second: yield* make,
+        rewind: keepEtcd(server)
+      })
+      assert.isUndefined(law!.inapplicable(environment))
+      yield* Effect.provideService(law!.check, LawEnvironment, environment)
+    }))
+})
 
 if (installed) {
   const scope = Scope.makeUnsafe()

@@ -1,12 +1,11 @@
 /** An etcd that is restored from an earlier state, or killed, while a program keeps running. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Option } from "effect"
-import { BackendLaws } from "effect-lock/testing"
 import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { ask, backend, base64, grantOf, keysUnder, leases } from "./etcdLocks.ts"
 
-describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older state", () => {
+describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older state", { concurrent: true }, () => {
   it.live("no fencing token repeats: attempts fail with Misconfigured until the revision passes the highest known", () =>
     Effect.gen(function*() {
       const server = yield* etcdServer()
@@ -55,23 +54,9 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
       assert.strictEqual(yield* a.release("a", handle, { closedFor: 60_000 }), "NotHeld")
       assert.strictEqual((yield* b.renew("b", handle))._tag, "Renewed")
     }))
-
-  it.live("keeps the law of it", () =>
-    Effect.gen(function*() {
-      const server = yield* etcdServer()
-      const make = Effect.map(backend({ endpoints: [server.url] }), ({ service }) => service)
-      const law = BackendLaws.all.find(({ id }) => id === "fencing/over-a-rewind")
-      const environment = BackendLaws.LawEnvironment.make({
-        first: yield* make,
-        second: yield* make,
-        rewind: keepEtcd(server)
-      })
-      assert.isUndefined(law!.inapplicable(environment))
-      yield* Effect.provideService(law!.check, BackendLaws.LawEnvironment, environment)
-    }))
 })
 
-describe.skipIf(!isInstalled("etcd"))("etcd that is killed while a lock is asked for", () => {
+describe.skipIf(!isInstalled("etcd"))("etcd that is killed while a lock is asked for", { concurrent: true }, () => {
   it.live("etcd restarts without the lock if only the lease had been created", () =>
     Effect.gen(function*() {
       // Everything is written to the disk at once, so that what is there does not depend on when it is killed.

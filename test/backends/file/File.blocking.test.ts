@@ -9,9 +9,6 @@ import * as BlockingCalls from "../../../src/backends/file/blockingCalls.ts"
 import type { Calls } from "../../../src/backends/file/calls.ts"
 import { type FileFailure, isNotFound, isTaken, reasonOf } from "../../../src/backends/file/errors.ts"
 import * as File from "../../../src/layers/File.ts"
-import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
-import { testLaws } from "../../../src/testing/vitest.ts"
-import { sized } from "../../support/size.ts"
 import { disk, freshDirectory, intercepted, open } from "./diskLocks.ts"
 
 /** The object that the layer calls, so that tests can spy on its functions. */
@@ -183,14 +180,3 @@ describe("a blocking layer", () => {
       assert.deepStrictEqual(yield* Effect.provideService(Lock.inspect("k"), LockBackend, other.service), [])
     }))
 })
-
-const environment = Effect.gen(function*() {
-  const directory = yield* freshDirectory
-  const make = (namespace?: string) =>
-    Effect.provide(File.make({ directory, namespace, blocking: true }), NodeServices.layer)
-  return LawEnvironment.make({ first: yield* make(), second: yield* make(), withNamespace: make, acquisitions: 300 })
-})
-
-const laws = sized({ whole: all, sample: all.filter((_, index) => index % 3 === 0) })
-
-await testLaws("File keeps the laws with blocking calls", environment, { concurrent: true, laws })

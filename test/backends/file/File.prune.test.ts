@@ -3,18 +3,12 @@
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, FileSystem, Option } from "effect"
+import { Effect, FileSystem } from "effect"
 import * as File from "../../../src/layers/File.ts"
-import type { Acquired, Held } from "../../../src/LockBackend.ts"
-import { disk, failing, failure, freshDirectory, open } from "./diskLocks.ts"
+import { disk, failing, failure, freshDirectory, open, tokenOf } from "./diskLocks.ts"
 
 const olderThan = "10 minutes"
 const longKey = "k".repeat(300)
-
-const tokenOf = (reply: Acquired | Held): bigint => {
-  assert(reply._tag === "Acquired")
-  return Option.getOrThrow(reply.fencingToken)
-}
 
 /** Makes what is in a lock's directory, or the directory itself, look old. */
 const age = (path: string) =>

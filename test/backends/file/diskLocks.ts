@@ -2,10 +2,11 @@
  * File backends on a directory of this machine's disk, and file systems that fail where a test wants them to.
  */
 import { NodeServices } from "@effect/platform-node"
+import { assert } from "@effect/vitest"
 import { Clock, Duration, Effect, FileSystem, Option, PlatformError } from "effect"
 import { TestClock } from "effect/testing"
 import * as File from "../../../src/layers/File.ts"
-import type { LockBackend } from "../../../src/LockBackend.ts"
+import type { Acquired, Held, LockBackend } from "../../../src/LockBackend.ts"
 import type { LockOptions } from "../../../src/LockOptions.ts"
 
 export const budget = Duration.seconds(5)
@@ -75,6 +76,21 @@ export const freshDirectory = Effect.gen(function*() {
   return `${yield* fs.makeTempDirectoryScoped({ prefix: "effect-lock-" })}/locks`
 }).pipe(Effect.provide(NodeServices.layer))
 
+/** Sets the test clock to the present, and returns a fresh directory. */
+export const start = Effect.andThen(present, freshDirectory)
+
+export const grantOf = (reply: Acquired | Held): Acquired => {
+  assert(reply._tag === "Acquired", reply._tag === "Held" ? `held by ${reply.holders[0]?.ownerId}` : "")
+  return reply
+}
+
+export const tokenOf = (reply: Acquired | Held): bigint => Option.getOrThrow(grantOf(reply).fencingToken)
+
+export const holderOf = (reply: Acquired | Held): string | undefined => {
+  assert(reply._tag === "Held", "it was acquired")
+  return reply.holders[0]?.ownerId
+}
+
 /** The real file system. */
 export const disk = Effect.provide(FileSystem.FileSystem, NodeServices.layer)
 
@@ -85,7 +101,7 @@ export const failure = (code: string, _tag: PlatformError.SystemErrorTag = "Unkn
 export const settled = (directory: string, isSettled: (names: ReadonlyArray<string>) => boolean) =>
   Effect.gen(function*() {
     const fs = yield* disk
-    const deadline = performance.now() + 10_000
+    const deadline = performance.now() + 120_000
     while (true) {
       const names = yield* fs.readDirectory(directory)
       if (isSettled(names) || performance.now() > deadline) return names

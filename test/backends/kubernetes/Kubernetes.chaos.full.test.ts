@@ -100,7 +100,7 @@ const runChaos = (seed: number, expiry: "observed" | "serverDate") =>
 describe("faults before and after the server applies a request", () => {
   for (const expiry of ["observed", "serverDate"] as const) {
     for (const seed of [1, 2, 3, 4]) {
-      it.effect(`three processes never overlap and tokens grow (${expiry}, seed ${seed})`, () => story(seed, expiry))
+      it.effect(`three processes never overlap and tokens grow (${expiry}, seed ${seed})`, () => runChaos(seed, expiry))
     }
   }
 })

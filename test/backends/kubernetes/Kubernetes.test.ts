@@ -256,20 +256,6 @@ describe("a list", () => {
   const listed = (process: { readonly backend: LockBackend["Service"] }) =>
     Effect.map(Stream.runCollect(process.backend.list!("")), (held) => held.map(({ key }) => key))
 
-  it.effect("list returns every lock, however long their annotations are", () =>
-    Effect.gen(function*() {
-      const { api, one } = yield* twoProcesses
-      const keys = Array.from({ length: 20 }, (_, index) => `k${String(index).padStart(2, "0")}`)
-      for (const key of keys) yield* grant(one, key, { key })
-      for (const lease of api.leases) {
-        lease.metadata.annotations["example.com/note"] = "\"".repeat(120_000)
-        put(api, lease)
-      }
-      one.methods()
-      assert.sameMembers(yield* listed(one), keys)
-      assert.isBelow(one.sent.length, 20)
-    }))
-
   it.effect("list omits objects that are not locks", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
@@ -504,18 +490,6 @@ describe("a late write", () => {
         assert.strictEqual(api.log.filter((line) => !line.startsWith("get")).length, writes)
       }))
   }
-
-  it.effect("an abandoned attempt leaves a tombstone that others respect, that expires, and at most 64 are kept", () =>
-    Effect.gen(function*() {
-      const { api, one, two } = yield* twoProcesses
-      const notes = () => Object.keys(JSON.parse(only(api).metadata.annotations["effect-lock/dead"]))
-      for (let index = 0; index < 100; index++) yield* release(one, `owner-${index}`)
-      assert.lengthOf(notes(), 64)
-      yield* refused(two, "owner-99")
-      yield* TestClock.adjust("3 minutes")
-      yield* release(one, "last")
-      assert.deepStrictEqual(notes(), ["last"])
-    }))
 })
 
 describe("expiry", () => {

@@ -49,7 +49,7 @@ users:
   user:
 ${user}`
 
-describe.skipIf(!isInstalled("the kubeconfigs of common tools"))("a kubeconfig as it is written by", () => {
+describe.skipIf(!isInstalled("openssl"))("the kubeconfigs of common tools", () => {
   it.live("the layer authenticates with the kubeconfigs of kubeadm, kind, EKS, GKE and AKS", () =>
     Effect.gen(function*() {
       const [own, admin] = yield* Effect.all([certificate, certificate])

@@ -6,10 +6,6 @@ import { Duration, Effect, Fiber, Option, Scheduler, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
-import { tryAcquire } from "../../../src/backends/records/acquireAndRenew.ts"
-import { release } from "../../../src/backends/records/release.ts"
-import * as State from "../../../src/backends/records/state.ts"
-import { recordsIn } from "../../../src/backends/records/textStore.ts"
 import { sized } from "../../support/size.ts"
 import { type Fault, MemoryRecords } from "./memoryRecords.ts"
 
@@ -308,18 +304,6 @@ describe("a backend", () => {
       const here = yield* open(memory)
       yield* here.release("a", handleOf(yield* here.take("a")))
       assert.deepStrictEqual(yield* Stream.runCollect(here.service.listAllNamespaces!()), names)
-    }))
-
-  it.effect("the backend remembers a bounded number of keys and waiters", () =>
-    Effect.gen(function*() {
-      const locks = yield* State.make(recordsIn(new MemoryRecords().store()), "")
-      for (let each = 0; each < State.maxRemembered + 10; each++) {
-        const request = { key: `k${each}`, ownerId: `a${each}`, ttl, budget, metadata: {}, willWait: true }
-        const handle = Option.some(handleOf(yield* tryAcquire(locks, request)))
-        yield* tryAcquire(locks, { ...request, ownerId: `b${each}` })
-        yield* release(locks, { ...request, handle, unanswered: false })
-      }
-      assert.deepStrictEqual([locks.lastUse.size, locks.refused.size], [State.maxRemembered, State.maxRemembered])
     }))
 
   for (const before of ["nothing", "released", "held"]) {

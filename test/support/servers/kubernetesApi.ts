@@ -1,6 +1,6 @@
 /**
  * The part of a Kubernetes API server that leases need, in memory and without a network: what it answers was compared
- * with a real one, probe by probe (`test/backends/kubernetes/contract.integration.test.ts`).
+ * with a real one, probe by probe (`test/backends/kubernetes/apiServerContract.integration.test.ts`).
  */
 import { randomUUID } from "node:crypto"
 

@@ -52,10 +52,10 @@ const playOn =
     ) => Effect.runPromise(Effect.scoped(Effect.flatMap(records.make(store), verb)))
     return {
       store,
-      take: (who: Who) => run((it) => it.tryAcquire({ ...base, ...who, metadata: {}, willWait: false })),
-      renew: (who: Who, handle: string) => run((it) => it.renew({ ...base, ...who, handle })),
+      take: (caller: Caller) => run((it) => it.tryAcquire({ ...base, ...caller, metadata: {}, willWait: false })),
+      renew: (caller: Caller, handle: string) => run((it) => it.renew({ ...base, ...caller, handle })),
       release: (caller: Caller, handle?: string) =>
-        run((it) => it.release({ ...base, ...who, handle: Option.fromUndefinedOr(handle), unanswered: !handle })),
+        run((it) => it.release({ ...base, ...caller, handle: Option.fromUndefinedOr(handle), unanswered: !handle })),
       // The released version calls this internal operation `everywhere`.
       listed: () => run((it) => Stream.runCollect((it.listAllNamespaces ?? Reflect.get(it, "everywhere") as never)()))
     }

@@ -1,16 +1,15 @@
-/** Answers that the real cloud services and NATS clusters give, and the emulators do not. */
+/** Answers that real S3 services give, and the emulators do not. The cost of `list` is checked for Azure Blob too. */
 import { assert, describe, it } from "@effect/vitest"
 import type * as Effects from "effect"
 import { Duration, Effect, Option, Schedule, Stream } from "effect"
 import type { LockBackend } from "effect-lock"
-import * as Nats from "effect-lock/layers/Nats"
 import * as S3 from "effect-lock/layers/S3"
 import { createRequire } from "node:module"
 import { pathToFileURL } from "node:url"
 import { limit } from "../../../../src/backends/records/futileWrites.ts"
-import { awsOptions, azurite, dynalite, minio, nats, presentStores } from "../../../support/servers/stores.ts"
-import { bucket, dynamoTable } from "./doubles.ts"
-import { backendAt, natsClient, tried } from "./locks.ts"
+import { awsOptions, azurite, dynalite, minio } from "../../../support/servers/stores.ts"
+import { bucket } from "./awsAndAzureDoubles.ts"
+import { backendAt, tried } from "./locks.ts"
 
 type Locks = LockBackend["Service"]
 
@@ -183,39 +182,6 @@ describe("S3", () => {
       for (const store of [minio, dynalite]) {
         assert.match(yield* tried(backendAt(store.url(port).replace("%2F", "/"))), /a \/ in a password %2F/)
       }
-    }))
-})
-
-describe.skipIf(!presentStores.includes(nats))("NATS", () => {
-  it.live("refusals while another write is being replicated stay Throttled, and never become Misconfigured", () =>
-    Effect.gen(function*() {
-      const client = yield* natsClient((yield* nats.start).port)
-      const { renew } = yield* take(yield* Nats.make({ client, bucket: "locks" }), claim("first"))
-      const request = client.request.bind(client)
-      const data = new TextEncoder().encode(JSON.stringify({ error: { code: 400, err_code: 10_164, description: "" } }))
-      client.request = async (subject, ...rest) =>
-        subject === "$KV.locks.n-/l-k"
-          ? Object.defineProperty(await request("$JS.API.INFO", "", { timeout: 60_000 }), "data", { value: data })
-          : request(subject, ...rest)
-      const refused = Effect.map(Effect.flip(renew), ({ message }) => message)
-      for (const said of [yield* refused, yield* Effect.delay(refused, limit.millis)]) {
-        assert.match(said, /Throttled: the store refused 6 writes in a row/, said)
-      }
-    }))
-})
-
-describe("DynamoDB", () => {
-  it.live("the layer accepts a global table only if the client's region is its only one", () =>
-    Effect.gen(function*() {
-      const self = yield* dynamoTable()
-      const inRegions = (...regions: ReadonlyArray<string>) => {
-        const TableArn = "arn:aws:dynamodb:eu-west-1:1:table/locks"
-        self.describe = () => ({ TableArn, Replicas: regions.map((RegionName) => ({ RegionName })) })
-        return tried(backendAt(dynalite.url(self.port)))
-      }
-      assert.strictEqual(yield* inRegions("eu-west-1"), "granted")
-      assert.match(yield* inRegions("eu-west-1", "eu-west-2"), /Misconfigured: each region/)
-      assert.match(yield* inRegions("us-east-1"), /Misconfigured: each region/)
     }))
 })
 

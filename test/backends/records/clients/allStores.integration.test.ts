@@ -3,9 +3,8 @@
  * and runs every test; `test:faults` runs a sample on those that the machine has.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Logger, Scope, Stream } from "effect"
+import { Effect, Exit, Logger, Scope, Stream } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
-import { BackendLaws } from "effect-lock/testing"
 import * as path from "node:path"
 import { effectLock, run, start, until } from "../../../cli/commandLine.ts"
 import { blocksOf } from "../../../repo/documentation/CodeBlock.ts"
@@ -18,12 +17,23 @@ import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { dynalite, pageOf, presentStores, seaweedfs, secret } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
+import { azuriteTests } from "./AzureBlob.serverTests.ts"
+import { dynaliteTests } from "./DynamoDb.serverTests.ts"
 import { backendAt, patient, tried } from "./locks.ts"
-import { storeSpecificTests } from "./perServer.ts"
+import { mongodbTests } from "./MongoDb.serverTests.ts"
+import { natsTests } from "./Nats.serverTests.ts"
+import { minioTests } from "./S3.serverTests.ts"
+import type { Tests } from "./serverTests.ts"
 
 const isWhole = sized({ whole: true, sample: false })
-const sample = /^(exclusion|inspect|namespace)\/|renewal\/replay|list-prefix|break\/now|release-wakes/
-const laws = BackendLaws.all.filter(({ id }) => isWhole || sample.test(id))
+
+const storeSpecificTests: Readonly<Record<string, Tests>> = {
+  minio: minioTests,
+  dynalite: dynaliteTests,
+  mongodb: mongodbTests,
+  nats: natsTests,
+  azurite: azuriteTests
+}
 
 // SeaweedFS takes long to start, and MinIO tests the same layer.
 for (const store of presentStores.filter((store) => isWhole || store !== seaweedfs)) {
@@ -31,22 +41,6 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
     const port = Effect.map(oncePerFile(store.start), ({ port }) => port)
     const url = Effect.map(port, (port) => store.url(port))
     const backend = (namespace?: string) => Effect.flatMap(url, (url) => backendAt(url, namespace))
-
-    it.live("keeps the laws", () =>
-      Effect.gen(function*() {
-        const environment = BackendLaws.LawEnvironment.make({
-          ...{ first: yield* backend("laws"), second: yield* backend("laws"), withNamespace: backend },
-          ...{ ttl: Duration.seconds(3), expirySlack: Duration.millis(store.lateBy + 1000) },
-          ...{ budget: Duration.minutes(1), contenders: 12, acquisitions: 60, positions: 40 }
-        })
-        const findings = yield* Stream.runCollect(BackendLaws.verify(laws, { concurrency: 8 })).pipe(
-          Effect.provideService(BackendLaws.LawEnvironment, environment)
-        )
-        const kept = findings.filter(({ _tag }) => _tag === "Kept").length
-        process.stdout.write(`${store.name} keeps ${kept} of ${laws.length} laws\n`)
-        assert.deepStrictEqual(findings.flatMap((found) => found._tag === "Broken" ? found.violation.message : []), [])
-        assert.isAbove(kept, 0.8 * laws.length)
-      }), 900_000)
 
     // dynalite checks no signature.
     if (store !== dynalite) {
@@ -141,8 +135,10 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
       Effect.gen(function*() {
         const seed = process.env["EFFECT_LOCK_TORTURE_SEED"] ?? new Date().toISOString().slice(0, 10)
         const report = yield* torture({ ...shortRun, testbed: testbedOf(store), seed, workers: 5, millis: 60_000 })
-        process.stdout.write(`${showReport(report)}\n`)
-        assert.isTrue(report.violations.length === 0 && report.counts.writes > 0, showReplay(report, 60))
+        assert.isTrue(
+          report.violations.length === 0 && report.counts.writes > 0,
+          `${showReport(report)}\n${showReplay(report, 60)}`
+        )
       }), 900_000)
   })
 }

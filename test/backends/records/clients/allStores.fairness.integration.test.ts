@@ -21,10 +21,10 @@ const cases = [["the lock", lock, lock], ["a read lock", lock, read], ["a permit
 // About 4 pass it. Without a reservation, all do.
 const backlog = 60
 
-for (const store of presentStores.filter((each) => sized({ whole: true, sample: each === nats }))) {
+for (const store of sized({ whole: presentStores, sample: [nats] })) {
   const server = oncePerFile(store.start)
 
-  describe(`a distant caller on ${store.name}`, () => {
+  describe.skipIf(!presentStores.includes(store))(`a distant caller on ${store.name}`, () => {
     for (const [what, busy, wanted] of cases) {
       it.live(`a distant caller gets ${what} before a backlog of ${backlog} nearby callers is served`, () =>
         Effect.gen(function*() {
@@ -50,7 +50,6 @@ for (const store of presentStores.filter((each) => sized({ whole: true, sample: 
           yield* Effect.provideService(wanted(Effect.sync(() => isServed = true), what), LockBackend, far)
           yield* Fiber.join(others)
           assert.isBelow(passed, backlog)
-          if (sized({ whole: true, sample: false })) process.stdout.write(`${store.name}, ${what}: ${passed} passed\n`)
         }))
     }
   })

@@ -15,7 +15,7 @@ import { makeClient } from "../../../support/servers/kubernetesClient.ts"
 import { awsOptions, azurite, dynalite, minio } from "../../../support/servers/stores.ts"
 import { withVariables } from "../../../support/servers/variables.ts"
 import { endpoint, fakeApi } from "../../kubernetes/kubernetesLocks.ts"
-import { type Asked, bucket, dynamoTable, type Refusal } from "./doubles.ts"
+import { type Asked, bucket, dynamoTable, type Refusal } from "./awsAndAzureDoubles.ts"
 import { answering, backendAt, type Made, patient, tried } from "./locks.ts"
 
 /** Whether the next request is refused for its credentials, or for a missing right. */

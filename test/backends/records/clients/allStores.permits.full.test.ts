@@ -1,36 +1,13 @@
-/**
- * Parts on each store's server, one server at a time. `npm test` runs a sample on NATS, which starts fast and wakes callers.
- */
+/** Permits on the server of each store, one server at a time. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Stream } from "effect"
+import { Effect } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
-import { BackendLaws } from "effect-lock/testing"
 import { maxHolders } from "../../../../src/backends/records/parts.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { nats, presentStores } from "../../../support/servers/stores.ts"
-import { sized } from "../../../support/size.ts"
+import { presentStores } from "../../../support/servers/stores.ts"
 import { backendAt, patient } from "./locks.ts"
 
-const isWhole = sized({ whole: true, sample: false })
-
-// `servers.integration.test.ts` asks all laws in the whole run.
-const laws = BackendLaws.all.filter(({ id }) => /^parts\/(sum|inspect-all|keeps-room|wakes|batch)$/.test(id))
-
-describe.skipIf(isWhole || !presentStores.includes(nats))("parts on nats", () => {
-  it.live("keep a sample of the laws", () =>
-    Effect.gen(function*() {
-      const url = nats.url((yield* nats.start).port)
-      const [first, second] = [yield* backendAt(url), yield* backendAt(url)]
-      const environment = BackendLaws.LawEnvironment.make({ first, second, budget: Duration.minutes(1), contenders: 8 })
-      const findings = yield* Stream.runCollect(BackendLaws.verify(laws, { concurrency: laws.length })).pipe(
-        Effect.provideService(BackendLaws.LawEnvironment, environment)
-      )
-      assert.deepStrictEqual(findings.flatMap((found) => found._tag === "Broken" ? found.violation.message : []), [])
-      assert.isTrue(findings.some(({ _tag }) => _tag === "Kept"))
-    }))
-})
-
-for (const store of isWhole ? presentStores : []) {
+for (const store of presentStores) {
   describe(`parts on ${store.name}`, () => {
     const backend = Effect.flatMap(oncePerFile(store.start), ({ port }) => backendAt(store.url(port)))
 
