@@ -1,5 +1,6 @@
 /** The steps that several commands share: the checks and the build. */
 import { spawn } from "node:child_process"
+import { stripVTControlCharacters } from "node:util"
 import { root } from "./setup/dependencies.mjs"
 
 export interface Failure {
@@ -55,7 +56,7 @@ const maxLines = 60
 /** Prints each failure, then the notes, then the counts, and sets the exit code. */
 export const finish = ({ failures, passed, skipped }: Results, notes: ReadonlyArray<string> = []): void => {
   for (const { name, reason } of failures) {
-    const lines = reason.split("\n").filter((line) => line.trim() !== "")
+    const lines = stripVTControlCharacters(reason).split("\n").filter((line) => line.trim() !== "")
     const shown = lines.length <= maxLines
       ? lines
       : [...lines.slice(0, maxLines), `… ${lines.length - maxLines} more lines`]

@@ -27,7 +27,7 @@ interface LocalProgram {
 export type Program = SystemProgram | LocalProgram
 
 export const isCi: boolean = !["", "0", "false"].includes(process.env["CI"] ?? "")
-const isRoot = process.getuid?.() === 0
+export const isRoot: boolean = process.getuid?.() === 0
 
 /** Also looks in the `sbin` beside each folder: Debian keeps servers there, and off its users' PATH. */
 export const isOnPath = (program: string): boolean =>

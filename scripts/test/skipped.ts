@@ -1,13 +1,13 @@
 /** What a run says about skipped tests, and when they fail it. */
-import { isOnPath } from "../setup/programs.ts"
+import { isRoot } from "../setup/programs.ts"
 import type { Failure } from "../steps.ts"
 
-/** Only conda-forge has these two servers, so a machine without micromamba can't get them. */
-const needsConda = /MySQL|real API server/i
+/** These tests switch users and create namespaces, which only root may do. */
+const needsRoot = /^test\/cli\/otherUserAndPid1\./
 
 /** In CI a skipped test is a failure, because it proves nothing. */
 export const skippedInCi = (skipped: ReadonlyArray<string>): ReadonlyArray<Failure> => {
-  const names = isOnPath("micromamba") ? skipped : skipped.filter((name) => !needsConda.test(name))
+  const names = isRoot ? skipped : skipped.filter((name) => !needsRoot.test(name))
   return names.length === 0 ? [] : [{ name: "no test may be skipped in CI", reason: names.join("\n") }]
 }
 
