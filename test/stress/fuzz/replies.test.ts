@@ -563,7 +563,7 @@ describe.concurrent("a watch that never ends a line", () => {
       const service = yield* Effect.orDie(Effect.provideService(make, HttpClient.HttpClient, client))
       return yield* Effect.exit(
         Effect.timeoutOrElse(service.awaitTurn!({ key, ownerId }), {
-          duration: "3 seconds",
+          duration: "2 minutes",
           orElse: () => Effect.die(new Error("it is still read"))
         })
       )

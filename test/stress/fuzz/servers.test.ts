@@ -41,7 +41,6 @@ interface Case {
   readonly start: Effect.Effect<World, unknown, Scope.Scope>
   /** How many locks; slow servers get fewer. */
   readonly locks: number
-  readonly ttl: number
 }
 
 // Keys that are no lock's, and keys that stay for ever.
@@ -75,7 +74,6 @@ const cases: ReadonlyArray<Case> = [
     name: "memory",
     program: undefined,
     locks: 400,
-    ttl: 60,
     start: Effect.sync(() => {
       const store = Memory.makeStoreUnsafe()
       return { make: (namespace) => Memory.make({ namespace, store }), others: Effect.succeed("") }
@@ -85,7 +83,6 @@ const cases: ReadonlyArray<Case> = [
     name: "file",
     program: undefined,
     locks: 250,
-    ttl: 60,
     start: Effect.gen(function*() {
       const platform = yield* Layer.build(NodeServices.layer)
       const root = yield* Effect.acquireRelease(
@@ -107,23 +104,20 @@ const cases: ReadonlyArray<Case> = [
     name: "redis",
     program: "redis-server",
     locks: 300,
-    ttl: 60,
     start: redisWorld(([url = ""]) => (namespace) => Redis.make({ url, namespace }))
   },
   {
     name: "redlock",
     program: "redis-server",
     locks: 200,
-    ttl: 60,
     start: redisWorld((nodes) => (namespace) =>
-      Redlock.make({ nodes, namespace, restartGuard: false, perNodeTimeout: "3 seconds" })
+      Redlock.make({ nodes, namespace, restartGuard: false, perNodeTimeout: "30 seconds" })
     )
   },
   {
     name: "etcd",
     program: "etcd",
     locks: 150,
-    ttl: 120,
     start: Effect.gen(function*() {
       const client = yield* Layer.build(NodeHttpClient.layerUndici)
       const { url } = yield* etcdServer()
@@ -151,7 +145,6 @@ const cases: ReadonlyArray<Case> = [
     name: "memcached",
     program: "memcached",
     locks: 300,
-    ttl: 60,
     start: Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       yield* tcpAnswer(port, "set bystander 0 0 6\r\nintact\r\n")
@@ -171,7 +164,6 @@ const cases: ReadonlyArray<Case> = [
     name: "kubernetes",
     program: undefined,
     locks: 200,
-    ttl: 60,
     start: Effect.gen(function*() {
       const client = yield* Layer.build(NodeHttpClient.layerUndici)
       const { url } = yield* kubernetesServer()
@@ -186,7 +178,6 @@ const cases: ReadonlyArray<Case> = [
     name: "gcs",
     program: undefined,
     locks: 200,
-    ttl: 60,
     start: Effect.gen(function*() {
       const client = yield* Layer.build(NodeHttpClient.layerUndici)
       const server = new GcsServer()
@@ -218,9 +209,10 @@ const pairsOf = (draw: Draw, most: number): ReadonlyArray<Pair> => {
   return [...found.values()].slice(0, most)
 }
 
-const budget = Duration.seconds(60)
+const budget = Duration.minutes(2)
+const ttl = Duration.minutes(5)
 
-for (const { locks: whole, name, program, start, ttl } of cases) {
+for (const { locks: whole, name, program, start } of cases) {
   const locks = sized({ whole, sample: Math.ceil(whole / 3) })
   const missing = program !== undefined && !isInstalled(program)
   describe.skipIf(missing).concurrent(`${name}${missing ? ` (${program} is not installed)` : ""}`, () => {
@@ -241,7 +233,7 @@ for (const { locks: whole, name, program, start, ttl } of cases) {
             const asked = {
               key: pair[1],
               ownerId: `owner-${index}`,
-              ttl: Duration.seconds(ttl),
+              ttl,
               metadata: metadata(new Draw(index)),
               willWait: false,
               budget

@@ -1,6 +1,7 @@
 /** `npm run stress -- leaks` in small. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { TestClock } from "effect/testing"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
 import { manyLeases, outage } from "./load.ts"
@@ -37,11 +38,12 @@ describe("leaks", () => {
     )
   }
 
-  it.live(
+  it.effect(
     `${leases.toLocaleString("en")} leases are held, renewed, given back, and forgotten`,
     () =>
       Effect.gen(function*() {
-        const { bytesLeft, lost, renewalsPerSecond } = yield* manyLeases(leases, 10_000)
+        const tenSeconds = Effect.replicateEffect(TestClock.adjust("100 millis"), 100, { discard: true })
+        const { bytesLeft, lost, renewalsPerSecond } = yield* manyLeases(leases, 10_000, tenSeconds)
         assert.isAbove(renewalsPerSecond, 0)
         assert.strictEqual(lost, 0)
         assert.isAtMost(bytesLeft, 200, "bytes left per lease")

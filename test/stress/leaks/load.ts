@@ -17,8 +17,12 @@ export interface ManyLeases {
   readonly bytesLeft: number
 }
 
-/** Holds `count` leases in memory for `millis`, renewed as they fall due, and gives them back. */
-export const manyLeases = (count: number, millis: number): Effect.Effect<ManyLeases> =>
+/** Holds `count` leases in memory for `millis`, and releases them. `pass` lets that time pass. */
+export const manyLeases = (
+  count: number,
+  millis: number,
+  pass: Effect.Effect<void> = Effect.sleep(millis)
+): Effect.Effect<ManyLeases> =>
   Effect.scoped(Effect.gen(function*() {
     let renewals = 0
     const memory = yield* Memory.make()
@@ -49,7 +53,7 @@ export const manyLeases = (count: number, millis: number): Effect.Effect<ManyLea
     histogram.enable()
     renewals = 0
     const startedAt = performance.now()
-    yield* Effect.sleep(millis)
+    yield* pass
     const seconds = (performance.now() - startedAt) / 1000
     histogram.disable()
     const found = {

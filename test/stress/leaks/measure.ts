@@ -81,10 +81,10 @@ const settled = (
   when: string
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
-    const giveUpAt = performance.now() + 15_000
-    for (;;) {
+    // It counts checks, not time, so a stall does not end the wait.
+    for (let checks = 1;; checks++) {
       const left = grown(before, yield* look, when)
-      if (left.length === 0 || performance.now() > giveUpAt) return left
+      if (left.length === 0 || checks === 300) return left
       yield* Effect.sleep("50 millis")
     }
   })

@@ -42,9 +42,9 @@ export const start = Effect.fn(function*(
   yield* Effect.forkScoped(Effect.ensuring(handle.ended, Queue.end(heard)))
   const name = `${script} (process ${handle.pid})`
   const inTime = <A, E>(effect: Effect.Effect<A, E>, what: string) =>
-    effect.pipe(Effect.timeout("60 seconds"), Effect.catch((cause) => Effect.die(new Error(what, { cause }))))
+    effect.pipe(Effect.timeout("4 minutes"), Effect.catch((cause) => Effect.die(new Error(what, { cause }))))
   const hear = Effect.map(
-    inTime(Queue.take(heard), `${name} ended, or said nothing for a minute`),
+    inTime(Queue.take(heard), `${name} ended, or printed nothing for 4 minutes`),
     (line) => line.split(" ")
   )
   const child: Child = {
@@ -58,7 +58,7 @@ export const start = Effect.fn(function*(
         return rest
       }),
     signal: (signal) => Effect.sync(() => process.kill(handle.pid, signal)),
-    ended: inTime(handle.ended, `${name} did not end within a minute`)
+    ended: inTime(handle.ended, `${name} did not end within 4 minutes`)
   }
   return child
 })

@@ -23,9 +23,10 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
       yield* between
       yield* fs.writeFileString(file, String(read + 1))
     })
-  const locked = Lock.guard(increment(Effect.yieldNow), "counter", { wait: "60 seconds" }).pipe(
-    Effect.provideService(LockBackend, backend)
-  )
+  const locked = Lock.guard(increment(Effect.yieldNow), "counter", { ttl: "10 minutes", operationTimeout: "2 minutes" })
+    .pipe(
+      Effect.provideService(LockBackend, backend)
+    )
   const unlocked = increment(Effect.yieldNow)
   const linger = Effect.andThen(Console.log("read"), next)
 

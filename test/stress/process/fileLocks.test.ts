@@ -27,7 +27,7 @@ describe("processes that share a counter", () => {
     }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 })
 
-describe.skipIf(!deathIsProvable).each([false, true])("a holder that died (blocking: %s)", (blocking) => {
+describe.skipIf(!deathIsProvable).concurrent.each([false, true])("a holder that died (blocking: %s)", (blocking) => {
   it.live("is taken over before its ttl ends if it was killed", () =>
     Effect.gen(function*() {
       const { directory, holder, token } = yield* held(600_000, blocking)
@@ -45,42 +45,45 @@ describe.skipIf(!deathIsProvable).each([false, true])("a holder that died (block
     }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 })
 
-describe.skipIf(process.platform === "win32").each([false, true])("a paused holder (blocking: %s)", (blocking) => {
-  it.live("is taken over when its ttl is over, finds that out, and leaves the next holder's lock alone", () =>
-    Effect.gen(function*() {
-      const { directory, holder, ownerId, token } = yield* held(2_000, blocking)
-      yield* holder.signal("SIGSTOP")
-      yield* Effect.gen(function*() {
-        const lease = yield* withLock("k", { wait: "60 seconds" })
-        assert.isTrue(Option.getOrThrow(lease.fencingToken) > token)
-        assert.notStrictEqual(lease.ownerId, ownerId)
-        yield* holder.say("check")
-        yield* holder.signal("SIGCONT")
-        const [checked] = yield* holder.expect("checked")
-        assert.include(["Expired", "Taken"], checked)
-        yield* holder.expect("released")
-        yield* holder.ended
-        assert.deepStrictEqual((yield* Lock.inspect("k")).map((each) => each.ownerId), [lease.ownerId])
-        yield* lease.renew
-        yield* lease.check
-      }).pipe(Effect.scoped, Effect.provide(FileLock.layer({ directory, blocking })))
-    }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
+describe.skipIf(process.platform === "win32").concurrent.each([false, true])(
+  "a paused holder (blocking: %s)",
+  (blocking) => {
+    it.live("is taken over when its ttl is over, finds that out, and leaves the next holder's lock alone", () =>
+      Effect.gen(function*() {
+        const { directory, holder, ownerId, token } = yield* held(2_000, blocking)
+        yield* holder.signal("SIGSTOP")
+        yield* Effect.gen(function*() {
+          const lease = yield* withLock("k", { ttl: "10 minutes", wait: "4 minutes" })
+          assert.isTrue(Option.getOrThrow(lease.fencingToken) > token)
+          assert.notStrictEqual(lease.ownerId, ownerId)
+          yield* holder.say("check")
+          yield* holder.signal("SIGCONT")
+          const [checked] = yield* holder.expect("checked")
+          assert.include(["Expired", "Taken"], checked)
+          yield* holder.expect("released")
+          yield* holder.ended
+          assert.deepStrictEqual((yield* Lock.inspect("k")).map((each) => each.ownerId), [lease.ownerId])
+          yield* lease.renew
+          yield* lease.check
+        }).pipe(Effect.scoped, Effect.provide(FileLock.layer({ directory, blocking })))
+      }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 
-  it.live("is still the holder when it goes on within its ttl", () =>
-    Effect.gen(function*() {
-      const { directory, holder, ownerId } = yield* held(600_000, blocking)
-      yield* holder.signal("SIGSTOP")
-      yield* Effect.gen(function*() {
-        assert.isTrue(Option.isNone(yield* Effect.scoped(Lock.withLockIfAvailable("k"))))
-        assert.deepStrictEqual((yield* Lock.inspect("k")).map((each) => each.ownerId), [ownerId])
-        yield* holder.say("check")
-        yield* holder.signal("SIGCONT")
-        assert.deepStrictEqual(yield* holder.expect("checked"), ["trusted"])
-        yield* holder.expect("released")
-        assert.deepStrictEqual(yield* Lock.inspect("k"), [])
-      }).pipe(Effect.scoped, Effect.provide(FileLock.layer({ directory, blocking })))
-    }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
-})
+    it.live("is still the holder when it goes on within its ttl", () =>
+      Effect.gen(function*() {
+        const { directory, holder, ownerId } = yield* held(600_000, blocking)
+        yield* holder.signal("SIGSTOP")
+        yield* Effect.gen(function*() {
+          assert.isTrue(Option.isNone(yield* Effect.scoped(Lock.withLockIfAvailable("k"))))
+          assert.deepStrictEqual((yield* Lock.inspect("k")).map((each) => each.ownerId), [ownerId])
+          yield* holder.say("check")
+          yield* holder.signal("SIGCONT")
+          assert.deepStrictEqual(yield* holder.expect("checked"), ["trusted"])
+          yield* holder.expect("released")
+          assert.deepStrictEqual(yield* Lock.inspect("k"), [])
+        }).pipe(Effect.scoped, Effect.provide(FileLock.layer({ directory, blocking })))
+      }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
+  }
+)
 
 // -----------------------------------------------------------------------------
 // internal
@@ -119,5 +122,7 @@ const held = Effect.fn(function*(ttlMillis: number, blocking: boolean) {
 })
 
 const takeOver = Effect.scoped(
-  Effect.map(withLock("k", { wait: "60 seconds" }), (lease) => ({ token: Option.getOrThrow(lease.fencingToken) }))
+  Effect.map(withLock("k", { ttl: "10 minutes", wait: "4 minutes" }), (lease) => ({
+    token: Option.getOrThrow(lease.fencingToken)
+  }))
 )

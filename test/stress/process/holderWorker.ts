@@ -15,7 +15,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const stdio = yield* Stdio.Stdio
   const [directory = "", key = "", ttlMillis = "", blocking] = yield* stdio.args
   const hold = Effect.gen(function*() {
-    const lease = yield* withLock(key, { ttl: Number(ttlMillis) })
+    const lease = yield* withLock(key, { ttl: Number(ttlMillis), outageBudget: "4 minutes" })
     yield* Console.log(`holds ${Option.getOrThrow(lease.fencingToken)} ${lease.ownerId}`)
     const order = yield* next
     if (order === "exit") return yield* Effect.sync(() => process.exit(0))

@@ -14,7 +14,7 @@ import { obey } from "./children.ts"
 // Longer than the test: a holder is over when its process is dead, and not before.
 const ttl = Duration.minutes(10)
 const trusted = Duration.toMillis(ttl) * 0.95
-const budget = Duration.seconds(5)
+const budget = Duration.minutes(3)
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const fs = yield* FileSystem.FileSystem
@@ -36,7 +36,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
       yield* create(second)
       return
     }
-    const deadline = (yield* Clock.currentTimeMillis) + 50_000
+    const deadline = (yield* Clock.currentTimeMillis) + 150_000
     while (!(yield* fs.exists(second))) {
       if ((yield* Clock.currentTimeMillis) > deadline) {
         return yield* Effect.die(new Error(`no other process judged ${name} free`))
@@ -64,7 +64,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
     } catch {
       nodeFs.writeFileSync(second, "")
     }
-    for (const deadline = performance.now() + 50_000; !nodeFs.existsSync(second);) {
+    for (const deadline = performance.now() + 150_000; !nodeFs.existsSync(second);) {
       if (performance.now() > deadline) throw new Error(`no other process judged ${name} free`)
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
     }

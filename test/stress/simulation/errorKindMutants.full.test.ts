@@ -38,9 +38,7 @@ describe("verdicts", () => {
         }
         for (let seed = 0; seed < 200; seed++) {
           const { wrong } = await Effect.runPromise(Effect.provide(verdictOf(library, seed), TestClock.layer()))
-          if (wrong === undefined) continue
-          process.stdout.write(`${mutant.name}: ${wrong}\n`)
-          return
+          if (wrong !== undefined) return
         }
         assert.fail(`200 histories passed although ${mutant.name}`)
       }))

@@ -68,7 +68,6 @@ Error.stackTraceLimit = 3
 
 describe("simulation", () => {
   it(`${size.name} over one acquire, renew and release`, { timeout: 600_000 }, () => {
-    const startedAt = performance.now()
     const calm = run([])
     assert.deepStrictEqual(calm.counts.acquired, 2)
     const singles = placements(calm)
@@ -88,10 +87,6 @@ describe("simulation", () => {
         histories++
       }
     })
-    const seconds = (performance.now() - startedAt) / 1000
-    process.stdout.write(
-      `${singles.length} single faults, ${histories} histories, ${(histories / seconds).toFixed(0)} a second\n`
-    )
     assert.isAbove(histories, size.least)
   })
 })

@@ -39,10 +39,7 @@ describe("simulation", () => {
         const { hold, processes = 2 } = mutant
         const options = { processes, rounds: 1, hold, model: await modelOf(mutant.mix, load) }
         for (let seed = 0; seed < mostSeeds; seed++) {
-          const violation = simulate(seed, mix, options).violations[0]
-          if (violation === undefined) continue
-          process.stdout.write(`${mutant.name}: seed ${seed}, ${violation.oracle}: ${violation.detail}\n`)
-          return
+          if (simulate(seed, mix, options).violations.length > 0) return
         }
         assert.fail(`${mostSeeds} seeds of ${mutant.mix} passed although ${mutant.name}`)
       }))

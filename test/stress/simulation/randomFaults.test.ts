@@ -56,20 +56,14 @@ describe("the core keeps its promises", () => {
   for (const [name, { isSampled = true, share }] of Object.entries(simulations)) {
     if (!sized({ whole: true, sample: isSampled })) continue
     it(`under ${name}`, { timeout: 600_000 }, async () => {
-      const total = { histories: 0, acquired: 0, trustedWrites: 0, lost: 0 }
-      const startedAt = performance.now()
+      const total = { histories: 0, acquired: 0, trustedWrites: 0 }
       const pieces = shapes.flatMap(({ most, processes, rounds, seeds }) =>
         split({ name, processes, rounds, from: 0, to: Math.ceil(seeds * share) }, most)
       )
       const failed = await histories.run(pieces, (done) => {
-        for (const each of ["histories", "acquired", "trustedWrites", "lost"] as const) total[each] += done[each]
+        for (const each of ["histories", "acquired", "trustedWrites"] as const) total[each] += done[each]
       })
       if (failed !== undefined) assert.fail(reportOf(name, failed.seed, failed))
-      const seconds = (performance.now() - startedAt) / 1000
-      process.stdout.write(
-        `${name}: ${total.histories} histories in ${seconds.toFixed(1)} s; ${total.acquired} acquired, `
-          + `${total.trustedWrites} trusted writes, ${total.lost} lost\n`
-      )
       // A simulation in which hardly anything is acquired would pass too.
       assert.isAbove(total.acquired, total.histories)
       assert.isAbove(total.trustedWrites, total.histories)

@@ -15,7 +15,6 @@ describe.skipIf(!isInstalled("redis-server"))("a job by the calendar", () => {
     Effect.gen(function*() {
       const faults = ["kill", "terminate", "stop", "stop-bystander", "deploy", "down"] as const
       const report = yield* trial({ testbed: redis, seed, faults, jobs: 2, every: 3 })
-      process.stdout.write(`${showReport(report)}\n`)
       assert.deepStrictEqual(report.wrong, [], `seed ${seed}\n${showReport(report)}`)
     }), 600_000)
 })

@@ -24,7 +24,6 @@ describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: 
       Effect.gen(function*() {
         const report = yield* torture({ ...run, beside })
         const { parts, violations } = report
-        process.stdout.write(`${showReport(report)}\n`)
         const replay = showReplay(report, run.millis / 1000, ` --beside ${beside}`)
         assert.isTrue(violations.length === 0 && parts!.heldBeside! > 0, `${showReport(report)}\n${replay}`)
       }))
@@ -34,7 +33,6 @@ describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: 
     Effect.gen(function*() {
       const testbed = furtherTestbeds.find(({ name }) => name === "redis-cluster")!
       const report = yield* torture({ ...run, testbed, millis: 60_000, beside: "ec0fc1f" })
-      process.stdout.write(`${showReport(report)}\n`)
       assert.isEmpty(report.violations, `${showReport(report)}\n${showReplay(report, 60, " --beside ec0fc1f")}`)
     }))
 

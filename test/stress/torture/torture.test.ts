@@ -20,7 +20,6 @@ describe.concurrent("torture", () => {
       Effect.gen(function*() {
         const report = yield* torture({ ...shortRun, testbed, millis, seed })
         const { counts, violations } = report
-        process.stdout.write(`${showReport(report)}\n`)
         const isWell = violations.length === 0 && counts.writes > 0
         assert.isTrue(isWell, isWell ? "" : `${showReport(report)}\n${showReplay(report, millis / 1000)}`)
       }), 600_000)

@@ -15,8 +15,11 @@ describe("a scheduled job keeps the manual's promises", () => {
     it(`under ${name}`, () => {
       const ends = new Set<string | undefined>()
       for (let seed = 0; seed < seeds; seed++) {
-        const { history: { runs, world }, violations } = simulateJob(seed, mix, { core, records }, true)
-        assert.deepStrictEqual(violations, [], [`seed ${seed}`, ...world.history!].join("\n"))
+        const { history: { runs }, violations } = simulateJob(seed, mix, { core, records })
+        if (violations.length > 0) {
+          const { world } = simulateJob(seed, mix, { core, records }, true).history
+          assert.fail([`seed ${seed}: ${JSON.stringify(violations)}`, ...world.history!].join("\n"))
+        }
         for (const { end } of runs) ends.add(end?.how)
       }
       // Histories in which nothing happens would pass too.

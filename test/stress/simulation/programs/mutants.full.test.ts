@@ -121,7 +121,6 @@ describe("generated programs", () => {
         for (let seed = 0; seed < mostSeeds; seed++) {
           const { program, violation } = check(seed, "memory")
           if (violation === undefined) continue
-          process.stdout.write(`${mutant.name}: seed ${seed} breaks: ${violation.rule}\n`)
           return assert.isAtMost(sizeOf(program.callers.flatMap(({ body }) => body)), 10)
         }
         assert.fail(`${mostSeeds} programs passed although ${mutant.name}`)

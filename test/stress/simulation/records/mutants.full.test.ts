@@ -61,7 +61,6 @@ describe("the tests of the protocol over versioned records", () => {
       withChange(mutant, async (load) => {
         const violation = await violationOf(mutant, load)
         assert.isDefined(violation)
-        process.stdout.write(`${mutant.name}: ${violation}\n`)
       }))
   }
 })

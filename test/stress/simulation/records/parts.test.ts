@@ -22,7 +22,6 @@ describe("parts on versioned records keep their promises", () => {
         }
         for (const [what, count] of Object.entries(counts)) total[what] = (total[what] ?? 0) + count
       }
-      if (sized({ whole: true, sample: false })) process.stdout.write(`${name}: ${JSON.stringify(total)}\n`)
       // A simulation in which hardly anything is held would pass too.
       assert.isAbove(total["acquired"]!, seeds)
       assert.isAbove(total["trustedWrites"]!, seeds)

@@ -20,7 +20,6 @@ describe("the simulation of Redis", () => {
       for (let seed = from(each); seed < from(each) + mostSeeds; seed++) {
         const violation = historyOf(each, seed, wrong).violations[0]
         if (violation === undefined) continue
-        process.stdout.write(`${mutant}: seed ${seed}, ${violation.oracle}: ${violation.detail}\n`)
         assert.deepStrictEqual(historyOf(each, seed).violations, [], "the scripts as they are")
         return
       }

@@ -15,8 +15,7 @@ Error.stackTraceLimit = 3
 describe("a quorum of masters", () => {
   for (const name of mixNames) {
     it(`keeps its promises under ${name}`, { timeout: 600_000 }, () => {
-      const total = { acquired: 0, trustedWrites: 0, lost: 0, contended: 0 }
-      const startedAt = performance.now()
+      const total = { acquired: 0, trustedWrites: 0 }
       for (let seed = 0; seed < seeds; seed++) {
         const { counts, violations } = simulate(seed, mixes[name])
         if (violations.length > 0) {
@@ -24,13 +23,8 @@ describe("a quorum of masters", () => {
           const told = violations.map(({ at, detail, oracle }) => `${oracle} at ${at.toFixed(3)} ms: ${detail}`)
           assert.fail([`seed ${seed} of ${name} fails:`, ...told, ...history].join("\n"))
         }
-        for (const key of ["acquired", "trustedWrites", "lost", "contended"] as const) total[key] += counts[key]
+        for (const key of ["acquired", "trustedWrites"] as const) total[key] += counts[key]
       }
-      const seconds = (performance.now() - startedAt) / 1000
-      process.stdout.write(
-        `${name}: ${seeds} histories, ${(seeds / seconds).toFixed(0)} a second; ${total.acquired} acquired, `
-          + `${total.trustedWrites} trusted writes, ${total.lost} lost, ${total.contended} contended\n`
-      )
       // A simulation in which hardly anything is acquired would pass too.
       assert.isAbove(total.acquired, seeds)
       assert.isAbove(total.trustedWrites, seeds)

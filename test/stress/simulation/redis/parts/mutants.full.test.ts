@@ -25,7 +25,6 @@ describe("mutants of the scripts of parts", () => {
       for (let seed = from; seed < from + mostSeeds; seed++) {
         const violation = simulate(seed, redisMixes[mix], { rounds: 2, texts }).violations[0]
         if (violation === undefined) continue
-        process.stdout.write(`${name}: seed ${seed}, ${violation.oracle}: ${violation.detail}\n`)
         assert.notInclude(violation.detail, " failed: ", "a mutant is a script that runs")
         assert.deepStrictEqual(simulate(seed, redisMixes[mix], { rounds: 2 }).violations, [], "the scripts as they are")
         return
