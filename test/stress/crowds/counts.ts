@@ -1,4 +1,4 @@
-/** What a worker is told, and what it has counted. */
+/** A worker's input, and the counts that it reports. */
 
 export const scenarios = ["keys", "permits", "flood", "busy", "jobs"] as const
 
@@ -14,9 +14,9 @@ export const whole: Size = { keys: 1000, flood: 2000 }
 export const sample: Size = { keys: 300, flood: 600 }
 
 export interface Setup {
-  /** Of the locks. It leads through the relay. */
+  /** The URL of the locks. It points at the relay. */
   readonly url: string
-  /** The relay's, as it stands in the URL. */
+  /** The relay's port in that URL. */
   readonly port: number
   readonly size: Size
   readonly scenarios: ReadonlyArray<Scenario>
@@ -27,7 +27,7 @@ export interface Setup {
 export interface Calls {
   readonly asked: number
   readonly served: number
-  /** Those that got `None`. */
+  /** The calls that returned `None`. */
   readonly refused: number
   /** The message of each call that failed, or lost its lease. */
   readonly failures: ReadonlyArray<string>
@@ -63,7 +63,7 @@ export interface Flood {
   readonly held: HeldLock
   readonly limit: number
   readonly mostInUse: number
-  /** Of the calls that came on top of the flood's size. */
+  /** How many of the extra calls after the flood were served. */
   readonly servedAtTheEnd: number
 }
 
@@ -92,9 +92,9 @@ export type Counts = Keys | Permits | Flood | Busy | Jobs
 /** A line of a worker's output. */
 export interface Played {
   readonly scenario: Scenario
-  /** None if the scenario did not come to its end. */
+  /** Empty if the scenario did not finish. */
   readonly counts: ReadonlyArray<Counts>
-  /** Why it did not. */
+  /** Why the scenario did not finish. */
   readonly problem?: string | undefined
   /** What its machines logged as a warning or an error. */
   readonly warnings: ReadonlyArray<string>

@@ -9,19 +9,19 @@ import { type Testbed, testbeds, trial } from "./trial.ts"
 
 // On PostgreSQL the distance and two connections make the queue. On Redis and NATS only the processor does, so there the
 // default timeout would test the speed of this machine.
-const patient = (testbed: Testbed): Testbed =>
+const withLongTimeouts = (testbed: Testbed): Testbed =>
   testbed.name === "postgresql" ? testbed : {
     ...testbed,
     start: Effect.map(testbed.start, ({ port, url }) => ({ port, url: `${url}?ttl=3m&operationTimeout=1m` }))
   }
 
-// The machine that stands by takes long to see that the jobs have run.
+// The scenario of jobs is left out: the standby takes long to see that the jobs have run.
 const short = scenarios.filter((name) => name !== "jobs")
 
 describe.concurrent("crowds on a server that is 20 ms away", () => {
-  for (const testbed of testbeds.filter(({ name }) => name !== "minio").map(patient)) {
+  for (const testbed of testbeds.filter(({ name }) => name !== "minio").map(withLongTimeouts)) {
     it.live.skipIf(!isInstalled(testbed.program))(
-      `nothing collapses and nobody starves on ${testbed.name}`,
+      `${testbed.name} serves crowds of callers without a failed call, a lost lock or a starved waiter`,
       () =>
         Effect.gen(function*() {
           // Only the waiting differs on a Cluster.

@@ -10,7 +10,7 @@ export interface Verdict {
 }
 
 export interface Server {
-  /** Whether its backend sends each attempt as a request of its own, without waiting for the replies before it. */
+  /** Whether its backend sends each attempt as a separate request, without waiting for the replies before it. */
   readonly isPipelined: boolean
 }
 

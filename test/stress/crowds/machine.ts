@@ -11,7 +11,7 @@ type Backend = LockBackend["Service"]
 /** Runs an effect on a machine. */
 export type Machine = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, Exclude<R, LockBackend>>
 
-/** Stands around each attempt of a machine, between the core and the backend. */
+/** Wraps each attempt of a machine, between the core and the backend. */
 export type Watch = (attempt: ReturnType<Backend["tryAcquire"]>) => ReturnType<Backend["tryAcquire"]>
 
 /** Opens a machine that is connected, and has taken a lock and a part before. */
@@ -70,7 +70,7 @@ export class Tally implements Calls {
     })
   }
 
-  /** What a caller does once it is served. */
+  /** Wraps a holder's work, and counts the holders. */
   inside(work: Effect.Effect<unknown>): Effect.Effect<void> {
     return Effect.acquireUseRelease(
       Effect.sync(() => this.mostInUse = Math.max(this.mostInUse, ++this.inUse)),
@@ -86,7 +86,7 @@ export class Tally implements Calls {
 
 export const messageOf = (cause: Cause.Cause<unknown>): string => Cause.pretty(cause).split("\n")[0] ?? ""
 
-/** Takes a lock on `holder`. The result tells what has become of it. */
+/** Takes a lock on `holder`. The returned effect checks whether the lock is still held. */
 export const holdLock = (
   key: string,
   holder: Machine,

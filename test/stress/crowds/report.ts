@@ -5,7 +5,7 @@ export const showReport = ({ testbed, roundTrip, standstill, verdicts }: Report)
   const rows = verdicts.map(({ broken, counted, what }) => [what, counted, broken.length === 0 ? "kept" : "BROKEN"])
   const widthOf = (column: number) => Math.max(...rows.map((row) => row[column]!.length))
   return [
-    `${testbed}: a round trip took ${roundTrip.toFixed(1)} ms; the worker stood still for up to ${
+    `${testbed}: a round trip took ${roundTrip.toFixed(1)} ms; the worker stalled for up to ${
       standstill.toFixed(0)
     } ms`,
     ...rows.map((row) => row.map((cell, column) => cell.padEnd(widthOf(column))).join("  ").trimEnd()),

@@ -45,7 +45,7 @@ const permits: Play = Effect.fnUntraced(function*(setup) {
     if (tally.inUse === limit && (yield* Deferred.succeed(isFull, undefined))) {
       filled = { rounds, roundTrips: roundTrips() - before }
     }
-    // Over the limit, nobody would ever be refused.
+    // Above the limit no caller is refused, so the wait would never end.
     if (tally.inUse > limit) yield* Deferred.succeed(isRefused, undefined)
     yield* Deferred.await(isRefused)
     yield* Effect.sleep("100 millis")
@@ -58,7 +58,7 @@ const permits: Play = Effect.fnUntraced(function*(setup) {
 
 /**
  * About 120 calls a second that don't wait, for 5 permits, on a machine that holds a lock. After the last one the flood
- * goes on until one more call is served, for as many calls again at most.
+ * continues until one more call is served, for as many calls again at most.
  */
 const flood: Play = Effect.fnUntraced(function*({ size, url }) {
   const limit = 5
@@ -70,8 +70,8 @@ const flood: Play = Effect.fnUntraced(function*({ size, url }) {
     tally.inside(Effect.andThen(Effect.sync(() => servedAtTheEnd += Number(isAtTheEnd)), Effect.sleep("1 second")))
       .pipe(Permits.make("flood", limit).withPermitsIfAvailable(1), (self) => tally.call(self), crowded)
   const calls: Array<Fiber.Fiber<void>> = []
-  const goesOn = () => calls.length < (servedAtTheEnd === 0 ? 2 : 1) * size.flood
-  while (goesOn()) {
+  const continues = () => calls.length < (servedAtTheEnd === 0 ? 2 : 1) * size.flood
+  while (continues()) {
     calls.push(yield* Effect.forkScoped(call(calls.length >= size.flood)))
     if (calls.length % 5 === 0) yield* Effect.sleep("40 millis")
   }

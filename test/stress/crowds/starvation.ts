@@ -1,9 +1,9 @@
 /**
  * One caller beside a machine whose callers ask again as soon as they have released.
  *
- * The busy machine takes its pace from that caller: its oldest holder ends just after a refusal, and the refusal is kept
- * back while the next holder moves in. So no poll is lucky, and the count depends on neither the pauses between polls nor
- * the speed of the machine.
+ * The busy machine follows that caller: its oldest holder ends just after a refusal, and the refusal is delayed until
+ * the next holder has the lock. So no poll succeeds by luck, and the count depends on neither the polling interval nor
+ * the machine's speed.
  */
 import { Array, Deferred, Effect, Exit, type Scope } from "effect"
 import { Lock, type LockBackend, Permits } from "effect-lock"
@@ -33,12 +33,14 @@ const contests: ReadonlyArray<Contest> = [
   { wants: "a plain lock", one: writer, others: writer, callers: 3, holders: 1 }
 ]
 
-/** Milliseconds between the ends of two holders, at least. So two end while a waiter that polls is still patient. */
+/** The fewest milliseconds between the ends of two holders. So two end before a polling waiter makes a reservation. */
 const shortest = 500
-/** And at most: longer than a pause between two polls. A waiter in Redis' queue is refused only once. */
+/**
+ * The most milliseconds between them: longer than a pause between two polls. Redis refuses a queued waiter only once.
+ */
 const longest = 2500
-/** Milliseconds for which a refusal is kept back: a release and an attempt, at the tests' distance. */
-const movingIn = 200
+/** Milliseconds by which a refusal is delayed: enough for a release and an attempt at the tests' latency. */
+const refusalDelay = 200
 
 export const busy = ({ url }: Setup): Effect.Effect<ReadonlyArray<Busy>, unknown, Scope.Scope> =>
   Effect.forEach(contests, (contest) => play(url, contest), { concurrency: "unbounded" })
@@ -60,10 +62,10 @@ const play = Effect.fnUntraced(function*(url: string, { callers, holders, one, o
     })
   const onRefusal = Effect.gen(function*() {
     if (yield* Deferred.succeed(isRefused, undefined)) endedAt = performance.now()
-    if (yield* endOne(shortest)) yield* Effect.sleep(movingIn)
+    if (yield* endOne(shortest)) yield* Effect.sleep(refusalDelay)
   })
   const crowded = yield* machine(url)
-  const lonely = yield* machine(url, Effect.tap(({ _tag }) => _tag === "Held" ? onRefusal : Effect.void))
+  const single = yield* machine(url, Effect.tap(({ _tag }) => _tag === "Held" ? onRefusal : Effect.void))
 
   const tally = new Tally()
   let [isServed, passedBy] = [false, 0]
@@ -86,7 +88,7 @@ const play = Effect.fnUntraced(function*(url: string, { callers, holders, one, o
     Deferred.await(isBusy).pipe(
       // The busy machine's next caller is refused first.
       Effect.andThen(Effect.sleep(shortest)),
-      Effect.andThen(lonely(one(wants)(Effect.sync(() => void (isServed = true)))))
+      Effect.andThen(single(one(wants)(Effect.sync(() => void (isServed = true)))))
     ),
     Deferred.await(isOver)
   ]).pipe(Effect.exit)

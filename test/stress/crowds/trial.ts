@@ -17,7 +17,7 @@ export interface Testbed extends Server {
   readonly name: string
   readonly program: string
   readonly start: Effect.Effect<Pick<Setup, "port" | "url">, never, Scope.Scope>
-  /** Makes a server that tells clients its address name the relay's port. */
+  /** For a server that announces its address to clients: makes it announce the relay's port. */
   readonly announce?: (server: number, relay: number) => Effect.Effect<unknown>
 }
 
@@ -63,7 +63,7 @@ export interface Options extends Omit<Setup, "port" | "url"> {
   readonly testbed: Testbed
   /** Milliseconds of a round trip. */
   readonly distance: number
-  /** A commit of `test/released` that plays instead of this version. */
+  /** A commit of `test/released` that runs instead of this version. */
   readonly released?: string | undefined
   readonly onVerdict?: (verdict: Verdict) => void
 }
@@ -79,7 +79,7 @@ export interface Report {
 export const trial = ({ distance, testbed, onVerdict, released, ...rest }: Options): Effect.Effect<Report> =>
   Effect.scoped(Effect.gen(function*() {
     const server = yield* testbed.start
-    // In this process, which is idle: a crowd in the worker does not make the way longer.
+    // In this process, which is idle: a crowd in the worker does not add latency.
     const { port, roundTrip } = yield* relay(server.port, { distance })
     yield* testbed.announce?.(server.port, port) ?? Effect.void
     const setup: Setup = { ...rest, port, url: server.url.replace(`127.0.0.1:${server.port}`, `127.0.0.1:${port}`) }

@@ -1,7 +1,7 @@
 /**
- * Plays scenarios on one server: `worker.ts SETUP`. It writes a line of JSON for each.
+ * Runs scenarios on one server: `worker.ts SETUP`. It writes a line of JSON for each.
  *
- * It is a process of its own, so that a copy of it can find a released version by the name `effect-lock`.
+ * It is a separate process, so that a copy of it can import a released version as `effect-lock`.
  */
 import { Effect, Exit, Logger } from "effect"
 import { monitorEventLoopDelay } from "node:perf_hooks"
@@ -11,7 +11,7 @@ import { plays } from "./scenarios.ts"
 
 const setup: Setup = JSON.parse(process.argv[2] ?? "")
 
-/** For what hangs, not for what is slow. */
+/** Ends a scenario that hangs. It is long enough for a slow machine. */
 const patience = "4 minutes"
 
 const delays = monitorEventLoopDelay()

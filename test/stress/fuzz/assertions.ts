@@ -1,5 +1,5 @@
 /**
- * What every answer of a backend to hostile input must be: a typed failure or a whole reply, within its time.
+ * Assertions on how a backend handles hostile replies: it returns a valid result or a typed failure, in time.
  */
 import { assert } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Option, Schema } from "effect"
@@ -10,7 +10,7 @@ type Service = LockBackend["Service"]
 
 const isHolder = Schema.is(Holder.Holder)
 
-/** A holder that can be shown: whole, a plain object, of data only. */
+/** Asserts that a holder is valid, printable, and has plain metadata. */
 export const assertHolder = (holder: unknown): void => {
   const check = (holds: boolean, about: string) => {
     if (!holds) assert.fail(about)
@@ -23,7 +23,7 @@ export const assertHolder = (holder: unknown): void => {
   if (Option.isSome(whole.remaining)) check(Duration.toMillis(whole.remaining.value) >= 0, "a negative time")
 }
 
-/** `error` if it failed as it may; anything but a typed failure is told as what it is. */
+/** The error of a failed exit. Any cause other than a `LockBackendError` fails the test. */
 export const typedFailure = (exit: Exit.Exit<unknown, unknown>, what: string): LockBackendError | undefined => {
   if (Exit.isSuccess(exit)) return undefined
   const error = Exit.findErrorOption(exit)
@@ -44,17 +44,17 @@ export const request = {
   budget: Duration.seconds(24)
 }
 
-/** How much longer than its budget a verb may take on a busy machine, before it is said to hang. */
+/** An operation that takes longer than this counts as hanging. */
 const patience = Duration.seconds(60)
 
-/** A verb's exit; one that hangs is a failed test. */
+/** An operation's exit. An operation that hangs fails the test. */
 export const answered = <A>(self: Effect.Effect<A, unknown>, what: string): Effect.Effect<Exit.Exit<A, unknown>> =>
   Effect.exit(Effect.timeoutOrElse(self, {
     duration: patience,
     orElse: () => Effect.die(new Error(`${what}: no end within ${Duration.format(patience)}`))
   }))
 
-/** What came of all verbs, each asked once. */
+/** The exits of all operations, each called once. */
 export interface Verdict {
   readonly acquire: Exit.Exit<Effect.Success<ReturnType<Service["tryAcquire"]>>, unknown>
   readonly renew: Exit.Exit<Effect.Success<ReturnType<Service["renew"]>>, unknown>
@@ -63,7 +63,7 @@ export interface Verdict {
   readonly break: Exit.Exit<"Draining" | "Broken" | "NotHeld", unknown>
 }
 
-/** The budget of verbs that will not be answered. */
+/** The budget of operations that will get no reply. */
 export const shortBudget = Duration.millis(600)
 
 export const askAll = (
@@ -92,22 +92,22 @@ export const askAll = (
     return verdict
   })
 
-/** Neither a grant nor a renewal came of it. */
+/** Asserts that neither the acquisition nor the renewal succeeded. */
 export const assertNothingGranted = ({ acquire, renew }: Verdict, what: string): void => {
   if (Exit.isSuccess(acquire)) assert.notStrictEqual(acquire.value._tag, "Acquired", `${what}: acquire`)
   if (Exit.isSuccess(renew)) assert.notStrictEqual(renew.value._tag, "Renewed", `${what}: renew`)
 }
 
-/** Answers were judged, not waited for: of what was not answered in time nothing is learnt. */
+/** Asserts that few acquisitions timed out: a timeout shows nothing about how a reply is handled. */
 export const assertAnswered = (verdicts: ReadonlyArray<Verdict>): void => {
   const late = verdicts.filter(({ acquire }) => typedFailure(acquire, "acquire")?.reason._tag === "TimedOut")
   assert.isAtMost(late.length, 1 + verdicts.length / 4, "too many answers came too late to be judged")
 }
 
-/** Each verb failed: the answer means nothing, so nothing may be concluded from it. */
+/** Asserts that each operation failed. A meaningless reply must not produce a result. */
 export const assertAllFailed = (verdict: Verdict, what: string): void => {
   for (const [verb, exit] of Object.entries(verdict)) {
-    if (Exit.isSuccess(exit)) assert.fail(`${what}: ${verb} concluded ${JSON.stringify(exit.value, bigints)}`)
+    if (Exit.isSuccess(exit)) assert.fail(`${what}: ${verb} returned ${JSON.stringify(exit.value, bigints)}`)
   }
 }
 

@@ -1,8 +1,8 @@
 /**
- * Input that means harm, or that harms without meaning to: what has broken lock libraries, and random mixtures of it.
+ * Hostile input: values that have broken lock libraries, and random mixtures of them.
  *
  * Every run draws the same input: a failure names its seed, and `EFFECT_LOCK_HOSTILE_SEED` draws another one.
- * `EFFECT_LOCK_HOSTILE` raises the number of inputs per claim.
+ * `EFFECT_LOCK_HOSTILE` raises the number of inputs per test.
  */
 import { invalidKey } from "../../../src/internal/contract/names.ts"
 import { hostileKeys } from "../../../src/testing/laws/names.ts"
@@ -10,12 +10,12 @@ import { sized } from "../../support/size.ts"
 
 export { hostileKeys }
 
-/** How many random inputs each claim is given. */
+/** How many random inputs each test gets. */
 export const count = Number(process.env["EFFECT_LOCK_HOSTILE"] ?? sized({ whole: 100_000, sample: 5000 }))
 
 export const seed = Number(process.env["EFFECT_LOCK_HOSTILE_SEED"] ?? 20_261)
 
-/** For the names of tests. */
+/** For test titles. */
 export const sampleLabel = `${count} inputs, seed ${seed}`
 
 /** Draws the same numbers for the same seed (mulberry32). */
@@ -55,7 +55,7 @@ export const invalidKeys: ReadonlyArray<string> = [
   "\ud83d".repeat(100_000)
 ]
 
-/** Pieces that mean something to somebody: to servers, scripts, shells, paths, our own encodings. */
+/** Fragments that have a special meaning to servers, scripts, shells, paths or our own encodings. */
 const pieces: ReadonlyArray<string> = [
   ...["a", "b", "A", "B", "0", "1", "-", "_", ".", "~", " ", "/", "\\", ":", "|", "#", "%", "{", "}", "*", "?", "["],
   ...["]", "^", "(", ")", "<", ">", "&", "=", "+", ",", ";", "!", "$", "@", "'", "\"", "`"],
@@ -74,7 +74,7 @@ export const text = (draw: Draw, most = 10): string => {
   return built
 }
 
-/** A key that is valid; now and then as long as one may be. */
+/** A valid key, sometimes of the maximum length. */
 export const key = (draw: Draw): string => {
   if (draw.chance(0.1)) return draw.of(hostileKeys)
   let made = text(draw) || "k"
@@ -86,12 +86,12 @@ export const key = (draw: Draw): string => {
 /** A namespace is a key, or empty. */
 export const namespace = (draw: Draw): string => draw.chance(0.2) ? "" : key(draw)
 
-/** One lock: what has to be told apart from every other. */
+/** The identity of a lock. */
 export type Pair = readonly [namespace: string, key: string]
 
 /**
- * A pair, and others that a careless encoding would take for it: the boundary moved, escapes written out or undone, case
- * and normal forms changed, something hung on.
+ * A pair, and others that a careless encoding would confuse with it: the boundary is moved, escapes are added or
+ * undone, the case or normal form is changed, or a suffix is added.
  */
 export const nearPairs = (draw: Draw): ReadonlyArray<Pair> => {
   const [n, k] = [namespace(draw), key(draw)]
@@ -121,7 +121,7 @@ export const nearPairs = (draw: Draw): ReadonlyArray<Pair> => {
   })
 }
 
-/** Metadata as a program may pass it, with the names that an object must not be asked for. */
+/** Metadata as a program may pass it, including names of `Object.prototype`. */
 export const metadata = (draw: Draw): Readonly<Record<string, string>> => {
   const names = ["__proto__", "constructor", "toString", "a", "ü", "a b", "|", "", "v", "ownerId"]
   const entries: Array<readonly [string, string]> = []
@@ -138,7 +138,7 @@ export const metadata = (draw: Draw): Readonly<Record<string, string>> => {
 // values
 // -----------------------------------------------------------------------------
 
-/** Numbers, and what is passed for them. */
+/** Numbers, and other values that callers may pass for a number. */
 export const numbers: ReadonlyArray<unknown> = [
   ...[0, -0, -1, 1, NaN, Infinity, -Infinity, 0.4, 1e-9, -1e-9, 99.999, 100, 2 ** 31 - 1, 2 ** 31, 2 ** 32, 2 ** 53],
   ...[2 ** 53 + 2, 1e21, 1e300, Number.MAX_VALUE, Number.MIN_VALUE, 0n, -1n, 1n, 10n ** 9n, 2n ** 63n, 2n ** 200n],
@@ -163,7 +163,7 @@ export const numbers: ReadonlyArray<unknown> = [
   ...[new Date(0), new Map(), /x/, new Proxy({}, {}), { valueOf: () => 5 }, Object.create({ seconds: 5 })]
 ]
 
-/** Values in the place of others, in what a server says. */
+/** Values that replace fields of a server's reply. */
 export const values: ReadonlyArray<unknown> = [
   ...[null, true, false, 0, -1, 1, 1.5, 2 ** 53, 1e21, -1e300, "", "0", "-1", "1.5", "1e3", "NaN", "9".repeat(19)],
   ...["9".repeat(25), "9".repeat(400), "18446744073709551616", "x", "\0", "\ud800", "\u202e", "x".repeat(5000), [], {}],
@@ -193,7 +193,7 @@ export const corrupted = (draw: Draw, value: unknown): unknown => {
     : Object.fromEntries(entries.map(([name, each], index) => [name, index === at ? corrupted(draw, each) : each]))
 }
 
-/** A text with something wrong in it: cut off, a character changed, something in between, twice. */
+/** A damaged text: truncated, with a changed or inserted piece, or doubled. */
 export const garbled = (draw: Draw, whole: string): string => {
   const at = draw.below(whole.length + 1)
   switch (draw.below(6)) {
@@ -221,7 +221,7 @@ export const corruptedJson = (draw: Draw, value: unknown): string => {
   return draw.chance(0.2) ? garbled(draw, json) : json
 }
 
-/** Whether anything that was read has got into what all objects have. */
+/** Whether a built-in prototype was polluted. */
 export const isPolluted = (): boolean =>
   "polluted" in {} || "polluted" in [] || "polluted" in Function.prototype || Object.keys(Object.prototype).length > 0
 
@@ -229,7 +229,7 @@ export const isPolluted = (): boolean =>
 // whole answers
 // -----------------------------------------------------------------------------
 
-/** An answer over HTTP that is none. */
+/** An invalid HTTP reply. */
 export interface BadAnswer {
   readonly status: number
   readonly body: string | Uint8Array<ArrayBuffer>
@@ -238,7 +238,7 @@ export interface BadAnswer {
 
 const html = "<!doctype html><title>Sign in</title><h1>Welcome</h1>"
 
-/** Bodies in the place of JSON, with 200. */
+/** Bodies that come with status 200 instead of the expected JSON. */
 export const badBodies: ReadonlyArray<string | Uint8Array<ArrayBuffer>> = [
   ...["", " ", "null", "true", "0", "-1", "1.5", "1e999", "[]", "{}", "\"\"", "{", "[", "{\"a\":", "undefined", "NaN"],
   ...[

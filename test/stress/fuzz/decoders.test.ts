@@ -1,5 +1,5 @@
 /**
- * What is read of servers and files, whatever is there: decoded whole or not at all, never a defect.
+ * The decoders of server replies and files either return a valid value or reject the input. They never throw.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Context, Duration, Effect, Exit, Option, Result, Schema, Scope, Stream } from "effect"
@@ -48,14 +48,14 @@ import {
 const draws = (salt: number, see: (draw: Draw) => void, most = count): void => {
   const draw = new Draw(salt)
   for (let left = most; left > 0; left--) see(draw)
-  assert.isFalse(isPolluted(), "something was written into a prototype of everything")
+  assert.isFalse(isPolluted(), "a built-in prototype was polluted")
 }
 
 const same = (one: unknown, other: unknown, about: string): void => {
   if (one !== other) assert.fail(`${about}: ${String(one)} instead of ${String(other)}`)
 }
 
-/** A reason that can be shown: its words are ours or were cleaned, and are not as long as an answer can be. */
+/** Asserts that a reason is safe to print: short, and without control characters. */
 const assertReason = (reason: BackendReason): void => {
   if (typeof reason.detail !== "string" || reason.detail.length > 1500 || /\p{Cc}/u.test(reason.detail)) {
     assert.fail(`${reason._tag}: ${JSON.stringify(reason.detail)}`)
@@ -78,7 +78,7 @@ describe(`file (${sampleLabel})`, () => {
     metadata: metadata(draw)
   })
 
-  it("a record is read as it was written", () =>
+  it("decoding an encoded record returns the original", () =>
     draws(20, (draw) => {
       const written = record(draw)
       const found = fileRecord.decode(fileRecord.encode(written))
@@ -86,13 +86,13 @@ describe(`file (${sampleLabel})`, () => {
       if (found._tag === "Record") assert.deepStrictEqual(found.record, written)
     }, count / 20))
 
-  it("anything else is Damaged, another version, or a whole record; and each of them can be shown", () =>
+  it("a corrupted record decodes as Damaged, another version or a valid record, and its holder can be printed", () =>
     draws(21, (draw) => {
       const found = fileRecord.decode(corruptedJson(draw, record(draw)))
       assertHolder(fileRecord.holderOf(found, "0000000000000001", Option.none()))
     }, count / 5))
 
-  it("of the names in a directory only those of ours count", () =>
+  it("the parsers of listings and handles accept only well-formed generations and ttls", () =>
     draws(22, (draw) => {
       const generation = String(draw.below(2 ** 31)).padStart(draw.of([16, 16, 16, 15, 17]), "0")
       const own = draw.of(["g", "b", "x", "t"]) + generation + draw.of(["", "", "-5", "-", "-9999999999999999", "\n"])
@@ -110,7 +110,7 @@ describe(`file (${sampleLabel})`, () => {
 })
 
 describe(`redis (${sampleLabel})`, () => {
-  it("a record is read as it was written", () =>
+  it("decoding an encoded record returns the original", () =>
     draws(30, (draw) => {
       const owner = text(draw)
       const data = metadata(draw)
@@ -120,7 +120,7 @@ describe(`redis (${sampleLabel})`, () => {
       assert.deepStrictEqual(holder.metadata, data)
     }, count / 20))
 
-  it("a part is read as it was written", () =>
+  it("decoding an encoded part returns the original", () =>
     draws(34, (draw) => {
       const limit = draw.of([1, 2, 5, 999_999, 1_000_000])
       const part = { permits: draw.of([1, limit]), limit }
@@ -129,7 +129,7 @@ describe(`redis (${sampleLabel})`, () => {
       assert.deepStrictEqual([holder?.part, holder?.metadata], [part, data])
     }, count / 20))
 
-  it("a part that nobody could have asked for is left out", () =>
+  it("the decoder drops an invalid part", () =>
     draws(35, (draw) => {
       const number = () => draw.of([0, 1, 5, 1_000_001, -1, "007", 1.5, draw.of(values)])
       const whole = `1|o|7|8000|h|${String(number())} of ${String(number())} {}`
@@ -137,7 +137,7 @@ describe(`redis (${sampleLabel})`, () => {
       same(part === undefined || isPart(part), true, whole)
     }, count / 20))
 
-  it("anything else is no holder, or a whole one", () =>
+  it("a corrupted record decodes to a valid holder or to none", () =>
     draws(31, (draw) => {
       const whole = `1|${text(draw)}|${String(draw.of(values))}|${String(draw.of(values))}|h|${
         corruptedJson(draw, metadata(draw))
@@ -147,7 +147,7 @@ describe(`redis (${sampleLabel})`, () => {
       if (holder !== undefined) assertHolder(holder)
     }, count / 5))
 
-  it("a name that the server tells is a key of the namespace under which it would be stored, or none", () =>
+  it("a name from the server maps to a key only if that key is stored under the name", () =>
     draws(32, (draw) => {
       const prefix = draw.of(["", "app:", "*", "{"])
       const names = redisKeys.make(namespace(draw), prefix)
@@ -157,7 +157,7 @@ describe(`redis (${sampleLabel})`, () => {
       if (found !== undefined) same(prefix + names.keysOf(found).record, given, "record")
     }))
 
-  it("whatever a driver throws becomes a reason that quotes nothing of it", () =>
+  it("a driver's error becomes a reason that does not quote its message", () =>
     draws(33, (draw) => {
       const code = draw.of(["ERR", "NOAUTH", "WRONGPASS", "MOVED", "ASK", "LOADING", "BUSY", "OOM", "XYZ", "", "err"])
       const message = `${code} canary ${text(draw)}`
@@ -175,7 +175,7 @@ describe(`redis (${sampleLabel})`, () => {
     }, count / 10))
 })
 
-/** A client of a server that answers everything so. */
+/** A client that gets all its replies from `answer`. */
 const client = (answer: (words: ReadonlyArray<string>) => unknown): RedisClient => {
   const one: RedisClient = {
     endpoint: "127.0.0.1:1",
@@ -194,7 +194,7 @@ const client = (answer: (words: ReadonlyArray<string>) => unknown): RedisClient 
   return one
 }
 
-describe("redis, what a client makes of an answer", () => {
+describe("redis: replies to scripts", () => {
   const names = redisKeys.make("", "")
   const ask = (answer: unknown) => {
     const given = client(() => answer)
@@ -222,7 +222,7 @@ describe("redis, what a client makes of an answer", () => {
     }
   }
 
-  it("what is nearly a number is a Protocol error", () => {
+  it("a reply that only resembles a number fails with Protocol", () => {
     const nearly = [true, false, null, undefined, [1], [0], ["1"], "", " 1", "01", "1.0", "-0", "0x1", 1.5, 1n, {}, [
       []
     ]]
@@ -237,7 +237,7 @@ describe("redis, what a client makes of an answer", () => {
     }
   })
 
-  it("a refused caller sleeps until the first part ends, if that is a time; else until the last one ends", () => {
+  it("a refused caller sleeps until the first part ends, or until the last one ends if the first time is invalid", () => {
     const record = `1|%shared|9|8|s|{"permits":"2 of 2"}`
     const retryAfter = (soonest: unknown) => {
       const reply = Effect.runSync(ask([0, 900, record, 0, soonest]).acquirePart)
@@ -247,7 +247,7 @@ describe("redis, what a client makes of an answer", () => {
     assert.deepStrictEqual([7, "7", -1, null, "x", 1.5, [7]].map(retryAfter), [7, 7, 900, 900, 900, 900, 900])
   })
 
-  it("a status with any one value damaged is refused, or fits the schema", () => {
+  it("a status with one damaged value is rejected, or still fits the schema", () => {
     const good = ["1|a|7|8|h|{}", 900, "3 of 5", "2000", 1, "i|9|w|2 of 5 {}", "1000", "r|7|2|5"]
     const odd = [null, "", -1, 1.5, "9".repeat(16), [], {}, "0 of 0", "i|9|w|9 of 5 {", "i|9||", "r|7|0|0", "|||"]
     for (const at of good.keys()) {
@@ -263,7 +263,7 @@ describe("redis, what a client makes of an answer", () => {
     }
   })
 
-  it("a number is one, also to a client that makes strings of them", () => {
+  it("a number is accepted also if the client returns it as a string", () => {
     for (const one of [1, "1"]) {
       const verbs = ask(one)
       assert.strictEqual(Effect.runSync(verbs.renew)._tag, "Renewed")
@@ -273,7 +273,7 @@ describe("redis, what a client makes of an answer", () => {
   })
 })
 
-describe("redis and redlock, a SCAN", () => {
+describe("redis and redlock: SCAN", () => {
   const scans = (page: (cursor: string) => unknown): ReadonlyArray<Effect.Effect<number, BackendReason>> => {
     const given = client(([name, cursor]) => name === "SCAN" ? page(cursor!) : [])
     return [
@@ -288,7 +288,7 @@ describe("redis and redlock, a SCAN", () => {
         assert.match(reason.detail, because)
       }))
 
-  it.effect("whose cursor comes again is given up", () =>
+  it.effect("a listing fails with Protocol if the cursor repeats", () =>
     Effect.forEach([1, 2, 3, 7, 100], (length) =>
       // After a start that is not part of the circle.
       assertRefused(
@@ -296,18 +296,18 @@ describe("redis and redlock, a SCAN", () => {
         /cursor repeats/
       )))
 
-  it.effect("that gives more names than can be kept is given up", () => {
+  it.effect("a listing fails with Protocol if the server returns too many names", () => {
     const names = Array.from({ length: 100_000 }, () => "x")
     return assertRefused((cursor) => [String(Number(cursor) + 1), names], /more than/)
   })
 
-  it.effect("whose cursor is none, or whose names are none, is given up", () =>
+  it.effect("a listing fails with Protocol if the cursor or the names are malformed", () =>
     Effect.forEach(
       [["", []], ["-1", []], ["x", []], [1, []], [null, []], ["1".repeat(21), []], ["0", [1]], ["0", null], ["0"]],
       (page) => assertRefused(() => page, /answer/)
     ))
 
-  it.effect("that ends is believed", () =>
+  it.effect("control: a listing of 3,000 pages that ends succeeds", () =>
     Effect.forEach(
       scans((cursor) => [cursor === "3000" ? "0" : String(Number(cursor) + 1), ["x"]]),
       (scan) => Effect.map(scan, (held) => assert.strictEqual(held, 0))
@@ -331,7 +331,7 @@ describe(`redlock (${sampleLabel})`, () => {
       "# Server\r\nrun_id:abc\r\nuptime_in_seconds:5\r\n"
     ])
 
-  it("an answer is understood whole, or it is a Protocol error", () => {
+  it("a corrupted reply decodes to a valid value or fails with Protocol", () => {
     const draw = new Draw(40)
     let answer: unknown
     const one = node(() => answer)
@@ -362,12 +362,12 @@ describe(`redlock (${sampleLabel})`, () => {
     assert.isFalse(isPolluted())
   })
 
-  it("a record whose time is beyond what dates can be is no defect", () => {
+  it("a record with a time beyond the range of dates gives a valid holder", () => {
     const record = { ownerId: "o", fence: 1, since: 9_007_199_254_740_991, remaining: 1, metadata: {} }
     assertHolder(quorumHolder.holderOf({ ownerId: "o", records: [record] }, 1))
   })
 
-  it("a negative token is none", () => {
+  it("a grant with a negative token is rejected", () => {
     const exit = Effect.runSyncExit(
       node(() => ["1000", "Ok", "-1"]).take(
         { key: "k", ownerId: "o", attempt: 1, fence: 7, ttl: 1000, metadata: {}, mode: "propose" },
@@ -382,7 +382,7 @@ describe(`etcd (${sampleLabel})`, () => {
   const decodeKeyValue = Schema.decodeUnknownOption(Schema.fromJsonString(etcdRecord.KeyValue))
   const base64 = (whole: string) => Buffer.from(whole).toString("base64")
 
-  it("a record is read as it was written", () =>
+  it("decoding an encoded record returns the original", () =>
     draws(50, (draw) => {
       const written = { ownerId: text(draw), since: draw.below(2 ** 31), metadata: metadata(draw) }
       const kv = { key: base64("k"), value: etcdRecord.valueOf(written), create_revision: "7", lease: "9" }
@@ -391,7 +391,7 @@ describe(`etcd (${sampleLabel})`, () => {
       assert.deepStrictEqual(found.holder.metadata, written.metadata)
     }, count / 20))
 
-  it("anything else is Misconfigured, another version, or a whole record", () =>
+  it("a corrupted record decodes to a valid holder, or fails with a printable reason", () =>
     draws(51, (draw) => {
       const value = corruptedJson(draw, { v: 1, ownerId: text(draw), since: 5, metadata: metadata(draw) })
       const kv = decodeKeyValue(
@@ -404,7 +404,7 @@ describe(`etcd (${sampleLabel})`, () => {
       else assertReason(found.failure)
     }, count / 5))
 
-  it("whatever an answer says becomes a reason that can be shown", () =>
+  it("any error reply becomes a printable reason", () =>
     draws(52, (draw) => {
       const body = corruptedJson(draw, {
         code: draw.below(18),
@@ -426,7 +426,7 @@ describe(`memcached (${sampleLabel})`, () => {
     metadata: metadata(draw)
   })
 
-  it("a record and a handle are read as they were written, and are one line without commands", () =>
+  it("an encoded record is one line, and records and handles decode to the original", () =>
     draws(60, (draw) => {
       const written = record(draw)
       const encoded = memcachedRecord.encodeRecord(written)
@@ -440,14 +440,14 @@ describe(`memcached (${sampleLabel})`, () => {
       )
     }, count / 20))
 
-  it("anything else is none, or a whole one", () =>
+  it("a corrupted record decodes to a valid record or to none", () =>
     draws(61, (draw) => {
       const decoded = memcachedRecord.decodeRecord(corruptedJson(draw, record(draw)))
       if (Option.isSome(decoded)) assertHolder(memcachedRecord.holderOf(decoded.value, Option.none()))
       memcachedRecord.decodeHandle(garbled(draw, "s.1 5 9 g.1 o {}"), "o")
     }, count / 5))
 
-  it("bytes are cut into whole answers, are not there yet, or are garbage; and none is taken for two", () =>
+  it("the parser returns one complete reply, asks for more bytes, or reports garbage", () =>
     draws(62, (draw) => {
       const line = draw.of([
         "HD c5 t9",
@@ -504,7 +504,7 @@ describe(`kubernetes (${sampleLabel})`, () => {
     }
   })
 
-  it("an object is read whole or not at all, and whatever it says can be shown", () =>
+  it("a corrupted Lease is rejected, or gives a valid token and a printable holder", () =>
     draws(70, (draw) => {
       const decoded = kubernetesLease.decode(corruptedJson(draw, lease(draw)))
       if (Option.isNone(decoded)) return
@@ -521,14 +521,14 @@ describe(`kubernetes (${sampleLabel})`, () => {
       }
     }, count * 0.6))
 
-  it("a list is read whole or not at all", () =>
+  it("a corrupted list is rejected, or the token of each Lease in it can be read", () =>
     draws(71, (draw) => {
       const page = { metadata: { continue: text(draw) }, items: [lease(draw), lease(draw)] }
       const decoded = kubernetesLease.decodeList(corruptedJson(draw, page))
       if (Option.isSome(decoded)) { for (const each of decoded.value.items) kubernetesLease.tokenOf(each) }
     }, count / 10))
 
-  it("whatever an answer says becomes a reason that can be shown, without the token", () =>
+  it("any error reply becomes a printable reason without the bearer token", () =>
     draws(72, (draw) => {
       const message = `${text(draw)} canary-token ${text(draw)}`
       const body = corruptedJson(draw, { kind: "Status", message, reason: text(draw) })
@@ -562,7 +562,7 @@ describe(`gcs (${sampleLabel})`, () => {
     metadata: gcsRecord.encode(written, "s")
   })
 
-  it("a record is read as it was written, and is printable ASCII on the way", () =>
+  it("an encoded record is printable ASCII, and decodes to the original", () =>
     draws(80, (draw) => {
       const written = record(draw)
       const encoded = gcsRecord.encode(written, "s")
@@ -571,7 +571,7 @@ describe(`gcs (${sampleLabel})`, () => {
       assert.deepStrictEqual(object?.record, written)
     }, count / 20))
 
-  it("only reasons that are documented are shown: another may be a token that a proxy quotes", () => {
+  it("an error shows only documented reasons, because a proxy may put a token in that field", () => {
     const shown = (reason: string) =>
       gcsFailure.reasonOf("get", "b", {
         status: 403,
@@ -591,7 +591,7 @@ describe(`gcs (${sampleLabel})`, () => {
     assert.strictEqual(gcsRecord.decode(resource(new Draw(84), written))?.record.key, written.key)
   })
 
-  it("anything else is no lock, or a whole one", () =>
+  it("a corrupted object decodes to a valid lock or to none", () =>
     draws(81, (draw) => {
       const decoded = decodeResource(corruptedJson(draw, resource(draw, record(draw))))
       const object = Option.isSome(decoded) ? gcsRecord.decode(decoded.value) : undefined
@@ -601,13 +601,13 @@ describe(`gcs (${sampleLabel})`, () => {
       same(Duration.isDuration(Duration.millis(object.record.ttl)), true, "ttl")
     }, count / 5))
 
-  it("a handle is read whole or not at all", () =>
+  it("a corrupted handle decodes to a valid grant or to none", () =>
     draws(82, (draw) => {
       const grant = gcsRenewal.parseHandle(garbled(draw, `5.1.1000.${text(draw)}`))
       if (grant !== undefined) same(grant.ownerId.length > 0 && Number.isSafeInteger(grant.ttl), true, "grant")
     }))
 
-  it("whatever an answer says becomes a reason that can be shown", () =>
+  it("any error reply becomes a printable reason", () =>
     draws(83, (draw) => {
       const body = corruptedJson(draw, {
         error: { errors: [{ reason: text(draw) }], details: [{ reason: "rateLimitExceeded" }] }

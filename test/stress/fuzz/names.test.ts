@@ -1,5 +1,5 @@
 /**
- * Names of users as names of servers: injective, within limits, of harmless characters; and back.
+ * The encodings of users' keys as names on servers are injective, within the limits, and free of special characters.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -17,11 +17,11 @@ const utf8 = new TextEncoder()
 const bytesOf = (name: string): number => utf8.encode(name).length
 
 /** An assertion that costs nothing while it holds: there are a million of them. */
-const check = (holds: boolean, about: string, ...told: ReadonlyArray<unknown>): void => {
-  if (!holds) assert.fail(`${about}: ${told.map((each) => JSON.stringify(each)).join(", ")}`)
+const check = (holds: boolean, about: string, ...values: ReadonlyArray<unknown>): void => {
+  if (!holds) assert.fail(`${about}: ${values.map((each) => JSON.stringify(each)).join(", ")}`)
 }
 
-/** Half of the inputs; the other half are answers (decoders.test.ts). Gives each lock's names to whoever claims something of them: hostile keys in hostile namespaces, then random ones. */
+/** Calls `see` for hostile keys in hostile namespaces, then for random ones. */
 const forAllPairs = <E>(
   salt: number,
   see: (pair: Pair) => Effect.Effect<void, E>,
@@ -44,7 +44,7 @@ const forAllPairs = <E>(
     }
   })
 
-/** Remembers whose each name is, and fails when a second lock claims it. */
+/** Records which lock has each name, and fails when a second lock has the same name. */
 class Registry {
   readonly #owners = new Map<string, string>()
 
@@ -57,7 +57,7 @@ class Registry {
 }
 
 describe(`names (${sampleLabel})`, () => {
-  it("encoded names are plain, injective also where case is folded, keep prefixes, and decode to what they were", () => {
+  it("an encoded name is plain, is unique also if case is ignored, keeps prefixes, and decodes to the original", () => {
     const draw = new Draw(1)
     const seen = new Registry()
     for (let left = count; left > 0; left--) {
@@ -71,7 +71,7 @@ describe(`names (${sampleLabel})`, () => {
     }
   })
 
-  it("what nothing was encoded to is not decoded, and nothing else is", () => {
+  it("decoding accepts only names that the encoder can produce", () => {
     const draw = new Draw(2)
     for (let left = count; left > 0; left--) {
       const bytes = Array.from(
@@ -84,7 +84,7 @@ describe(`names (${sampleLabel})`, () => {
     }
   })
 
-  it.effect("file: every lock is a folder of its own that stays in its directory, on a disk that folds case too", () => {
+  it.effect("file: each lock has a separate folder inside its directory, also on a case-insensitive disk", () => {
     const seen = new Registry()
     return forAllPairs(3, ([space, name]) =>
       Effect.gen(function*() {
@@ -152,7 +152,7 @@ describe(`names (${sampleLabel})`, () => {
       }))
   })
 
-  it.effect("etcd: no lock's key is another's, namespaces are no prefixes of one another, lease ids differ", () => {
+  it.effect("etcd: locks have different keys and lease ids, and no namespace is a prefix of another", () => {
     const seen = new Registry()
     const leases = new Registry()
     return forAllPairs(7, (pair) =>
@@ -170,7 +170,7 @@ describe(`names (${sampleLabel})`, () => {
       }), count * 0.7)
   })
 
-  it.effect("memcached: every lock is an item of its own, whose name is one word of at most 250 bytes", () => {
+  it.effect("memcached: each lock has a separate item, whose name is one word of at most 250 bytes", () => {
     const seen = new Registry()
     return forAllPairs(8, (pair) =>
       Effect.sync(() => {
@@ -181,7 +181,7 @@ describe(`names (${sampleLabel})`, () => {
   })
 
   // Each of these names is a hash, and each hash a turn of the event loop.
-  it.effect("kubernetes: every lock is an object of its own, whose name is a DNS label", () => {
+  it.effect("kubernetes: each lock has a separate object, whose name is a DNS label", () => {
     const seen = new Registry()
     const labels = new Registry()
     return forAllPairs(9, (pair) =>
@@ -197,7 +197,7 @@ describe(`names (${sampleLabel})`, () => {
       }), count / 4)
   })
 
-  it.effect("gcs: every lock is an object of its own, whose name the service takes, and which tells its key or hashes it", () => {
+  it.effect("gcs: each lock has a separate object with a valid name, which contains the key or its hash", () => {
     const seen = new Registry()
     const prefixes = ["", "locks/", "p".repeat(600)]
     return forAllPairs(10, ([space, name]) =>
@@ -213,7 +213,7 @@ describe(`names (${sampleLabel})`, () => {
       }))
   })
 
-  it("gcs: a location is read whole or refused, and never moves out of its bucket", () => {
+  it("gcs: a location is rejected, or has a valid bucket and a relative prefix", () => {
     const draw = new Draw(11)
     for (let left = count; left > 0; left--) {
       const bucket = draw.of(["locks", "gs://locks", `gs://locks/${text(draw, 4)}`, text(draw), `gs://${text(draw)}`])

@@ -1,6 +1,5 @@
 /**
- * Options and keys as callers without types, or with other people's input, may pass them: refused before anything is
- * sent, or a lease that works.
+ * Options and keys from untyped callers or untrusted input are rejected before any request, or give a working lease.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Option, Result } from "effect"
@@ -36,7 +35,7 @@ const shown = (options: object): string =>
     }`
   ).join(", ")
 
-/** A refusal, with nothing sent; or a lease that can be used and given back, with nothing left. */
+/** Asserts that the call is rejected without a request, or gives a lease that works and is released. */
 const judge = (key: string, options: unknown, what: string) =>
   Effect.gen(function*() {
     const { count, holder, provide, real } = yield* backend()
@@ -72,7 +71,7 @@ const judge = (key: string, options: unknown, what: string) =>
 
 describe("options", () => {
   for (const name of names) {
-    it.effect(`${name}: every number, and what is passed for one, is refused with nothing sent, or works`, () =>
+    it.effect(`each odd value of ${name} is rejected before any request, or gives a working lease`, () =>
       Effect.gen(function*() {
         const verdicts = new Set<string>()
         for (const value of [...numbers, ...values]) {
@@ -84,7 +83,7 @@ describe("options", () => {
       }))
   }
 
-  it(`mixtures of them are refused or are sound together (${sampleLabel})`, () => {
+  it(`random combinations of options are rejected, or resolve to consistent values (${sampleLabel})`, () => {
     const draw = new Draw(90)
     const pick = () =>
       draw.chance(0.5) ? draw.of(numbers) : draw.of([1, 50, 100, 250, 300, 999, 1000, 5000, 30_000, false])
@@ -117,7 +116,7 @@ describe("options", () => {
     assert.isFalse(isPolluted())
   })
 
-  it.live("names that come from data fill neither the log nor the memory, and the lock works", () =>
+  it.live("1,000 unknown option names cause at most 200 log lines, without their values, and the lock works", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const { lines, result } = yield* logged(Effect.forEach(
@@ -132,7 +131,7 @@ describe("options", () => {
       assert.notInclude(lines.join(""), "\n")
     }))
 
-  it.effect("what a call may not have, the layer's and the program's defaults may not have either", () =>
+  it.effect("each odd ttl in LockDefaults is rejected before any request, or gives a working lease", () =>
     Effect.gen(function*() {
       for (const value of numbers) {
         const exit = yield* judge("k", {}, "defaults").pipe(
@@ -143,7 +142,7 @@ describe("options", () => {
       }
     }))
 
-  it.live("metadata with the names of an object's own is data, and comes back", () =>
+  it.live("metadata with names such as __proto__ is stored and returned as data", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const written = JSON.parse(
@@ -156,7 +155,7 @@ describe("options", () => {
 })
 
 describe("keys", () => {
-  it.live("every valid one is a lock, every other one is refused with nothing sent", () =>
+  it.live("each valid key can be locked, and each invalid key is rejected before any request", () =>
     Effect.gen(function*() {
       for (const key of hostileKeys) assert.strictEqual(yield* judge(key, {}, key), "granted", JSON.stringify(key))
       for (const key of invalidKeys) {
@@ -168,7 +167,7 @@ describe("keys", () => {
       }
     }))
 
-  it.live("random ones too", () =>
+  it.live("a random key can be locked, or is rejected before any request", () =>
     Effect.gen(function*() {
       const draw = new Draw(91)
       for (let left = 500; left > 0; left--) {
@@ -179,7 +178,7 @@ describe("keys", () => {
       }
     }))
 
-  it.live("an owner id to break is refused as a key is", () =>
+  it.live("Lock.break rejects an invalid owner id with InvalidLockRequest", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
       for (const ownerId of [...invalidKeys, 5 as never, null as never]) {

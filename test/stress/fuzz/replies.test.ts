@@ -1,6 +1,5 @@
 /**
- * Servers that answer what no server of their kind answers: never a grant, never silence beyond the budget, never a
- * defect; a typed failure instead.
+ * Servers that send invalid replies. The backend fails with a typed error within its budget, and never grants a lock.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Option, type Scope } from "effect"
@@ -30,7 +29,7 @@ import { handshakeReply, respServer, tcpServer } from "./respServer.ts"
 
 type Service = LockBackend["Service"]
 
-/** Answers as many answers as there are, each to a backend of its own. */
+/** Runs `see` for each reply. Each run has a separate backend. */
 const each = <A>(
   all: ReadonlyArray<A>,
   see: (one: A, index: number) => Effect.Effect<Verdict>,
@@ -170,18 +169,18 @@ for (const { almost, conclusive, handle, make, name } of overHttp) {
     )
 
   describe(name, () => {
-    it.live("every wrong answer is a typed failure, and no verb concludes anything from it", () =>
+    it.live("a wrong reply gives no grant, and fails each operation unless its status alone is conclusive", () =>
       each(badAnswers, (answer, index) => {
         const what = `${index}: HTTP ${answer.status}, ${shown(answer.body)}`
         return judging(ask(httpClient(() => answer), what), (verdict) => {
           assertNothingGranted(verdict, what)
-          // An empty message of etcd's, in which nothing is what a lock needs; whoever ends a lease needs nothing.
+          // This is a valid empty message of etcd, and revoking a lease needs no field of the reply.
           const isEmptyMessage = name === "etcd" && answer.body === "{\"header\":{}}"
           if (!conclusive.includes(answer.status) && !isEmptyMessage) assertAllFailed(verdict, what)
         })
       }))
 
-    it.live("an answer of 10 MB is not kept, and not believed", () =>
+    it.live("a reply of 10 MB gives no grant", () =>
       each(
         ["9".repeat(10_000_000), `{"a":"${"x".repeat(10_000_000)}"}`, "\xff".repeat(5_000_000)],
         (body, index) =>
@@ -192,7 +191,7 @@ for (const { almost, conclusive, handle, make, name } of overHttp) {
         1
       ))
 
-    it.live("no answer at all, and cut connections, end in time", () =>
+    it.live("each operation fails in time if the server is silent or cuts the connection", () =>
       Effect.forEach(
         [undefined, "hang"] as const,
         (answer) =>
@@ -203,14 +202,14 @@ for (const { almost, conclusive, handle, make, name } of overHttp) {
         { concurrency: "unbounded" }
       ))
 
-    it.live("answers that are nearly right about somebody else's lock are no grant", () =>
+    it.live("corrupted replies about another holder's lock cause no defect, and no grant except on etcd", () =>
       Effect.gen(function*() {
         const answer = yield* almost
         const draw = new Draw(name.length)
         yield* each(Array.from({ length: sized({ whole: 400, sample: 100 }) }, (_, index) => index), (index) => {
           const bodies: Array<string> = []
           const client = httpClient((asked) => {
-            // What Kubernetes makes of a write is asked below.
+            // Replies to Kubernetes writes are tested below.
             const refused = name === "kubernetes" && asked.method !== "GET"
             const said = refused ? { status: 409, body: "{}" } : answer(asked, draw)
             bodies.push(`${asked.path} ${String(said.body).slice(0, 600)}`)
@@ -234,7 +233,7 @@ interface LeaseBody {
   readonly spec: object
 }
 
-describe("kubernetes, to a write", () => {
+describe("kubernetes: replies to a write", () => {
   const answered = (lease: (asked: LeaseBody) => object) =>
     Effect.gen(function*() {
       const missing = JSON.stringify({ kind: "Status", reason: "NotFound" })
@@ -260,7 +259,7 @@ describe("kubernetes, to a write", () => {
       spec
     }))
 
-  /** What an API server answers with, but for that. */
+  /** The reply of an API server that stored the Lease, with the changes in `but`. */
   const kept = (
     { metadata, spec, ...asked }: LeaseBody,
     but: { metadata?: object; notes?: object; spec?: object }
@@ -276,14 +275,14 @@ describe("kubernetes, to a write", () => {
     spec: { ...spec, ...but.spec }
   })
 
-  it.live("what was written is a grant, for the ttl that was asked for", () =>
+  it.live("control: a reply that equals the written Lease is a grant for the requested ttl", () =>
     Effect.map(answered((asked) => kept(asked, {})), (exit) => {
       assert(Exit.isSuccess(exit) && exit.value._tag === "Acquired", String(exit))
       assert.strictEqual(Duration.toMillis(exit.value.grantedTtl), Duration.toMillis(request.ttl))
       assert.deepStrictEqual(exit.value.fencingToken, Option.some(7n * 1024n))
     }))
 
-  it.live("what differs from what was written in anything that a lock is made of is no grant", () =>
+  it.live("the acquisition fails with Protocol if a field of the lock differs from the written Lease", () =>
     Effect.forEach(
       [
         { metadata: { name: "other" } },
@@ -303,14 +302,14 @@ describe("kubernetes, to a write", () => {
         })
     ))
 
-  it.live("an answer that shows another holder is no grant", () =>
+  it.live("a reply that names another holder is not a grant", () =>
     Effect.gen(function*() {
       const exit = yield* written({ holderIdentity: "other", leaseDurationSeconds: 20 }, {})
       if (Exit.isSuccess(exit)) assert.notStrictEqual(exit.value._tag, "Acquired")
       else typedFailure(exit, "another holder")
     }))
 
-  it.live("an answer without a duration is no grant for ever", () =>
+  it.live("a reply without a duration is not a grant", () =>
     Effect.gen(function*() {
       const annotations = { "effect-lock/owner-id": ownerId, "effect-lock/grant": "g" }
       const exit = yield* written({ holderIdentity: ownerId }, annotations)
@@ -387,7 +386,7 @@ describe.concurrent("memcached", () => {
     ...["c0 t9", "t9", "c-1 t9", "cx"].map((flags) => value(record(ownerId), flags))
   ]
 
-  it.live("every wrong answer is a typed failure or tells of somebody else's lock, never a grant", () =>
+  it.live("a wrong reply gives a typed failure or another holder, never a grant", () =>
     each(
       replies,
       (reply, index) =>
@@ -397,13 +396,13 @@ describe.concurrent("memcached", () => {
         )
     ))
 
-  it.live("a grant that is one is believed, so the others were refused for what they said", () =>
+  it.live("control: a valid grant is accepted", () =>
     Effect.map(
       ask("HD c5\r\n", "a grant"),
       ({ acquire }) => assert.isTrue(Exit.isSuccess(acquire) && acquire.value._tag === "Acquired", String(acquire))
     ))
 
-  it.live("whoever does not greet as a memcached does is told from one, before anything is stored", () =>
+  it.live("each operation fails if the server does not answer the handshake as Memcached does", () =>
     each(replies.filter((reply) => reply !== "MN\r\n"), (reply, index) => {
       const what = `greeting ${index}: ${shown(reply)}`
       return judging(ask(reply, what, false), (verdict) => assertAllFailed(verdict, what))
@@ -438,7 +437,7 @@ const errors = [
 const bulk = (text: string) => `$${Buffer.byteLength(text)}\r\n${text}\r\n`
 const array = (...parts: ReadonlyArray<string>) => `*${parts.length}\r\n${parts.join("")}`
 
-/** No script of ours answers so, whichever it is. */
+/** Replies that none of our scripts can give. */
 const meaningless: ReadonlyArray<string | Uint8Array | undefined> = [
   ...errors.map((text) => `-${text}\r\n`),
   ...["+wat\r\n", ":7\r\n", ":-7\r\n", bulk("wat"), bulk("1.5"), bulk("x".repeat(100_000)), bulk("9".repeat(400))],
@@ -451,7 +450,7 @@ const meaningless: ReadonlyArray<string | Uint8Array | undefined> = [
   bulk("x".repeat(10_000_000))
 ]
 
-/** Grants that are none. */
+/** Grants with an invalid token or shape. */
 const badGrants: ReadonlyArray<string> = [
   ...["-1", "1.5", "1e3", "", " 7", "7 ", "0x7", "NaN", "x", "-0", "+7"].flatMap((fence) => [
     array(":1\r\n", bulk(fence)),
@@ -466,7 +465,7 @@ const badGrants: ReadonlyArray<string> = [
   ]
 ]
 
-// What a client can tell from an answer that has not come yet.
+// Whether the reply is complete. A client waits for the rest of an incomplete one.
 const isWhole = (reply: string | Uint8Array | undefined): boolean =>
   reply === undefined || !["$5\r\nab", "*3\r\n:1\r\n", "$-5\r\nx\r\n", "*-7\r\n"].includes(String(reply))
 
@@ -484,25 +483,25 @@ const redlock = (reply: string | Uint8Array | undefined, what: string) =>
       (id) => respServer((words) => /^eval(sha)?$/i.test(words[0] ?? "") ? reply : handshakeReply(words, id))
     )
     const nodes = ports.map(({ port }) => `redis://127.0.0.1:${port}`)
-    const service = yield* Effect.orDie(Redlock.make({ nodes, restartGuard: false, perNodeTimeout: "3 seconds" }))
+    const service = yield* Effect.orDie(Redlock.make({ nodes, restartGuard: false, perNodeTimeout: "15 seconds" }))
     return yield* askAll(service, "7", what, isWhole(reply) ? undefined : shortBudget)
   }))
 
 for (const [name, ask] of [["redis", redis], ["redlock", redlock]] as const) {
   describe.concurrent(name, () => {
-    it.live("an answer of no script is a typed failure, never a grant", () =>
+    it.live("a reply that no script can give is never a grant or a defect", () =>
       each(meaningless, (reply, index) => {
         const what = `${index}: ${shown(reply)}`
         return judging(ask(reply, what), (verdict) => assertNothingGranted(verdict, what))
       }))
 
-    it.live("a grant that is one is believed, so the others were refused for what they said", () =>
+    it.live("control: a valid grant is accepted", () =>
       Effect.map(
         ask(name === "redis" ? array(":1\r\n", bulk("7")) : array(bulk("1000.0"), bulk("Ok"), bulk("7")), "a grant"),
         ({ acquire }) => assert.isTrue(Exit.isSuccess(acquire) && acquire.value._tag === "Acquired", String(acquire))
       ))
 
-    it.live("a grant with a token that is none is no grant", () =>
+    it.live("a grant with an invalid token is rejected", () =>
       each(
         badGrants,
         (reply) =>
@@ -514,31 +513,31 @@ for (const [name, ask] of [["redis", redis], ["redlock", redlock]] as const) {
   })
 }
 
-describe.concurrent("redis, what is concluded of answers that no script of ours gives", () => {
+describe.concurrent("redis: replies that no script can give", () => {
   const verdictOf = (reply: string) =>
     Effect.map(redis(reply, shown(reply)), (verdict) => ({ reply: shown(reply), verdict }))
 
-  it.live("a release that was answered with another word is not over", () =>
+  it.live("a release fails if the reply is an unknown word", () =>
     Effect.map(
       verdictOf("+wat\r\n"),
       ({ reply, verdict: { release } }) => assert.isTrue(Exit.isFailure(release), reply)
     ))
 
-  // Number([1]) is 1, Number(null) is 0. Of `true`, which ioredis makes 1 of, decoders.test.ts knows.
-  it.live("a renewal that was answered with a list is not done", () =>
+  // Number([1]) is 1, and Number(null) is 0. `decoders.test.ts` covers `true`, which ioredis turns into 1.
+  it.live("a renewal fails if the reply is a list", () =>
     Effect.map(
       verdictOf(array(":1\r\n")),
       ({ reply, verdict: { renew } }) => assert.isTrue(Exit.isFailure(renew), reply)
     ))
 
-  it.live("a renewal that was answered with nothing is no loss, and a break no answer", () =>
+  it.live("a renewal and a break fail if the reply is null", () =>
     Effect.map(verdictOf("$-1\r\n"), ({ reply, verdict }) => {
       assert.isTrue(Exit.isFailure(verdict.renew), reply)
       assert.isTrue(Exit.isFailure(verdict.break), reply)
     }))
 
   // Above some 10^5 digits BigInt stops the program for seconds.
-  it.live("a token of 400 digits is none", () =>
+  it.live("a grant with a token of 400 digits is rejected", () =>
     Effect.map(
       verdictOf(array(":1\r\n", bulk("9".repeat(400)))),
       ({ reply, verdict }) => assert.isTrue(Exit.isFailure(verdict.acquire), reply)
@@ -564,12 +563,12 @@ describe.concurrent("a watch that never ends a line", () => {
       return yield* Effect.exit(
         Effect.timeoutOrElse(service.awaitTurn!({ key, ownerId }), {
           duration: "2 minutes",
-          orElse: () => Effect.die(new Error("it is still read"))
+          orElse: () => Effect.die(new Error("the waiter is still reading the watch"))
         })
       )
     })
 
-  it.live("is given up by etcd's waiter", () =>
+  it.live("etcd's waiter fails with a typed error if a line of its watch never ends", () =>
     Effect.gen(function*() {
       const names = namesOf("")
       const value = valueOf({ ownerId: "other", since: 5, metadata: {} })
@@ -579,7 +578,7 @@ describe.concurrent("a watch that never ends a line", () => {
       assert.isDefined(typedFailure(exit, "etcd"))
     }))
 
-  it.live("is given up by Kubernetes' waiter", () =>
+  it.live("Kubernetes' waiter fails with a typed error if a line of its watch never ends", () =>
     Effect.gen(function*() {
       const place = yield* placeOf("", key)
       const metadata = { name: place.name, uid: "u", resourceVersion: "7" }

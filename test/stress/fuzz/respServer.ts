@@ -1,14 +1,14 @@
-/** Something that listens and speaks, but is no server that we know: for answers that no real server gives. */
+/** Scripted TCP servers, for replies that no real server gives. */
 import { Effect, type Scope } from "effect"
 import { createServer, type Socket } from "node:net"
 
-/** What is on the other end of one connection. */
+/** The server's side of one connection. */
 export interface Peer {
   readonly say: (bytes: string | Uint8Array) => void
   readonly hangUp: () => void
 }
 
-/** Listens on a free port of loopback; `hear` is called with all that was not yet used, and answers how much it used. */
+/** Listens on a free loopback port. `hear` gets all unread bytes, and returns how many it has consumed. */
 export const tcpServer = (
   hear: (bytes: Buffer, peer: Peer) => number
 ): Effect.Effect<{ readonly port: number }, never, Scope.Scope> =>
@@ -80,7 +80,7 @@ export const respServer = (
     return end
   })
 
-/** What a server answers to a client that connects; `id` tells it from other servers. */
+/** A real server's reply to a handshake command. `id` is its `run_id`. */
 export const handshakeReply = ([name = ""]: ReadonlyArray<string>, id = "a"): string => {
   const info = `# Server\r\nredis_version:7.0.15\r\nrun_id:${id}\r\nuptime_in_seconds:100000\r\nloading:0\r\n`
     + "role:master\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n"

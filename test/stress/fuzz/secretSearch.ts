@@ -1,9 +1,9 @@
-/** Looks for planted secrets in everything that a program could show: errors, causes, logs, spans, what is printed. */
+/** Searches for planted secrets in all output of a program: errors, causes, logs, spans and the console. */
 import { assert } from "@effect/vitest"
 import { Cause, Effect, Exit, Logger, References, Tracer } from "effect"
 import { inspect } from "node:util"
 
-/** Where a secret was found in a value, by name; looks at what is hidden too. */
+/** The paths in `root` that contain a secret, including non-enumerable properties and getters. */
 export const traces = (root: unknown, secrets: ReadonlyArray<string>): ReadonlyArray<string> => {
   const found: Array<string> = []
   const seen = new Set<object>()
@@ -24,8 +24,8 @@ export const traces = (root: unknown, secrets: ReadonlyArray<string>): ReadonlyA
       for (const name of Reflect.ownKeys(from)) {
         const { get, value: own } = Object.getOwnPropertyDescriptor(from, name) ?? {}
         if (get === undefined) search(own, `${path}.${String(name)}`)
-        // Not of classes: one of Effect's schemas takes the first that asks for its `ast` for the class that it decodes to,
-        // and here a base would ask before what extends it.
+        // Getters of classes are skipped. An Effect schema class binds itself to the first caller of its `ast`, and
+        // here that would be a base class.
         else if (typeof value !== "function") search(read(() => get.call(value)), `${path}.${String(name)}`)
       }
     }
@@ -35,7 +35,7 @@ export const traces = (root: unknown, secrets: ReadonlyArray<string>): ReadonlyA
     inspect: () => inspect(root, { depth: Infinity, showHidden: true, maxStringLength: null, maxArrayLength: null }),
     JSON: () => JSON.stringify(root),
     String: () => String(root),
-    // A class of errors shows itself by this where causes are printed.
+    // How an error appears when a cause is printed.
     pretty: () => Cause.pretty(Cause.fail(root))
   }
   for (const [name, text] of Object.entries(texts)) search(read(text), name)
@@ -59,7 +59,7 @@ export const spellings = (secret: string, user = "user"): ReadonlyArray<string> 
   Buffer.from(secret).toString("hex")
 ]
 
-/** Everything that was said while something ran. */
+/** All output of one effect. */
 export interface Output {
   readonly what: string
   readonly exit: Exit.Exit<unknown, unknown>
@@ -70,7 +70,7 @@ export interface Output {
 
 const printed: Array<string> = []
 
-/** From now on what is printed is kept, not shown; until the function that it answers is called. */
+/** Captures the console's output until the returned function is called. */
 export const captureConsole = (): () => void => {
   const names = ["log", "info", "warn", "error", "debug", "trace"] as const
   const saved = names.map((name) => [name, globalThis.console[name]] as const)
@@ -80,7 +80,7 @@ export const captureConsole = (): () => void => {
   }
 }
 
-/** Runs it to its end, with ears everywhere. */
+/** Runs the effect, and captures its exit, spans, logs and console output. */
 export const captureOutput = <A, E, R>(what: string, self: Effect.Effect<A, E, R>): Effect.Effect<Output, never, R> =>
   Effect.suspend(() => {
     const spans: Array<Tracer.NativeSpan> = []
@@ -105,15 +105,19 @@ export const captureOutput = <A, E, R>(what: string, self: Effect.Effect<A, E, R
     )
   })
 
-/** It failed, as it was meant to, and nothing of what it said shows a secret. */
+/** Asserts that the effect failed, and that no secret is in its output. */
 export const assertNoSecret = ({ exit, logs, printed, spans, what }: Output, secrets: ReadonlyArray<string>): void => {
-  assert.isTrue(Exit.isFailure(exit), `${what}: nothing was provoked`)
-  for (const [name, said] of Object.entries({ exit, logs, spans: spans.map(shownOf), printed })) {
-    assert.deepStrictEqual(traces(said, secrets), [], `${what}: ${name}: ${inspect(said, { depth: 6 }).slice(0, 3000)}`)
+  assert.isTrue(Exit.isFailure(exit), `${what}: the operation did not fail`)
+  for (const [name, output] of Object.entries({ exit, logs, spans: spans.map(shownOf), printed })) {
+    assert.deepStrictEqual(
+      traces(output, secrets),
+      [],
+      `${what}: ${name}: ${inspect(output, { depth: 6 }).slice(0, 3000)}`
+    )
   }
 }
 
-// What an exporter reads of a span. The fiber's context, which it also carries, is not shown by any.
+// The fields of a span that exporters read. None of them exports the fiber's context.
 const shownOf = ({ attributes, events, kind, links, name, status }: Tracer.NativeSpan) => ({
   name,
   kind,

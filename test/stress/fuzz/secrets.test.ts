@@ -1,6 +1,6 @@
 /**
- * Passwords and tokens are planted everywhere they can be given, and everything is made to fail in every way it can:
- * nothing that a program could show shows one, not even where a server quotes what it was sent.
+ * Passwords and tokens are planted in every option that takes one, and the backend is made to fail in many ways. No
+ * output may contain a secret, even if the server quotes the request.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Exit, Layer, Redacted, type Scope, Stream } from "effect"
@@ -32,7 +32,7 @@ afterAll(captureConsole())
 
 type Make = Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope>
 
-/** All that a program does with a lock; the first failure of it. */
+/** Runs each operation of a lock, and fails with all of their failures. */
 const use = (make: Make) =>
   Effect.flatMap(make, (service) => {
     const operations: ReadonlyArray<Effect.Effect<unknown, unknown, LockBackend>> = [
@@ -44,7 +44,7 @@ const use = (make: Make) =>
       Lock.break("k", "other", { now: true }),
       Stream.runDrain(service.list?.("") ?? Stream.empty)
     ]
-    // A list has no budget of its own.
+    // A listing has no timeout.
     const bounded = (operation: Effect.Effect<unknown, unknown, LockBackend>) =>
       Effect.exit(Effect.provideService(Effect.timeout(operation, "4 seconds"), LockBackend, service))
     return Effect.flatMap(
@@ -66,7 +66,7 @@ const provoke = (cases: Readonly<Record<string, Make>>) =>
     for (const each of said) assertNoSecret(each, secrets)
   })
 
-it("the search finds what is hidden", () => {
+it("control: the search finds secrets in hidden properties, bytes and encodings", () => {
   const hidden = Object.defineProperty(new Error("x"), "config", {
     value: { headers: new Map([["a", `Bearer ${secret}`]]) }
   })
@@ -82,7 +82,7 @@ it("the search finds what is hidden", () => {
 // Redis, Redlock
 // -----------------------------------------------------------------------------
 
-/** Redis servers that fail in ways of their own. */
+/** Redis servers that each fail in a different way. */
 const badRedises = Effect.gen(function*() {
   const refused = yield* closedPort
   const quoting = yield* respServer((words) => `-ERR unknown command ${words.join(" ")}\r\n`)
@@ -141,7 +141,7 @@ describe.concurrent("redis", () => {
     }))
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "a real server that refuses a password is told without it",
+    "the error does not show a password that a real server has refused",
     () =>
       Effect.gen(function*() {
         const { port } = yield* redisServer("--requirepass", "another")
@@ -254,7 +254,7 @@ const sentBy = (request: HttpClientRequest.HttpClientRequest): string => {
   return `${request.url} ${JSON.stringify(request.headers)} ${body} ${secret}`
 }
 
-/** What each of these makes of a request: errors that carry it, and answers that quote it, in every form we read. */
+/** Ways to fail a request: errors that carry it, and replies that quote it in each field that backends read. */
 const failing: Readonly<Record<string, Failing>> = {
   ...Object.fromEntries(
     [200, 400, 401, 403, 404, 409, 412, 418, 429, 500, 503].map((status) => [
@@ -307,7 +307,7 @@ describe.concurrent("etcd", () => {
     Effect.gen(function*() {
       const auth = { user, password: Redacted.make(secret) }
       const endpoints = ["http://127.0.0.1:1"]
-      // The password opens the door, and what it gives is the secret from then on.
+      // The login succeeds, and the secret is the token that it returns.
       const loggedIn = Object.fromEntries(
         Object.entries(failing).map(([what, answer]) => {
           const client = clientOf((request) =>
@@ -337,7 +337,7 @@ describe.concurrent("etcd", () => {
       yield* provoke({
         ...named("password", overHttp(Etcd.make({ endpoints, auth }))),
         ...loggedIn,
-        "a key that is none": certified,
+        "an invalid key": certified,
         ...Object.fromEntries(wrong)
       })
     }))
@@ -379,7 +379,7 @@ describe.concurrent("kubernetes, from a kubeconfig", () => {
       `users: [{ name: u, user: ${user} }]`
     ].join("\n")
 
-  it.live("what is in the file, or in a plugin's arguments, is never shown", () =>
+  it.live("secrets in a kubeconfig or in a plugin's arguments are never shown", () =>
     Effect.gen(function*() {
       const folder = yield* Effect.acquireRelease(
         Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-kubeconfig-"))),
@@ -392,7 +392,7 @@ describe.concurrent("kubernetes, from a kubeconfig", () => {
       const files: Readonly<Record<string, string>> = {
         "a token, refused": yaml(refused, `{ token: "${secret}" }`),
         "a password, refused": yaml(refused, `{ username: "${user}", password: "${secret}" }`),
-        "a key that is none": yaml(
+        "an invalid key": yaml(
           refused,
           `{ client-certificate-data: "${Buffer.from(secret).toString("base64")}", `
             + `client-key-data: "${Buffer.from(secret).toString("base64")}" }`
@@ -416,7 +416,7 @@ describe.concurrent("kubernetes, from a kubeconfig", () => {
 })
 
 describe.concurrent("gcs", () => {
-  it.live("what the credentials of a Storage give, or fail with, is never shown", () =>
+  it.live("the headers and errors of a Storage's credentials are never shown", () =>
     Effect.gen(function*() {
       const storageOf = (getRequestHeaders: () => Promise<Record<string, string>>): Gcs.StorageClient => ({
         apiEndpoint: "https://storage.googleapis.com",

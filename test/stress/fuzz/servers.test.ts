@@ -1,10 +1,10 @@
 /**
- * Hostile keys, namespaces and metadata through every backend to its server: kept as they are, told from one another,
- * and nothing else on the server is touched.
+ * Each backend stores hostile keys, namespaces and metadata unchanged, keeps the locks apart, and changes no other
+ * data.
  */
 import { NodeHttpClient, NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Layer, Option, type Scope, Stream } from "effect"
+import { Duration, Effect, Layer, Logger, Option, type Scope, Stream } from "effect"
 import type { LockBackendError } from "effect-lock"
 import * as Etcd from "effect-lock/layers/Etcd"
 import * as File from "effect-lock/layers/File"
@@ -28,10 +28,10 @@ import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 import { sized } from "../../support/size.ts"
 import { Draw, hostileKeys, isPolluted, key, metadata, nearPairs, type Pair } from "./corpus.ts"
 
-/** A server with something on it that is no lock. */
+/** A server that also has data other than locks. */
 interface World {
   readonly make: Make
-  /** What is there besides locks, as text: the same before and after. */
+  /** That other data, as text. It must be the same before and after. */
   readonly others: Effect.Effect<string>
 }
 
@@ -43,8 +43,8 @@ interface Case {
   readonly locks: number
 }
 
-// Keys that are no lock's, and keys that stay for ever.
-const strangers = "local n = 0 for _, k in ipairs(redis.call('KEYS', '*')) do if not string.find(k, '^lock:') and "
+// Counts the keys that belong to no lock, and the keys that never expire.
+const countOtherKeys = "local n = 0 for _, k in ipairs(redis.call('KEYS', '*')) do if not string.find(k, '^lock:') and "
   + "not string.find(k, '^effect%-lock:') then n = n + 1 end if redis.call('PTTL', k) == -1 then n = n + 1000 end end return n"
 
 const redisWorld = (make: (urls: ReadonlyArray<string>) => Make) =>
@@ -56,7 +56,8 @@ const redisWorld = (make: (urls: ReadonlyArray<string>) => Make) =>
       others: Effect.map(
         Effect.forEach(
           servers,
-          ({ port }) => Effect.all([tcpAnswer(port, "GET bystander\r\n"), tcpAnswer(port, `EVAL "${strangers}" 0\r\n`)])
+          ({ port }) =>
+            Effect.all([tcpAnswer(port, "GET bystander\r\n"), tcpAnswer(port, `EVAL "${countOtherKeys}" 0\r\n`)])
         ),
         (said) => JSON.stringify(said)
       )
@@ -194,7 +195,7 @@ const cases: ReadonlyArray<Case> = [
   }
 ]
 
-/** Different locks that a careless server or encoding would take for one another. */
+/** Different locks that a careless server or encoding would confuse. */
 const pairsOf = (draw: Draw, most: number): ReadonlyArray<Pair> => {
   const found = new Map<string, Pair>()
   const add = (pair: Pair) => void found.set(JSON.stringify(pair), pair)
@@ -216,7 +217,7 @@ for (const { locks: whole, name, program, start } of cases) {
   const locks = sized({ whole, sample: Math.ceil(whole / 3) })
   const missing = program !== undefined && !isInstalled(program)
   describe.skipIf(missing).concurrent(`${name}${missing ? ` (${program} is not installed)` : ""}`, () => {
-    it.live(`${locks} hostile locks are kept, told apart, listed and given back, and nothing else is touched`, () =>
+    it.live(`the backend holds, lists and releases ${locks} locks with hostile names, and changes no other data`, () =>
       Effect.gen(function*() {
         const { make, others } = yield* start
         const draw = new Draw(name.length)
@@ -264,7 +265,7 @@ for (const { locks: whole, name, program, start } of cases) {
           const expected = pairs.filter(([each]) => each === space).map(([, key]) => key)
           assert.deepStrictEqual([...listed].sort(), [...expected].sort(), `listed of ${JSON.stringify(space)}`)
         }
-        // One is given back: the others, however near, are not.
+        // Releasing a lock must not release those with similar names.
         const given = new Set<number>()
         yield* all((pair, index) => {
           if (index % 2 === 1) return Effect.void
@@ -299,6 +300,6 @@ for (const { locks: whole, name, program, start } of cases) {
         )
         assert.strictEqual(yield* others, before)
         assert.isFalse(isPolluted())
-      }))
+      }).pipe(Effect.provide(Logger.layer([]))))
   })
 }

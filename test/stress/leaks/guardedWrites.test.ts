@@ -1,4 +1,4 @@
-/** A holder that guards write after write keeps nothing of them, also if it looks its lease up each time. */
+/** A holder's guarded writes leak no memory, also if it looks its lease up for each write. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Option, type Scope } from "effect"
 import { Fence, type Lease, Lock, LockBackend } from "effect-lock"
@@ -30,7 +30,7 @@ const keepsNothing = (make: Effect.Effect<Write, unknown, SqlClient | Scope.Scop
     const round = Effect.andThen(Effect.replicateEffect(one, writes, { discard: true }), heap)
     const grown: Array<number> = []
     yield* Effect.gen(function*() {
-      // The first rounds also compile code. What stays of each write would show in every round.
+      // The first rounds also compile code. A leak would show in every round.
       for (let before = yield* round; grown.length < 5 && !grown.some((bytes) => bytes < 50);) {
         const after = yield* round
         grown.push((after - before) / writes)
@@ -53,34 +53,38 @@ const inRegister = (register: Layer.Layer<Fence.Register, never, SqlClient>) =>
 
 const fenced = Effect.succeed<Write>((lease) => Sql.fenced(lease)(Effect.yieldNow))
 
-describe("nothing stays of a write under", () => {
+describe("the memory of guarded writes", () => {
   const databases: ReadonlyArray<readonly [name: string, isThere: boolean, open: Open]> = [
     ["SQLite", true, sqliteClient(":memory:")],
     ["PostgreSQL", hasPostgres, Effect.flatMap(postgresServer(), ({ port }) => postgresClient(port))],
     ["MariaDB", isInstalled("mariadbd"), Effect.flatMap(mariadbServer(), ({ port }) => mysqlClient(port))]
   ]
   for (const [name, isThere, open] of sized({ whole: databases, sample: databases.slice(0, 1) })) {
-    it.live.skipIf(!isThere)(`fenced, on ${name}`, () => keepsNothing(fenced, open))
+    it.live.skipIf(!isThere)(`a write under Sql.fenced leaks no memory on ${name}`, () => keepsNothing(fenced, open))
 
     it.live.skipIf(!isThere)(
-      `assertHeld, on ${name}`,
+      `a transaction with Sql.assertHeld leaks no memory on ${name}`,
       () => keepsNothing(Effect.map(SqlClient, (sql) => (lease) => sql.withTransaction(Sql.assertHeld(lease))), open)
     )
 
-    it.live.skipIf(!isThere)(`a fence in ${name}`, () => keepsNothing(inRegister(SqlFence.layer()), open))
+    it.live.skipIf(!isThere)(
+      `a write behind a fence in ${name} leaks no memory`,
+      () => keepsNothing(inRegister(SqlFence.layer()), open)
+    )
   }
 
-  it.live("lease.guard", () => keepsNothing(Effect.succeed((lease) => lease.guard(Effect.yieldNow))))
+  it.live("a write under lease.guard leaks no memory", () =>
+    keepsNothing(Effect.succeed((lease) => lease.guard(Effect.yieldNow))))
 
-  it.live("a fence in memory", () => keepsNothing(inRegister(Fence.layerMemory)))
+  it.live("a write behind a fence in memory leaks no memory", () => keepsNothing(inRegister(Fence.layerMemory)))
 
-  it.live("a conditional fence", () =>
+  it.live("a write behind a conditional fence leaks no memory", () =>
     keepsNothing(Effect.sync(() => {
       const { claim } = Fence.conditional(conditionalStore().store)
       return (lease) => Effect.flatMap(claim(lease), ({ update }) => update((n) => Effect.succeed(n + 1)))
     })))
 
-  it.live("a fence over HTTP", () => {
+  it.live("a request through an HTTP fence leaks no memory", () => {
     const http = HttpClient.make((request) => Effect.succeed(HttpClientResponse.fromWeb(request, new Response())))
     return keepsNothing(
       Effect.succeed((lease) =>
@@ -92,7 +96,7 @@ describe("nothing stays of a write under", () => {
   })
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "a fence in Redis",
+    "a script behind a fence in Redis leaks no memory",
     () =>
       keepsNothing(
         Effect.map(

@@ -1,6 +1,6 @@
-/** `npm run stress -- leaks` in small. */
+/** A sample of `npm run stress -- leaks`. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Logger } from "effect"
 import { TestClock } from "effect/testing"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
@@ -8,8 +8,8 @@ import { manyLeases, outage } from "./load.ts"
 import { measure } from "./measure.ts"
 import { testbeds } from "./testbeds.ts"
 
-// The whole of it counts single bytes. So few cycles tell what is counted, leases, keys, connections, to the last one; of
-// the heap, in which code is still being compiled, only what keeps some kilobytes of each cycle.
+// With so few cycles the counts of leases, keys and connections are exact. Code is still being compiled, so the heap
+// shows only leaks of some kilobytes a cycle. The whole run detects single bytes.
 const amounts = { cycles: 400, interrupted: 200, failed: 50, waiters: 200 }
 const mostBytes = 1_200_000
 const leases = sized({ whole: 10_000, sample: 3000 })
@@ -21,7 +21,7 @@ describe("leaks", () => {
     sample: testbeds.filter(({ name }) => !/^((memory|sqlite)-parts|redlock|etcd|memcached)$/.test(name))
   })) {
     it.live.skipIf(testbed.program !== undefined && !isInstalled(testbed.program))(
-      `${testbed.name}: cycles, interruptions, failures and a crowd leave everything as it was`,
+      `${testbed.name} leaks nothing after cycles, interruptions, failures and a crowd of waiters`,
       () =>
         Effect.gen(function*() {
           // A commit of etcd is a flush of the disk.
@@ -39,7 +39,7 @@ describe("leaks", () => {
   }
 
   it.effect(
-    `${leases.toLocaleString("en")} leases are held, renewed, given back, and forgotten`,
+    `${leases.toLocaleString("en")} leases are renewed without a loss, and leak no memory after their release`,
     () =>
       Effect.gen(function*() {
         const tenSeconds = Effect.replicateEffect(TestClock.adjust("100 millis"), 100, { discard: true })
@@ -51,13 +51,16 @@ describe("leaks", () => {
   )
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    `with the server gone, ${
+    `during an outage, ${
       waiters.toLocaleString("en")
-    } waiters ask a few times a second, and all are served when it is back`,
+    } waiters send at most 50 requests a second, and all are served afterwards`,
     () =>
       Effect.gen(function*() {
         const redis = testbeds.find(({ name }) => name === "redis")!
-        const { bytesPerWaiter, callsPerSecond, failed } = yield* outage(redis, waiters, 1500)
+        const { bytesPerWaiter, callsPerSecond, failed } = yield* Effect.provide(
+          outage(redis, waiters, 1500),
+          Logger.layer([])
+        )
         assert.isAtMost(callsPerSecond, 50)
         assert.strictEqual(failed, 0)
         assert.isAtMost(bytesPerWaiter, 200)

@@ -1,4 +1,4 @@
-/** Two loads that are too much for a program that is careless: very many leases, and very many waiters with nobody there. */
+/** Two heavy loads: very many leases, and very many waiters during an outage. */
 import { Effect, Exit, Fiber, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
@@ -10,7 +10,7 @@ export interface ManyLeases {
   readonly leases: number
   readonly bytesPerLease: number
   readonly renewalsPerSecond: number
-  /** Of the event loop, in milliseconds, while they are renewed: at the 99th percentile. */
+  /** The 99th percentile of the event loop's delay during the renewals, in milliseconds. */
   readonly delay: number
   readonly lost: number
   /** Bytes that are still there afterwards, per lease. */
@@ -43,7 +43,7 @@ export const manyLeases = (
       ).pipe(Scope.provide(scope), Effect.provideService(LockBackend, backend), Effect.orDie)
       return { scope, leases }
     })
-    // What is compiled and stored once.
+    // Warms up, so that one-time allocations are not counted.
     const once = yield* hold(1000)
     yield* Scope.close(once.scope, Exit.void)
     const before = yield* heap

@@ -1,4 +1,4 @@
-/** What a backend and the core leave behind, counted: bytes per cycle, and everything that should be back where it was. */
+/** Measures what a backend and the core leak: bytes per cycle, and counts that do not return to their first values. */
 import { Effect, Exit, Fiber, Scope } from "effect"
 import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
 import { setFlagsFromString } from "node:v8"
@@ -20,19 +20,19 @@ export interface Finding {
   readonly testbed: string
   readonly cycles: number
   readonly cyclesPerSecond: number
-  /** Of the heap, after a collection. */
+  /** The heap's growth, measured after garbage collections. */
   readonly bytesPerCycle: number
-  /** Verbs of the backend per acquisition, with all waiters on one key. */
+  /** Backend calls per acquisition, with all waiters on one key. */
   readonly callsPerAcquisition: number
   readonly waiters: number
-  /** What did not come back to where it was, in words. */
+  /** Descriptions of the counts that have grown. */
   readonly left: ReadonlyArray<string>
 }
 
 setFlagsFromString("--expose-gc")
 const collect = runInNewContext("gc") as () => void
 
-/** Bytes in use after everything that can be collected is. */
+/** The heap's size in bytes, after a full garbage collection. */
 export const heap = Effect.promise(async () => {
   for (let i = 0; i < 2; i++) {
     await new Promise((resolve) => setImmediate(resolve))
@@ -74,7 +74,10 @@ const grown = (before: Traces, now: Traces, when: string): ReadonlyArray<string>
     return count > was ? [`${when}: ${count} ${what}, ${was} at the beginning`] : []
   })
 
-/** Waits until nothing is more than it was: sockets and timers take a moment to go. What is left then, in words. */
+/**
+ * Waits until no count is above its first value, because sockets and timers take a moment to close. Returns the counts
+ * that stay higher.
+ */
 const settled = (
   before: Traces,
   look: Effect.Effect<Traces>,
@@ -95,10 +98,10 @@ const lanes = 8
 interface Load {
   /** What the `nth` caller takes of a lock. */
   readonly take: (key: string, nth: number, options?: LockOptions) => ReturnType<typeof withLock>
-  /** What leaves no room for any of them. */
+  /** Takes so much of a lock that every caller must wait. */
   readonly fill: (key: string) => ReturnType<typeof withLock>
   readonly keyOf: (lane: number) => string
-  /** What is held during the whole measurement. */
+  /** The keys that are held during the whole measurement. */
   readonly standing: ReadonlyArray<string>
 }
 
@@ -147,7 +150,7 @@ const heapSlope = (load: Load, count: number) =>
     return slopeOf(points)
   })
 
-/** With the key held by somebody else, so that each of them waits when it is interrupted. */
+/** Interrupts callers while another holder has the key. */
 const interruptions = ({ fill, take }: Load, count: number) =>
   Effect.scoped(Effect.gen(function*() {
     yield* fill("held")
@@ -211,7 +214,7 @@ export const measure = (testbed: Testbed, amounts: Amounts): Effect.Effect<Findi
     const load = loadOf(testbed)
     yield* on(Scope.provide(Effect.forEach(load.standing, (key) => load.take(key, 1, { ttl: "1 hour" })), scope))
 
-    // Until everything is compiled, connected and stored that is needed once.
+    // Warms up, so that one-time allocations and connections are not counted.
     yield* on(cycles(load, Math.max(amounts.cycles / 8, 100)))
     yield* on(interruptions(load, 100))
     yield* on(failures(load, 20, other))
@@ -223,7 +226,7 @@ export const measure = (testbed: Testbed, amounts: Amounts): Effect.Effect<Findi
     const slope = on(heapSlope(load, amounts.cycles))
     const first = yield* slope
     const seconds = (performance.now() - startedAt) / 1000
-    // Code that is being compiled is done at some time; what leaks goes on.
+    // Compilation stops growing the heap after a while. A leak does not.
     const bytesPerCycle = first > amounts.allowed ? yield* slope : first
     const look = allTraces(place, service)
     const left = [...(yield* settled(before, look, `after ${amounts.cycles} cycles`))]

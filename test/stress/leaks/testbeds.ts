@@ -1,4 +1,4 @@
-/** Backends on their servers, and what is open or stored on them at a moment: what a leak would make grow. */
+/** Backends with their servers, and the counts that would grow in a leak: connections, keys and files. */
 import { NodeHttpClient, NodeServices } from "@effect/platform-node"
 import { Effect, Layer, type Scope } from "effect"
 import type { LockBackend, LockBackendError } from "effect-lock"
@@ -22,12 +22,12 @@ import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 
 export type Service = LockBackend["Service"]
 
-/** Numbers that must come back to where they were, by what they count. */
+/** Named counts that must return to their first values. */
 export type Traces = Readonly<Record<string, number>>
 
 export interface Place {
   readonly make: Effect.Effect<Service, LockBackendError, Scope.Scope>
-  /** What is on the servers, and open at them. */
+  /** The counts of stored data and open connections on the servers. */
   readonly traces: Effect.Effect<Traces>
   readonly servers: ReadonlyArray<ServerProcess>
 }
@@ -36,7 +36,7 @@ export interface Testbed {
   readonly name: string
   /** The program that has to be installed. */
   readonly program: string | undefined
-  /** How many cycles cost about as much as one of the memory backend's. */
+  /** The cost of a cycle, relative to one on the memory backend. */
   readonly weight: number
   /** Callers take permits and read, instead of taking all of a lock. */
   readonly ofParts?: boolean
@@ -92,7 +92,7 @@ const etcdTraces = (url: string): Effect.Effect<Traces> =>
     return { keys: keys.length - dead, leases: (leases as ReadonlyArray<unknown>).length - dead }
   })
 
-/** Of a lock there is at most its present generation and the one before; of a file under way, nothing. */
+/** A lock may keep its current and its previous generation. No temporary file may stay. */
 const filesTooMany = (folder: string): number => {
   const perFolder = new Map<string, number>()
   for (const entry of readdirSync(folder, { recursive: true, withFileTypes: true })) {

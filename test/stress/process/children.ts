@@ -1,5 +1,5 @@
 /**
- * Processes of a test, and how they talk: a line at a time, words with blanks between them.
+ * Child processes of a test. Parent and child exchange lines of words that are separated by spaces.
  *
  * A child is killed when the scope that started it closes, whatever it is doing, also while it is stopped. A child ends
  * by itself when its input does, so that it does not outlive a test runner that was killed.
@@ -12,9 +12,9 @@ import { startWorker } from "../../../src/cli/drill/workerProcess.ts"
 export interface Child {
   readonly pid: number
   readonly say: (line: string) => Effect.Effect<void>
-  /** The next line that the child says. */
+  /** The words of the child's next line. */
   readonly hear: Effect.Effect<ReadonlyArray<string>>
-  /** All lines that nobody has heard, until the child ends. */
+  /** All unread lines, until the child ends. */
   readonly rest: Stream.Stream<string>
   /** The next line, which must begin with this word: the words after it. */
   readonly expect: (word: string) => Effect.Effect<ReadonlyArray<string>>
@@ -54,7 +54,7 @@ export const start = Effect.fn(function*(
     rest: Stream.fromQueue(heard),
     expect: (word) =>
       Effect.map(hear, ([first, ...rest]) => {
-        strictEqual(first, word, `${name} said: ${[first, ...rest].join(" ")}`)
+        strictEqual(first, word, `${name} printed: ${[first, ...rest].join(" ")}`)
         return rest
       }),
     signal: (signal) => Effect.sync(() => process.kill(handle.pid, signal)),
@@ -67,7 +67,7 @@ export const start = Effect.fn(function*(
 export const kill = (children: ReadonlyArray<Child>) =>
   Effect.forEach(children, (child) => Effect.andThen(child.signal("SIGKILL"), child.ended), { discard: true })
 
-/** For a child: runs `work` with what takes the next line of its input; ends, at the latest, when its input does. */
+/** For a child: runs `work` with an effect that reads the next line of input. The work ends when the input does. */
 export const obey = <A, E, R>(work: (next: Effect.Effect<string>) => Effect.Effect<A, E, R>) =>
   Effect.gen(function*() {
     const stdio = yield* Stdio.Stdio
@@ -81,6 +81,6 @@ export const obey = <A, E, R>(work: (next: Effect.Effect<string>) => Effect.Effe
     // Left open, it would keep the process alive.
     yield* Effect.sync(() => process.stdin.destroy())
   }).pipe(
-    // What it says is for whoever started it; what its locks say is for people.
+    // Standard output is for the parent, so logs go to standard error.
     Effect.provideService(Logger.LogToStderr, true)
   )

@@ -2,7 +2,7 @@
  * A process that increments a counter in a file:
  * `counterWorker.ts DIRECTORY FILE INCREMENTS with-lock|blocking|without-lock`.
  *
- * Without the lock, its first increment waits for a word between reading and writing.
+ * Without the lock, its first increment waits for a line of input between reading and writing.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"

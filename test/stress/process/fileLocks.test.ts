@@ -15,12 +15,12 @@ describe("processes that share a counter", () => {
       assert.strictEqual(yield* count("with-lock"), processes * increments)
     }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 
-  it.live("nor do they if two of them are blocking", () =>
+  it.live("the processes lose no increment under the lock if two of them are blocking", () =>
     Effect.gen(function*() {
       assert.strictEqual(yield* count("with-lock", "blocking"), processes * increments)
     }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 
-  it.live("without the lock, the same processes lose increments", () =>
+  it.live("control: without the lock, the same processes lose increments", () =>
     Effect.gen(function*() {
       // All have read before one writes: of the first increments, one counts at most.
       assert.isAtMost(yield* count("without-lock"), processes * increments - (processes - 1))
@@ -28,7 +28,7 @@ describe("processes that share a counter", () => {
 })
 
 describe.skipIf(!deathIsProvable).concurrent.each([false, true])("a holder that died (blocking: %s)", (blocking) => {
-  it.live("is taken over before its ttl ends if it was killed", () =>
+  it.live("a waiter takes over from a killed holder before the ttl ends", () =>
     Effect.gen(function*() {
       const { directory, holder, token } = yield* held(600_000, blocking)
       yield* holder.signal("SIGKILL")
@@ -36,7 +36,7 @@ describe.skipIf(!deathIsProvable).concurrent.each([false, true])("a holder that 
       assert.isTrue(lease.token > token, `${lease.token} after ${token}`)
     }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 
-  it.live("is taken over before its ttl ends if it exited without giving the lock back", () =>
+  it.live("a waiter takes over before the ttl ends if the holder exited without a release", () =>
     Effect.gen(function*() {
       const { directory, holder, token } = yield* held(600_000, blocking)
       yield* holder.say("exit")
@@ -48,7 +48,7 @@ describe.skipIf(!deathIsProvable).concurrent.each([false, true])("a holder that 
 describe.skipIf(process.platform === "win32").concurrent.each([false, true])(
   "a paused holder (blocking: %s)",
   (blocking) => {
-    it.live("is taken over when its ttl is over, finds that out, and leaves the next holder's lock alone", () =>
+    it.live("a holder that is paused beyond its ttl loses the lock, notices the loss, and does not release the next holder's lock", () =>
       Effect.gen(function*() {
         const { directory, holder, ownerId, token } = yield* held(2_000, blocking)
         yield* holder.signal("SIGSTOP")
@@ -68,7 +68,7 @@ describe.skipIf(process.platform === "win32").concurrent.each([false, true])(
         }).pipe(Effect.scoped, Effect.provide(FileLock.layer({ directory, blocking })))
       }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 
-    it.live("is still the holder when it goes on within its ttl", () =>
+    it.live("a holder that resumes within its ttl keeps the lock", () =>
       Effect.gen(function*() {
         const { directory, holder, ownerId } = yield* held(600_000, blocking)
         yield* holder.signal("SIGSTOP")

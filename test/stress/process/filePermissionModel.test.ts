@@ -4,7 +4,7 @@ import { Effect, FileSystem } from "effect"
 import { start } from "./children.ts"
 
 describe("locks in files under Node's permission model", () => {
-  it.live("need the rights to read and write their directory, and can't be durable", () =>
+  it.live("the file layer needs the rights to read and write its directory, and rejects durable: true", () =>
     Effect.gen(function*() {
       const fs = yield* FileSystem.FileSystem
       const directory = yield* fs.makeTempDirectoryScoped({ prefix: "effect-lock-" })

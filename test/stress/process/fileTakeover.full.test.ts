@@ -7,8 +7,8 @@ import { type Child, deathIsProvable, kill, start } from "./children.ts"
 interface Grant {
   readonly key: string
   readonly token: bigint
-  /** `created`: its holder was alone; `there`: somebody else had the lock too; `untrusted`: it came too late to tell. */
-  readonly witness: string
+  /** `created`: the holder was alone. `there`: the lock had another holder. `untrusted`: the check came too late. */
+  readonly marker: string
   readonly renewal: string
 }
 
@@ -17,7 +17,7 @@ const keys = sized({ whole: 1000, sample: 20 })
 const stale = 2 * keys
 
 describe.skipIf(!deathIsProvable)(
-  "taking over the locks of dead processes, 8 processes at a time, 4 of them blocking",
+  "takeovers of dead processes' locks by 8 processes, 4 of them blocking",
   () => {
     it.live(
       `${stale.toLocaleString("en")} stale locks are taken over by one process each, with growing fencing tokens`,
@@ -36,7 +36,7 @@ describe.skipIf(!deathIsProvable)(
       300_000
     )
 
-    it.live("the witness and the tokens report a takeover that does not exclude", () =>
+    it.live("control: the judge reports two holders and falling tokens if takeovers are not exclusive", () =>
       Effect.gen(function*() {
         const keys = 50
         const [, grants = []] = yield* takeovers({ rounds: 1, keys, link: "replacing" })
@@ -83,20 +83,22 @@ const takeovers = Effect.fn(function*(
 const grantsOf = Effect.fn(function*(child: Child) {
   const grants: Array<Grant> = []
   for (;;) {
-    const [word, key = "", token = "", witness = "", renewal = ""] = yield* child.hear
+    const [word, key = "", token = "", marker = "", renewal = ""] = yield* child.hear
     if (word === "done") return grants
     assert.strictEqual(word, "grant")
-    grants.push({ key, token: BigInt(token), witness, renewal })
+    grants.push({ key, token: BigInt(token), marker, renewal })
   }
 })
 
-/** Everything that one lock with one holder at a time can't show. Rounds are in order; a round has one grant per key. */
+/** Reports two holders and tokens that do not grow. Rounds are in order, and each has one grant per key. */
 const judge = (rounds: ReadonlyArray<ReadonlyArray<Grant>>): ReadonlyArray<string> => {
   const faults: Array<string> = []
   const highest = new Map<string, bigint>()
-  for (const { key, token, witness } of rounds.flat()) {
-    if (witness === "there") faults.push(`${key}: two holders`)
-    else if (witness !== "created") faults.push(`${key}: the holder's trust was over before it could say who holds it`)
+  for (const { key, token, marker } of rounds.flat()) {
+    if (marker === "there") faults.push(`${key}: two holders`)
+    else if (marker !== "created") {
+      faults.push(`${key}: the lease expired before its holder could check that it was alone`)
+    }
     const before = highest.get(key)
     if (before !== undefined && token <= before) faults.push(`${key}: token ${token} was granted after ${before}`)
     else highest.set(key, token)

@@ -1,7 +1,7 @@
 /**
- * A process that holds a lock and does as it is told: `holderWorker.ts DIRECTORY KEY TTL BLOCKING`.
+ * A process that holds a lock and follows commands: `holderWorker.ts DIRECTORY KEY TTL BLOCKING`.
  *
- * - `check`: says what the lease's check says, then gives the lease back, says so, and ends.
+ * - `check`: prints the result of `lease.check`, releases the lock, prints `released`, and exits.
  * - `exit`: ends at once, with the lease held and no finalizer run.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
@@ -29,7 +29,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   yield* Console.log("released")
 })
 
-// Standard output is for what the test hears.
+// The test reads standard output.
 const logging = Layer.succeed(Logger.LogToStderr, true)
 
 obey(worker).pipe(Effect.provide(Layer.merge(NodeServices.layer, logging)), NodeRuntime.runMain)

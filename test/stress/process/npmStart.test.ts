@@ -9,7 +9,7 @@ import { temporaryFolder } from "../../../src/cli/drill/temporaryFolder.ts"
 import { startWorker } from "../../../src/cli/drill/workerProcess.ts"
 
 describe.concurrent("npm start", () => {
-  it.live("all promises hold with the lock: exit code 0", () =>
+  it.live("with the lock, the demonstration reports that all promises held and exits with 0", () =>
     Effect.gen(function*() {
       const { code, output } = yield* start([], yield* temporaryFolder("test"))
       assert.strictEqual(code, 0, output)
@@ -27,7 +27,7 @@ describe.concurrent("npm start", () => {
       assert.match(output, /\nall promises held\n$/)
     }))
 
-  it.live("the same work without the lock is found broken: exit code 1, even if TMPDIR is too long for a socket", () =>
+  it.live("without the lock, the demonstration reports lost increments and exits with 1, even if TMPDIR is too long for a socket", () =>
     Effect.gen(function*() {
       const long = path.join(yield* temporaryFolder("test"), "x".repeat(110))
       mkdirSync(long)
@@ -39,7 +39,7 @@ describe.concurrent("npm start", () => {
       assert.match(output, /BROKEN: \d+ of \d+ increments were lost; \d+ overlaps of two holders/)
     }))
 
-  it.live("ended by a signal, it leaves neither processes nor files", () =>
+  it.live("after SIGTERM, the demonstration leaves no processes or files", () =>
     Effect.gen(function*() {
       const folder = yield* temporaryFolder("test")
       const { code, output } = yield* start([], folder, "SIGSTOP to dee")
@@ -105,7 +105,7 @@ describe("the verdict", () => {
   }
   const brokenOf = (evidence: Evidence) => judge(evidence).flatMap(({ broken }) => broken)
 
-  it("finds nothing wrong in a good record, where a kill and an expired lease each end a hold", () => {
+  it("the verdict accepts a valid record, in which a kill and an expired lease each end a hold", () => {
     assert.deepStrictEqual(brokenOf(inOrder), [])
     assert.match(format(judge(inOrder)), /\nall promises held$/)
   })
@@ -128,11 +128,15 @@ describe("the verdict", () => {
     ["an old token that no worker called late", { calls: [...writes, write("bob", 2n)] }, /2 .* after one with 6$/],
     ["a run without a late write", { calls: writes }, /^no late write was attempted$/],
     ["a kill of a worker that held nothing", { kills: new Map([["ann", 45]]) }, /^nobody was killed while holding/],
-    ["a killed holder whom nobody followed", { holds: untilKill }, /^nobody took over from bob$/],
-    ["a paused holder that was not told", { holds: [{ ...paused, lost: undefined }] }, /^cid was paused and not told/]
+    ["a killed holder without a successor", { holds: untilKill }, /^nobody took over from bob$/],
+    [
+      "a paused holder that did not notice its loss",
+      { holds: [{ ...paused, lost: undefined }] },
+      /^cid was paused and not told/
+    ]
   ]
   for (const [claim, evidence, broken] of cases) {
-    it(`reports ${claim}`, () => {
+    it(`the verdict reports ${claim}`, () => {
       const found = brokenOf({ ...inOrder, ...evidence })
       assert.isTrue(found.some((text) => broken.test(text)), JSON.stringify(found))
       assert.match(format(judge({ ...inOrder, ...evidence })), /\nBROKEN: /)

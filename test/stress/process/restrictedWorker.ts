@@ -1,5 +1,5 @@
 /**
- * A process that takes a lock and says what came of it: `restrictedWorker.ts DIRECTORY [durable]`.
+ * A process that takes a lock and prints the result: `restrictedWorker.ts DIRECTORY [durable]`.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"

@@ -1,5 +1,5 @@
 /**
- * A process that stands for the lead or for a job, and says when it has it: `standbyWorker.ts URL TTL leader|job`.
+ * A standby for a leader or a job, which prints its token when it takes over: `standbyWorker.ts URL TTL leader|job`.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
@@ -15,7 +15,7 @@ const work = Effect.gen(function*() {
   yield* Console.log(`has ${Option.getOrThrow(lease.fencingToken)}`)
   return yield* Effect.never
 }).pipe(
-  // Whoever comes next must not hear of it before.
+  // A slow finalizer, which must end before the next process takes over.
   Effect.ensuring(Effect.andThen(Effect.sleep("20 millis"), Console.log("stopped")))
 )
 
@@ -31,7 +31,7 @@ const worker = Effect.fn(function*() {
   return yield* Effect.provide(standing, RedisLock.layer({ url }))
 })
 
-// Standard output is for what the test hears.
+// The test reads standard output.
 const logging = Layer.succeed(Logger.LogToStderr, true)
 
 obey(worker).pipe(Effect.provide(Layer.merge(NodeServices.layer, logging)), NodeRuntime.runMain)

@@ -2,8 +2,8 @@
  * A process that takes each of many locks once, and keeps what it gets until it is killed:
  * `takeoverWorker.ts DIRECTORY EVIDENCE ROUND KEYS exclusive|replacing BLOCKING`.
  *
- * Nobody links a generation before two processes have judged its lock free, so each takeover is a race. With
- * `replacing`, a generation that is there is replaced: what a takeover that does not exclude would do.
+ * A process links a generation only after two have found its lock free, so each takeover is a race. With `replacing`,
+ * it replaces an existing generation, as a takeover that is not exclusive would.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
@@ -28,7 +28,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
       Effect.catchReason("PlatformError", "AlreadyExists", () => Effect.succeed("there"))
     )
 
-  // The first to come waits for the second; those who come later pass.
+  // The first process waits for the second. Later ones do not wait.
   const meetAnother = Effect.fn(function*(name: string) {
     const first = path.join(evidence, `first-${round}-${name}`)
     const second = path.join(evidence, `second-${round}-${name}`)
@@ -53,7 +53,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
       return Effect.andThen(meetAnother(name), link === "replacing" ? fs.rename(from, to) : fs.link(from, to))
     }
   }
-  // The same meeting for a process that can wait only by standing still.
+  // The same barrier for a blocking process, which can only wait synchronously.
   const nodeFs = process.getBuiltinModule("node:fs")
   const { linkSync } = nodeFs
   nodeFs.linkSync = (from, to) => {
@@ -78,12 +78,12 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
     const sentAt = yield* Clock.monotonicTimeNanos
     const reply = yield* backend.tryAcquire({ key, ownerId, ttl, metadata: {}, willWait: false, budget })
     if (reply._tag === "Held") return
-    // Nobody removes a witness while its round lasts: one that is there is another holder's.
-    const witness = yield* create(path.join(evidence, `held-${round}-${key}`))
+    // Markers stay for the whole round, so an existing one belongs to another holder.
+    const marker = yield* create(path.join(evidence, `held-${round}-${key}`))
     const elapsed = Number((yield* Clock.monotonicTimeNanos) - sentAt) / 1e6
     const renewal = yield* backend.renew({ key, ownerId, ttl, handle: reply.handle, budget })
     const token = Option.getOrThrow(reply.fencingToken)
-    yield* Console.log(`grant ${key} ${token} ${elapsed < trusted ? witness : "untrusted"} ${renewal._tag}`)
+    yield* Console.log(`grant ${key} ${token} ${elapsed < trusted ? marker : "untrusted"} ${renewal._tag}`)
   })
 
   yield* Console.log("ready")

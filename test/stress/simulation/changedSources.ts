@@ -1,6 +1,6 @@
 /**
- * Copies of the sources, and of the models that run on them, with one place changed, for tests of tests: code that is wrong
- * on purpose, which they must notice.
+ * Mutants: copies of the sources and the simulations in which one place is wrong on purpose. The tests must detect
+ * them.
  */
 import { assert } from "@effect/vitest"
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
@@ -34,8 +34,8 @@ export const changedText = ({ everywhere = false, file, find, replace }: Change)
 }
 
 /**
- * Runs `use` with what loads the modules of a changed copy, by their path from the root, and with its folder; it lies in the
- * repository, so that `effect` is found.
+ * Calls `use` with a loader for the modules of a changed copy, and with the copy's folder. The folder is inside the
+ * repository, so that `effect` resolves.
  */
 export const withChange = async (
   change: Change,

@@ -1,5 +1,5 @@
 /**
- * The test of the verdicts: code that tells the wrong kind of error is noticed within 200 histories.
+ * Code that fails with the wrong kind of error must be detected within 200 histories.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -15,22 +15,22 @@ const mutants: ReadonlyArray<Change & { readonly name: string }> = [
     replace: ""
   },
   {
-    name: "who does not wait takes whoever is in front for a holder",
+    name: "a caller that does not wait treats any earlier caller as a holder",
     file: "internal/lock/acquire.ts",
     find: "if (failure !== undefined) return Effect.fail(failure)",
     replace: ""
   },
   {
-    name: "an outage is told though somebody was seen to have the lock",
+    name: "an outage is reported although another holder was seen",
     file: "internal/lock/verdict.ts",
     find: "if (isRefused || queue.grant?.isInUse === true) return contended(caller, \"WaitOver\")",
     replace: ""
   }
 ]
 
-describe("verdicts", () => {
+describe("mutants of the choice between contention and outage", () => {
   for (const mutant of mutants) {
-    it(`notice that ${mutant.name}`, () =>
+    it(`a history fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const library = {
           core: await load<Library["core"]>("src/index.ts"),

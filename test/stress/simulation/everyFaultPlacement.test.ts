@@ -1,6 +1,6 @@
 /**
- * Every placement of up to two faults over one acquire, renew and release by each of two processes: nothing is left to
- * chance here. A sample has every single one, and of the pairs those of every 64th of them.
+ * Tries every placement of one or two faults while two processes each acquire, renew and release. A sample has all
+ * single faults, and the pairs of every 64th of them.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Simulation } from "effect-lock/testing"
@@ -14,10 +14,10 @@ const seed = 1
 
 const size = sized({
   whole: { name: "every placement of one or two faults", every: 1, least: 10_000 },
-  sample: { name: "every placement of one fault, and a sample of those of two,", every: 64, least: 300 }
+  sample: { name: "every placement of one fault, and a sample of pairs", every: 64, least: 300 }
 })
 
-/** One length each: one that is over soon for what is bounded, one beyond the ttl for the rest. */
+/** Each fault has one duration: a short one if the fault is bounded, otherwise one beyond the ttl. */
 const ofMessages: ReadonlyArray<readonly [Simulation.Kind, by: number]> = [
   ["lostRequest", 0],
   ["lostReply", 0],
@@ -37,7 +37,7 @@ const ofProcesses: ReadonlyArray<readonly [Simulation.Kind, by: number]> = [
 ]
 
 const run = (faults: ReadonlyArray<Simulation.Fault>): Simulation.Outcome => {
-  // A server whose network repeats requests must remember more, which would hide what a release forgets to tell.
+  // A server behind a network that repeats requests remembers more, which would hide a release that omits information.
   const repeats = faults.some(({ kind }) => kind === "duplicate")
   const mix = repeats ? { disorder: 0, duplicate: 1 } : { disorder: 0 }
   const options = { processes: 2, rounds: 1, callers: 1, hold, faults }
@@ -66,8 +66,8 @@ const nameOf = ({ at, by, kind, process }: Simulation.Fault) => `${kind}/${proce
 
 Error.stackTraceLimit = 3
 
-describe("simulation", () => {
-  it(`${size.name} over one acquire, renew and release`, { timeout: 600_000 }, () => {
+describe("faults at each step of an acquisition, a renewal and a release", () => {
+  it(`locks keep their promises under ${size.name}`, { timeout: 600_000 }, () => {
     const calm = run([])
     assert.deepStrictEqual(calm.counts.acquired, 2)
     const singles = placements(calm)

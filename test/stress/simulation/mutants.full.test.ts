@@ -1,5 +1,5 @@
 /**
- * The test of the simulation: code that is wrong on purpose, which it must notice.
+ * The simulation must detect code that is wrong on purpose.
  */
 import { assert, describe, it } from "@effect/vitest"
 import type * as File from "effect-lock/layers/File"
@@ -12,7 +12,7 @@ import { redisMixes } from "./redis/mixes.ts"
 import type * as RedisModel from "./redis/model.ts"
 import { simulations } from "./simulations.ts"
 
-/** Each mutant is noticed within so many seeds of its mix; the real code passes ten times as many, or for files as many. */
+/** Each mutant must fail within this many seeds of its mix. The real code passes at least as many. */
 const mostSeeds = 1000
 
 /** The model of a mix, made of the copy. */
@@ -26,13 +26,13 @@ const modelOf = async (name: Mutant["mix"], load: Load): Promise<Simulation.Opti
 
 Error.stackTraceLimit = 3
 
-describe("simulation", () => {
-  it("has mutants that all fit the sources", () => {
+describe("mutants of the core and the file backend", () => {
+  it("each mutant matches the source", () => {
     for (const mutant of mutants) assert.include(changedText(mutant), mutant.replace, mutant.name)
   })
 
   for (const mutant of everyNth(8, mutants)) {
-    it(`notices, under ${mutant.mix}, that ${mutant.name}`, () =>
+    it(`a history of ${mutant.mix} fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const { simulate } = await load<typeof Simulation>("src/testing/simulation/Simulation.ts")
         const { mix } = simulations[mutant.mix]!

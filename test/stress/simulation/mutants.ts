@@ -1,6 +1,5 @@
 /**
- * Ways to write the core or a backend wrong. Each is one change of one file, and the mix of faults that shows it: a
- * simulation that does not notice them proves nothing about the code that is right.
+ * Mutants of the core and of backends. Each changes one file, and names the mix of faults that detects it.
  */
 import type { Simulation } from "effect-lock/testing"
 import type { Change } from "./changedSources.ts"
@@ -10,7 +9,7 @@ import type { redisMixes } from "./redis/mixes.ts"
 export interface Mutant extends Change {
   readonly name: string
   readonly mix: Simulation.MixName | keyof typeof fileMixes | keyof typeof redisMixes
-  /** How many it takes to show; two unless given. */
+  /** How many processes it needs. The default is 2. */
   readonly processes?: number
   /** Milliseconds: how long every call holds the lock, where that matters. */
   readonly hold?: number
@@ -40,10 +39,10 @@ export const mutants: ReadonlyArray<Mutant> = [
     replace: "Math.max(to.monotonic - from.monotonic, 0)",
     mix: "clocks"
   },
-  // That trust looks at the wall clock only makes no difference here, because what it counts from follows a clock that is
-  // set back; Lease.test.ts notices it.
+  // Trusting only the wall clock makes no difference here, because the start of the trust follows a clock that is set
+  // back. Lease.test.ts detects that mutant.
   {
-    name: "what trust counts from follows also a clock that ran ahead",
+    name: "the start of the trust follows a clock that ran ahead",
     file: "internal/lock/renewal.ts",
     find: "return then < wall - clockNoise ?",
     replace: "return Math.abs(then - wall) > clockNoise ?",
@@ -71,14 +70,14 @@ export const mutants: ReadonlyArray<Mutant> = [
     mix: "unanswered"
   },
   {
-    name: "a release does not tell that a try stayed without an answer",
+    name: "a release does not report an unanswered attempt",
     file: "internal/lock/acquire.ts",
     find: "this.unanswered = true",
     replace: "this.unanswered = false",
     mix: "unanswered"
   },
   {
-    name: "trust goes on while the release is under way",
+    name: "the holder trusts its lease during the release",
     file: "internal/lock/grant.ts",
     find: "if (lease.ended === undefined) this.end(\"Released\", now, \"sent\")\n"
       + "      this.state = \"sent\"\n",
@@ -88,105 +87,105 @@ export const mutants: ReadonlyArray<Mutant> = [
     mix: "healthy"
   },
   {
-    name: "nobody notices that trust has run out",
+    name: "the holder does not notice that its lease has expired",
     file: "internal/lock/grant.ts",
     find: "if (renewal.remaining(now) <= Lease.roundOff) return this.lose(\"Expired\", now)",
     replace: "",
     mix: "replays"
   },
   {
-    name: "a guarded body goes on after the loss",
+    name: "guarded work continues after the loss",
     file: "internal/lock/guard.ts",
     find: "stopped = true\n          child.interruptUnsafe()",
     replace: "stopped = true",
     mix: "clocks"
   },
   {
-    name: "a lease that was given back stays with its instance",
+    name: "a released lease stays in the backend's state",
     file: "internal/lock/grant.ts",
     find: "this.backendState.leases.delete(this)",
     replace: "",
     mix: "healthy"
   },
   {
-    name: "contention is told as an outage",
+    name: "contention is reported as an outage",
     file: "internal/lock/verdict.ts",
     find: "isRefused || queue.grant?.isInUse === true",
     replace: "queue.grant?.isInUse === true",
     mix: "healthy"
   },
   {
-    name: "an outage is told as contention",
+    name: "an outage is reported as contention",
     file: "internal/lock/verdict.ts",
     find: "return failure",
     replace: "return contended(caller, \"WaitOver\")",
     mix: "unanswered"
   },
   {
-    name: "a try in front that was not answered yet is taken for contention",
+    name: "an earlier caller's unanswered attempt counts as contention",
     file: "internal/lock/verdict.ts",
     find: "if (queue.hasBeenHeldSince(place))",
     replace: "if (caller.refusals >= 0)",
     mix: "rates"
   },
   {
-    name: "a renewal that says lost is not believed",
+    name: "the holder ignores a renewal that returns Lost",
     file: "internal/lock/renewal.ts",
     find: "grant.lose(reply.reason)",
     replace: "",
     mix: "operators"
   },
   {
-    name: "a grant that comes while the backend closes is left",
+    name: "a grant that comes while the backend closes is not released",
     file: "internal/lock/acquire.ts",
     find: "if (request.backendState.isClosed) return Effect.fail(",
     replace: "if (false) return Effect.fail(",
     mix: "operators"
   },
   {
-    name: "a closing backend waits for those who are gone",
+    name: "a closing backend waits for callers that have ended",
     file: "internal/lock/backendState.ts",
     find: "if (this.acquiring === 0) signal()",
     replace: "",
     mix: "operators"
   },
   {
-    name: "a fiber goes on listening for a caller who is gone",
+    name: "a subscription outlives its caller",
     file: "internal/lock/pause.ts",
     find: "this.subscription?.interruptUnsafe()",
     replace: "",
     mix: "messages"
   },
   {
-    name: "the timer's fiber goes on when there is nothing left to keep",
+    name: "the timer's fiber continues without any lease",
     file: "internal/lock/timer.ts",
     find: "if (fiber !== undefined) ignoreThrows(() => fiber.interruptUnsafe())",
     replace: "",
     mix: "healthy"
   },
   {
-    name: "the fiber of a call goes on when its time is over",
+    name: "the fiber of a call continues after its timeout",
     file: "internal/lock/callTimeout.ts",
     find: "fiber.interruptUnsafe()\n      return Effect.fail(timedOut(call))",
     replace: "return Effect.fail(timedOut(call))",
     mix: "messages"
   },
   {
-    name: "the backend's tokens begin anew when it has forgotten",
+    name: "the backend's tokens restart after it has lost its data",
     file: server,
     find: "this.lastFence = Math.floor(this.time * 1000)",
     replace: "this.lastFence = 0",
     mix: "operators"
   },
   {
-    name: "the backend reserves no tokens for those who are handed the lock",
+    name: "the backend reserves no tokens for hand-overs",
     file: server,
     find: "this.lastFence += tokensPerGrant",
     replace: "this.lastFence++",
     mix: "healthy"
   },
   {
-    name: "the backend breaks whoever has the lock",
+    name: "the backend breaks the lock of any owner",
     file: server,
     find: "const isMeant = held !== undefined && held.ownerId === request.ownerId",
     replace: "const isMeant = held !== undefined",
@@ -200,7 +199,7 @@ export const mutants: ReadonlyArray<Mutant> = [
     mix: "operators"
   },
   {
-    name: "the backend releases whoever holds the lock",
+    name: "the backend releases the lock of any owner",
     file: server,
     find: "const isOurs = held !== undefined && held.ownerId === ownerId\n"
       + "      && Option.getOrElse(request.handle, () => String(held.fence)) === String(held.fence)",
@@ -208,14 +207,14 @@ export const mutants: ReadonlyArray<Mutant> = [
     mix: "messages"
   },
   {
-    name: "the backend forgets whom it released",
+    name: "the backend forgets released owner ids",
     file: server,
     find: "if (request.unanswered || this.mayRepeat) this.dead.add(ownerId)",
     replace: "",
     mix: "unanswered"
   },
   {
-    name: "the backend renews what is gone",
+    name: "the backend renews an expired lease",
     file: server,
     find: "const held = this.holder()\n    const isOurs = held !== undefined && held.ownerId === request.ownerId",
     replace: "const held = this.holder() ?? this.give(request.ownerId)\n"
@@ -230,7 +229,7 @@ export const mutants: ReadonlyArray<Mutant> = [
     mix: "replays"
   },
   {
-    name: "a leader gives the lead back while its work still stops",
+    name: "a leader releases its lock before its work has stopped",
     file: "internal/leader/election.ts",
     find: "Effect.asSome(term.guard(work))",
     replace:
@@ -238,14 +237,14 @@ export const mutants: ReadonlyArray<Mutant> = [
     mix: "leaders"
   },
   {
-    name: "a job that succeeded closes nothing",
+    name: "a job that succeeded starts no cooldown",
     file: "internal/lock/grant.ts",
     find: "      this.closedFor = cooldown\n",
     replace: "",
     mix: "jobs"
   },
   {
-    name: "where the backend can't keep a lock closed, nobody does",
+    name: "the core skips the cooldown on a backend that can't keep one",
     file: "internal/lock/grant.ts",
     find: "    this.end(\"Released\", now, \"cooldown\")\n",
     replace: "    if (cooldown > 0) return this.release(lease)\n    this.end(\"Released\", now, \"cooldown\")\n",
@@ -266,7 +265,7 @@ export const mutants: ReadonlyArray<Mutant> = [
     mix: "files/kills"
   },
   {
-    name: "what was seen of a record counts for longer than it was seen",
+    name: "an observation counts for longer than it lasted",
     file: "backends/file/storedObservation.ts",
     find: "const age = now - kept.mtime",
     replace: "const age = now - kept.mtime + 900",

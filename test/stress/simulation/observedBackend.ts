@@ -1,13 +1,12 @@
 /**
- * A production backend in a simulated process, with what it answers and what goes wrong noted: for the oracles, which judge
- * what callers are told.
+ * Wraps a real backend in a simulated process, and records its replies and failures for the oracles.
  */
 import { Duration, Effect } from "effect"
 import type { LockBackend } from "effect-lock"
 import type { Simulation } from "effect-lock/testing"
 import type { Process } from "../../../src/testing/simulation/Process.ts"
 
-/** The same backend, observed. */
+/** Returns the same backend with the recording added. */
 export const observed = (
   service: LockBackend["Service"],
   { oracles, world }: Simulation.Surroundings,
@@ -36,8 +35,8 @@ export const observed = (
         const { budget, key, ownerId } = request
         const askedAt = world.now
         return Effect.map(during(budget, key, tryAcquire(request)), (reply) => {
-          world.note(`${ownerId} hears ${reply._tag}`)
-          // A grant may be worth nothing before anybody has it: if the process stood still, or its clock was set.
+          world.note(`${ownerId} gets ${reply._tag}`)
+          // A grant may expire before a caller uses it, if the process was paused or its clock was set.
           if (reply._tag === "Held") process.isOut.delete(key)
           else process.isOut.add(key)
           process.knowsAsOf.set(key, askedAt)
@@ -46,7 +45,7 @@ export const observed = (
       }),
     renew: (request: Parameters<typeof renew>[0]) =>
       Effect.map(during(request.budget, undefined, renew(request)), (reply) => {
-        world.note(`${request.ownerId} hears ${reply._tag}`)
+        world.note(`${request.ownerId} gets ${reply._tag}`)
         if (reply._tag === "Lost") oracles.onTold(request.ownerId)
         return reply
       }),

@@ -4,7 +4,7 @@
 import type { Done, Piece } from "./processPool.ts"
 import { historyOf } from "./simulations.ts"
 
-// Errors are made by the thousand, and nobody looks at where.
+// Thousands of errors are created, and their stacks are not read.
 Error.stackTraceLimit = 0
 
 const simulate = ({ from, name, processes, rounds, to }: Piece): Done => {
@@ -19,5 +19,5 @@ const simulate = ({ from, name, processes, rounds, to }: Piece): Done => {
 }
 
 process.on("message", (piece: Piece) => process.send!(simulate(piece)))
-// Whoever asked is gone.
+// The parent has exited.
 process.on("disconnect", () => process.exit())

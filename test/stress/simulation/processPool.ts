@@ -1,5 +1,5 @@
 /**
- * ProcessPool by the thousand, on several cores: processes that take what is to be simulated piece by piece.
+ * A pool of processes that simulate histories on several cores, one piece at a time.
  */
 import { type ChildProcess, fork } from "node:child_process"
 
@@ -21,7 +21,7 @@ export interface Done {
   readonly failed: number | undefined
 }
 
-/** A piece as many, so that no process is left alone with the last of it. */
+/** Splits a piece, so that the processes share the work evenly. */
 export const split = ({ from, to, ...rest }: Piece, most: number): ReadonlyArray<Piece> => {
   const pieces: Array<Piece> = []
   for (let at = from; at < to; at += most) pieces.push({ ...rest, from: at, to: Math.min(at + most, to) })
@@ -39,7 +39,7 @@ export class ProcessPool {
     this.children = Array.from({ length: cores }, () => fork(child, { execArgv }))
   }
 
-  /** Simulates these, until one fails or there are no more; tells of each that is done. */
+  /** Simulates the pieces until one fails. Calls `onDone` after each. */
   async run(pieces: Iterable<Piece>, onDone: (done: Done, piece: Piece) => void): Promise<Failed | undefined> {
     const all = pieces[Symbol.iterator]()
     let failed: Failed | undefined

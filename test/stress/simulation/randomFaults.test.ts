@@ -1,5 +1,5 @@
 /**
- * The core in many made-up histories. A failure prints what replays it: `npm run stress -- sim --seed S --mix M`.
+ * The core in many random histories. A failure prints what replays it: `npm run stress -- sim --seed S --mix M`.
  */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Simulation } from "effect-lock/testing"
@@ -8,7 +8,7 @@ import { sized } from "../../support/size.ts"
 import { ProcessPool, split } from "./processPool.ts"
 import { reportOf, simulations } from "./simulations.ts"
 
-/** Processes × rounds, and how many seeds of every mix: the first are those that mutants are noticed by. */
+/** Processes × rounds, and the number of seeds for each mix. The mutants are detected in the first shape. */
 const shapes = sized({
   whole: [
     { processes: 2, rounds: 1, seeds: 10_000, most: 250 },
@@ -25,11 +25,11 @@ const replays = sized({ whole: 200, sample: 6 })
 
 const { everything } = Simulation.mixes
 
-// Errors are made by the thousand, and nobody looks at where.
+// Thousands of errors are created, and their stacks are not read.
 Error.stackTraceLimit = 3
 
-describe("simulation", () => {
-  it("one seed is one history", () => {
+describe("the simulation", () => {
+  it("the same seed gives the same history", () => {
     for (let seed = 0; seed < replays; seed++) {
       const first = Simulation.simulate(seed, everything)
       const second = Simulation.simulate(seed, everything)
@@ -46,7 +46,7 @@ describe("simulation", () => {
   })
 })
 
-describe("the core keeps its promises", () => {
+describe("random histories", () => {
   let histories: ProcessPool
   beforeAll(() => {
     histories = new ProcessPool(Math.min(2, availableParallelism()))
@@ -55,7 +55,7 @@ describe("the core keeps its promises", () => {
 
   for (const [name, { isSampled = true, share }] of Object.entries(simulations)) {
     if (!sized({ whole: true, sample: isSampled })) continue
-    it(`under ${name}`, { timeout: 600_000 }, async () => {
+    it(`locks keep their promises under the mix ${name}`, { timeout: 600_000 }, async () => {
       const total = { histories: 0, acquired: 0, trustedWrites: 0 }
       const pieces = shapes.flatMap(({ most, processes, rounds, seeds }) =>
         split({ name, processes, rounds, from: 0, to: Math.ceil(seeds * share) }, most)

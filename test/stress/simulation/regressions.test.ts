@@ -1,5 +1,5 @@
 /**
- * What the simulation has found, each as a test of its own.
+ * Regression tests for bugs that the simulation has found.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Context, Effect, Exit, Fiber, Layer, Logger, Scope } from "effect"
@@ -11,7 +11,7 @@ import { backend } from "../../support/stubBackend.ts"
 
 const faulty = FaultyBackend.layer(MemoryLock.layer())
 
-describe("found by simulation", () => {
+describe("bugs that the simulation has found", () => {
   // The lease of `Lock.scoped` is acquired in a fiber that has ended, and has forgotten its clock and its loggers, when
   // the scope gives the lease back.
   it.effect("a release that fails after the acquiring fiber has ended is tried again", () =>
@@ -25,7 +25,7 @@ describe("found by simulation", () => {
       assert.deepStrictEqual(calls.map(({ operation }) => operation), ["acquire", "release", "release"])
     }).pipe(Effect.provide(faulty)))
 
-  it.effect("a release that fails for good after the acquiring fiber has ended is logged where that fiber logged", () => {
+  it.effect("a release that fails for good after the acquiring fiber has ended is logged to that fiber's logger", () => {
     const logged: Array<unknown> = []
     const logger = Logger.make(({ message }) => {
       logged.push(message)
@@ -40,8 +40,8 @@ describe("found by simulation", () => {
     }).pipe(Effect.provide(Layer.merge(faulty, Logger.layer([logger]))))
   })
 
-  // Its answer comes when everything else has been given back already.
-  it.effect("a grant that is under way when the layer closes is given back before the driver is", () =>
+  // The grant's reply arrives after all other leases are released.
+  it.effect("a grant that arrives while the layer closes is released before the driver closes", () =>
     Effect.gen(function*() {
       const { backend, network, scope } = yield* opened
       yield* network.inject({ _tag: "Delay", by: "100 millis" }, { operation: "acquire", times: 1 })
@@ -56,8 +56,8 @@ describe("found by simulation", () => {
       assert.deepStrictEqual(calls.map(({ operation }) => operation), ["acquire", "release"])
     }))
 
-  // Its renewal says that the lease is gone, which it is by itself after its ttl.
-  it.effect("who stood still until its grant was over is not told that somebody else has the lock", () =>
+  // Its renewal returns Lost, but only because the lease has expired.
+  it.effect("a caller that was paused until its grant expired fails with LockBackendError, not LockContended", () =>
     Effect.gen(function*() {
       const { clock, pause } = yield* pausable
       const { provide } = yield* backend((real) => ({
@@ -72,7 +72,7 @@ describe("found by simulation", () => {
     }))
 
   // That attempt takes the expired lock again, under a new handle. The renewal with the old handle is answered with `Taken`.
-  it.effect("who stood still is not told that somebody else has the lock, if its own unanswered attempt has it", () =>
+  it.effect("a paused caller fails with LockBackendError, not LockContended, if its own unanswered attempt holds the lock", () =>
     Effect.gen(function*() {
       const { clock, pause } = yield* pausable
       let attempts = 0
@@ -105,7 +105,7 @@ describe("found by simulation", () => {
       assert.deepStrictEqual(calls.map(({ operation }) => operation), ["acquire", "release", "release"])
     }))
 
-  it.effect("a layer that closes does not wait for callers who were told and are gone", () =>
+  it.effect("a closing layer does not wait for callers that have already failed", () =>
     Effect.gen(function*() {
       const { backend, network, scope } = yield* opened
       yield* Effect.forkChild(Effect.exit(Lock.guard(Effect.never, "lock").pipe(on(backend))), {
@@ -132,7 +132,7 @@ const opened = Effect.gen(function*() {
   return { scope, network, backend: Context.get(context, LockBackend) }
 })
 
-/** The clock of a process that can stand still: it is that much later at once, and no timer has fired meanwhile. */
+/** The clock of a process that can be paused: it jumps ahead, and no timer fires meanwhile. */
 const pausable = Effect.map(Clock.Clock, (real) => {
   let lead = 0
   const clock: Clock.Clock = Object.assign(Object.create(real), {

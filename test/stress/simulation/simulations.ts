@@ -20,9 +20,9 @@ export interface Simulated {
   readonly mix: Simulation.Mix
   /** What the processes share; the model server unless it is given. */
   readonly model?: Simulation.Options["model"]
-  /** Makes its histories instead of `Simulation.simulate`, with callers and a judge of its own. */
+  /** Makes its histories instead of `Simulation.simulate`, with its own callers and judge. */
   readonly simulate?: (seed: number, options: Shape) => Outcome
-  /** How much of it a test does: a step on a disk each costs more than a request to a server. */
+  /** The share of the seeds that a test runs. Some simulations cost more than others. */
   readonly share: number
   /** `false`: only `npm run test:full` and `npm run stress -- sim` run it. */
   readonly isSampled?: boolean
@@ -31,7 +31,7 @@ export interface Simulated {
 /** How large a history is, and whether it is kept in words. */
 export type Shape = Pick<Simulation.Options, "processes" | "rounds" | "keepHistory">
 
-/** What every world tells of a history. */
+/** The result of a history in any simulation. */
 export interface Outcome {
   readonly violations: ReadonlyArray<{ readonly oracle: string; readonly at?: number; readonly detail: string }>
   readonly faults: ReadonlyArray<unknown>
@@ -60,7 +60,7 @@ const programsOn = (backend: Program["backend"]): Simulated => ({
   }
 })
 
-/** So has the history of a job. */
+/** A job's history also has its size and its faults in it. */
 const jobsUnder = (mix: Mix): Simulated => ({
   mix: {},
   share: 0.11,
@@ -100,13 +100,13 @@ export const simulations: Readonly<Record<string, Simulated>> = Object.fromEntri
   ...Object.entries(jobMixes).map(([name, mix]) => [name, jobsUnder(mix)] as const)
 ])
 
-/** One history of the world of that name. */
+/** One history of the simulation of that name. */
 export const historyOf = (name: string, seed: number, shape: Shape): Outcome => {
   const { mix, model, simulate } = simulations[name]!
   return simulate === undefined ? Simulation.simulate(seed, mix, { ...shape, model }) : simulate(seed, shape)
 }
 
-/** What to tell of a history that fails. */
+/** The report of a history that fails. */
 export const reportOf = (name: string, seed: number, { processes = 3, rounds = 3 }: Shape): string => {
   const { mix, model, simulate } = simulations[name]!
   if (simulate === undefined) return Simulation.report(seed, name, mix, { processes, rounds, model })

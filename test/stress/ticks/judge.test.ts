@@ -13,53 +13,53 @@ const hit = (at: number, life: string, fault: Fault = "kill", until = Infinity):
 
 const wrong = (notes: ReadonlyArray<Note>, ...hits: ReadonlyArray<Hit>) => outcomeOf(tick, notes, hits).wrong
 
-const well = [begins(0, "a"), done(100, "a"), ended(101, "a")]
+const finishedOnce = [begins(0, "a"), done(100, "a"), ended(101, "a")]
 
-describe("a tick", () => {
-  it("is well if it is done once, by whomever", () => {
-    assert.deepStrictEqual(wrong(well), [])
+describe("the judge of ticks", () => {
+  it("the judge accepts a tick that any one machine finishes", () => {
+    assert.deepStrictEqual(wrong(finishedOnce), [])
     assert.deepStrictEqual(
       wrong([begins(0, "a"), begins(900, "b"), done(999, "b"), ended(1000, "b")], hit(50, "a")),
       []
     )
   })
 
-  it("is lost if nobody does it, unless somebody tells so", () => {
+  it("the judge reports a tick that no machine finishes, unless a machine logs it as missed", () => {
     const lost = [begins(0, "a"), note(9, "a", { tag: "done", tick: 2 * tick, trustedUntil: 900 })]
-    assert.match(wrong(lost.slice(0, 1), hit(50, "a")).join(), /nobody has done it/)
-    const told = outcomeOf(tick, [...lost.slice(0, 1), note(3000, "b", { tag: "misses", tick, why: "late" })], [])
-    assert.deepStrictEqual([told.wrong, told.missed, told.done], [[], ["b: late"], 0])
+    assert.match(wrong(lost.slice(0, 1), hit(50, "a")).join(), /no machine finished it/)
+    const logged = outcomeOf(tick, [...lost.slice(0, 1), note(3000, "b", { tag: "misses", tick, why: "late" })], [])
+    assert.deepStrictEqual([logged.wrong, logged.missed, logged.done], [[], ["b: late"], 0])
   })
 
-  it("is not begun again after the record, whoever was hit", () => {
-    const late = [...well, begins(102, "b")]
+  it("the judge reports a run that begins after the end of another was recorded", () => {
+    const late = [...finishedOnce, begins(102, "b")]
     assert.match(wrong(late).join(), /b begins after the record that the run of a has ended/)
     assert.match(wrong(late, hit(50, "b", "stop")).join(), /b begins after/)
-    assert.match(wrong([...well, begins(102, "a")]).join(), /a begins after/)
+    assert.match(wrong([...finishedOnce, begins(102, "a")]).join(), /a begins after/)
   })
 
-  it("is done twice only if the first machine was hit before the record, or stood still", () => {
+  it("the judge accepts a second finish only if the first machine died or stalled before it recorded its end", () => {
     const twice = (begunAt: number) => [
-      ...well.slice(0, 2),
+      ...finishedOnce.slice(0, 2),
       ...[begins(begunAt, "b"), done(begunAt + 100, "b"), ended(begunAt + 101, "b")]
     ]
-    assert.match(wrong(twice(500)).join(), /b does it again, and a was well/)
-    assert.match(wrong(twice(500), hit(50, "b")).join(), /b does it again/)
-    assert.match(wrong(twice(500), hit(20, "a", "stop", 80)).join(), /b does it again/)
+    assert.match(wrong(twice(500)).join(), /b finishes it again, and a was healthy/)
+    assert.match(wrong(twice(500), hit(50, "b")).join(), /b finishes it again/)
+    assert.match(wrong(twice(500), hit(20, "a", "stop", 80)).join(), /b finishes it again/)
     assert.deepStrictEqual(wrong(twice(500), hit(20, "a", "stop", 120)), [])
     assert.deepStrictEqual(wrong(twice(500), hit(101, "a")), [])
-    assert.match(wrong(twice(500), hit(700, "a")).join(), /b does it again/)
+    assert.match(wrong(twice(500), hit(700, "a")).join(), /b finishes it again/)
     assert.deepStrictEqual(wrong(twice(1001)), [])
   })
 
-  it("is judged by when its runs began, not by when they were heard of", () => {
+  it("the judge orders runs by their start, not by the arrival of their messages", () => {
     const woken = [begins(200, "b"), done(300, "b"), ended(301, "b"), begins(0, "a"), done(400, "a")]
     assert.deepStrictEqual(wrong(woken, hit(10, "a", "stop")), [])
-    assert.match(wrong(woken).join(), /b does it again/)
+    assert.match(wrong(woken).join(), /b finishes it again/)
   })
 })
 
-describe("a tick at which all machines are replaced", () => {
+describe("the judge of ticks, when all machines are replaced", () => {
   const period = 6000
   const replaced = (fault: Fault, until: number, from = tick): Hit => ({
     ...hit(50, fault === "down" ? "all" : "a", fault),
@@ -70,26 +70,26 @@ describe("a tick at which all machines are replaced", () => {
   const byNew = [begins(70, "x"), done(170, "x"), ended(171, "x")]
 
   for (const fault of ["deploy", "down"] as const) {
-    it(`is done by a new one (${fault})`, () => {
+    it(`the judge requires exactly one new machine to run the tick (${fault})`, () => {
       assert.deepStrictEqual(wrong([...there, ...byNew], replaced(fault, tick + 800)), [])
-      assert.match(wrong(there, replaced(fault, tick + 800)).join(), /nobody has done it/)
+      assert.match(wrong(there, replaced(fault, tick + 800)).join(), /no machine finished it/)
       assert.match(wrong([...there, ...byNew, begins(180, "y")], replaced(fault, tick + 800)).join(), /y begins after/)
     })
 
-    it(`may be lost if the new ones were not there before the next tick (${fault})`, () => {
+    it(`the judge excuses a lost tick if the new machines were not ready before the next tick (${fault})`, () => {
       assert.deepStrictEqual(wrong(there, replaced(fault, tick + period)), [])
       assert.deepStrictEqual(wrong([there[0]!, calm("y", tick + period)], replaced(fault, tick + 800)), [])
       assert.deepStrictEqual(wrong([there[0]!], replaced(fault, tick + 800)), [])
     })
 
-    it(`excuses no tick before it, and none long after it (${fault})`, () => {
-      assert.match(wrong([], replaced(fault, tick + 2 * period, tick + period)).join(), /nobody has done it/)
-      assert.match(wrong([], replaced(fault, tick - period - 1, tick - 2 * period)).join(), /nobody has done it/)
+    it(`the judge does not excuse ticks before the replacement or long after it (${fault})`, () => {
+      assert.match(wrong([], replaced(fault, tick + 2 * period, tick + period)).join(), /no machine finished it/)
+      assert.match(wrong([], replaced(fault, tick - period - 1, tick - 2 * period)).join(), /no machine finished it/)
     })
   }
 
-  it("is not caught up if a later one has come", () => {
+  it("the judge reports a catch-up of a tick that is not the latest", () => {
     assert.match(wrong(byNew, replaced("down", tick + period + 1)).join(), /x catches up on it, though a later tick/)
-    assert.deepStrictEqual(wrong(well, replaced("down", tick + period + 1)), [])
+    assert.deepStrictEqual(wrong(finishedOnce, replaced("down", tick + period + 1)), [])
   })
 })

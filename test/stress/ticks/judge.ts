@@ -1,10 +1,10 @@
 /**
- * What came of each tick, by what its machines have told; pure.
+ * Judges each tick by the machines' messages. It is pure.
  *
- * - A tick is done, or somebody tells that it is missed.
+ * - A machine finishes each tick, or logs it as missed.
  * - No run begins when the lock's record says that another of the same tick has ended.
- * - A tick is done twice only if the first machine died or stood still between its last write and that record.
- * - When all machines are replaced, a tick may be lost without a word only if the new ones were not there before the
+ * - A tick is done twice only if the first machine died or stalled between its last write and that record.
+ * - When all machines are replaced, a tick may be lost without a log line only if the new ones were not there before the
  *   next tick. Of the ticks at which no machine was up, only the latest is run.
  */
 import type { Said } from "./messages.ts"
@@ -16,9 +16,9 @@ export type Fault =
   | "stop-bystander"
   /** The record that the run has ended is not made. */
   | "kill-once-done"
-  /** A bystander stands still until the next tick is run, and that run is cut short. */
+  /** A bystander is paused until the next tick is run, and that run is cut short. */
   | "kill-before-late"
-  /** During a run, each machine in turn gets a successor and is told to end. The successors have no `catchUp`. */
+  /** During a run, each machine in turn gets a successor and gets SIGTERM. The successors have no `catchUp`. */
   | "deploy"
   /** All machines end after a run. Their successors start one or two ticks later, with `catchUp`. */
   | "down"
@@ -40,7 +40,7 @@ export interface Hit {
 export interface Replacement {
   /** The tick of the run at which it began. */
   readonly from: number
-  /** When the last old machine had ended and the first new one was told to start, whichever is later. */
+  /** When the last old machine had ended and the first new one got `start`, whichever is later. */
   readonly until: number
   /** The new machines. */
   readonly lives: ReadonlyArray<string>
@@ -53,9 +53,9 @@ export interface Outcome {
   readonly runs: ReadonlyArray<Run>
   /** How many runs have come to their last write. */
   readonly done: number
-  /** What was told of it in the log. */
+  /** The log lines that report it as missed. */
   readonly missed: ReadonlyArray<string>
-  /** What is wrong with it, in words. */
+  /** Descriptions of the violations. */
   readonly wrong: ReadonlyArray<string>
 }
 
@@ -87,7 +87,7 @@ export const outcomeOf = (tick: number, notes: ReadonlyArray<Note>, hits: Readon
     )
   )
   if (done.length === 0 && missed.length === 0 && !isUnattended(tick, notes, hits)) {
-    wrong.push("nobody has done it, and nobody tells that it is missed")
+    wrong.push("no machine finished it, and none logged it as missed")
   }
   for (const { life } of runs) {
     const isOld = ({ fault, replacement: after }: Hit) =>
@@ -96,7 +96,7 @@ export const outcomeOf = (tick: number, notes: ReadonlyArray<Note>, hits: Readon
   }
   for (const [nth, second] of done.slice(1).entries()) {
     const first = done[nth]!
-    if (!stoodStill(first, second, hits)) wrong.push(`${second.life} does it again, and ${first.life} was well`)
+    if (!hasStalled(first, second, hits)) wrong.push(`${second.life} finishes it again, and ${first.life} was healthy`)
   }
   return { tick, runs, done: done.length, missed, wrong }
 }
@@ -113,10 +113,10 @@ const isUnattended = (tick: number, notes: ReadonlyArray<Note>, hits: ReadonlyAr
   })
 
 /**
- * Whether the first machine died or stood still between its last write and its record. A busy one stands still without any
- * hit: then the second has begun when the first one's trust was over.
+ * Whether the first machine died or stalled between its last write and its record. On a busy host it can stall without
+ * a fault. Then the second run begins after the first one's lease has expired.
  */
-const stoodStill = (first: Run, second: Run, hits: ReadonlyArray<Hit>): boolean =>
+const hasStalled = (first: Run, second: Run, hits: ReadonlyArray<Hit>): boolean =>
   hits.some(({ at, life, until }) =>
     life === first.life && until > first.doneAt! && at < (first.endedAt ?? second.begunAt)
   )

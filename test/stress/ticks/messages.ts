@@ -1,4 +1,4 @@
-/** What a machine is started with, told, and what it tells. */
+/** A machine's setup, the commands that it gets, and the events that it reports. */
 import type { BackendSetup } from "../torture/messages.ts"
 
 export interface MachineSetup {
@@ -11,12 +11,12 @@ export interface MachineSetup {
   readonly lasts: number
   /** The job has the option `catchUp`. */
   readonly catchesUp?: boolean
-  /** It starts the job only when it is told to. So a deployment takes no longer where processes start slowly. */
+  /** It starts the job only on the command `start`. So a deployment takes no longer where processes start slowly. */
   readonly isSpare?: boolean
 }
 
 export type Order =
-  /** A run goes on for so many milliseconds after its last write. */
+  /** A run continues for so many milliseconds after its last write. */
   | { readonly tag: "linger"; readonly millis: number }
   /** A run never comes to its last write. */
   | { readonly tag: "hold" }
@@ -26,7 +26,7 @@ export type Order =
 export type Event =
   /** A spare waits for its order. */
   | { readonly tag: "loaded" }
-  /** It is there for every tick after this moment. */
+  /** The machine runs or stands by for every tick after this moment. */
   | { readonly tag: "ready"; readonly wall: number }
   /** A spare has had answers to all that it asked at its start, and asks nothing more for now. */
   | { readonly tag: "calm"; readonly wall: number }

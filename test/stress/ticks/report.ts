@@ -1,19 +1,19 @@
-/** What came of a trial, in words. */
+/** The report of a trial. */
 import type { Fault } from "./judge.ts"
 import type { Report } from "./trial.ts"
 
 const names: Readonly<Record<Fault, string>> = {
-  "kill": "kill -9 of whoever runs it",
-  "terminate": "SIGTERM of whoever runs it",
-  "stop": "SIGSTOP of whoever runs it",
-  "stop-bystander": "SIGSTOP of one that stands by",
+  "kill": "kill -9 of the machine that runs it",
+  "terminate": "SIGTERM of the machine that runs it",
+  "stop": "SIGSTOP of the machine that runs it",
+  "stop-bystander": "SIGSTOP of a standby",
   "kill-once-done": "kill -9 between its last write and the record",
-  "kill-before-late": "kill -9 of whoever runs it, before one that stood still since the tick before",
+  "kill-before-late": "kill -9 of the machine that runs it, after a standby was paused since the tick before",
   "deploy": "all machines replaced during a run, one after the other",
   "down": "all machines down over a tick, with catchUp"
 }
 
-/** They aim at a moment, which a random one would seldom meet, or take several ticks. */
+/** Faults that need an exact moment, or take several ticks. */
 export const aimed: ReadonlyArray<Fault> = ["kill-once-done", "kill-before-late", "deploy", "down"]
 
 export const faults = Object.keys(names) as ReadonlyArray<Fault>

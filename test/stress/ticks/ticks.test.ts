@@ -6,15 +6,19 @@ import { testbeds } from "../torture/testbeds.ts"
 import { showReport } from "./report.ts"
 import { trial } from "./trial.ts"
 
-// Another one each day, and the same on the day that it failed.
+// The default changes daily, so a failure can be repeated on the same day.
 const seed = process.env["EFFECT_LOCK_TICKS_SEED"] ?? new Date().toISOString().slice(0, 10)
 const redis = testbeds.find(({ name }) => name === "redis")!
 
-describe.skipIf(!isInstalled("redis-server"))("a job by the calendar", () => {
-  it.live("is done at each tick, whatever happens to whoever runs it or stands by", () =>
-    Effect.gen(function*() {
-      const faults = ["kill", "terminate", "stop", "stop-bystander", "deploy", "down"] as const
-      const report = yield* trial({ testbed: redis, seed, faults, jobs: 2, every: 3 })
-      assert.deepStrictEqual(report.wrong, [], `seed ${seed}\n${showReport(report)}`)
-    }), 600_000)
+describe.skipIf(!isInstalled("redis-server"))("a job with a cron schedule", () => {
+  it.live(
+    "each tick runs once or is logged as missed, while machines are killed, paused and replaced",
+    () =>
+      Effect.gen(function*() {
+        const faults = ["kill", "terminate", "stop", "stop-bystander", "deploy", "down"] as const
+        const report = yield* trial({ testbed: redis, seed, faults, jobs: 2, every: 3 })
+        assert.deepStrictEqual(report.wrong, [], `seed ${seed}\n${showReport(report)}`)
+      }),
+    600_000
+  )
 })

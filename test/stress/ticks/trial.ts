@@ -1,4 +1,4 @@
-/** Machines that are ready for one job, what is done to whoever runs it or stands by, and what came of each tick. */
+/** Runs a job on several machines, injects faults into its runner and its standbys, and judges each tick. */
 import { Effect, type Scope } from "effect"
 import * as path from "node:path"
 import { hostTime } from "../../../src/cli/drill/time.ts"
@@ -42,15 +42,15 @@ export interface Report {
   /** Rounds that a machine was too slow for, and that were done again: why. */
   readonly again: ReadonlyArray<string>
   readonly outcomes: ReadonlyArray<Outcome>
-  /** What went wrong, in words, with what the machines told. */
+  /** Descriptions of the violations, with the machines' messages. */
   readonly wrong: ReadonlyArray<string>
 }
 
 const worker = path.join(import.meta.dirname, "worker.ts")
-/** Milliseconds until nobody is waited for any more: a busy machine takes its time. */
+/** The longest wait for a machine, in milliseconds. It allows for a busy host. */
 const patience = 180_000
-/** So many rounds in a row that don't count are not bad luck. */
-const mostInVain = 30
+/** The trial fails if this many rounds in a row miss their moment. */
+const mostMissedRounds = 30
 
 export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scope> =>
   Effect.gen(function*() {
@@ -121,7 +121,7 @@ const play = (
     const next = Effect.fnUntraced(function*(after: number) {
       if (needsSpares(left[0])) {
         for (const each of fleet.spares) pool.start(each)
-        if (!(yield* allTell("loaded", fleet.spares.map(pool.nameOf), notes))) return undefined
+        if (!(yield* allReport("loaded", fleet.spares.map(pool.nameOf), notes))) return undefined
       }
       const since = hostTime()
       return yield* found(() =>
@@ -141,8 +141,8 @@ const play = (
 
     const first = yield* next(0)
     let run = first
-    let inVain = 0
-    while (run !== undefined && left.length > 0 && inVain < mostInVain) {
+    let missedRounds = 0
+    while (run !== undefined && left.length > 0 && missedRounds < mostMissedRounds) {
       const fault = left.shift()!
       const from = run.tick
       const hit = yield* inject(fault, run, { pool, fleet, hits, notes, random, setup })
@@ -153,19 +153,19 @@ const play = (
       if (wrong.length === 0 && (hit === undefined || !isRound(outcome, hit))) {
         again.push(`${fault}: ${outcome.done === 0 ? outcome.missed.join(", ") : "it came too late"}`)
         left.push(fault)
-        inVain++
+        missedRounds++
         onRound(false)
         // Its spares are not there yet.
         if (left.length === 1 && run !== undefined && needsSpares(fault)) run = yield* next(run.tick)
         continue
       }
-      inVain = 0
+      missedRounds = 0
       rounds.push({ fault, isTakenOver: hit !== undefined && isTakenOver(outcome, hit), isTwice: outcome.done > 1 })
       onRound(true)
       for (const each of wrong) onWrong(show(each))
     }
-    if (inVain === mostInVain) wrong.push(`${mostInVain} rounds in a row did not count`)
-    if (run === undefined) wrong.push(`nobody has begun the job for ${patience / 1000} s`)
+    if (missedRounds === mostMissedRounds) wrong.push(`${mostMissedRounds} rounds in a row did not count`)
+    if (run === undefined) wrong.push(`no machine has started the job for ${patience / 1000} s`)
 
     const outcomes = outcomesOf(first?.tick ?? 0, run?.tick ?? 0)
     wrong.push(...outcomes.filter(({ wrong }) => wrong.length > 0).map(show))
@@ -188,7 +188,7 @@ interface Stage extends Pick<Play, "random" | "setup"> {
   readonly notes: ReadonlyArray<Note>
 }
 
-/** Does to a machine what can happen to it, and undoes it; nothing if the moment for it does not come. */
+/** Injects a fault and undoes it. Returns `undefined` if the moment for the fault does not come. */
 const inject = (
   fault: Fault,
   { life, tick }: Begun,
@@ -220,7 +220,8 @@ const inject = (
       pool.start(machine)
       return hit
     })
-    const told = <A extends Note>(is: (note: Note) => note is A) => found(() => notes.slice(-20).find(is), 3000 * every)
+    const reported = <A extends Note>(is: (note: Note) => note is A) =>
+      found(() => notes.slice(-20).find(is), 3000 * every)
     const replaced = (hit: Hit, until: number): Hit => {
       const replacement: Replacement = { from: tick, until, lives: spares.map(pool.nameOf), period }
       hits.push({ ...hit, replacement })
@@ -242,7 +243,7 @@ const inject = (
         return (yield* stop(bystander, Effect.sleep(1200 * every * random()))).hit
       case "kill-once-done": {
         pool.send(runner, { tag: "linger", millis: 400 })
-        const done = yield* told((note): note is Note & { readonly tag: "done" } =>
+        const done = yield* reported((note): note is Note & { readonly tag: "done" } =>
           note.tag === "done" && note.tick === tick && note.life === life
         )
         return done === undefined ? undefined : yield* end(runner)
@@ -250,7 +251,7 @@ const inject = (
       case "kill-before-late": {
         const { found: next } = yield* stop(
           bystander,
-          told((note): note is Begun => note.tag === "begins" && note.tick > tick)
+          reported((note): note is Begun => note.tag === "begins" && note.tick > tick)
         )
         if (next === undefined) return undefined
         yield* Effect.sleep(lasts / 2 + moment / 4)
@@ -268,7 +269,7 @@ const inject = (
         const ended: Array<Hit> = []
         for (const [nth, old] of order.entries()) {
           pool.send(spares[nth]!, { tag: "start" })
-          yield* allTell("ready", [pool.nameOf(spares[nth]!)], notes)
+          yield* allReport("ready", [pool.nameOf(spares[nth]!)], notes)
           yield* Effect.sleep(random() * lasts / 4)
           ended.push(note(old))
           yield* pool.terminate(old)
@@ -276,7 +277,7 @@ const inject = (
         return replaced(ended[order.indexOf(runner)]!, Date.now())
       }
       case "down": {
-        yield* told((note): note is Note & { readonly tag: "ended" } => note.tag === "ended" && note.tick >= tick)
+        yield* reported((note): note is Note & { readonly tag: "ended" } => note.tag === "ended" && note.tick >= tick)
         for (const each of machines) note(each)
         yield* Effect.forEach(machines, size < 0.5 ? pool.kill : pool.terminate, { concurrency: "unbounded" })
         // The lease of a machine that was killed at a bad moment has expired by then.
@@ -290,7 +291,7 @@ const inject = (
     }
   })
 
-/** What was done and told around a tick, as a line each. */
+/** The faults and messages around a tick, one on each line. */
 const historyOf = (
   { runs, tick }: Outcome,
   notes: ReadonlyArray<Note>,
@@ -303,11 +304,11 @@ const historyOf = (
     .map(({ at, ...what }) => `${((at - from) / 1000).toFixed(3)} s: ${JSON.stringify(what)}`)
 }
 
-/** Waits until each of these processes has told that. */
-const allTell = (tag: Note["tag"], lives: ReadonlyArray<string>, notes: ReadonlyArray<Note>) =>
+/** Waits until each of these processes has reported the event. */
+const allReport = (tag: Note["tag"], lives: ReadonlyArray<string>, notes: ReadonlyArray<Note>) =>
   found(() => lives.every((life) => notes.some((note) => note.tag === tag && note.life === life)) || undefined)
 
-/** What `find` finds, as soon as it does. */
+/** Polls until `find` returns a value, or the time is over. */
 const found = <A>(find: () => A | undefined, millis = patience): Effect.Effect<A | undefined> =>
   Effect.gen(function*() {
     const giveUpAt = hostTime() + millis

@@ -1,6 +1,6 @@
 /**
- * One machine that is ready for a job: `worker.ts SETUP`. It tells on its standard output what it does, a line of JSON each,
- * written before it goes on.
+ * One machine that runs the job: `worker.ts SETUP`. It writes each event to standard output synchronously, as a line of
+ * JSON.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
@@ -14,7 +14,7 @@ import type { Event, MachineSetup, Order, Said } from "./messages.ts"
 
 const { backend, catchesUp, every, isSpare, key, lasts }: MachineSetup = JSON.parse(process.argv[2] ?? "")
 
-const tell = (event: Event) => {
+const report = (event: Event) => {
   const said: Said = { ...event, at: hostTime() }
   writeSync(1, `${JSON.stringify(said)}\n`)
 }
@@ -37,15 +37,15 @@ const ticks = new Map<string, number>()
 const run = Effect.gen(function*() {
   const { duration, now } = yield* Schedule.CurrentMetadata
   const tick = now + Duration.toMillis(duration)
-  tell({ tag: "begins", tick })
+  report({ tag: "begins", tick })
   const lease = yield* Job.assertGuarded(key)
   ticks.set(lease.ownerId, tick)
   yield* Effect.sleep(lasts)
   if (holds) return yield* Effect.never
   const trustedUntil = hostTime() + Duration.toMillis(yield* lease.remaining)
-  // As work does whose writes are fenced.
+  // Like work whose writes are fenced.
   yield* lease.check
-  tell({ tag: "done", tick, trustedUntil })
+  report({ tag: "done", tick, trustedUntil })
   if (linger > 0) yield* Effect.sleep(linger)
 })
 
@@ -62,7 +62,7 @@ const counted = <Request, A, E>(send: (request: Request) => Effect.Effect<A, E>)
       }))
   })
 
-/** Counts timers, not time: a process that stands still does not get calm. */
+/** It counts timers, not time, so a stalled process does not report that it is calm. */
 const calm = Effect.gen(function*() {
   for (let quiet = 0; quiet < 4;) {
     const { sent } = requests
@@ -70,11 +70,11 @@ const calm = Effect.gen(function*() {
     quiet = requests.sent === sent && requests.open === 0 ? quiet + 1 : 0
     if (requests.hasFailed) return
   }
-  tell({ tag: "calm", wall: Date.now() })
+  report({ tag: "calm", wall: Date.now() })
 })
 
-/** A backend that tells when it has kept a lock closed: that is the record that a run has ended. */
-const telling = (backend: LockBackend["Service"]) =>
+/** A backend that reports when it has started a cooldown, which is the record that a run has ended. */
+const reporting = (backend: LockBackend["Service"]) =>
   LockBackend.make({
     ...backend,
     tryAcquire: counted(backend.tryAcquire),
@@ -86,9 +86,9 @@ const telling = (backend: LockBackend["Service"]) =>
       const isClosing = request.closedFor !== undefined
       return Effect.onExit(backend.release(request), (exit) =>
         Effect.sync(() => {
-          if (isClosing && Exit.isSuccess(exit) && exit.value === "Released") return tell({ tag: "ended", tick })
+          if (isClosing && Exit.isSuccess(exit) && exit.value === "Released") return report({ tag: "ended", tick })
           const how = Exit.isSuccess(exit) ? exit.value : Cause.pretty(exit.cause).split("\n")[0]
-          tell({ tag: "says", what: `a release ${isClosing ? "that closes the lock" : "that opens it"}: ${how}` })
+          report({ tag: "says", what: `a release ${isClosing ? "that closes the lock" : "that opens it"}: ${how}` })
         }))
     })
   })
@@ -99,24 +99,24 @@ const logger = Logger.make(({ cause, logLevel, message }) => {
   const what = [message].flat().map(String).join(" ")
   const missed = /(?:misses|gives up) its tick of (\S+Z): (.*)/.exec(what)
   const error = Option.getOrUndefined(Cause.findErrorOption(cause))
-  if (missed !== null) return tell({ tag: "misses", tick: Date.parse(missed[1]!), why: missed[2]! })
+  if (missed !== null) return report({ tag: "misses", tick: Date.parse(missed[1]!), why: missed[2]! })
   // A busy machine's server may not answer in time: then there is no run at all.
   if (logLevel !== "Error" || !(error instanceof LockBackendError)) {
-    return tell({ tag: "says", what: `${logLevel}: ${what}${error === undefined ? "" : ` (${error})`}` })
+    return report({ tag: "says", what: `${logLevel}: ${what}${error === undefined ? "" : ` (${error})`}` })
   }
   // The line names no tick. With `catchUp`, a machine tries until the next one has come.
   for (const tick of catchesUp ? [lastDue() - 1000 * every, lastDue()] : [lastDue()]) {
-    tell({ tag: "misses", tick, why: error.message })
+    report({ tag: "misses", tick, why: error.message })
   }
 })
 
 const machine = Effect.gen(function*() {
-  const locks = yield* Effect.flatMap(backendOf(backend), telling)
+  const locks = yield* Effect.flatMap(backendOf(backend), reporting)
   const schedule = Schedule.cron(`*/${every} * * * * *`, "UTC")
   if (isSpare) {
     // Connects.
     yield* Effect.ignore(locks.inspect({ key, budget: Duration.seconds(5) }))
-    tell({ tag: "loaded" })
+    report({ tag: "loaded" })
     yield* Deferred.await(started)
   }
   const standing = yield* run.pipe(
@@ -129,7 +129,7 @@ const machine = Effect.gen(function*() {
     // Ends before its backend does.
     Effect.forkScoped({ startImmediately: true })
   )
-  tell({ tag: "ready", wall: Date.now() })
+  report({ tag: "ready", wall: Date.now() })
   if (isSpare) yield* Effect.forkScoped(calm)
   return yield* Fiber.join(standing)
 })

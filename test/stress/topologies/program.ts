@@ -1,6 +1,6 @@
 /**
  * A process that increments counters under locks: each line of its input is a `Task`, and any number are under way at
- * once. With the argument `careless` its locks are granted to whoever asks.
+ * once. With the argument `careless` its locks are granted to every caller.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
@@ -16,7 +16,7 @@ import { hostTime } from "../../../src/cli/drill/time.ts"
 import { obey } from "../process/children.ts"
 import { type Access, key, type Task } from "./task.ts"
 
-// Longer than what a message gives: who has it for so long must have renewed it.
+// Longer than the first lease of a woken waiter, so the holder must renew it.
 const longHold = 2500
 
 const open = ({ options, passwordFile }: Access) => {
@@ -51,7 +51,7 @@ const perform = (task: Task) =>
     const counter = yield* counterClient(socket, name, ttl)
     const longOne = task.isShort ? -1 : yield* Random.nextIntBetween(0, 2 * increments)
     let done = 0
-    // A program that can't go on ends and is started anew.
+    // After an error that is not retryable, the program opens a new backend.
     const session = Effect.scoped(Effect.gen(function*() {
       const backend = yield* Effect.suspend(() => open(task.access))
       while (done < increments) {

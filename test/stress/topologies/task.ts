@@ -1,8 +1,8 @@
-/** What a program is told to do. */
+/** A program's input. */
 import type { RedisOptions } from "ioredis"
 
 export interface Task {
-  /** Of the counter server. */
+  /** The counter server's socket. */
   readonly socket: string
   readonly name: string
   readonly seed: string
@@ -16,7 +16,7 @@ export interface Task {
 /** How a program reaches the server. */
 export interface Access {
   readonly options: RedisOptions
-  /** The password is in this file, and changes: the program has a client of its own, which looks when it connects. */
+  /** A file with the password, which changes. The program's own client reads it before each connection. */
   readonly passwordFile?: string
 }
 

@@ -1,6 +1,5 @@
 /**
- * Redis as people run it: what is between a program and the server that has its locks, and what happens to that while
- * programs work.
+ * Common Redis deployments, and the faults that hit each of them while programs work.
  */
 import { Effect, type Scope } from "effect"
 import { writeFileSync } from "node:fs"
@@ -17,64 +16,65 @@ import type { Access } from "./task.ts"
 export interface Topology {
   readonly name: string
   readonly what: string
-  readonly open: (course: Course) => Effect.Effect<Terrain, never, Scope.Scope>
+  readonly open: (progress: Progress) => Effect.Effect<Deployment, never, Scope.Scope>
 }
 
 /** How far the programs are, and what the seed decides. */
-export interface Course {
+export interface Progress {
   /** From 0 to 1. */
   readonly random: () => number
   /** Waits until so much of the work is done, from 0 to 1. */
   readonly reach: (share: number) => Effect.Effect<void>
-  /** What happens again and again happens once only. */
+  /** Each repeated fault happens only once. */
   readonly isShort: boolean
 }
 
-export interface Terrain {
+export interface Deployment {
   readonly accessOf: (program: number) => Access
-  /** What happens meanwhile. */
+  /** The faults during the trial. */
   readonly events: Effect.Effect<void>
   /** When the server could lose locks. */
-  readonly upheavals?: ReadonlyArray<Span>
+  readonly lossWindows?: ReadonlyArray<Span>
 }
 
 const host = "127.0.0.1"
 const to = (port: number): Access => ({ options: { host, port } })
 
-const between = ({ random }: Course, from: number, to: number) => Math.round(from + random() * (to - from))
+const between = ({ random }: Progress, from: number, to: number) => Math.round(from + random() * (to - from))
 
 /** Again and again while they work, at moments that the seed decides. */
-const often = (course: Course, most: number, event: Effect.Effect<unknown>): Effect.Effect<void> => {
-  const times = course.isShort ? 1 : most
+const often = (progress: Progress, most: number, event: Effect.Effect<unknown>): Effect.Effect<void> => {
+  const times = progress.isShort ? 1 : most
   return Effect.forEach(
-    Array.from({ length: times }, (_, index) => (index + 0.2 + 0.6 * course.random()) * 0.8 / times),
-    (share) => course.reach(share).pipe(Effect.andThen(Effect.sleep(between(course, 0, 400))), Effect.andThen(event)),
+    Array.from({ length: times }, (_, index) => (index + 0.2 + 0.6 * progress.random()) * 0.8 / times),
+    (share) =>
+      progress.reach(share).pipe(Effect.andThen(Effect.sleep(between(progress, 0, 400))), Effect.andThen(event)),
     { discard: true }
   )
 }
 
 /** An event during which the server may lose locks. */
-const upheaval = (upheavals: Array<Span>, event: Effect.Effect<unknown>) =>
+const lossWindow = (lossWindows: Array<Span>, event: Effect.Effect<unknown>) =>
   Effect.suspend(() => {
     const from = hostTime()
-    // Until it is over there is no end of it.
-    upheavals.push({ from, to: Infinity })
+    // The span is open until the event ends.
+    lossWindows.push({ from, to: Infinity })
     return Effect.map(event, () => {
-      upheavals.pop()
-      upheavals.push({ from, to: hostTime() })
+      lossWindows.pop()
+      lossWindows.push({ from, to: hostTime() })
     })
   })
 
 const overBoth: Topology = {
   name: "balancer",
   what: "one address over a master and its replica; a connection gets either",
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
-      const balancer = yield* redisBalancer(() => (course.random() < 0.4 ? pair.replica() : pair.master()).port)
+      const balancer = yield* redisBalancer(() => (progress.random() < 0.4 ? pair.replica() : pair.master()).port)
       return {
         accessOf: () => to(balancer.port),
-        events: often(course, 3, ask(pair.master().port, "CLIENT KILL TYPE pubsub"))
+        events: often(progress, 3, ask(pair.master().port, "CLIENT KILL TYPE pubsub"))
       }
     })
 }
@@ -83,20 +83,20 @@ const overBoth: Topology = {
 const moving = (name: string, what: string, late: readonly [number, number]): Topology => ({
   name,
   what,
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const balancer = yield* redisBalancer(() => pair.master().port)
       const move = Effect.gen(function*() {
         const [before, after] = [pair.master().port, pair.replica().port]
         yield* balancer.route(() => before)
-        const pause = between(course, ...late)
+        const pause = between(progress, ...late)
         if (pause < 0) yield* Effect.andThen(balancer.route(() => after), Effect.sleep(-pause))
         yield* pair.switchOver
         yield* Effect.sleep(Math.max(pause, 0))
         yield* balancer.route(() => after)
       })
-      return { accessOf: () => to(balancer.port), events: often(course, 3, move) }
+      return { accessOf: () => to(balancer.port), events: often(progress, 3, move) }
     })
 })
 
@@ -104,21 +104,21 @@ const crash: Topology = {
   name: "crash",
   what: "the master is killed, its replica promoted, sometimes without the last writes; the old master comes back as a "
     + "replica, behind the same address",
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const balancer = yield* redisBalancer(() => pair.master().port)
-      const upheavals: Array<Span> = []
+      const lossWindows: Array<Span> = []
       const event = Effect.gen(function*() {
         yield* balancer.route(() => pair.master().port)
-        const isLate = course.random() < 0.5
-        const die = Effect.andThen(Effect.sleep(between(course, 0, 300)), pair.crash)
-        yield* upheaval(upheavals, isLate ? Effect.andThen(pair.part, die) : pair.crash)
+        const isLate = progress.random() < 0.5
+        const die = Effect.andThen(Effect.sleep(between(progress, 0, 300)), pair.crash)
+        yield* lossWindow(lossWindows, isLate ? Effect.andThen(pair.part, die) : pair.crash)
         yield* pair.comeBack
-        yield* balancer.route(() => (course.random() < 0.4 ? pair.replica() : pair.master()).port)
+        yield* balancer.route(() => (progress.random() < 0.4 ? pair.replica() : pair.master()).port)
         yield* ask(pair.master().port, "CLIENT KILL TYPE pubsub")
       })
-      return { accessOf: () => to(balancer.port), events: often(course, 2, event), upheavals }
+      return { accessOf: () => to(balancer.port), events: often(progress, 2, event), lossWindows }
     })
 }
 
@@ -134,13 +134,13 @@ const killSome = (port: number) =>
 const bySentinel = (name: string, what: string, isPlanned: boolean, failoverDetector = false): Topology => ({
   name,
   what,
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
       const { port } = yield* sentinel(master.port)
       yield* until(Effect.map(ask(port, "SENTINEL REPLICAS main"), (said) => said.includes(String(replica.port))))
-      const upheavals: Array<Span> = []
+      const lossWindows: Array<Span> = []
       const isMaster = (port: number) => Effect.map(ask(port, "INFO replication"), (said) => /role:master/.test(said))
       const change = Effect.gen(function*() {
         if (isPlanned) yield* ask(port, "SENTINEL FAILOVER main")
@@ -150,22 +150,22 @@ const bySentinel = (name: string, what: string, isPlanned: boolean, failoverDete
           ask(port, "SENTINEL GET-MASTER-ADDR-BY-NAME main"),
           (said) => said.includes(String(replica.port))
         ))
-        // Until it is told to follow, the old master grants locks too, to whoever is still connected to it.
+        // Until it becomes a replica, the old master still grants locks to the clients that are connected to it.
         if (isPlanned) yield* killSome(master.port)
         yield* until(Effect.map(isMaster(master.port), (is) => !is))
       })
       return {
         accessOf: () => ({ options: { sentinels: [{ host, port }], name: "main", failoverDetector } }),
-        events: often(course, 1, upheaval(upheavals, change)),
-        upheavals
+        events: often(progress, 1, lossWindow(lossWindows, change)),
+        lossWindows
       }
     })
 })
 
 const nodes: Topology = {
   name: "cluster nodes",
-  what: "a plain client before the nodes of a cluster: messages are heard on each, wherever they come from",
-  open: (course) =>
+  what: "a plain client before the nodes of a cluster: each node delivers the messages of all nodes",
+  open: (progress) =>
     Effect.gen(function*() {
       const start = redisServer("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no")
       const [one, other] = yield* Effect.all([start, start], { concurrency: 2 })
@@ -179,12 +179,12 @@ const nodes: Topology = {
       }
       // The first connection of a program is for commands.
       const addresses = yield* Effect.forEach(
-        everybody,
-        () => redisBalancer((connection) => connection > 0 && course.random() < 0.6 ? other.port : one.port)
+        allPrograms,
+        () => redisBalancer((connection) => connection > 0 && progress.random() < 0.6 ? other.port : one.port)
       )
       return {
         accessOf: (program) => to(addresses[program]!.port),
-        events: often(course, 3, Effect.all([one, other].map(({ port }) => ask(port, "CLIENT KILL TYPE pubsub"))))
+        events: often(progress, 3, Effect.all([one, other].map(({ port }) => ask(port, "CLIENT KILL TYPE pubsub"))))
       }
     })
 }
@@ -192,43 +192,45 @@ const nodes: Topology = {
 const astray: Topology = {
   name: "astray",
   what: "some programs' connections for messages never reach the server that takes their commands, but its replica",
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
-      const addresses = yield* Effect.forEach(everybody, (program) => {
-        const isAstray = program === 0 || course.random() < 0.4
+      const addresses = yield* Effect.forEach(allPrograms, (program) => {
+        const isAstray = program === 0 || progress.random() < 0.4
         return redisBalancer((_, hasCommands) => (isAstray && hasCommands ? pair.replica() : pair.master()).port)
       })
       return {
         accessOf: (program) => to(addresses[program]!.port),
-        events: often(course, 2, killSome(pair.master().port))
+        events: often(progress, 2, killSome(pair.master().port))
       }
     })
 }
 
-/** One server, whose connections for messages suffer. */
+/** One server, whose connections for messages get faults. */
 const messages = (
   name: string,
   what: string,
   times: number,
-  event: (at: { readonly port: number; readonly balancer: RedisBalancer; readonly course: Course }) => Effect.Effect<
+  event: (
+    at: { readonly port: number; readonly balancer: RedisBalancer; readonly progress: Progress }
+  ) => Effect.Effect<
     unknown
   >
 ): Topology => ({
   name,
   what,
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const { port } = yield* redisServer()
       const balancer = yield* redisBalancer(() => port)
-      return { accessOf: () => to(balancer.port), events: often(course, times, event({ port, balancer, course })) }
+      return { accessOf: () => to(balancer.port), events: often(progress, times, event({ port, balancer, progress })) }
     })
 })
 
 const rotated: Topology = {
   name: "credentials",
   what: "the password changes, and the old one ends with all its connections",
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const { port } = yield* redisServer()
       const passwordFile = path.join(yield* temporaryFolder("topologies"), "password")
@@ -240,13 +242,13 @@ const rotated: Topology = {
       yield* add
       const rotate = Effect.gen(function*() {
         yield* add
-        yield* Effect.sleep(between(course, 0, 200))
+        yield* Effect.sleep(between(progress, 0, 200))
         yield* ask(port, `ACL SETUSER app <password-${nth - 1}`)
         yield* ask(port, "CLIENT KILL USER app")
       })
       return {
         accessOf: () => ({ options: { host, port, username: "app" }, passwordFile }),
-        events: often(course, 3, rotate)
+        events: often(progress, 3, rotate)
       }
     })
 }
@@ -254,21 +256,25 @@ const rotated: Topology = {
 const forgetful: Topology = {
   name: "restart",
   what: "a server without persistence is killed and starts empty",
-  open: (course) =>
+  open: (progress) =>
     Effect.gen(function*() {
       const server = yield* redisServer()
-      const upheavals: Array<Span> = []
+      const lossWindows: Array<Span> = []
       const restart = Effect.gen(function*() {
         yield* server.kill
-        yield* Effect.sleep(between(course, 0, 500))
+        yield* Effect.sleep(between(progress, 0, 500))
         yield* server.start
       })
-      return { accessOf: () => to(server.port), events: often(course, 2, upheaval(upheavals, restart)), upheavals }
+      return {
+        accessOf: () => to(server.port),
+        events: often(progress, 2, lossWindow(lossWindows, restart)),
+        lossWindows
+      }
     })
 }
 
 /** Programs of one trial, at most. */
-const everybody = Array.from({ length: 6 }, (_, index) => index)
+const allPrograms = Array.from({ length: 6 }, (_, index) => index)
 
 const until = (isSo: Effect.Effect<boolean>): Effect.Effect<void> =>
   Effect.gen(function*() {
@@ -284,21 +290,21 @@ export const topologies: ReadonlyArray<Topology> = [
   ]),
   crash,
   bySentinel("sentinel crash", "the master is killed, and Sentinel promotes its replica", false),
-  bySentinel("sentinel switch", "SENTINEL FAILOVER: the old master grants locks until it is told to follow", true),
+  bySentinel("sentinel switch", "SENTINEL FAILOVER: the old master grants locks until it becomes a replica", true),
   bySentinel("sentinel tells", "the same, with clients that listen to Sentinel (failoverDetector)", true, true),
   nodes,
   astray,
-  messages("silent", "connections for messages die and do not say so", 3, ({ balancer }) => balancer.freeze),
+  messages("silent", "connections for messages die silently", 3, ({ balancer }) => balancer.freeze),
   messages(
     "killed",
     "connections for messages are cut again and again",
     12,
     ({ port }) => ask(port, "CLIENT KILL TYPE pubsub")
   ),
-  messages("hanging", "messages come up to three seconds late", 4, ({ balancer, course }) =>
+  messages("hanging", "messages come up to three seconds late", 4, ({ balancer, progress }) =>
     Effect.gen(function*() {
       yield* balancer.hold
-      yield* Effect.sleep(between(course, 50, 3000))
+      yield* Effect.sleep(between(progress, 50, 3000))
       yield* balancer.letGo
     })),
   rotated,

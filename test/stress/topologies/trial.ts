@@ -1,4 +1,4 @@
-/** Programs that increment one counter under one lock, while a topology does what it does; and what came of it. */
+/** Runs programs that increment one counter under one lock while a topology's faults happen, and judges the result. */
 import { Effect, Exit, Fiber } from "effect"
 import { overlapsOf, showOverlap } from "../../../src/cli/drill/checker.ts"
 import { counterServer, type Counts } from "../../../src/cli/drill/counterServer.ts"
@@ -44,7 +44,7 @@ export const programs = (count: number, ...args: ReadonlyArray<"careless">) =>
     return children
   })
 
-/** How long nothing may be written until a trial is given up: a busy machine, a failover and an outage take their time. */
+/** A trial fails if nothing is written for this long. It allows for a busy machine, a failover and an outage. */
 const stuckAfter = 120_000
 
 export const run = (trial: Trial, children: ReadonlyArray<Child>): Effect.Effect<Outcome> =>
@@ -53,7 +53,7 @@ export const run = (trial: Trial, children: ReadonlyArray<Child>): Effect.Effect
     const server = yield* counterServer
     const written = () => server.history().counters.get(key)?.written ?? 0
     const acknowledged = increments * children.length
-    const terrain = yield* topology.open({
+    const deployment = yield* topology.open({
       isShort,
       random: randomOf(`${seed} ${topology.name} ${ttl}`),
       reach: (share) => Effect.asVoid(until(() => written() >= share * acknowledged))
@@ -69,12 +69,12 @@ export const run = (trial: Trial, children: ReadonlyArray<Child>): Effect.Effect
         ttl,
         increments,
         isShort,
-        access: terrain.accessOf(program)
+        access: deployment.accessOf(program)
       }
       yield* child.say(JSON.stringify(task))
     }
     const complaints: Array<string> = []
-    const events = yield* terrain.events.pipe(
+    const events = yield* deployment.events.pipe(
       Effect.onExit((exit) =>
         Effect.sync(() => {
           if (Exit.hasDies(exit)) complaints.push(String(exit))
@@ -98,14 +98,14 @@ export const run = (trial: Trial, children: ReadonlyArray<Child>): Effect.Effect
       trial,
       acknowledged,
       counter: server.history().counters.get(key)?.value ?? 0,
-      overlaps: judgeOverlaps(server.history().holds, terrain.upheavals ?? []),
+      overlaps: judgeOverlaps(server.history().holds, deployment.lossWindows ?? []),
       counts: server.counts,
       millis: hostTime() - startedAt,
       complaints
     }
   }))
 
-/** What is wrong with it, in words. */
+/** Descriptions of an outcome's violations. */
 export const faultsOf = ({ acknowledged, complaints, counter, overlaps }: Outcome): ReadonlyArray<string> => [
   ...complaints,
   ...overlaps.found,
@@ -113,10 +113,10 @@ export const faultsOf = ({ acknowledged, complaints, counter, overlaps }: Outcom
 ]
 
 /** Excuses an overlap if the server may have lost the earlier lock. Then only the fence separates the two holders. */
-export const judgeOverlaps = (holds: ReadonlyArray<Hold>, upheavals: ReadonlyArray<Span>) => {
+export const judgeOverlaps = (holds: ReadonlyArray<Hold>, lossWindows: ReadonlyArray<Span>) => {
   const all = overlapsOf(holds)
   const found = all.filter(([earlier, later]) =>
-    !upheavals.some(({ from, to }) => earlier.askedAt <= to && later.grantedAt >= from)
+    !lossWindows.some(({ from, to }) => earlier.askedAt <= to && later.grantedAt >= from)
   )
   return { found: found.map(showOverlap), excused: all.length - found.length }
 }

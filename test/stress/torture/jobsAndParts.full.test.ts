@@ -8,7 +8,7 @@ import { forgottenJobs, furtherTestbeds, testbeds } from "./testbeds.ts"
 import { torture } from "./torture.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("torture of jobs", { timeout: 600_000 }, () => {
-  it.live("a job that runs again because the process that ran it has gone is caught", () =>
+  it.live("control: the judge reports a job that runs again because its cooldown ended with its process", () =>
     Effect.gen(function*() {
       const run = { ...shortRun, millis: 120_000, every: [400, 700], untilCaught: "R8" } as const
       const report = yield* torture({ ...run, testbed: forgottenJobs, seed })
@@ -20,7 +20,7 @@ describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: 
   const run = { ...shortRun, testbed: testbeds.find(({ name }) => name === "redis")!, seed, permits: 4 }
 
   for (const beside of ["6233748", "ec0fc1f"]) {
-    it.live(`redis keeps to the limit under fire, with ${beside} beside it`, () =>
+    it.live(`redis keeps to the limit of permits under random faults, beside a worker of ${beside}`, () =>
       Effect.gen(function*() {
         const report = yield* torture({ ...run, beside })
         const { parts, violations } = report
@@ -36,7 +36,7 @@ describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: 
       assert.isEmpty(report.violations, `${showReport(report)}\n${showReplay(report, 60, " --beside ec0fc1f")}`)
     }))
 
-  it.live("a backend that gives one permit too many is caught", () =>
+  it.live("control: the judge reports a backend that grants one permit too many", () =>
     Effect.gen(function*() {
       // Without faults and with a long ttl, holders meet on a busy machine too.
       const testbed = { ...run.testbed, ttl: 5000, choices: [] }
@@ -44,7 +44,7 @@ describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: 
       assert.isNotEmpty(report.violations.filter(({ rule }) => rule === "P1"), showReport(report))
     }))
 
-  it.live("a backend that keeps the permits of dead holders beyond their ttl is caught", () =>
+  it.live("control: the judge reports a backend that keeps dead holders' permits beyond their ttl", () =>
     Effect.gen(function*() {
       const report = yield* torture({ ...run, millis: 1, flaw: "lasting" })
       assert.isNotEmpty(report.violations.filter(({ rule }) => rule === "P3"), showReport(report))

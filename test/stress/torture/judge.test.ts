@@ -23,8 +23,8 @@ const historyOf = (holds: ReadonlyArray<Hold>, more?: Partial<History>): History
 const isWrong = (holds: ReadonlyArray<Hold>, more?: Partial<History>) =>
   judge(historyOf(holds, more), ["P1"]).length > 0
 
-describe("the witness of parts", () => {
-  it("lets as many hold together as the least limit allows, and no more", () => {
+describe("the judge of parts", () => {
+  it("the judge reports holders that together exceed the smallest of their limits", () => {
     const together = (...parts: ReadonlyArray<Part | null>) =>
       !isWrong(parts.map((part, index) => hold(String(index), part, index, 100)))
     assert.isTrue(together(of(1, 3), of(2, 3)))
@@ -39,7 +39,7 @@ describe("the witness of parts", () => {
     assert.isFalse(together(null, null))
   })
 
-  it("ends a claim at its deadline, its release, a kill, or a clock that was set", () => {
+  it("the judge ends a hold at its deadline, its release, a kill, or a change of the clock", () => {
     const [first, writer] = [hold("a", reader, 0, 100), hold("b", null, 50, 150)]
     assert.isTrue(isWrong([first, writer]))
     assert.isFalse(isWrong([{ ...first, deadline: 50 }, writer]))

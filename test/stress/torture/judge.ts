@@ -1,10 +1,10 @@
 /**
  * Judges a history in which several may hold parts of one lock. Pure.
  *
- * Each size of part has a counter of its own. The rules of `checker.ts` judge those who had all of a lock, and three
- * more rules judge parts:
+ * Each size of part has a separate counter. The rules of `checker.ts` judge the holders of a whole lock, and three more
+ * rules judge parts:
  *
- * - P1: at no moment are more permits trusted than the least limit of those who trust them. All of a lock is one of one.
+ * - P1: the trusted permits never exceed the smallest limit of their holders. A whole lock counts as one of one.
  * - P2: processes that live on and hold nothing keep no permit (`parts.ts`).
  * - P3: the permits of killed holders are back after their ttl (`parts.ts`).
  */
@@ -38,7 +38,7 @@ export interface Span {
   readonly to: number
 }
 
-/** A claim of trust ends early when its holder told so, was killed, or had its clock set. */
+/** A hold ends early if its holder reported the end, was killed, or had its clock set. */
 export const spansOf = ({ calls, holds, kills, clockChanges }: History): ReadonlyArray<Span> => {
   const claimsOf = Map.groupBy(calls, ({ hold }) => hold)
   const changesOf = Map.groupBy(clockChanges, ({ worker }) => worker)
@@ -54,7 +54,7 @@ export const spansOf = ({ calls, holds, kills, clockChanges }: History): Readonl
   })
 }
 
-/** Those who trusted one lock at the moment at which the last of them began to. */
+/** The holders of one lock at the moment at which the last of them got it. */
 interface Crowd {
   readonly spans: ReadonlyArray<Span>
   readonly permits: number

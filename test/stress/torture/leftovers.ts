@@ -1,4 +1,4 @@
-/** What a run leaves on the servers, and what of that should not be there: in words. */
+/** Finds data that a run should not have left on the servers. */
 import { Effect } from "effect"
 import { Redis } from "ioredis"
 import { readdirSync } from "node:fs"
@@ -65,7 +65,7 @@ export const ofEtcd = (urls: ReadonlyArray<string>): Effect.Effect<ReadonlyArray
 
 /** A lock is a directory of few files, however often it was taken. */
 export const ofDirectory = (directory: string): ReadonlyArray<string> =>
-  // Whoever is killed while it looks whether the disk suits leaves the file that it looked with.
+  // Only folders count: a process that is killed while it probes the disk leaves its probe file.
   foldersIn(directory).flatMap((namespace) =>
     foldersIn(path.join(directory, namespace)).flatMap((lock) => {
       const files = readdirSync(path.join(directory, namespace, lock)).length

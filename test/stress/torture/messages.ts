@@ -1,11 +1,11 @@
-/** What workers of the torture are told: when they start, and on their standard input. */
+/** A worker's setup, and the commands that it reads from standard input. */
 import type { Lane } from "./workloads.ts"
 
-/** What the nemesis tells a worker, on its standard input. */
+/** A command of the nemesis. */
 export type Order =
   | { readonly tag: "skew"; readonly millis: number }
   | { readonly tag: "disk"; readonly failing: number }
-  /** The worker stops its lanes, says the number of these on its standard output, and starts them. */
+  /** The worker stops its lanes, prints the number of new lanes, and starts them. */
   | { readonly tag: "lanes"; readonly lanes: ReadonlyArray<Lane> }
   | { readonly tag: "finish" }
 

@@ -16,7 +16,7 @@ const mutation: Change = {
   replace: "=> trust.trusted"
 }
 
-/** A copy of the package and its worker, changed. The worker's file. */
+/** The worker's file in a changed copy of the package. */
 const mutant: Effect.Effect<string, never, Scope.Scope> = Effect.map(
   // The worker imports the package by its name, which the nearest package.json gives to the copy.
   copyOf("package.json"),
@@ -46,11 +46,15 @@ const mutantRun: Pick<Options, "testbed" | "millis" | "workers" | "keys" | "ever
 }
 
 describe("a mutant under torture", () => {
-  it.live("a core that does not look whether its trust has run out is caught", () =>
-    Effect.gen(function*() {
-      const report = yield* torture({ ...mutantRun, seed, worker: yield* mutant })
-      const caught = report.violations.filter(({ rule }) => rule === "R2")
-      assert.isNotEmpty(caught, showReport(report))
-      assert.match(caught[0]!.what, /the larger token/)
-    }), 600_000)
+  it.live(
+    "the torture reports two holders if the core never checks whether a lease has expired",
+    () =>
+      Effect.gen(function*() {
+        const report = yield* torture({ ...mutantRun, seed, worker: yield* mutant })
+        const caught = report.violations.filter(({ rule }) => rule === "R2")
+        assert.isNotEmpty(caught, showReport(report))
+        assert.match(caught[0]!.what, /the larger token/)
+      }),
+    600_000
+  )
 })

@@ -1,4 +1,4 @@
-/** Does what was planned. */
+/** The nemesis injects the planned faults. */
 import { Effect } from "effect"
 import { hostTime } from "../../../src/cli/drill/time.ts"
 import type { Faults, Relay } from "../../support/servers/relay.ts"
@@ -6,7 +6,7 @@ import type { PlannedFault } from "./plan.ts"
 import type { Environment, ServerFault } from "./testbeds.ts"
 import type { WorkerPool } from "./workerPool.ts"
 
-/** Every planned at its time; those that come late because the machine is busy are not left out. */
+/** Injects each fault at its time. On a busy machine a fault comes late, but is not skipped. */
 export const inject = (
   plannedFaults: ReadonlyArray<PlannedFault>,
   environment: Environment,
@@ -30,7 +30,7 @@ export const inject = (
   )
 }
 
-/** Everything as it should be. */
+/** Undoes all faults. */
 export const heal = (environment: Environment, pool: WorkerPool, workers: number): Effect.Effect<void> =>
   Effect.sync(() => {
     for (const link of environment.links.flat()) {

@@ -14,7 +14,9 @@ import type { Lane } from "./workloads.ts"
 
 const key = "parts"
 
-/** Each as often as it is to be asked for. Some callers know a larger limit, as in the middle of a deployment. */
+/**
+ * The parts that workers ask for, repeated by their weight. Some callers have a larger limit, as during a deployment.
+ */
 const partsOf = (limit: number): ReadonlyArray<Part | null> => {
   const times = (count: number, part: Part | null) => Array.from({ length: count }, () => part)
   return [
@@ -35,11 +37,11 @@ export const lanesOf = (limit: number, isImpatient: boolean): ReadonlyArray<Lane
 /** The lanes of a version that knows no parts. */
 export const writing: ReadonlyArray<Lane> = [{ work: "parts", keys: [key], parts: [null] }]
 
-/** Kills come more often than for plain locks: a dead holder beside living ones is what only parts have. */
+/** Kills are more frequent than for plain locks, because only parts can have a dead holder beside living ones. */
 export const weighed = (choice: Choice): Choice =>
   choice.fault === "kill" ? { ...choice, weight: 2 * choice.weight } : choice
 
-/** The counters' names of all that is asked for. */
+/** The counter's name for each part that workers ask for. */
 export const namesOf = (limit: number): ReadonlyArray<string> => [
   ...new Set(partsOf(limit).map((part) => part === null ? key : nameOf(key, part)))
 ]
@@ -57,7 +59,7 @@ interface Run {
   readonly testbed: Testbed
   readonly environment: Environment
   readonly pool: WorkerPool
-  readonly everybody: ReadonlyArray<number>
+  readonly allWorkers: ReadonlyArray<number>
   readonly takesAll: (worker: number) => boolean
   readonly limit: number
   /** The processes that have stopped all of their lanes. */
@@ -76,7 +78,7 @@ const underWay = 2000
  */
 export const count = (scene: Run): Effect.Effect<Returns> =>
   Effect.gen(function*() {
-    const { environment, pool, everybody, history, takesAll, limit, stopped } = scene
+    const { environment, pool, allWorkers, history, takesAll, limit, stopped } = scene
     // Where there is no queue, the caller that asks most often wins.
     const schedule = Schedule.spaced("50 millis")
     const permits = Permits.make(key, limit, { ttl: "1 minute", schedule, wait: slack, outageBudget: slack })
@@ -86,17 +88,17 @@ export const count = (scene: Run): Effect.Effect<Returns> =>
     }
     const violations: Array<Violation> = []
 
-    for (const each of everybody) pool.send(each, { tag: "lanes", lanes: [] })
-    yield* until(() => everybody.every((each) => stopped.has(pool.nameOf(each))), slack)
+    for (const each of allWorkers) pool.send(each, { tag: "lanes", lanes: [] })
+    yield* until(() => allWorkers.every((each) => stopped.has(pool.nameOf(each))), slack)
     const afterRest = yield* untilFree(scene, own.value)
     if (afterRest === undefined) violations.push({ rule: "P2", what: "permits stay taken that no caller holds" })
 
     const keeping: Lane = { work: "kept parts", keys: [key], parts: [{ permits: 1, limit }] }
     const lanes = Array.from({ length: limit }, () => keeping)
-    for (const each of everybody) if (!takesAll(each)) pool.send(each, { tag: "lanes", lanes })
+    for (const each of allWorkers) if (!takesAll(each)) pool.send(each, { tag: "lanes", lanes })
     const areTaken = () => spansOf(history()).filter(({ to }) => to > hostTime()).length >= limit - 1
     yield* until(areTaken, slack)
-    yield* Effect.forEach(everybody, pool.kill, { concurrency: "unbounded" })
+    yield* Effect.forEach(allWorkers, pool.kill, { concurrency: "unbounded" })
     for (const link of environment.links.flat()) link.reset()
     const afterKill = yield* untilFree(scene, own.value)
     if (afterKill === undefined) violations.push({ rule: "P3", what: "permits of killed holders outlast their ttl" })
@@ -109,8 +111,8 @@ export const count = (scene: Run): Effect.Effect<Returns> =>
   )
 
 /**
- * Milliseconds until the harness gets all permits but its own. Only a refusal of a try that was sent after the time is over
- * ends this with `undefined`, so a slow machine does not.
+ * Milliseconds until the harness gets all other permits. It returns `undefined` if an attempt that was sent after the
+ * deadline is refused, so a slow machine does not fail it.
  */
 const untilFree = ({ testbed, limit }: Run, own: Lease): Effect.Effect<number | undefined, never, LockBackend> =>
   Effect.gen(function*() {

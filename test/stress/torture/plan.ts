@@ -1,9 +1,8 @@
 /**
- * What the nemesis will do: decided beforehand, from a seed, so that a run can be done again. What comes of it depends on
- * the machine's scheduling, which no seed decides.
+ * Plans the faults from a seed, so that a run can be repeated. Their effects depend on the machine's scheduling.
  */
 
-/** Of workers and the links between them and the servers. */
+/** Faults of workers, and of their links to the servers. */
 export type CommonFault =
   | "kill"
   | "terminate"
@@ -19,7 +18,7 @@ export type CommonFault =
   | "refuse"
   | "disk errors"
 
-/** One fault: what, when, to whom, for how long. Times in milliseconds from the beginning. */
+/** One fault. Times are milliseconds from the start. */
 export interface PlannedFault {
   /** A `CommonFault`, or one that the environment names. */
   readonly fault: string
@@ -35,7 +34,7 @@ export interface PlannedFault {
 export interface Choice {
   readonly fault: string
   readonly weight: number
-  /** What one fault at a time may happen to. */
+  /** Each target has one fault at a time. */
   readonly target: "worker" | "link" | "server"
   /** Milliseconds, from and to. */
   readonly lasts: readonly [number, number]
@@ -68,7 +67,7 @@ export const plan = ({ choices, every, millis, seed, servers, workers }: PlanOpt
     const server = Math.floor(random() * servers)
     const size = random()
     const lasts = Math.min(between(choice.lasts), Math.max(millis - at, 1))
-    // Servers fail one at a time: what is tortured are locks, not the patience of a cluster without a majority.
+    // Servers fail one at a time, so that a cluster keeps its majority.
     const target = { worker: `worker ${worker}`, link: `link ${worker} ${server}`, server: "server" }[choice.target]
     if ((busyUntil.get(target) ?? 0) > at) continue
     busyUntil.set(target, at + lasts + (choice.peace ?? settling))

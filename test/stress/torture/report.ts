@@ -1,4 +1,4 @@
-/** A run in words. */
+/** The report of a run. */
 import { showPlan } from "./plan.ts"
 import type { Progress, Report } from "./torture.ts"
 
@@ -10,9 +10,9 @@ export const showProgress = (all: ReadonlyArray<Progress>): string =>
 
 export const showReport = (report: Report): string => {
   const { counts, faults, testbed, processes, parts, recoveries, rules, violations } = report
-  const told = counts.early.toSorted((a, b) => a - b)
-  const inTime = told.filter((early) => early >= 0)
-  const late = told.filter((early) => early < 0)
+  const noticed = counts.early.toSorted((a, b) => a - b)
+  const inTime = noticed.filter((early) => early >= 0)
+  const late = noticed.filter((early) => early < 0)
   const recovery = [...recoveries.values()].map((after) => after === undefined ? Infinity : after)
   const lines: ReadonlyArray<readonly [string, string]> = [
     [
@@ -20,10 +20,10 @@ export const showReport = (report: Report): string => {
       `${counts.acquisitions} acquisitions, ${counts.reads} reads, ${counts.writes} writes, ${processes} processes`
     ],
     ["faults", `${sum(faults.values())}: ${list(faults)}`],
-    ["came to nothing", list(counts.failures)],
+    ["failed calls", list(counts.failures)],
     [
-      "losses told",
-      told.length === 0 ?
+      "losses noticed",
+      noticed.length === 0 ?
         "none" :
         `${list(counts.losses)}; ${inTime.length} before the backend could give the lock away`
         + (inTime.length === 0 ? "" : ` (median ${Math.round(median(inTime))} ms before)`)
@@ -31,12 +31,12 @@ export const showReport = (report: Report): string => {
           ? ""
           : `, ${late.length} after it, at most ${
             Math.round(-late[0]!)
-          } ms (a process that does not run is told when it does)`)
+          } ms (a process that does not run notices when it resumes)`)
     ],
     [
       "late writes",
       `${counts.refused + counts.lateRefused} calls refused; ${counts.lateWrites} writes sent after a loss, `
-      + `${counts.lateRefused} of them refused, nobody had come after the others`
+      + `${counts.lateRefused} of them refused, the others had no later holder`
     ],
     ["stalls", `${counts.stalls.length}, the longest ${Math.max(0, ...counts.stalls)} ms`],
     ["acquired again", `${Math.round(Math.max(0, ...recovery))} ms after the last fault at the latest`],
@@ -66,10 +66,10 @@ const showParts = (
   ]
 }
 
-/** What it takes to look at it again; `more` are the other flags of the run. */
+/** The plan, and the command that repeats the run. `more` are its other flags. */
 export const showReplay = ({ testbed, parts, seed, plannedFaults }: Report, seconds: number, more = ""): string =>
   [
-    `what was done to ${testbed.name}:`,
+    `the faults of ${testbed.name}:`,
     showPlan(plannedFaults),
     `again: npm run stress -- torture --backend ${testbed.name} --seed ${seed} --seconds ${seconds}`
     + `${parts === undefined ? "" : ` --permits ${parts.limit}`}${more}`

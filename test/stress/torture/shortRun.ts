@@ -1,4 +1,4 @@
-/** The torture that every change goes through. */
+/** The size and the seed of the torture in the tests. */
 import type { Options } from "./torture.ts"
 
 export const shortRun: Pick<Options, "millis" | "workers" | "keys" | "every"> = {

@@ -1,4 +1,4 @@
-/** Where it happens: each backend on its servers, with the faults that it has to bear. */
+/** Each backend with its servers, and the faults that it must survive. */
 import { NodeServices } from "@effect/platform-node"
 import { Duration, Effect, type Scope, Semaphore, Stream } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
@@ -41,16 +41,16 @@ export interface ServerFault {
 }
 
 export interface Environment {
-  /** A worker's way to the servers. */
+  /** How a worker reaches the servers. */
   readonly setupFor: (worker: number) => BackendSetup
-  /** The harness's own way, which is always good. */
+  /** How the harness reaches the servers, without faults. */
   readonly direct: BackendSetup
   readonly links: ReadonlyArray<ReadonlyArray<Relay>>
   readonly servers: number
   readonly fault: (name: string, server: number, size: number) => ServerFault
-  /** When the backend was made to forget. */
+  /** The times at which the server lost its data. */
   readonly dataLosses: ReadonlyArray<number>
-  /** What is left on the servers that should not be, in words. */
+  /** Descriptions of data that should not be left on the servers. */
   readonly residue: Effect.Effect<ReadonlyArray<string>>
 }
 
@@ -116,7 +116,7 @@ const unlinked = (setup: BackendSetup): Environment => ({
   ...{ fault: () => none, dataLosses: [], residue: Effect.succeed([]) }
 })
 
-/** Each worker reaches each server through a link of its own, which the nemesis can disturb. */
+/** Each worker reaches each server through a separate link, which the nemesis can disturb. */
 const linked = (
   workers: number,
   servers: ReadonlyArray<{ readonly port: number }>,
@@ -156,7 +156,7 @@ const redisFault = (server: ServerProcess, name: string): ServerFault => {
   }
 }
 
-// More than fits beside the locks: the server drops what was used least of late.
+// Writes more than fits in memory, so the server evicts keys.
 const crowd = "for i = 1, 20000 do redis.call('SET', 'crowd:' .. i, string.rep('x', 100)) end"
 
 const ofRedis = (ttl: number): ReadonlyArray<Choice> => [
@@ -204,7 +204,7 @@ const redis: Testbed = {
   open: redisOn(durable)
 }
 
-/** What is built on locks, in processes that are killed, stopped, and told to end. */
+/** The features that are built on locks, in processes that get SIGKILL, SIGSTOP and SIGTERM. */
 export const builtOnLocks: Testbed = {
   ...redis,
   name: "built-on-locks",
@@ -235,7 +235,7 @@ export const forgottenJobs: Testbed = {
   open: redisOn(durable, false, redisTtl, false)
 }
 
-// Longer than what a message gives, which then lasts for as long as its first renewal takes.
+// Longer than the first lease of a woken waiter, which must last until its first renewal.
 const longRedisTtl = 5000
 
 const longRedis: Testbed = {
@@ -391,7 +391,7 @@ const clusteredRedis: Testbed = {
     })
 }
 
-/** What no lock can bear, and a fencing token can: a server that forgets. */
+/** A server that loses its data. No lock survives that, but fencing tokens must still grow. */
 const forgetfulRedis: Testbed = {
   name: "redis-forgetful",
   program: "redis-server",
@@ -404,7 +404,7 @@ const forgetfulRedis: Testbed = {
     { fault: "FLUSHALL", weight: 4, target: "server", lasts: [1, 1] }
   ],
   rules: ["R1", "R3", "R5", "R6", "R7"],
-  remark: "it forgets at every restart and is flushed, so only its tokens are judged, not who trusted what",
+  remark: "it forgets at every restart and is flushed, so only its tokens are judged, not overlaps of holders",
   open: redisOn([])
 }
 
@@ -419,7 +419,7 @@ const evictingRedis: Testbed = {
     { fault: "crowd", weight: 12, target: "server", lasts: [1, 1] }
   ],
   rules: ["R1", "R3", "R5", "R7"],
-  remark: "it evicts locks, so only their tokens are judged, not who trusted what",
+  remark: "it evicts locks, so only their tokens are judged, not overlaps of holders",
   open: redisOn(["--maxmemory", "3mb", "--maxmemory-policy", "allkeys-random"], true)
 }
 
@@ -434,7 +434,7 @@ const skewedRedis: Testbed = {
     { fault: "server clock", weight: 12, target: "server", lasts: [1, 1] }
   ],
   rules: ["R1", "R3", "R5", "R6", "R7"],
-  remark: "its clock is set by up to ten ttls at a time, so only its tokens are judged, not who trusted what",
+  remark: "its clock is set by up to ten ttls at a time, so only its tokens are judged, not overlaps of holders",
   open: (workers) =>
     Effect.gen(function*() {
       const clock = yield* serverClock
@@ -461,7 +461,7 @@ const brokenRedis: Testbed = {
     { fault: "break now", weight: 12, target: "server", lasts: [1, 1] }
   ],
   rules: ["R1", "R3", "R5", "R6", "R7"],
-  remark: "an operator frees held locks at once, so only their tokens are judged, not who trusted what",
+  remark: "an operator frees held locks at once, so only their tokens are judged, not overlaps of holders",
   open: redisOn(durable)
 }
 
@@ -494,7 +494,7 @@ const etcd: Testbed = {
   name: "etcd",
   program: "etcd",
   ttl: etcdTtl,
-  // No member is stopped and let go on: etcd before 3.4.30 may then end live leases, which is told on the backend's page.
+  // No member is paused: etcd before 3.4.30 may then end live leases, as the backend's page says.
   choices: [
     ...ofWorkers(etcdTtl),
     clock,
@@ -521,7 +521,7 @@ const memcached: Testbed = {
   name: "memcached",
   program: "memcached",
   ttl: memcachedTtl,
-  // It is not stopped and let go on: what it grants before its next tick is then over too early.
+  // The server is not paused: leases that it grants before its next clock tick would then end too early.
   choices: [
     ...ofWorkers(memcachedTtl),
     clock,
@@ -590,10 +590,10 @@ const sqlite: Testbed = {
     })
 }
 
-// The shortest that it takes.
+// The backend's minimum.
 const gcsTtl = 10_000
 
-/** The service itself can't be had: its double in this process, behind the same links as the others. */
+/** The real service is not available, so its double runs in this process, behind the same links as other servers. */
 const gcsOf = (name: string, expiry: "observed" | "serverDate"): Testbed => ({
   name,
   program: undefined,
@@ -609,7 +609,7 @@ const gcsOf = (name: string, expiry: "observed" | "serverDate"): Testbed => ({
 
 const kubernetesTtl = 5000
 
-/** One API server, whose etcd stays; what decides that a lease is over is the contenders' clocks, or its own. */
+/** One API server, whose etcd gets no faults. Leases expire by the waiters' clocks, or by the server's. */
 const kubernetesOf = (name: string, expiry: "observed" | "serverDate"): Testbed => ({
   name,
   program: "kube-apiserver",
@@ -686,7 +686,7 @@ const file: Testbed = {
     })
 }
 
-/** A file system of its own where this process may make one, so that it can be filled; else a plain directory. */
+/** A small file system that can be filled, if this process may mount one. Otherwise a plain directory. */
 const smallDisk: Effect.Effect<{ readonly path: string; readonly isSmall: boolean }, never, Scope.Scope> = Effect
   .acquireRelease(
     Effect.sync(() => {
@@ -725,7 +725,7 @@ export const testbeds: ReadonlyArray<Testbed> = [
   builtOnLocks
 ]
 
-/** Of longer runs: more than two cores do at once in the time of `npm test`, or much alike. */
+/** Only for longer runs: they are too slow for two cores, or similar to those above. */
 export const furtherTestbeds: ReadonlyArray<Testbed> = [
   longRedis,
   redisPairOf("redis-balancer", true),
@@ -743,5 +743,5 @@ export const furtherTestbeds: ReadonlyArray<Testbed> = [
   ...stores.map(testbedOf)
 ]
 
-/** Fought for only when they are named (`--backend`): what happens there no lock can bear, only its tokens. */
+/** These run only if `--backend` names them. No lock survives their faults, only its tokens do. */
 export const separateTestbeds: ReadonlyArray<Testbed> = [evictingRedis, skewedRedis, brokenRedis, forgottenJobs]

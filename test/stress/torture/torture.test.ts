@@ -1,4 +1,4 @@
-/** The short form of `npm run stress -- torture`: every backend under fire, all at the same time, and a mutant that is caught. */
+/** A sample of `npm run stress -- torture`: all backends side by side. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -16,12 +16,16 @@ const millis = sized({ whole: shortRun.millis, sample: 8000 })
 describe.concurrent("torture", () => {
   for (const testbed of testbeds.filter(({ name }) => !onlyInFull.includes(name))) {
     const isMissing = testbed.program !== undefined && !isInstalled(testbed.program)
-    it.live.skipIf(isMissing)(`${testbed.name} keeps its promises under fire`, () =>
-      Effect.gen(function*() {
-        const report = yield* torture({ ...shortRun, testbed, millis, seed })
-        const { counts, violations } = report
-        const isWell = violations.length === 0 && counts.writes > 0
-        assert.isTrue(isWell, isWell ? "" : `${showReport(report)}\n${showReplay(report, millis / 1000)}`)
-      }), 600_000)
+    it.live.skipIf(isMissing)(
+      `locks on ${testbed.name} pass the judge while workers and servers get random faults`,
+      () =>
+        Effect.gen(function*() {
+          const report = yield* torture({ ...shortRun, testbed, millis, seed })
+          const { counts, violations } = report
+          const hasPassed = violations.length === 0 && counts.writes > 0
+          assert.isTrue(hasPassed, hasPassed ? "" : `${showReport(report)}\n${showReplay(report, millis / 1000)}`)
+        }),
+      600_000
+    )
   }
 })

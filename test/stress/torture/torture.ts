@@ -1,6 +1,7 @@
 /**
- * The torture of one backend: workers that increment counters under locks, a nemesis that does to them and to the servers
- * what can happen, and a verdict. With `permits` they all fight for one name: for permits, as readers, and for all of it.
+ * The torture of one backend. Workers increment counters under locks, a nemesis injects faults into them and the
+ * servers, and a judge checks the history. With `permits` all use one key: for permits, as readers, and for the whole
+ * lock.
  */
 import { NodeServices } from "@effect/platform-node"
 import { Effect, Exit, Fiber, Schedule, type Scope } from "effect"
@@ -44,7 +45,7 @@ export interface Options {
 
 export interface Progress {
   readonly testbed: string
-  readonly phase: "getting ready" | "under fire" | "healing" | "counting permits" | "going home"
+  readonly phase: "getting ready" | "injecting faults" | "healing" | "counting permits" | "shutting down"
   readonly counts: Counts
   readonly faults: number
 }
@@ -97,7 +98,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
       (lanes, name) => lanes === "0" && stopped.add(name)
     )
     const historySoFar = () => counter.history({ kills: pool.kills, dataLosses: environment.dataLosses })
-    const everybody = Array.from({ length: workers }, (_, index) => index)
+    const allWorkers = Array.from({ length: workers }, (_, index) => index)
     const plannedFaults = plan({
       seed: `${seed} ${testbed.name}`,
       millis,
@@ -109,7 +110,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
 
     let phase: Progress["phase"] = "getting ready"
     const faults = new Map<string, number>()
-    const tell = Effect.sync(() =>
+    const reportProgress = Effect.sync(() =>
       options.onProgress?.({
         testbed: testbed.name,
         phase,
@@ -117,14 +118,14 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
         faults: [...faults.values()].reduce((sum, n) => sum + n, 0)
       })
     )
-    yield* Effect.forkScoped(Effect.repeat(tell, Schedule.spaced("1 second")))
+    yield* Effect.forkScoped(Effect.repeat(reportProgress, Schedule.spaced("1 second")))
 
     const startAll = Effect.suspend(() => {
-      for (const each of everybody) pool.start(each)
-      return until(() => everybody.every((each) => counter.connected.has(pool.nameOf(each))), slack)
+      for (const each of allWorkers) pool.start(each)
+      return until(() => allWorkers.every((each) => counter.connected.has(pool.nameOf(each))), slack)
     })
     yield* startAll
-    phase = "under fire"
+    phase = "injecting faults"
     const onFault = ({ fault }: PlannedFault) => faults.set(fault, (faults.get(fault) ?? 0) + 1)
     const nemesis = yield* Effect.forkChild(inject(plannedFaults, environment, pool, testbed.ttl, onFault))
     const isCaught = () => options.untilCaught !== undefined && judge(historySoFar(), [options.untilCaught]).length > 0
@@ -136,14 +137,14 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     // From now on callers are patient, so each size of a part has to get its turn.
     if (permits !== undefined) {
       const order = { tag: "lanes", lanes: Parts.lanesOf(permits, false) } as const
-      for (const each of everybody) if (!takesAll(each)) pool.send(each, order)
+      for (const each of allWorkers) if (!takesAll(each)) pool.send(each, order)
     }
     const healedAt = hostTime()
     const recovered = (key: string) => {
       const at = counter.acquiredAt.get(key)
       return at === undefined || at <= healedAt ? undefined : at - healedAt
     }
-    // What was caught need not go on.
+    // A run that looks for one violation does not wait for recovery.
     const awaited = options.untilCaught !== undefined ? [] : permits === undefined ? keys : Parts.namesOf(permits)
     yield* until(() => awaited.every((key) => recovered(key) !== undefined), testbed.ttl + 2000 + slack)
     const recoveries = new Map(awaited.map((key) => [key, recovered(key)]))
@@ -159,7 +160,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
         testbed,
         environment,
         pool,
-        everybody,
+        allWorkers,
         takesAll,
         limit: permits,
         stopped,
@@ -171,12 +172,12 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
       yield* until(() => awaited.some((key) => (counter.acquiredAt.get(key) ?? 0) > diedAt), slack)
     }
 
-    phase = "going home"
+    phase = "shutting down"
     const residue = options.untilCaught !== undefined
       ? []
       : yield* shutDown(testbed, workers, keys, counter, pool, environment)
     const history = historySoFar()
-    yield* Effect.forEach(everybody, pool.kill, { concurrency: "unbounded" })
+    yield* Effect.forEach(allWorkers, pool.kill, { concurrency: "unbounded" })
     const aftermath = { recoveries, residue, complaints: pool.complaints() }
     const violations = [...judge(history, rules), ...returns.violations, ...judgeAftermath(aftermath)]
     const heldBeside = beside === undefined
@@ -196,7 +197,7 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     }
   })
 
-/** Workers close everything and end; what is left of them and on the servers, in words. */
+/** Shuts the workers down, and describes what is left in them and on the servers. */
 const shutDown = (
   testbed: Testbed,
   workers: number,
@@ -207,10 +208,10 @@ const shutDown = (
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
     const residue: Array<string> = []
-    const everybody = Array.from({ length: workers }, (_, index) => index)
-    for (const each of everybody) pool.send(each, { tag: "finish" })
-    yield* until(() => everybody.every(pool.hasEnded), slack)
-    for (const each of everybody) {
+    const allWorkers = Array.from({ length: workers }, (_, index) => index)
+    for (const each of allWorkers) pool.send(each, { tag: "finish" })
+    yield* until(() => allWorkers.every(pool.hasEnded), slack)
+    for (const each of allWorkers) {
       const name = pool.nameOf(each)
       const left = counter.finished.get(name)
       if (left === undefined) residue.push(`${name} did not close its backend within ${slack} ms`)
@@ -235,7 +236,7 @@ const whatIsHeld = (
         Effect.map(
           Effect.exit(Effect.provideService(Lock.inspect(key), LockBackend, backend)),
           (exit) => {
-            if (Exit.isFailure(exit)) return [`${key} can't be looked at`]
+            if (Exit.isFailure(exit)) return [`${key} can't be inspected`]
             return exit.value.map(({ ownerId }) => `${key} is still held by ${ownerId}`)
           }
         ))

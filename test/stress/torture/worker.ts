@@ -34,7 +34,7 @@ const { flaw, name, seed, ttl } = setup
 const options: LockOptions & { readonly ttl: number } = {
   ttl,
   wait: 4 * ttl,
-  // Shorter than by default: what is tortured here is the lock, not the patience of those who wait for it.
+  // Waiters poll more often than by default, so that the lock changes hands often.
   schedule: Schedule.spaced("200 millis").pipe(fullJitter)
 }
 
@@ -63,13 +63,13 @@ const use = Effect.fnUntraced(
 
 const think = Effect.flatMap(Random.nextIntBetween(2, 25), Effect.sleep)
 
-/** No fault of the nemesis should cause a failure that another try can't mend, so such a failure is told in full. */
+/** The nemesis should cause only retryable errors, so any other error is reported in full. */
 const whyOf = ({ isRetryable, message, operation, reason }: LockBackendError): string =>
   isRetryable ? `${operation} ${reason._tag}` : message
 
 /**
- * No holds if a release was given up, which only the log tells. A job's lock then expires without its cooldown, so that
- * run must not count as returned.
+ * Returns no holds if the log shows that a release was given up. A job's lock then expires without its cooldown, so
+ * that run must not count as returned.
  */
 const ifReleased = <E, R>(self: Effect.Effect<ReadonlyArray<string>, E, R>) =>
   Effect.suspend(() => {
@@ -90,7 +90,7 @@ const once = Effect.fnUntraced(function*(counter: CounterClient, lane: Lane) {
   const chance = yield* Random.next
   const running = run(lane, options, (lease, terms = {}) => use(counter, askedAt, lease, terms))
   const held = lane.work === "job" ? ifReleased(running) : running
-  // Of ten, one is interrupted: while it waits, while it holds, while it gives back.
+  // One call in ten is interrupted: while it waits, holds or releases.
   const patience = chance > 0.9 ? ttl * (yield* Random.next) : Infinity
   const holds = yield* Effect.timeoutOption(held, patience).pipe(
     Effect.map(Option.getOrElse((): ReadonlyArray<string> => [])),

@@ -110,7 +110,7 @@ interface Request {
   readonly ttl?: Duration.Duration
 }
 
-/** The same backend, which changes each request for a part on its way. A torture that does not notice proves nothing. */
+/** A backend that is wrong on purpose: it changes each request for a part. The torture must detect that. */
 export const flawed = (
   backend: LockBackend["Service"],
   flaw: Flaw

@@ -1,4 +1,4 @@
-/** Faults inside a worker, and what it notices of itself. */
+/** Faults inside a worker, and checks for its stalls and leaked handles. */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as FileSystem from "effect/FileSystem"
@@ -6,7 +6,7 @@ import * as PlatformError from "effect/PlatformError"
 import { readdirSync, readlinkSync, watch } from "node:fs"
 import { hostTime } from "../../../src/cli/drill/time.ts"
 
-/** A clock whose wall time can be set; the monotonic one goes on. */
+/** A clock whose wall time can be set; the monotonic time is unchanged. */
 export const settableClock = (
   real: Clock.Clock
 ): { readonly clock: Clock.Clock; readonly set: (millis: number) => void } => {
@@ -30,8 +30,7 @@ export const settableClock = (
 }
 
 /**
- * A file system of which a part of the operations fails with EIO: some before they are done, some after, and nobody is
- * told which.
+ * A file system on which a share of the operations fails with EIO, either before or after they take effect.
  */
 export const failingDisk = (
   real: FileSystem.FileSystem
@@ -69,19 +68,19 @@ export const failingDisk = (
   }
 }
 
-/** Tells of every time that this process did not run for longer than a third of a second. */
-export const watchStalls = (tell: (millis: number) => void): () => void => {
+/** Reports each time that this process did not run for more than 300 ms. */
+export const watchStalls = (report: (millis: number) => void): () => void => {
   const step = 50
   let last = hostTime()
   const timer = setInterval(() => {
     const now = hostTime()
-    if (now - last > step + 300) tell(Math.round(now - last - step))
+    if (now - last > step + 300) report(Math.round(now - last - step))
     last = now
   }, step)
   return () => clearInterval(timer)
 }
 
-/** What is open now; `since` says what has come on top, in words. */
+/** Counts the open handles. `since` describes those that were opened later. */
 export const openHandles = (): { readonly since: () => ReadonlyArray<string> } => {
   const count = () => {
     const counts = new Map<string, number>()
@@ -93,7 +92,7 @@ export const openHandles = (): { readonly since: () => ReadonlyArray<string> } =
     for (const kind of fileDescriptors()) add(kind)
     return counts
   }
-  // Whoever watches a file for the first time makes Node open what it never closes.
+  // The first watch of a file makes Node open a handle that it never closes.
   watch(process.execPath).close()
   // A driver that looks at them for the first time makes Node open them.
   void [process.stdout, process.stderr]
@@ -117,7 +116,7 @@ const fileDescriptors = (): ReadonlyArray<string> => {
       }
     })
   } catch {
-    // Only Linux tells.
+    // Only Linux has `/proc`.
     return []
   }
 }

@@ -1,4 +1,4 @@
-/** The ways to come by a lease: plain locks, parts of one, and what is built on locks. */
+/** The workloads of a worker: plain locks, parts, and the features that are built on locks. */
 import {
   Flight,
   type InvalidLockRequest,
@@ -35,13 +35,13 @@ export interface Lane {
   readonly isImpatient?: boolean
 }
 
-/** Uses a lease, and tells what it was called. */
+/** Uses a lease, and returns the id of the hold. */
 export type Use = (lease: Lease, more?: Terms) => Effect.Effect<string>
 
 export interface Terms {
-  /** Milliseconds from its start on, in which nobody starts the job again if this run succeeds. */
+  /** Milliseconds from its start on, in which no process starts the job again if this run succeeds. */
   readonly cooldown?: number
-  /** What it takes to stop. */
+  /** A finalizer of the work. */
   readonly stopping?: Effect.Effect<void>
   /** The name of its counter, if that is not its key. */
   readonly name?: string
@@ -49,10 +49,10 @@ export interface Terms {
   readonly lasts?: number
 }
 
-/** Of a job, in ttls: the rest is longer than a process takes to go and come again. */
+/** A job's cooldown, in ttls. It is longer than a restart of a process. */
 const atLeast = 2
 
-/** Uses the lease that the running code holds; a process that stood still may find it lost. */
+/** Uses the lease that the running code holds; a process that was paused may find it lost. */
 const useCurrent = (key: string, use: Use, terms?: Terms) =>
   Effect.flatMap(
     Lock.current(key),
@@ -79,7 +79,7 @@ const usePart = Effect.fnUntraced(function*(key: string, part: Part, options: Lo
   return [yield* Effect.scoped(Effect.flatMap(taken, (lease) => use(lease, terms)))]
 })
 
-/** What `use` gave the holds that came of it; none where somebody else had the lock. */
+/** Runs a lane once. Returns the ids of its holds, or none if another caller had the lock. */
 export const run = (
   { isImpatient = false, keys, parts = [], work }: Lane,
   options: LockOptions & { readonly ttl: number },

@@ -15,30 +15,30 @@ interface Mutant extends Change {
 const token = "internal/fence/token.ts"
 const longer = "#token > #seen[1] or (#token == #seen[1] and token > seen[1])"
 
-const testbeds: ReadonlyArray<
-  readonly [name: string, testbed: (sources: Sources) => Effect.Effect<Counter>, mutants: ReadonlyArray<Mutant>]
+const counters: ReadonlyArray<
+  readonly [name: string, counter: (sources: Sources) => Effect.Effect<Counter>, mutants: ReadonlyArray<Mutant>]
 > = [
   ["in memory", inMemory, [
     {
-      name: "the token is shown after the read, with the write",
+      name: "the token is checked only at the write, not before the read",
       file: "Fence.ts",
       find: "    yield* check\n",
       replace: "",
       breaks: "an update is never lost"
     },
     {
-      name: "an equal token is a later one",
+      name: "an equal token counts as a later one",
       file: token,
       find: "token.value > seen.value",
       replace: "token.value >= seen.value",
-      breaks: "of two holders with one number one passes, again and again"
+      breaks: "of two holders with the same token, only the first passes, and it passes repeatedly"
     },
     {
       name: "a token has no owner",
       file: token,
       find: "&& token.ownerId === seen.ownerId",
       replace: "",
-      breaks: "of two holders with one number one passes, again and again"
+      breaks: "of two holders with the same token, only the first passes, and it passes repeatedly"
     }
   ]],
   ["in Redis", inRedis, [
@@ -47,25 +47,25 @@ const testbeds: ReadonlyArray<
       file: "fences/Redis.ts",
       find: longer,
       replace: "tonumber(token) >= tonumber(seen[1])",
-      breaks: "tokens have more digits than a floating-point number"
+      breaks: "tokens that differ only in their 19th digit are compared exactly"
     },
     {
-      name: "tokens are compared as words",
+      name: "tokens are compared as strings",
       file: "fences/Redis.ts",
       find: longer,
       replace: "token > seen[1]",
-      breaks: "a longer token is a larger one"
+      breaks: "token 10 counts as larger than token 9"
     }
   ]]
 ]
 
-for (const [where, testbed, mutants] of testbeds) {
-  describe.skipIf(testbed === inRedis && !isInstalled("redis-server"))(`a fence ${where}`, () => {
+for (const [where, counter, mutants] of counters) {
+  describe.skipIf(counter === inRedis && !isInstalled("redis-server"))(`a fence ${where}`, () => {
     const holds = (sources: Sources, rule: keyof typeof rules) =>
-      Effect.runPromise(Effect.flatMap(testbed(sources), rules[rule]))
+      Effect.runPromise(Effect.flatMap(counter(sources), rules[rule]))
 
     for (const mutant of mutants) {
-      it(`notices that ${mutant.name}`, () =>
+      it(`a rule fails if ${mutant.name}`, () =>
         withChange(mutant, async (load) => {
           const wrong: Sources = {
             Fence: await load("src/Fence.ts"),

@@ -73,19 +73,19 @@ export const rules = {
       const acknowledged = [yield* passes(old.write(before + 1)), yield* passes(next.write(now + 1))]
       return acknowledged.filter((yes) => yes).length === (yield* read)
     }),
-  "of two holders with one number one passes, again and again": ({ claim }: Counter) =>
+  "of two holders with the same token, only the first passes, and it passes repeatedly": ({ claim }: Counter) =>
     Effect.gen(function*() {
       const { write } = yield* claim("one", 1n)
       const other = yield* passes(claim("other", 1n))
       return !other && (yield* passes(write(1))) && (yield* passes(claim("one", 1n)))
     }),
-  "tokens have more digits than a floating-point number": ({ claim }: Counter) =>
+  "tokens that differ only in their 19th digit are compared exactly": ({ claim }: Counter) =>
     Effect.gen(function*() {
       const { write } = yield* claim("old", 1_800_000_000_000_000_001n)
       yield* claim("next", 1_800_000_000_000_000_002n)
       return !(yield* passes(write(1)))
     }),
-  "a longer token is a larger one": ({ claim }: Counter) =>
+  "token 10 counts as larger than token 9": ({ claim }: Counter) =>
     Effect.gen(function*() {
       yield* claim("old", 9n)
       return yield* passes(claim("next", 10n))

@@ -1,6 +1,6 @@
 /**
- * The file backend itself, in simulated processes of one machine that share a disk: every step on it takes its time, may
- * hang or fail, and a process can stand still or die between any two.
+ * The real file backend in simulated processes that share a disk. Each disk operation takes time and may hang or fail.
+ * A process can pause or die between any two.
  */
 import { Effect, FileSystem, Option, Path, PlatformError, Queue, Stream } from "effect"
 import { type LockBackend } from "effect-lock"
@@ -13,9 +13,9 @@ import { type Answer, Disk, failure, fileSystemOf, missing } from "../../../back
 import { observed } from "../observedBackend.ts"
 
 /**
- * Mixes for it: a machine has one clock.
+ * The mixes of faults for files. A machine has one clock.
  *
- * - `files/kills`: processes die and stand still between any two steps.
+ * - `files/kills`: processes die and pause between any two steps.
  * - `files/clocks`: the machine sleeps, or its wall clock is set back.
  * - `files/hangs`: steps hang, or fail with or without having had their effect, while callers give up.
  * - `files/operators`: an operator breaks locks, and backends are closed.
@@ -34,10 +34,10 @@ const ttl = 1000
 
 const path = Effect.runSync(Effect.provide(Path.Path, Path.layer))
 
-/** The truth about one lock: whom it was given to, and what is on the disk. */
+/** One lock's grants, and its state on the disk. */
 class Chain implements Simulation.Truth {
   readonly grants: Array<Simulation.Grant> = []
-  /** The largest token that anybody heard of, and whose it was; `undefined` once that is released. */
+  /** The largest token that a caller has received, and its owner. `undefined` after its release. */
   latest: { readonly ownerId: string; readonly fence: number } | undefined
   most = 0
   private readonly directory: string
@@ -63,7 +63,7 @@ class Chain implements Simulation.Truth {
   }
 }
 
-// The first of those that come with a grant.
+// The first token of a generation's grant.
 const tokenOf = (name: string): number => /^.\d+$/.test(name) ? fenceOf(BigInt(name.slice(1)) * 1024n) : NaN
 
 const ownerOf = (record: string): string => JSON.parse(record).ownerId
@@ -81,9 +81,9 @@ export const fileModel =
     const boots = (["one", "one", "one", "each its own", "unknown"] as const)[Math.floor(drawn() * 5)]!
     for (const directory of ["/locks", "/locks/tmp", "/locks/n-"]) disk.makeDirectory(directory)
     const processes = new Map<number, Process>()
-    const watchers = new Set<{ readonly directory: string; readonly tell: () => void }>()
+    const watchers = new Set<{ readonly directory: string; readonly notify: () => void }>()
     disk.onChange = (directory) => {
-      for (const watcher of watchers) if (watcher.directory === directory) watcher.tell()
+      for (const watcher of watchers) if (watcher.directory === directory) watcher.notify()
     }
     const wall = () => [...processes.values()][0]!.clock.currentTimeMillisUnsafe()
     const chains = new Map<string, Chain>()
@@ -96,7 +96,7 @@ export const fileModel =
       return chain
     }
 
-    // What a step did to a lock, as far as the oracles want to know.
+    // Records a step's effect on a lock for the oracles.
     const onStep = (method: string, name: string): void => {
       const [, key, entry = ""] = /^\/locks\/n-\/l-([^/]+)(?:\/(.*))?$/.exec(name) ?? []
       if (key === undefined) return
@@ -161,15 +161,15 @@ export const fileModel =
         ).pipe(
           Effect.map((service) => {
             isOpen = true
-            return listening(observed(service, of, process), chainOf, oracles)
+            return withChecks(observed(service, of, process), chainOf, oracles)
           })
         )
       }
     }
   }
 
-/** What callers hear of grants is what is known of them. */
-const listening = (
+/** Records and checks the grants that callers receive. */
+const withChecks = (
   service: LockBackend["Service"],
   chainOf: (key: string) => Chain,
   oracles: Simulation.Surroundings["oracles"]
@@ -186,7 +186,7 @@ const listening = (
           if (reply._tag === "Held") return reply
           const fence = fenceOf(Option.getOrThrow(reply.fencingToken))
           const isKnown = chain.latest?.ownerId === ownerId && chain.latest.fence === fence
-          // Whoever asked after a grant was heard of has a larger token, unless he is told again of his own.
+          // A caller that asks after a grant gets a larger token, unless it receives its own grant again.
           if (fence <= before && !isKnown) oracles.violated("order", `${ownerId} was granted ${fence} after ${before}`)
           if (released.has(ownerId)) oracles.violated("revenant", `${ownerId} was released and has the lock again`)
           if (fence > chain.most) {
@@ -220,7 +220,7 @@ const stepOf = <A>(
     const next = chance(seed, 6, process.id, message)
     const fault = faults.ofMessage(process.id, message, world.now)
     if (fault !== undefined && fault.kind !== "slow") process.hampered++
-    // A step that is on its way may take effect while the process stands still; not when it is dead.
+    // A step that is on its way may take effect while the process is paused, but not after it has died.
     const runner = next() < 0.5 ? process : undefined
     const answer = (result: Answer<A>) => world.after(next() * 2 * pace, () => resume(toEffect(result)), process)
     const takes = next() * 3 * pace + (fault?.kind === "slow" || fault?.kind === "late" ? fault.by : 0)
@@ -256,14 +256,15 @@ const watch = (
   world: World,
   process: Process,
   directory: string,
-  watchers: Set<{ readonly directory: string; readonly tell: () => void }>,
+  watchers: Set<{ readonly directory: string; readonly notify: () => void }>,
   onReady: (() => void) | undefined
 ): Stream.Stream<FileSystem.WatchEvent, PlatformError.PlatformError> =>
   Stream.callback((queue) =>
     Effect.acquireRelease(
       Effect.sync(() => {
-        const tell = () => world.after(1, () => Queue.offerUnsafe(queue, { _tag: "Update", path: directory }), process)
-        const watcher = { directory, tell }
+        const notify = () =>
+          world.after(1, () => Queue.offerUnsafe(queue, { _tag: "Update", path: directory }), process)
+        const watcher = { directory, notify }
         watchers.add(watcher)
         onReady?.()
         return watcher
@@ -278,7 +279,7 @@ const watch = (
 
 const pidOf = (id: number): number => 1000 + id
 
-/** What is read of a process's own identity while its backend is made. */
+/** Sets the pid that a backend reads while it is made. */
 const setPid = (pid: number): number => {
   const before = globalThis.process.pid
   Object.defineProperty(globalThis.process, "pid", { value: pid, configurable: true, enumerable: true })

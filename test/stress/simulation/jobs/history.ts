@@ -31,7 +31,7 @@ export interface Mix {
   readonly hasOutages?: boolean
 }
 
-/** A machine, as the witness sees it. */
+/** A machine, as the judge sees it. */
 export interface Life {
   readonly name: string
   readonly isOld: boolean

@@ -10,9 +10,9 @@ const seeds = 5
 
 Error.stackTraceLimit = 0
 
-describe("a scheduled job keeps the manual's promises", () => {
+describe("a scheduled job in random histories", () => {
   for (const [name, mix] of Object.entries(jobMixes)) {
-    it(`under ${name}`, () => {
+    it(`a scheduled job keeps the manual's promises under ${name}`, () => {
       const ends = new Set<string | undefined>()
       for (let seed = 0; seed < seeds; seed++) {
         const { history: { runs }, violations } = simulateJob(seed, mix, { core, records })

@@ -10,11 +10,11 @@ export interface Violation {
 
 /** A tick that is owed begins within this time: a ttl, a check, and the difference of two clocks. */
 const grace = 120 * second
-/** Between two looks of a machine: a quarter of the default `atLeastFor`. */
+/** The time between two checks of a machine: a quarter of the default `atLeastFor`. */
 const longestPause = interval / 8
 const maxStarts = 3
 
-/** What is wrong right now: the latest tick is owed, and has been left alone. */
+/** Reports the latest tick if it is owed and no machine has started it. */
 export const leftAlone = (history: History): Violation | undefined => {
   const { machines, mix, outageUntil, runs, tornWrites, world: { now } } = history
   const tick = Math.floor(now / interval)
@@ -30,12 +30,12 @@ export const leftAlone = (history: History): Violation | undefined => {
     && tornWrites.every((at) => at < due - interval - skew)
   const mayCatchUp = mix.catchesUp === true && hasRecord && now - due < catchUp - skew
     && history.awakeFor(grace).some(({ isOld }) => !isOld)
-  // Timers stand still while a machine sleeps. So one that has just woken may look too late, and then it warns.
-  const wasDrowsy = history.alarms.some(({ machine, ...alarm }) =>
+  // Timers stop while a machine sleeps. So a machine that has just woken may check too late, and then it warns.
+  const hasJustWoken = history.alarms.some(({ machine, ...alarm }) =>
     alarm.tick === tick && machine.wasFrozen && machine.awakeSince > idleSince - longestPause
     && machine.awakeSince < idleSince + longestPause
   )
-  return mayCatchUp || (mix.isCovered && !wasDrowsy)
+  return mayCatchUp || (mix.isCovered && !hasJustWoken)
     ? { oracle: "no tick is lost", detail: `tick ${tick}, at ${now}` }
     : undefined
 }
@@ -54,7 +54,7 @@ export const judge = (history: History): ReadonlyArray<Violation> => {
 const rules: Record<string, (history: History, tick: number) => string | undefined> = {
   "a finished tick does not begin again": (history, tick) => {
     const first = finishedAndRecorded(history, tick)
-    if (first?.machine.isOld && isUntoldByReleased(history, first)) return undefined
+    if (first?.machine.isOld && isUnrecordedByReleased(history, first)) return undefined
     return first && history.runsOf(tick).find((run) => run !== first && run.begunAt >= first.end!.at)?.machine.name
   },
   "a tick ends three machines at most": (history, tick) => {
@@ -69,7 +69,7 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
   "no alarm for a tick that finishes": (history, tick) => {
     const first = finishedAndRecorded(history, tick)
     if (!history.mix.isCovered || first === undefined || isOverrun(history, tick)) return undefined
-    // Then it is true that a later machine can't tell.
+    // Then a later machine can't know that the tick finished, so its alarm is correct.
     if (first.machine.isOld && !first.isSeen) return undefined
     const alarm = history.alarms.find(({ machine, ...each }) =>
       each.tick === tick && !machine.wasFrozen && !machine.isOld
@@ -78,20 +78,20 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
   }
 }
 
-/** The first run that finished, unless its machine was hit before it could say so. */
+/** The first run that finished, unless its machine was hit before it could record that. */
 const finishedAndRecorded = (history: History, tick: number): Run | undefined => {
   const run = history.runsOf(tick).find(({ end }) => end?.how === "finished")
   const at = run?.end?.at ?? 0
-  const isUntold = run?.machine.hits.some((hit) => hit >= at && hit < at + second) === true
+  const isUnrecorded = run?.machine.hits.some((hit) => hit >= at && hit < at + second) === true
     || history.outages.some(({ from, until }) => from < at + second && at < until)
-  return isUntold ? undefined : run
+  return isUnrecorded ? undefined : run
 }
 
 /**
  * The released version records nothing. So its tick can be caught up, and just before the next tick its cooldown is too
  * short for a standby to see: that opens 5 seconds early, and a standby checks every 20.
  */
-const isUntoldByReleased = ({ mix }: History, { end, isSeen, machine }: Run): boolean =>
+const isUnrecordedByReleased = ({ mix }: History, { end, isSeen, machine }: Run): boolean =>
   (mix.catchesUp === true && !isSeen) || (end!.at + machine.ahead) % interval > interval - 25 * second
 
 const isSettled = (history: History, tick: number): boolean =>

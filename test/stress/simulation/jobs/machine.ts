@@ -121,7 +121,7 @@ export class Machine {
       const dies = Effect.andThen(Effect.sync(() => this.crash()), Effect.never)
       yield* Effect.sleep(killsItsMachine ? second : lasts).pipe(
         Effect.andThen(killsItsMachine ? dies : Effect.void),
-        // As work whose writes are fenced: it finishes only under its lease.
+        // Like work whose writes are fenced, it finishes only under its lease.
         Effect.andThen(Effect.flatMap(Job.assertGuarded("k"), ({ check }) => check)),
         Effect.catch(() => Effect.never),
         Effect.onExit((exit) => Effect.sync(() => history.end(run, Exit.isSuccess(exit) ? "finished" : "interrupted")))

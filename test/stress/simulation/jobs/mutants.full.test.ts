@@ -28,7 +28,7 @@ const mutants: ReadonlyArray<Mutant> = [
     ...{ mix: "jobs/deadly", oracle: "a tick ends three machines at most" }
   },
   {
-    name: "a machine that starts does not look",
+    name: "a machine that starts does not check the latest tick",
     file: "internal/job/ticks.ts",
     find: "if (left <= 0 ||",
     replace: "if (true ||",
@@ -71,13 +71,13 @@ const mutants: ReadonlyArray<Mutant> = [
   }
 ]
 
-describe("random histories of a job", () => {
-  it("have mutants that all fit the sources", () => {
+describe("mutants of jobs", () => {
+  it("each mutant matches the source", () => {
     for (const mutant of mutants) assert.include(changedText(mutant), mutant.replace, mutant.name)
   })
 
   for (const mutant of sized({ whole: mutants, sample: mutants.slice(0, 1) })) {
-    it(`show that ${mutant.name}`, () =>
+    it(`a history fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const version: Version = { core: await load("src/index.ts"), records: await load("src/layers/Records.ts") }
         for (let seed = 0; seed < mostSeeds; seed++) {

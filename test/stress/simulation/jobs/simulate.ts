@@ -79,7 +79,7 @@ class Director {
     this.history = history
     this.present = present
     this.chance = chance(seed, 3)
-    // The released version can't tell of a run that ends just before the next tick.
+    // The released version can't record a run that ends just before the next tick.
     const lengths = [0, 2, 40, 100, 200, ...mix.isMixed ? [] : [590, 597, 700]]
     const works = Array.from({ length: ticks + 4 }, (): Work => ({
       lasts: this.pick(lengths)! * second,

@@ -1,5 +1,5 @@
 /**
- * Runs the steps of one caller through the public API, and notes in the history what it is told.
+ * Runs the steps of one caller through the public API, and notes in the history the results.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

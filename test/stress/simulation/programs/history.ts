@@ -1,5 +1,5 @@
 /**
- * What a witness saw of a program's run: nothing but what its callers were told, and the log. Times are milliseconds.
+ * The history of a program's run: only its callers' results, and the log. Times are milliseconds.
  */
 import type { Part } from "../../../../src/internal/contract/parts.ts"
 import type { Lease } from "../../../../src/Lease.ts"
@@ -106,6 +106,6 @@ export class History {
   readonly closedAt = new Map<number, number>()
   readonly closingTook = new Map<number, number>()
   readonly interruptedAt = new Map<number, number>()
-  /** What is wrong whatever else happened: a defect, a run without an end, a fiber that is left. */
+  /** Violations that need no judge: a defect, a run that never ends, or a leaked fiber. */
   readonly wrongs: Array<string> = []
 }

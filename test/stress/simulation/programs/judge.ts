@@ -45,15 +45,15 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       each.isWatched && each.hasSucceeded && lostAt(each) < (each.closingAt ?? each.until) - tick
     ).map(nameOf),
 
-  "a loss is logged, and says so if the work goes on": ({ holdings }) =>
+  "a loss is logged, with a warning if the work continues": ({ holdings }) =>
     holdings.filter((holding) => {
       const { guards, isWatched, loss, until } = holding
       if (loss === undefined) return false
       if (loss.line === undefined) return true
       const { at, text } = loss.line
-      const saysSo = /goes on without the lock.*Lock\.scoped/.test(text)
-      if (isWatched || guards.some(({ from, until }) => from < at && at < until)) return saysSo
-      return !saysSo && at < until && !guards.some(({ from, until }) => from <= at && at <= until)
+      const hasWarning = /goes on without the lock.*Lock\.scoped/.test(text)
+      if (isWatched || guards.some(({ from, until }) => from < at && at < until)) return hasWarning
+      return !hasWarning && at < until && !guards.some(({ from, until }) => from <= at && at <= until)
     }).map(nameOf),
 
   "a lease ends at its maxHold, at its ttl without renewals, and soon after it is broken": (history) =>
@@ -107,7 +107,7 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
         ).map((second) => `${textOf(second)} overtakes ${textOf(first)}`)
       }),
 
-  "a lock that nobody has is given to a caller that waits for it": (history) =>
+  "a free lock is granted to a caller that waits for it": (history) =>
     history.calls.filter((call) => {
       const claims = claimsBeside(history, call)
       const isFree = (key: string, from: number) => {
@@ -179,7 +179,7 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       return took > (faults.some((fault) => fault.process === process) ? 60_000 : promptly)
     }).map((process) => `that of process ${process} took ${closingTook.get(process)}`),
 
-  "a caller is told at once that it would wait for itself, and only then": (history) =>
+  "a caller fails at once with Self if it would wait for itself, and only then": (history) =>
     history.calls.filter((call) => {
       const { ask: { keys, what }, from, outcome, until } = call
       const isStuck = (wanted: ReadonlyArray<string>, counts: (own: Holding) => boolean) =>
@@ -281,7 +281,7 @@ const mustRest = (history: History, holding: Holding): boolean => {
 }
 
 // -----------------------------------------------------------------------------
-// who keeps a caller out
+// contention
 // -----------------------------------------------------------------------------
 
 /** A time in which a part of a lock may rightly be taken. */
@@ -322,7 +322,7 @@ const claimsBeside = (history: History, call: Call): ReadonlyArray<Claim> => {
     const keys = call.ask.what === "any" && process === call.process && isFor(call, key) ? call.ask.keys : [key]
     return keys.map((key) => ({ key, part: whole, from: at, until: at + lasts + promptly }))
   })
-  // A grant that is drained before its caller has heard of it is free at its expiry.
+  // A grant that is drained before its caller has received it is free at its expiry.
   const drained = history.breaks.filter(({ now, ownerId, sentAt }) =>
     !now && !history.holdings.some(({ from, lease }) => lease.ownerId === ownerId && from <= sentAt)
   ).map(({ key, sentAt }) => ({ key, part: whole, from: sentAt, until: sentAt + ttl }))

@@ -51,7 +51,7 @@ const others: ReadonlyArray<Mutant> = [
     replace: ""
   },
   {
-    name: "the log does not say that the work goes on",
+    name: "the log does not warn that the work continues",
     file: "internal/lock/heldLease.ts",
     find: "this.warn(this.isLossIgnored ?",
     replace: "this.warn(false ?"
@@ -87,13 +87,13 @@ const others: ReadonlyArray<Mutant> = [
     replace: "return false"
   },
   {
-    name: "a lock does not rest",
+    name: "a lock has no cooldown",
     file: "internal/lock/heldLease.ts",
     find: "Exit.isSuccess(exit) ? this.options.restFor : 0",
     replace: "0"
   },
   {
-    name: "a lock rests after a failure",
+    name: "a lock has a cooldown after a failure",
     file: "internal/lock/heldLease.ts",
     find: "Exit.isSuccess(exit) ? this.options.restFor : 0",
     replace: "this.options.restFor"
@@ -109,13 +109,13 @@ const others: ReadonlyArray<Mutant> = [
 const sizeOf = (body: ReadonlyArray<Step>): number =>
   body.reduce((sum, step) => sum + 1 + ("body" in step ? sizeOf(step.body) : 0), 0)
 
-describe("generated programs", () => {
-  it("have mutants that all fit the sources", () => {
+describe("mutants in generated programs", () => {
+  it("each mutant matches the source", () => {
     for (const mutant of [...sampled, ...others]) assert.include(changedText(mutant), mutant.replace, mutant.name)
   })
 
   for (const mutant of sized({ whole: [...sampled, ...others], sample: sampled })) {
-    it(`show by a small one that ${mutant.name}`, () =>
+    it(`a small program fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const { check } = await load<typeof Check>("test/stress/simulation/programs/check.ts")
         for (let seed = 0; seed < mostSeeds; seed++) {

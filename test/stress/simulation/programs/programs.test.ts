@@ -8,9 +8,9 @@ const seeds = 250
 
 Error.stackTraceLimit = 0
 
-describe("generated programs keep the manual's promises", () => {
+describe("generated programs", () => {
   for (const backend of ["memory", "records"] as const) {
-    it(`on ${backend}`, () => {
+    it(`generated programs keep the manual's promises on ${backend}`, () => {
       const seen = new Set<string>()
       for (let seed = 0; seed < seeds; seed++) {
         const verdict = check(seed, backend)

@@ -68,7 +68,7 @@ export const run = (program: Program, keepHistory = false): Stage => {
   return stage
 }
 
-/** A last caller, to whom every lock that nobody has must be free. */
+/** A last caller checks that every lock without a holder is free. */
 const probesAfter = ({ calls }: History): Caller["body"] =>
   [...new Set(calls.flatMap(({ ask }) => ask.keys))].map((key) => ({
     _tag: "Guard",

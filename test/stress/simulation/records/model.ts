@@ -114,7 +114,7 @@ export const modelledStore = (
   return {
     of: storeOf,
     rate,
-    // By observation, whoever comes watches it first; the rest is for clock rates.
+    // With observation, a new caller first watches the lease for a ttl. The rest allows for clock rates.
     mostUntilFree: (tellsAge && !isSetBack && tooYoung + tick === 0 && offsets === undefined ? 1.05 : 2.2) * ttl,
     /** How much later than its ttl a lease may end for processes that try once; `undefined` if it may never. */
     lateForOneTry: (): number | undefined =>
@@ -127,7 +127,7 @@ export const modelledStore = (
   }
 }
 
-/** The truth about one lock: what lies in the store, and whom it was given to. */
+/** One lock's record in the store, and its grants. */
 class Place implements Truth {
   readonly given: Array<Grant> = []
   /** A reservation is contention too, for as long as the record shows it. */
@@ -170,7 +170,7 @@ export const recordsModel = (traits?: StoreTraits) => (of: Surroundings): Model 
   /** Owner ids whose release was answered: nothing of them takes a lock any more, however late it comes. */
   const released = new Set<string>()
 
-  // What a write did to a lock, as far as the oracles want to know.
+  // Records a write's effect on a lock for the oracles.
   const onWritten = (applied: Applied): void => {
     const { record } = applied
     const place = truthOf(record.key)
@@ -186,7 +186,7 @@ export const recordsModel = (traits?: StoreTraits) => (of: Surroundings): Model 
     const isOver = record.state === "free" || isNew || record.ownerId !== before?.record.ownerId
     if (isOver && last !== undefined && last.until === Infinity) {
       last.until = world.now
-      // Of an operator, who breaks it with `now`; nobody else is excused.
+      // Only an operator's break with `now` excuses a holder.
       if (record.state === "free" && before !== undefined) {
         oracles.onOverruled("operator", last.ownerId, world.now + Math.max(leftOf(before), 0) / store.rate)
       }
@@ -212,12 +212,12 @@ export const recordsModel = (traits?: StoreTraits) => (of: Surroundings): Model 
     open: (process) =>
       Effect.map(
         Records.make(store.of(process), { defaults: { handOver: 250 } }),
-        (service) => listening(observed(service, of, process), released)
+        (service) => recordingReleases(observed(service, of, process), released)
       )
   }
 }
 
-const listening = (service: LockBackend["Service"], released: Set<string>): LockBackend["Service"] => {
+const recordingReleases = (service: LockBackend["Service"], released: Set<string>): LockBackend["Service"] => {
   const { release } = service
   return Object.assign(service, {
     release: (request: Parameters<typeof release>[0]) =>

@@ -51,13 +51,13 @@ const violationOf = async (mutant: RecordsMutant, load: Load): Promise<string | 
 
 Error.stackTraceLimit = 3
 
-describe("the tests of the protocol over versioned records", () => {
-  it("have mutants that all still fit the source", () => {
+describe("mutants of the protocol over versioned records", () => {
+  it("each mutant matches the source", () => {
     for (const mutant of recordsMutants) assert.include(changedText(mutant), mutant.replace, mutant.name)
   })
 
   for (const mutant of sized({ whole: recordsMutants, sample: recordsMutants.slice(0, 1) })) {
-    it(`notice that ${mutant.name}`, () =>
+    it(`a history or a law fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const violation = await violationOf(mutant, load)
         assert.isDefined(violation)

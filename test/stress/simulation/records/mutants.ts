@@ -1,5 +1,5 @@
 /**
- * Ways to get the protocol over versioned records wrong: each of its rules broken once, and what notices that.
+ * Mutants of the protocol over versioned records. Each breaks one rule, and names the mix or the law that detects it.
  */
 import type { Change } from "../changedSources.ts"
 import type { StoreTraits } from "./model.ts"
@@ -102,7 +102,7 @@ export const recordsMutants: ReadonlyArray<RecordsMutant> = [
     law: "break/drain"
   },
   {
-    name: "another's write makes a holder older",
+    name: "another caller's write adds to a holder's age",
     file: "backends/records/ages.ts",
     find: "idle: Math.floor(silent)",
     replace: "idle: Math.floor(2 * silent + 300)",
@@ -315,7 +315,7 @@ export const recordsMutants: ReadonlyArray<RecordsMutant> = [
       mix: "records/unanswered"
     },
     {
-      name: "a write makes dead parts young again",
+      name: "a write resets the age of expired parts",
       file: "partExpiry.ts",
       find: "silence.certain >= part.ttl",
       replace: "(seen.checked?.age ?? 0) >= part.ttl",

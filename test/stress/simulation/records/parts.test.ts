@@ -1,5 +1,5 @@
 /**
- * Permits and readers on versioned records, in many made-up histories.
+ * Permits and readers on versioned records, in many random histories.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { sized } from "../../../support/size.ts"
@@ -10,9 +10,9 @@ const seeds = sized({ whole: 500, sample: 1 })
 
 Error.stackTraceLimit = 3
 
-describe("parts on versioned records keep their promises", () => {
+describe("parts on versioned records", () => {
   for (const [name, mix] of Object.entries(recordsMixes)) {
-    it(`under ${name}`, { timeout: 3_600_000 }, () => {
+    it(`permits and read locks keep their promises under ${name}`, { timeout: 3_600_000 }, () => {
       const total: Record<string, number> = {}
       for (let seed = 0; seed < seeds; seed++) {
         const { counts, violations } = simulateParts(seed, mix)

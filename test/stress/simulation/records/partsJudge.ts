@@ -1,5 +1,5 @@
 /**
- * What must never be so of a lock with parts, by the modelled store's record and by true time.
+ * The invariants of a lock with parts, checked against the modelled store's record and the true time.
  */
 import * as Handle from "../../../../src/backends/records/handle.ts"
 import type { LockRecord } from "../../../../src/backends/records/record.ts"

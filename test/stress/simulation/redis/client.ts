@@ -1,8 +1,8 @@
 /**
  * The client port on a modelled network: what `ioredis.ts` does with a driver, in virtual time.
  *
- * A connection keeps the order of its commands. When it is cut, a client of ours fails what is unanswered; one of the
- * user's sends it again over the next connection, and what was sent before may still arrive.
+ * A connection keeps its commands in order. When it is cut, our own client fails the unanswered commands. A user's
+ * client resends them over the next connection, and the first copies may still arrive.
  */
 import { Duration, Effect, type Scope } from "effect"
 import type { Redis } from "ioredis"
@@ -51,14 +51,14 @@ export class ModelClient implements RedisClient {
   private readonly subscriber: Subscriber
   private readonly network: ClientNetwork
   private readonly process: Process
-  /** It is the user's: it sends again what was not answered. */
+  /** Whether it is a user's client, which resends unanswered commands. */
   private readonly resending: boolean
   private connection: Connection | undefined
   private isConnecting = false
   private isClosed = false
-  /** Commands that nothing was done about yet. */
+  /** Commands that wait for a connection. */
   private readonly waiting = new Set<Command>()
-  /** What the user's client sends next, whoever waits for it. */
+  /** Commands that the user's client resends, even if their caller has given up. */
   private queue: Array<Command> = []
   private made = 0
   private lost = 0
@@ -195,7 +195,7 @@ export class ModelClient implements RedisClient {
       if (server.isDown) {
         for (const command of this.waiting) command.end(Effect.fail(closed(this.endpoint, "never")))
         this.waiting.clear()
-        // It goes on trying, as long as somebody may want it.
+        // It retries while it is open or has queued commands.
         if (!this.isClosed || this.queue.length > 0) this.connect(50)
         return
       }
@@ -221,7 +221,7 @@ export class ModelClient implements RedisClient {
   private transmit(connection: Connection, command: Command): void {
     const { world } = this.network.of
     const { fault, next, words } = command
-    // Sent again, it meets no fault of its own.
+    // A resent command gets no second fault.
     command.fault = undefined
     command.sent++
     connection.pending.add(command)

@@ -9,7 +9,7 @@ interface Entry {
   readonly expiresAt: number
 }
 
-/** A key and what it is from now on: a replica is told what came of a command, not the command. */
+/** A key and its new value. A replica receives the result of a command, not the command. */
 export type Change = readonly [key: string, entry: Entry | undefined]
 
 type Run = (data: RedisData, key: string, args: ReadonlyArray<string>) => Reply
@@ -52,7 +52,7 @@ export class RedisData {
     this.onChange(change)
   }
 
-  /** What is there by the server's clock. A master lets go of the rest and says so; a replica waits to be told. */
+  /** The key's entry, unless it has expired. A master deletes an expired key, and a replica waits for that deletion. */
   find(key: string): Entry | undefined {
     const entry = this.entries.get(key)
     if (entry === undefined || this.millis <= entry.expiresAt) return entry
@@ -71,14 +71,14 @@ export class RedisData {
     return [...this.set(key)].sort(([a, one], [b, other]) => one - other || (a < b ? -1 : 1))
   }
 
-  /** A sorted set as it is, to be changed. */
+  /** A mutable copy of a sorted set. */
   set(key: string): Map<string, number> {
     const value = this.find(key)?.value
     if (typeof value === "string") throw wrongType
     return new Map(value)
   }
 
-  /** It is so from now on. */
+  /** Replaces the members of a sorted set. */
   setTo(key: string, members: ReadonlyMap<string, number>): void {
     this.change(key, members.size === 0 ? undefined : members, this.find(key)?.expiresAt)
   }

@@ -7,14 +7,14 @@ import type { ModelClient } from "./client.ts"
 import type { RedisPair } from "./server.ts"
 
 /**
- * By these, nothing is lost.
+ * Faults that lose no data.
  *
- * Of the servers: `handover` (the replica has all writes when it is promoted) · `reboot` (away for a moment, with its data) ·
- * `stall` (it stands still) · `freeze` (the same, just when it has given the lock to a waiter) · `backward` (its clock is set
- * back) · `lag` (the replica is late from now on).
+ * Of the servers: `handover` (the replica has all writes when it is promoted) · `reboot` (a short restart, with its
+ * data) · `stall` (a pause) · `freeze` (a pause just after it has granted the lock to a waiter) · `backward` (its clock
+ * is set back) · `lag` (the replica lags from now on).
  *
  * Of one process's connection for messages: `cut` (it is closed) · `hang` (and the next one answers nothing) · `silence` (it
- * dies without a word).
+ * dies silently).
  */
 export type Event =
   | "handover"
@@ -27,7 +27,10 @@ export type Event =
   | "hang"
   | "silence"
 
-/** By these, locks are: `failover` (the last writes are missing) · `amnesia` (all are) · `forward` (the clock is set). */
+/**
+ * Faults that lose locks: `failover` (the last writes are missing) · `amnesia` (all are) · `forward` (the clock is
+ * set).
+ */
 export type Loss = "failover" | "amnesia" | "forward"
 
 /**
@@ -48,11 +51,11 @@ export class Events {
   private readonly of: Surroundings
   private readonly pair: RedisPair
   private readonly clients: ReadonlyMap<Process, ModelClient>
-  /** For how long the server will stand still when it has given a lock to a waiter. */
+  /** For how long the server will pause when it has given a lock to a waiter. */
   private freezes = 0
   private readonly trouble: (millis: number) => void
 
-  /** `trouble` is told for how long things may go wrong. */
+  /** `trouble` is called with how long things may go wrong. */
   constructor(
     of: Surroundings,
     pair: RedisPair,
@@ -65,7 +68,7 @@ export class Events {
     this.clients = clients
   }
 
-  /** `x` in [0, 1) is how bad it is, and to whom it happens. */
+  /** `x` in [0, 1) chooses the fault's size and its target. */
   inject(event: Event | Loss, x: number): void {
     const { pair } = this
     this.of.world.note(`redis: ${event}`, x)
@@ -105,7 +108,7 @@ export class Events {
     this.freezes = 0
   }
 
-  /** Whoever comes last finds everything well. */
+  /** Ends all faults, before the last caller runs. */
   heal(): void {
     this.freezes = 0
     for (const server of [this.pair.master, this.pair.replica]) server.downUntil = server.stoppedUntil = -1

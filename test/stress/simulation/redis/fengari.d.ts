@@ -1,4 +1,4 @@
-/** What is used of fengari, a Lua in JavaScript, which has no types of its own. */
+/** The parts that we use of fengari, a Lua in JavaScript, which ships no types. */
 declare module "fengari" {
   /** A Lua that runs, with its stack. */
   interface State {

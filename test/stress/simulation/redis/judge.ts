@@ -1,6 +1,5 @@
 /**
- * What is so of the locks on the modelled servers, read off their keys whenever a script has run; and what the oracles
- * are told of it.
+ * Reads the locks' state from the modelled servers after each script, and reports it to the oracles.
  */
 import * as Keys from "../../../../src/backends/redis/keys.ts"
 import type { Surroundings } from "../../../../src/testing/simulation/Model.ts"
@@ -10,15 +9,15 @@ import type { RedisPair } from "./server.ts"
 import { names, type Testbed } from "./testbed.ts"
 
 /**
- * How long nobody has use of a lock that somebody waits for, in milliseconds: while nothing goes wrong, and after something
- * did, when the waiters of a process may have to poll; that they do, too, where the lock was left closed for a while.
+ * How many milliseconds a lock with waiters may stay unused: without faults, and after a fault or a cooldown, when
+ * waiters may have to poll.
  */
 const mostUntilCalled = 100
 const mostUntilPolled = 2300
 
 /** What the master has at a lock's key. */
 interface Found extends Grant {
-  /** As the scripts have it; `closed` if it is nobody's, and nobody gets it. */
+  /** The state in the scripts, or `closed` during a cooldown. */
   readonly state: "h" | "w" | "d" | "closed"
 }
 
@@ -28,11 +27,11 @@ class Record implements Truth {
   readonly key: string
   /** The grant that the master has, or had last. */
   latest: Grant | undefined
-  /** Whether somebody has come for it. */
+  /** Whether the woken waiter has claimed the grant. */
   isClaimed = false
-  /** Until when a release left it closed, if nobody has had it since. */
+  /** The end of the cooldown, if the lock has had no holder since. */
   closedUntil = 0
-  /** Since when nobody has had use of it. */
+  /** Since when the lock has been unused. */
   idleSince = Infinity
   private readonly pair: RedisPair
 
@@ -70,7 +69,7 @@ class Record implements Truth {
   }
 }
 
-/** Who was refused and waits, and how things stood then. */
+/** A caller that was refused and waits, with its process's state at that time. */
 interface Waiter {
   readonly key: string
   readonly process: Process
@@ -85,9 +84,9 @@ export class Records {
   private readonly records = new Map<string, Record>()
   /** Owner ids whose release the master has seen, and that it has no place for any more. */
   readonly released = new Set<string>()
-  /** Who was refused and waits: for which lock, and since when. */
+  /** The waiters, by owner id. */
   readonly waiting = new Map<string, Waiter>()
-  /** Until when who was overruled had been promised his lease. */
+  /** The promised end of each lease that the server has lost. */
   private readonly promised = new Map<string, number>()
 
   constructor(of: Surroundings, testbed: Testbed) {
@@ -112,7 +111,7 @@ export class Records {
     const { latest } = record
     const found = record.find()
     const isSame = found !== undefined && latest?.ownerId === found.ownerId && latest.fence === found.fence
-    // Who was given it and did not come has cost one window; the next one's is another.
+    // A waiter that does not claim its grant costs one window. The next waiter's window counts separately.
     if (latest !== undefined && !isSame) {
       record.isClaimed = false
       record.idleSince = Math.min(latest.until, world.now)
@@ -130,7 +129,7 @@ export class Records {
     record.latest = found && { ...found, from: world.now }
     if (record.latest === undefined) return
     const { fence, ownerId } = record.latest
-    // Whoever is given it has a window to come, also after those who waited had to poll.
+    // Each woken waiter has a window to claim its grant, also after the waiters had to poll.
     if (found?.state === "w") {
       this.judge(record)
       record.idleSince = world.now
@@ -144,7 +143,7 @@ export class Records {
     if (this.released.has(ownerId)) oracles.violated("revenant", `${ownerId} was released and has the lock again`)
   }
 
-  /** The lock is in use again: whoever waited for it could have had it long ago, unless he stood still. */
+  /** The lock is in use again. Reports a waiter that could have had it much earlier and was not paused. */
   private judge({ closedUntil, idleSince, key }: Record): void {
     const { faults, oracles, world } = this.of
     const { hasStrayed, troubledUntil } = this.testbed
@@ -155,13 +154,13 @@ export class Records {
     for (const [ownerId, { active, key: wanted, process, since }] of this.waiting) {
       const paused = world.now - since - (process.active - active)
       if (wanted !== key || since > idleSince || process.dead || process.paused || idle - paused < most) continue
-      oracles.violated("liveness", `${ownerId} waited for ${key}, which nobody had use of for ${idle} ms`)
+      oracles.violated("liveness", `${ownerId} waited for ${key}, which was unused for ${idle} ms`)
     }
   }
 
   /**
-   * Something happens to the servers: whose lease ends earlier by it than was promised may trust it until he is told.
-   * `loses`: whom a server has seen released it may not know any more.
+   * Injects a server fault. A holder whose lease ends early by it may trust the lease for as long as was promised. With
+   * `loses`, the server may forget released owner ids.
    */
   disturb(loses: boolean, run: () => void): void {
     const { oracles, world } = this.of
@@ -180,7 +179,7 @@ export class Records {
       }
       if (isSame) continue
       if (record.latest !== undefined) record.latest.until = Math.min(record.latest.until, world.now)
-      // One that was over, and is there again.
+      // The fault may bring back a grant that had ended.
       record.latest = record.grants.find(({ fence, ownerId }) => ownerId === found?.ownerId && fence === found.fence)
       if (record.latest !== undefined) record.latest.until = found!.until
     }

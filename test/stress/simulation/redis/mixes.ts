@@ -1,4 +1,4 @@
-/** The mixes of faults that the Redis backend is simulated under, each made for something that could be wrong. */
+/** The mixes of faults for the Redis backend. Each aims at a kind of bug. */
 import type { Mix } from "../../../../src/testing/simulation/Faults.ts"
 import type { RedisFaults } from "./faults.ts"
 
@@ -15,12 +15,12 @@ const messages = { lostRequest: 0.02, lostReply: 0.02, resetBefore: 0.01, resetA
  * - `redis/healthy`: nothing goes wrong, but callers are interrupted, and some leave the lock closed for a while.
  * - `redis/network`: connections stall and are cut with what is in flight; in half of the histories it is sent again.
  * - `redis/rates`: hardly a request is answered soon, and clock rates differ.
- * - `redis/windows`: what a waiter is given at first is shorter than its lease, and the server stands still just then.
- * - `redis/inboxes`: connections for messages are closed, die without a word, and end up on a replica that is late.
+ * - `redis/windows`: a woken waiter's first lease is shorter than its ttl, and the server pauses just then.
+ * - `redis/inboxes`: connections for messages are closed, die silently, and end up on a replica that is late.
  * - `redis/handovers`: the replica is promoted with all writes, or the server is away for a moment.
  * - `redis/failovers`: the replica is promoted without the last writes, or there are none left.
- * - `redis/clocks`: the server's clock is set, and those of the clients; processes stand still.
- * - `redis/processes`: processes are killed and stand still, an operator breaks locks, and backends are closed.
+ * - `redis/clocks`: the server's clock is set, and those of the clients; processes pause.
+ * - `redis/processes`: processes are killed and pause, an operator breaks locks, and backends are closed.
  * - `redis/everything`: all of these.
  */
 export const redisMixes = {

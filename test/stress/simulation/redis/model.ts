@@ -21,17 +21,17 @@ export const redisModel = (redisFaults: RedisFaults, texts: ScriptTexts = {}) =>
     const answer = run()
     if (script === Scripts.breakLock && before !== undefined) {
       if (Number(answer) > 1) oracles.onOverruled("operator", before.ownerId, before.until)
-      // A lock that drains is refused to everybody, also to the one who has it and was not told yet.
+      // A draining lock is refused to every caller, also to a holder that does not know of the break yet.
       else if (answer === 1) record.grants.push({ ...before, ownerId: "operator", from: world.now })
     }
-    // Asked again, it answers the same.
+    // A repeated request gets the same reply.
     if (script === Scripts.close && answer === 1 && before !== undefined) {
       record.closedUntil = world.now + (Number(args[2]) - 1) / testbed.pair.master.rate
     }
     if (script === Scripts.breakLock) record.closedUntil = Math.min(record.closedUntil, world.now)
     const after = record.holder()
     if (after?.state === "w" && after.fence !== before?.fence) testbed.events.onGiven()
-    // Whose place in the queue outlives its release is called once more, and declines.
+    // A caller whose place in the queue outlives its release is woken once more, and declines.
     const isOver = script === Scripts.close
       ? answer === 1
       : script === Scripts.release && !which.endsWith("w") && (member !== "" || !waited)
@@ -47,12 +47,12 @@ export const redisModel = (redisFaults: RedisFaults, texts: ScriptTexts = {}) =>
       const inject = testbed.faultOf(forgets, millis)
       if (inject !== undefined) records.disturb(forgets, inject)
     },
-    open: (process) => Effect.map(testbed.open(process), (service) => listening(service, of, process, records))
+    open: (process) => Effect.map(testbed.open(process), (service) => recordingWaiters(service, of, process, records))
   }
 }
 
-/** Whoever waits is known. */
-const listening = (
+/** Records which callers wait. */
+const recordingWaiters = (
   service: LockBackend["Service"],
   { world }: Surroundings,
   process: Process,

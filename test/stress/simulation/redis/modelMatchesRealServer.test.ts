@@ -1,5 +1,5 @@
 /**
- * The modelled Redis and a real one: the same scripts, in the same order by chance, are answered the same way.
+ * The modelled Redis and a real one get the same random sequence of scripts, and must give the same replies.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -26,14 +26,14 @@ const channels = "lock::i:"
 const owners = ["a", "b", "c%7C"]
 /** The owners that want a part, and which. */
 const parts: Readonly<Record<string, string>> = { d: "1 of 3 ", e: "2 of 3 ", f: "1 of 10 ", "g%7C": "1 of 1000000 " }
-/** Nobody listens to the last one. */
+/** The last inbox has no subscriber. */
 const inboxes = ["one", "two+", "three+", "four"]
 const listening = inboxes.slice(0, 3)
 
 /** A command of either server. */
 type Call = readonly [name: string, ...args: ReadonlyArray<string>]
 
-// What is given to a waiter, and its place, last longer than the test, however slow the machine is.
+// A woken waiter's first lease and its place must outlast the test, also on a slow machine.
 const lasting = (text: string): string => text.replace(/\b(2000|2500|30000)\b/g, "$1000")
 
 const callOf = (next: () => number, withParts: boolean): Call => {
@@ -44,7 +44,7 @@ const callOf = (next: () => number, withParts: boolean): Call => {
   const keys = [record, `${record}:f`, `${record}:q`, `${record}:d:${owner}`]
   const ttl = one(["100000", "3000000", "70000000"])
   const member = `${one(inboxes)}|${ttl}|${owner}|${part}{}`
-  // What a lock's token is, the test learns from the server: the placeholder stands for it.
+  // `TOKEN` is replaced by the last token that the server has returned.
   const which = one(["", "TOKEN", "TOKEN", "TOKENh", "TOKENw", "17"])
   const evaluated = (
     name: keyof typeof ofParts & keyof typeof plainTexts,
@@ -78,12 +78,12 @@ const callOf = (next: () => number, withParts: boolean): Call => {
   ])
 }
 
-/** What one server said, without its clock: which points in time are the same, and about how long something lives. */
+/** Normalises one server's replies: times become indexes, and remaining times are rounded. */
 const listener = () => {
   const times = new Map<string, string>()
   return (reply: unknown): string =>
     JSON.stringify(reply)
-      // Servers put words of their own around an error that a script raises.
+      // Servers wrap a script's error in their own text.
       .replace(/^".*FOREIGN data.*"$/, "foreign data")
       .replace(/\d{16}/g, (time) => {
         if (!times.has(time)) times.set(time, `time ${times.size}`)
@@ -95,7 +95,7 @@ const listener = () => {
 
 describe.skipIf(!isInstalled("redis-server"))("the modelled Redis", () => {
   it.live.each([false, true])(
-    "answers as a real one does, and tells the same; with parts: %s",
+    "the model gives the same replies and messages as a real Redis (with parts: %s)",
     (withParts) =>
       Effect.gen(function*() {
         const { port } = yield* redisServer()
@@ -131,7 +131,7 @@ describe.skipIf(!isInstalled("redis-server"))("the modelled Redis", () => {
           tokens.real = tokenOf(real) ?? tokens.real
           tokens.model = tokenOf(modelled) ?? tokens.model
         }
-        // Whoever answers this has sent all messages before.
+        // The server sends all earlier messages before this reply.
         yield* Effect.promise(() => subscriber.ping())
         assert.deepStrictEqual(heard.model.map(said.model), heard.real.map(said.real))
         assert.isAbove(heard.real.length, steps / 100)
@@ -143,7 +143,7 @@ describe.skipIf(!isInstalled("redis-server"))("the modelled Redis", () => {
   )
 })
 
-/** What an attempt was told: its own token, or that of the holder. */
+/** The token in a reply: the caller's own, or the holder's. */
 const tokenOf = (reply: unknown): string | undefined => /\d{16}/.exec(JSON.stringify(reply))?.[0]
 
 const answerOf = (run: () => unknown): unknown => {

@@ -1,26 +1,26 @@
 /**
- * The test of the simulation of Redis: scripts that are wrong on purpose, which it must notice.
+ * The simulation of Redis must detect scripts that are wrong on purpose.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { changed, mutants } from "../../../backends/redis/scriptMutants.ts"
 import { sized } from "../../../support/size.ts"
 import { historyOf, type Shown, shown } from "./mutants.ts"
 
-/** A sample begins with what is known to show it; whatever has changed since, it is shown within so many. */
+/** A sample begins at the seed that is known to detect the mutant. */
 const from = sized({ whole: () => 0, sample: ({ seed }: Shown) => seed })
 const mostSeeds = 1000
 
 Error.stackTraceLimit = 3
 
-describe("the simulation of Redis", () => {
+describe("mutants of the Redis scripts", () => {
   for (const each of shown) {
     const { mix: name, name: mutant } = each
-    it(`notices, under ${name}, that ${mutant}`, () => {
+    it(`a history of ${name} fails if ${mutant}`, () => {
       const wrong = changed(mutants.find((each) => each.name === mutant)!)
       for (let seed = from(each); seed < from(each) + mostSeeds; seed++) {
         const violation = historyOf(each, seed, wrong).violations[0]
         if (violation === undefined) continue
-        assert.deepStrictEqual(historyOf(each, seed).violations, [], "the scripts as they are")
+        assert.deepStrictEqual(historyOf(each, seed).violations, [], "the real scripts must pass this seed")
         return
       }
       assert.fail(`${mostSeeds} seeds of ${name} passed although ${mutant}`)

@@ -15,7 +15,7 @@ export interface Shown {
   readonly seed: number
 }
 
-// That a renewal keeps the counter alive, the test of the scripts shows alone: it matters after two days with one lease.
+// Only the scripts' own test shows that a renewal keeps the counter alive, because that matters only after two days.
 export const shown: ReadonlyArray<Shown> = [
   { name: "a release does not store the token it gave", mix: "redis/windows", size: 2, seed: 8 },
   { name: "tokens are minted from the clock alone", mix: "redis/windows", size: 2, seed: 0 },

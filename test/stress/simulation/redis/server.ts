@@ -1,5 +1,5 @@
 /**
- * One modelled Redis: its keys, its clock, and whoever listens to it; and a master with its replica.
+ * One modelled Redis: its keys, its clock, and its subscribers; and a master with its replica.
  */
 import { type Change, RedisData } from "./data.ts"
 import { evaluate, type Reply } from "./lua.ts"
@@ -7,7 +7,7 @@ import { evaluate, type Reply } from "./lua.ts"
 /** A connection for messages, as the server that it stands on sees it. */
 export interface Listener {
   readonly hear: (channel: string, message: string) => void
-  /** The server has noticed that nobody is there any more. */
+  /** The server has noticed that the subscriber is gone. */
   readonly isGone: () => boolean
 }
 
@@ -17,42 +17,42 @@ export interface Time {
   readonly after: (millis: number, run: () => void) => void
 }
 
-/** What a replica is told: a change of the keys, or a message. */
-type Told = Change | { readonly channel: string; readonly message: string }
+/** What a replica receives: a change of the keys, or a message. */
+type Update = Change | { readonly channel: string; readonly message: string }
 
 /** One server. */
 export class RedisServer {
   readonly name: string
   readonly data: RedisData
   readonly channels = new Map<string, Set<Listener>>()
-  /** How often it was started anew; a connection lives as long as it does. */
+  /** How often it has restarted. A restart ends its connections. */
   life = 0
   /** By how many milliseconds its clock is ahead, and how much faster it runs. */
   ahead = 0
   rate = 1
-  /** Until when it is away, or stands still. */
+  /** Until when it is down, or paused. */
   downUntil = -1
   stoppedUntil = -1
-  /** Is told each message that a command publishes here. */
+  /** Receives each message that a command publishes here. */
   onPublish: (message: string) => void = () => {}
   private readonly time: Time
-  private readonly tell: (told: Told) => void
+  private readonly replicate: (update: Update) => void
   /** No two commands run at the same moment. */
   private busyUntil = 0
 
-  /** `tell` is told all that its replicas have to know. */
-  constructor(name: string, time: Time, tell: (told: Told) => void = () => {}) {
+  /** `replicate` receives all that its replicas need. */
+  constructor(name: string, time: Time, replicate: (update: Update) => void = () => {}) {
     this.name = name
     this.time = time
-    this.tell = tell
-    this.data = new RedisData(tell)
+    this.replicate = replicate
+    this.data = new RedisData(replicate)
   }
 
   get isDown(): boolean {
     return this.time.now() < this.downUntil
   }
 
-  /** It is away for so long, and those who were connected are not any more. */
+  /** Stops the server for so long, and drops its connections. */
   stop(millis: number): void {
     this.life++
     this.downUntil = this.time.now() + millis
@@ -75,7 +75,7 @@ export class RedisServer {
     return evaluate(source, rest.slice(0, keys), rest.slice(keys), this.command)
   }
 
-  /** Sends a message to whoever listens here, and answers how many do. */
+  /** Sends a message to this server's subscribers, and returns their number. */
   publish(channel: string, message: string): number {
     const hearing = this.listenersTo(channel)
     for (const listener of hearing) listener.hear(channel, message)
@@ -90,7 +90,7 @@ export class RedisServer {
     const [channel = "", message = ""] = args
     if (name === "PUBLISH") {
       // It is sent on whatever it answers.
-      this.tell({ channel, message })
+      this.replicate({ channel, message })
       this.onPublish(message)
       return this.publish(channel, message)
     }
@@ -111,14 +111,14 @@ export class RedisPair {
   /** How late the replica is, in milliseconds. */
   lag: number
   private readonly time: Time
-  private sent: Array<{ readonly at: number; readonly told: Told }> = []
+  private sent: Array<{ readonly at: number; readonly update: Update }> = []
 
   constructor(time: Time, lag: number) {
     this.time = time
     this.lag = lag
     // What is published on a replica goes no further.
     const serverOf = (name: string): RedisServer =>
-      new RedisServer(name, time, (told) => this.master.name === name && this.send(told))
+      new RedisServer(name, time, (update) => this.master.name === name && this.send(update))
     this.master = serverOf("A")
     this.replica = serverOf("B")
     this.replica.data.isReplica = true
@@ -127,9 +127,9 @@ export class RedisPair {
   /** The replica does what has reached it by now. */
   follow(until = this.time.now()): void {
     while (this.sent[0] !== undefined && this.sent[0].at <= until) {
-      const { told } = this.sent.shift()!
-      if ("channel" in told) this.replica.publish(told.channel, told.message)
-      else this.replica.data.apply(told)
+      const { update } = this.sent.shift()!
+      if ("channel" in update) this.replica.publish(update.channel, update.message)
+      else this.replica.data.apply(update)
     }
   }
 
@@ -151,10 +151,12 @@ export class RedisPair {
     for (const { data } of [this.master, this.replica]) data.entries.clear()
   }
 
-  private send(told: Told): void {
+  private send(update: Update): void {
     const at = Math.max(this.sent.at(-1)?.at ?? 0, this.time.now() + this.lag)
-    this.sent.push({ at, told })
-    // Who listens there is told in time; everything else can be done when somebody looks.
-    if ("channel" in told && this.replica.channels.size > 0) this.time.after(at - this.time.now(), () => this.follow())
+    this.sent.push({ at, update })
+    // The replica's subscribers get messages on time. Other changes are applied when they are read.
+    if ("channel" in update && this.replica.channels.size > 0) {
+      this.time.after(at - this.time.now(), () => this.follow())
+    }
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The driver of a connection for messages, as much of it as `subscriber.ts` uses, in virtual time.
  *
- * It connects to whatever server the address leads to, may die without a word, and brings its messages in order.
+ * It connects to whatever server the address leads to, may die silently, and brings its messages in order.
  */
 import type { RedisOptions } from "ioredis"
 import { EventEmitter } from "node:events"
@@ -21,7 +21,7 @@ interface Connection extends Listener {
 /** When a handshake is given up, in milliseconds. */
 const mostHanging = 3000
 
-/** What a driver answers is a promise; those are kept by microtasks, which virtual time does not wait for. */
+/** Stands in for a driver's promise. Real promises resolve in microtasks, for which virtual time does not wait. */
 class Answer {
   private readonly run: (resolve: () => void) => void
 
@@ -35,7 +35,7 @@ class Answer {
   }
 }
 
-/** The connection was closed, and that is told. */
+/** An answer that never comes. */
 const noAnswer = new Answer(() => {})
 
 /** The driver; its own duplicate, because it has no commands. */
@@ -49,7 +49,7 @@ export class MessageDriver extends EventEmitter {
   private connection: Connection | undefined
   private isHanging = false
   private made = 0
-  /** Tries in a row that came to nothing. */
+  /** Failed connection attempts in a row. */
   private failed = 0
 
   constructor(network: ClientNetwork, process: Process, strays: () => boolean) {
@@ -95,7 +95,7 @@ export class MessageDriver extends EventEmitter {
     this.drop()
   }
 
-  /** It dies, and only silence tells. */
+  /** The connection dies without an event. */
   silence(): void {
     if (this.connection !== undefined) this.connection.isSilent = true
   }
@@ -161,7 +161,7 @@ export class MessageDriver extends EventEmitter {
       hear: (channel, message) => {
         const number = process.sent++
         const fault = faults.ofMessage(process.id, number, world.now)
-        world.note(`${server.name} tells p${process.id} ${message} ${fault?.kind ?? ""}`, fault?.by)
+        world.note(`${server.name} sends p${process.id} ${message} ${fault?.kind ?? ""}`, fault?.by)
         if (fault !== undefined) onFault(fault)
         if (connection.isSilent) return
         const isLate = fault?.kind === "slow" || fault?.kind === "late"

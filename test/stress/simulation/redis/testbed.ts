@@ -1,5 +1,5 @@
 /**
- * What every history of the Redis backend stands on: a master with its replica, a client for each process, and the redisFaults.
+ * The parts of every simulation of Redis: a master with its replica, a client for each process, and the faults.
  */
 import { Context, Duration, Effect, identity, Scope } from "effect"
 import { implementation } from "../../../../src/backends/redis/backend.ts"
@@ -24,10 +24,10 @@ import type { Reply } from "./lua.ts"
 import type { ClientNetwork } from "./network.ts"
 import { RedisPair } from "./server.ts"
 
-/** How keys are called. */
+/** The names of the keys. */
 export const names = Keys.make("", "")
 
-/** Texts that stand in for those of the scripts that are called so. */
+/** Replacements for the texts of scripts, by the scripts' names. */
 export type ScriptTexts = Readonly<Record<string, string>>
 
 /** Every script of the backend, and what it is called. */
@@ -51,7 +51,7 @@ const epoch = 1_700_000_000_000
 export class Testbed {
   readonly pair: RedisPair
   readonly events: Events
-  /** How long leases last, if callers ask for less: longer than what a waiter is given at first, or as long. */
+  /** How long leases last, if callers ask for less: at least as long as a woken waiter's first lease. */
   readonly life: number
   /** The last token of each lock, if the server's clock was a month ahead once: only the counter knows. */
   readonly counter: string | undefined
@@ -101,7 +101,7 @@ export class Testbed {
     return 1.05 * (this.life + 3 * Math.min(this.life, Scripts.reservedFor))
   }
 
-  /** What the redisFaults does to the servers when the mix says `restart` or `forget`, if anything. */
+  /** The fault to inject when the mix has `restart` or `forget`, if any. */
   faultOf(forgets: boolean, millis: number): (() => void) | undefined {
     const possible = (forgets ? this.redisFaults.forget : this.redisFaults.restart) ?? []
     const place = millis / 600 * possible.length
@@ -116,7 +116,7 @@ export class Testbed {
     through: (client: ModelClient) => ModelClient = identity
   ): Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope> {
     return Effect.gen({ self: this }, function*() {
-      // Who comes last finds everything healed.
+      // All faults end before the last caller runs.
       if (this.of.world.now > 0 && !this.clients.has(process)) this.events.heal()
       const client = through(new ModelClient(this.network, process, this.isResending, this.strays))
       this.clients.set(process, client)

@@ -1,5 +1,5 @@
 /**
- * The model of one master: what the scripts of Redlock do, on a clock of its own, with a memory that it can lose.
+ * The model of one master: what the scripts of Redlock do, with its own clock, and data that it can lose.
  *
  * It has one lock.
  */
@@ -20,11 +20,11 @@ export interface NodeOptions {
   readonly id: number
   readonly rate: number
   readonly offset: number
-  /** Its tokens are a counter of its own, as with INCR. */
+  /** Its tokens are drawn from its own counter, as with INCR. */
   readonly counts: boolean
 }
 
-/** Whom a node tells what it does. */
+/** The oracles to which a node reports violations. */
 export interface NodeOracles {
   readonly violated: (oracle: "revenant", detail: string) => void
 }
@@ -46,10 +46,10 @@ const mostBehind = 1_000_000
 /** One master. */
 export class ModelNode {
   readonly options: NodeOptions
-  /** How often it was started anew; a connection lives as long as it does. */
+  /** How often it has restarted. A restart ends its connections. */
   life = 0
   isDown = false
-  /** Until when it stands still. */
+  /** Until when it is paused. */
   stoppedUntil = 0
   private readonly world: World
   private readonly oracles: NodeOracles
@@ -72,7 +72,7 @@ export class ModelNode {
     return `node ${this.options.id}`
   }
 
-  /** Who has it, whatever the try. */
+  /** The lock's holder, of any attempt. */
   get holder(): { readonly ownerId: string; readonly attempt: number } | undefined {
     return this.live
   }
@@ -100,7 +100,7 @@ export class ModelNode {
     this.released = new Set()
   }
 
-  /** It answers, and has done so for long. */
+  /** Makes the node healthy, with a long uptime. */
   heal(): void {
     this.isDown = false
     this.stoppedUntil = 0

@@ -1,4 +1,4 @@
-/** The mixes of faults that a quorum is simulated under, each made for something that could be wrong. */
+/** The mixes of faults for Redlock. Each aims at a kind of bug. */
 import type { Mix } from "../../../../src/testing/simulation/Faults.ts"
 import type { Masters } from "./model.ts"
 
@@ -13,13 +13,13 @@ const skew = 100
 
 /**
  * - `healthy`: nothing goes wrong, but callers are interrupted. `messages`: the network loses, delays and cuts.
- * - `ties`: an even number of masters, and contenders that each get half of them. `two`, `one`: so few.
+ * - `ties`: an even number of masters, and contenders that each get half of them. `two`, `one`: that many masters.
  * - `dead`: two of five are down all the time.
  * - `amnesia`: masters lose their memory, and requests arrive late, also at the next life of a master.
- * - `crashes`: masters are killed, stand still, and can't be reached by some.
- * - `partitions`: processes reach ever other masters, often too few.
+ * - `crashes`: masters are killed, pause, and can't be reached by some.
+ * - `partitions`: processes reach changing sets of masters, often too few.
  * - `slow`: answers come too late. `unrenewed`: they come late, and leases are used until they run out. `counters`: masters count their tokens by themselves.
- * - `processes`: clients stand still, sleep, are killed, and their clocks are set; backends are closed.
+ * - `processes`: clients pause, sleep, are killed, and their clocks are set; backends are closed.
  * - `everything`: all of these.
  */
 export const mixes = {

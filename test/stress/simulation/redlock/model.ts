@@ -1,8 +1,8 @@
 /**
- * Redlock as something that simulated processes share: its own code, on model masters.
+ * The real Redlock code in simulated processes, on modelled masters.
  *
- * What is judged beside what the simulation judges anyway: no two leases are trusted at once, a try that failed leaves
- * nothing on a master that can be reached, and nothing is left in a process or on a master in the end.
+ * It adds three checks: no two leases are trusted at once, a failed attempt leaves nothing on a reachable master, and
+ * nothing is left in a process or on a master in the end.
  */
 import { Duration, Effect, Option } from "effect"
 import * as Acquire from "../../../../src/backends/redlock/acquire.ts"
@@ -34,10 +34,10 @@ import { QuorumNetwork } from "./network.ts"
  * The masters and what goes wrong with them, by the probability per look at one (five a second).
  *
  * - `count`: how many there are, default 5; `down`: so many of them are from the beginning, and stay so.
- * - `crash`, `forget`: one is killed and started again, with its memory or without; `stop`: it stands still.
- * - `cut`: it and one process don't hear each other.
+ * - `crash`, `forget`: one is killed and started again, with its memory or without; `stop`: it is paused.
+ * - `cut`: it and one process can't reach each other.
  * - `skew`: by how many milliseconds their clocks are ahead or behind at most.
- * - `counts`: they give tokens by counters of their own.
+ * - `counts`: they give tokens from separate counters.
  * - `nodeTimeout`: how long each is waited for, in milliseconds.
  */
 export interface Masters {
@@ -59,7 +59,7 @@ const mostUntilClean = 60
 /** By how much a client's clock may be wrong. */
 const mostRate = 0.005
 
-/** A quorum of masters, for `processes` processes; whoever comes after them finds everything healed. */
+/** A quorum of masters for `processes` processes. All faults end when a later process opens its backend. */
 export const quorumOf = (masters: Masters, processes: number) => (of: Surroundings): Model => {
   const { faults, oracles, seed, world } = of
   const places: Array<{ readonly process: Process; readonly backend: LockBackend["Service"] }> = []
@@ -105,11 +105,11 @@ export const quorumOf = (masters: Masters, processes: number) => (of: Surroundin
   }
 }
 
-/** Whether masters do not always answer, which no message tells of. */
+/** Whether masters have faults, which the oracle can't see in the messages. */
 export const isDisturbed = ({ crash = 0, cut = 0, down = 0, forget = 0, stop = 0 }: Masters): boolean =>
   crash + cut + down + forget + stop > 0
 
-// Who trusts a lease now. Two at once are told as one that nobody is.
+// The holder that trusts its lease now. Two are reported under a joint owner id, which fails the oracle's check.
 const trusted = (
   places: ReadonlyArray<{ readonly process: Process; readonly backend: LockBackend["Service"] }>
 ): { readonly ownerId: string; readonly fence: number } | undefined => {
@@ -185,7 +185,7 @@ const watcher =
       // A try that failed leaves nothing on masters that can be reached, also where it was not answered.
       const onFailed = (hadEnded: boolean) => {
         if (process.hampered !== hampered || process.paused || process.dead || livesOf(nodes) !== lives) return
-        // An owner id that no master had heard of has begun anew, and so have the numbers of its tries.
+        // An owner id that no master had seen has started again, and so has its count of attempts.
         if (hadEnded && quorum.claims.has(ownerId)) return
         const left = nodes.find(({ holder }) => holder?.ownerId === ownerId && holder.attempt === attempt)
         if (left === undefined) return
@@ -196,8 +196,8 @@ const watcher =
       }
       // What is promised is what a majority keeps, whatever clocks it is measured by.
       const onGranted = ({ grantedTtl, handle }: Acquired | Renewed) => {
-        const stoodStill = world.now - startedAt - (process.active - active) > 1
-        if (stoodStill || livesOf(nodes) !== lives) return
+        const wasPaused = world.now - startedAt - (process.active - active) > 1
+        if (wasPaused || livesOf(nodes) !== lives) return
         const until = startedAt + Duration.toMillis(grantedTtl) * (1 - mostRate)
         const kept = nodes.filter((node) => node.keeps(ownerId, handle) >= until).length
         if (kept * 2 > nodes.length) return
@@ -210,7 +210,7 @@ const watcher =
           if (operation === "renew") return
           if (reply === undefined) process.isOut.add(key)
           else process.isOut.delete(key)
-          // It gave up on a request that is still open, and the callers behind it hear of that.
+          // It gave up on a request that is still open, and the callers behind it get that error.
           if (reply === undefined && process.open > 0) process.troubles++
           if (reply?._tag === "Acquired") return
           const hasEnded = !quorum.claims.has(ownerId)

@@ -15,7 +15,7 @@ Error.stackTraceLimit = 3
 
 describe("mutants of Redlock", () => {
   for (const mutant of everyNth(4, mutants)) {
-    it(`notices, under ${mutant.mix}, that ${mutant.name}`, () =>
+    it(`a history of ${mutant.mix} fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const { simulate } = await load<typeof Simulate>("test/stress/simulation/redlock/simulate.ts")
         for (let seed = 0; seed < mostSeeds; seed++) {

@@ -1,6 +1,5 @@
 /**
- * Ways to write Redlock wrong. Each is one change of one file of src/backends, and the mix of faults that shows
- * it: a simulation that does not notice them proves nothing about the code that is right.
+ * Mutants of Redlock. Each changes one file, and names the mix of faults that detects it.
  */
 import type { Change } from "../changedSources.ts"
 import type { MixName } from "./mixes.ts"
@@ -33,7 +32,7 @@ export const mutants: ReadonlyArray<QuorumMutant> = [
     mix: "slow"
   },
   {
-    name: "a try that was given up and comes late is taken for one that lives",
+    name: "a late request of an abandoned attempt counts as a live one",
     file: "backends/redlock/claim.ts",
     find:
       "return this.lost.has(member) || (this.open.get(member) ?? []).some((sentOver) => !member.keepsOrder(sentOver))",
@@ -41,7 +40,7 @@ export const mutants: ReadonlyArray<QuorumMutant> = [
     mix: "amnesia"
   },
   {
-    name: "a master that has forgotten votes at once",
+    name: "a master that has lost its data votes at once",
     file: "backends/redlock/nodeState.ts",
     find: "if (left <= 0) return undefined",
     replace: "if (left <= Infinity) return undefined",

@@ -1,7 +1,7 @@
 /**
- * What lies between processes and the nodes of a quorum: every request may be lost, late or cut, each node may be down,
- * stand still, or be unreachable for one process. A connection keeps requests in order; one that comes late was sent over
- * another, before.
+ * The network between processes and Redlock's nodes. A request may be lost, late or cut off. A node may be down,
+ * paused, or unreachable for one process. A connection keeps requests in order, so a late request comes from an earlier
+ * connection.
  */
 import { Duration, Effect } from "effect"
 import type { QuorumNode } from "../../../../src/backends/redlock/node.ts"
@@ -11,7 +11,7 @@ import type { Process } from "../../../../src/testing/simulation/Process.ts"
 import { chance, type World } from "../../../../src/testing/simulation/World.ts"
 import type { ModelNode } from "./master.ts"
 
-/** What one process has to one node: how often it was connected anew, and when the last request arrives. */
+/** One process's link to one node: how often it has reconnected, and when its last request arrives. */
 interface Link {
   resets: number
   last: number
@@ -19,7 +19,7 @@ interface Link {
 
 /** The network of one simulation. */
 export class QuorumNetwork {
-  /** Pairs of process and node that don't hear each other, and until when. */
+  /** Pairs of process and node that can't reach each other, and until when. */
   readonly cut = new Map<string, number>()
   private readonly links = new Map<string, Link>()
   private readonly world: World

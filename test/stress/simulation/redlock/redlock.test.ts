@@ -1,5 +1,5 @@
 /**
- * Redlock in many made-up histories.
+ * Redlock in many random histories.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { sized } from "../../../support/size.ts"
@@ -12,16 +12,16 @@ const mixNames = Object.keys(mixes) as ReadonlyArray<MixName>
 
 Error.stackTraceLimit = 3
 
-describe("a quorum of masters", () => {
+describe("Redlock in random histories", () => {
   for (const name of mixNames) {
-    it(`keeps its promises under ${name}`, { timeout: 600_000 }, () => {
+    it(`Redlock keeps its promises under the mix ${name}`, { timeout: 600_000 }, () => {
       const total = { acquired: 0, trustedWrites: 0 }
       for (let seed = 0; seed < seeds; seed++) {
         const { counts, violations } = simulate(seed, mixes[name])
         if (violations.length > 0) {
           const { history } = simulate(seed, mixes[name], { keepHistory: true })
-          const told = violations.map(({ at, detail, oracle }) => `${oracle} at ${at.toFixed(3)} ms: ${detail}`)
-          assert.fail([`seed ${seed} of ${name} fails:`, ...told, ...history].join("\n"))
+          const lines = violations.map(({ at, detail, oracle }) => `${oracle} at ${at.toFixed(3)} ms: ${detail}`)
+          assert.fail([`seed ${seed} of ${name} fails:`, ...lines, ...history].join("\n"))
         }
         for (const key of ["acquired", "trustedWrites"] as const) total[key] += counts[key]
       }

@@ -1,4 +1,4 @@
-/** One made-up history of a quorum. */
+/** One random history of Redlock. */
 import { type Options, type Outcome, simulate as simulateModel } from "../../../../src/testing/simulation/Simulation.ts"
 import type { QuorumMix } from "./mixes.ts"
 import { isDisturbed, quorumOf } from "./model.ts"
@@ -14,7 +14,7 @@ export const simulate = (
   const outcome = simulateModel(seed, mix, { ...options, processes, rounds, callers: 3, keys: 1, model })
   return {
     ...outcome,
-    // Masters that are down, or do not vote, are troubles that no message tells of.
+    // A master that is down or does not vote causes real outages, which the oracle can't see in the messages.
     violations: outcome.violations.filter(({ detail, oracle }) =>
       !(isDisturbed(masters) && oracle === "error" && detail.includes("reported an outage"))
     )

@@ -10,7 +10,7 @@ import { scenarios, type Sources } from "./scenarios.ts"
 
 describe("mutants of the features that are built on locks", () => {
   for (const scenario of Object.values(scenarios)) {
-    it(`it is noticed that ${scenario.wrong}`, () =>
+    it(`a scenario fails if ${scenario.wrong}`, () =>
       withChange(scenario, async (load) => {
         const wrong: Sources = {
           ...(await load<typeof Package>("src/index.ts")),

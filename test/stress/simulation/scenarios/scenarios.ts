@@ -40,13 +40,13 @@ const ended = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
 
 interface Scenario extends Change {
   readonly wrong: string
-  /** Whether all went well. */
+  /** Returns whether the scenario has passed. */
   readonly play: (sources: Sources) => Effect.Effect<boolean, unknown, Scope.Scope>
 }
 
 export const scenarios: Readonly<Record<string, Scenario>> = {
-  "the work of a leader that loses another lock ends the campaign": {
-    wrong: "a leader stands again whatever its work has lost",
+  "Leader.run ends if its work loses another lock": {
+    wrong: "a leader campaigns again after its work has lost another lock",
     file: "internal/leader/election.ts",
     find: "reason.error instanceof LockLost && reason.error.ownerId === term.ownerId",
     replace: "reason.error instanceof LockLost",
@@ -62,8 +62,8 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
         return yield* ended([running])
       })
   },
-  "a value is computed by one process": {
-    wrong: "a flight does not look again when it has the lock",
+  "only one of two processes computes a flight's value": {
+    wrong: "a flight does not read the cache again under the lock",
     file: "Flight.ts",
     find: "lease.guard(Effect.flatMap(lookUp(key), (found) =>",
     replace: "lease.guard(Effect.flatMap(Effect.succeed(Option.none<A>()), (found) =>",
@@ -84,7 +84,7 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
         return (yield* ended(callers)) && computed === 1
       })
   },
-  "who needs the same locks never waits in a circle": {
+  "callers that need the same locks in different orders do not deadlock": {
     wrong: "several locks are taken in the order in which they are named",
     file: "internal/lock/manyKeys.ts",
     find: "[...names].sort((a, b) => a < b ? -1 : 1)",
@@ -99,8 +99,8 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
         ])
       })
   },
-  "who waits for itself is told": {
-    wrong: "nobody is told that it waits for itself",
+  "a caller that would wait for itself ends instead of hanging": {
+    wrong: "the core does not detect a caller that waits for itself",
     file: "internal/lock/request.ts",
     find: "const queue = options.wait === Infinity ?",
     replace: "const queue = options.wait <= 0 ?",
@@ -111,7 +111,7 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
         return yield* ended([yield* Effect.forkChild(on!(guard(guard(Effect.void, "k"), "k")), start)])
       })
   },
-  "of one process one asks at a time": {
+  "a second caller in the holder's process sends no attempt": {
     wrong: "the turn passes on as soon as the lock is granted",
     file: "internal/lock/grant.ts",
     find: "    queue.begin(this, turn, now)\n",

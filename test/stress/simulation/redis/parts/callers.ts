@@ -61,7 +61,7 @@ export const caller = (
 const longHold = 12_000
 
 /**
- * One holder stays for long. Behind it several callers join the queue and are not heard of again, as if they were frozen.
+ * One holder keeps the lock for long. Several callers join the queue and then send nothing, as if they were frozen.
  * They are released in the end.
  */
 export const deserters = (
@@ -93,7 +93,7 @@ export const deserters = (
     }
   })
 
-/** A call that wants all of the lock, or every permit of `limit`, and tells when it has that. */
+/** A call that wants all of the lock, or every permit of `limit`, and calls `acquired` when it has that. */
 export const freshCall = (
   place: ProcessBackend,
   limit: number | undefined,
@@ -160,7 +160,7 @@ const wayOf = (call: Call): Effect.Effect<unknown, CallError, LockBackend> => {
   return way < 0.6 ? permits.withPermits(part.permits)(guarded) : scoped(permits.takeScoped(part.permits))
 }
 
-// A process that stood still between the grant and the start may have lost its lease already.
+// A process that was paused between the grant and the start may have lost its lease already.
 const body = ({ judge, name, next, part, place }: Call, face: Lease | undefined): Effect.Effect<void> =>
   Effect.uninterruptibleMask((restore) => {
     const { of: { oracles, world }, process } = place

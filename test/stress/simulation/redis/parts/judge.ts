@@ -21,8 +21,8 @@ import { fits, type Held, type State, stateOf, type Waiting, words } from "./sta
 export const key = "lock"
 
 /**
- * For how many milliseconds nobody may be let in although every waiting caller has room, while nothing goes wrong. The plain
- * script lets nobody in when a caller leaves the queue: then those behind it come at their next poll.
+ * The longest time without a grant while every waiter has room and there is no fault, in milliseconds. The plain script
+ * grants nothing when a caller leaves the queue, so the waiters behind it get the lock at their next poll.
  */
 const mostUntilCalled = 300
 const mostUntilPolled = 2300
@@ -43,7 +43,7 @@ export class Judge implements Truth {
   readonly grants: Array<Grant> = []
   /** The most callers that trusted a lease at one moment. */
   mostTrusted = 0
-  /** The owner ids of callers that join the queue and are not heard of again. */
+  /** The owner ids of callers that join the queue and then send nothing. */
   readonly deserters = new Set<string>()
   private readonly places = new Places()
   /** Since when a deserter has been first, with a waiter of this version behind it. */
@@ -143,7 +143,7 @@ export class Judge implements Truth {
   private readonly isHeard = ({ inbox }: Waiting): boolean =>
     this.testbed.pair.master.listenersTo(names.channels + inbox).length > 0
 
-  /** So it is from now on. Answers the grants that are new. */
+  /** Stores the new state, and returns the new grants. */
   private note(state: State): ReadonlyArray<Held> {
     const { oracles, world } = this.of
     for (const { fence, ownerId } of this.state.holders) {
@@ -215,7 +215,7 @@ export class Judge implements Truth {
     if (this.waiting.delete(name)) this.lookAtRoom(true)
   }
 
-  /** The lease is looked at from now until it has ended, whatever its caller does. */
+  /** The lease is checked from now until it has ended, whatever its caller does. */
   onLease(use: Use): void {
     this.uses.add(use)
   }
@@ -253,7 +253,7 @@ export class Judge implements Truth {
     return trusted
   }
 
-  /** While nothing goes wrong, somebody is let in soon if every waiting caller has room. */
+  /** Without faults, a waiter gets a grant soon if every waiter has room. */
   private lookAtRoom(hasMoved: boolean): void {
     const { faults, oracles, world: { now } } = this.of
     if (this.testbed.hasStrayed || faults.happened.some(({ kind }) => kind !== "interrupt")) return
@@ -266,7 +266,7 @@ export class Judge implements Truth {
     this.desertedSince = isDeserted && isHeldBack ? Math.min(this.desertedSince, now) : Infinity
     const idle = now - this.roomSince
     if (idle > (now - this.blindAt < mostUntilPolled ? mostUntilPolled : mostUntilCalled)) {
-      oracles.violated("liveness", `every waiting caller had room for ${idle} ms, and nobody was let in`)
+      oracles.violated("liveness", `every waiting caller had room for ${idle} ms, and none got a grant`)
     }
     const holders = this.holders.filter(({ state }) => state !== "w")
     const isCalled = this.holders.some(({ ownerId }) => deserters.has(ownerId))

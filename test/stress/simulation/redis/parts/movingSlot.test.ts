@@ -1,5 +1,5 @@
 /**
- * The scripts keep their promises while a slot moves, and the simulation notices those that are wrong on purpose.
+ * The scripts keep their promises while a Cluster's slot moves.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { sized } from "../../../../support/size.ts"
@@ -8,7 +8,7 @@ import { simulateCluster } from "./movingSlot.ts"
 Error.stackTraceLimit = 3
 
 describe("the simulation of a slot that moves", () => {
-  it("finds nothing wrong with the scripts", () => {
+  it("the scripts keep the limit and lose no lease while a slot moves", () => {
     let renewed = 0
     for (let seed = 0; seed < sized({ whole: 300, sample: 2 }); seed++) {
       const { renewedInSteps, violation } = simulateCluster(seed)

@@ -1,5 +1,5 @@
 /**
- * Ways to write the scripts of parts wrong, each with the history that shows it.
+ * Mutants of the scripts of parts, each with the history that detects it.
  */
 import * as PartScripts from "../../../../../src/backends/redis/partScripts.ts"
 import * as PlaceScripts from "../../../../../src/backends/redis/placeScripts.ts"
@@ -10,7 +10,7 @@ import type { ScriptTexts } from "../testbed.ts"
 export interface PartMutant {
   readonly name: string
   readonly changes: ReadonlyArray<readonly [find: string, replace: string]>
-  /** Of three processes in two rounds. */
+  /** A history of three processes in two rounds. */
   readonly shownBy: readonly [mix: keyof typeof redisMixes, seed: number]
 }
 
@@ -21,7 +21,7 @@ const serveAsker = `serve(channels, mayTake and owner, take)`
 
 export const mutants: ReadonlyArray<PartMutant> = [
   {
-    name: "what was kept whole stays whole",
+    name: "a whole lock that was kept for a waiter is not reduced to its part",
     changes: [[
       `  fence, alone = mine.fence, nil`,
       `  if alone then
@@ -38,7 +38,7 @@ export const mutants: ReadonlyArray<PartMutant> = [
     shownBy: ["redis/healthy", 4]
   },
   {
-    name: "each counts for one",
+    name: "each part counts as one permit",
     changes: [[`if used + permits > known`, `if used + 1 > known`], [`return used + permits <=`, `return used + 1 <=`]],
     shownBy: ["redis/healthy", 0]
   },
@@ -53,7 +53,7 @@ export const mutants: ReadonlyArray<PartMutant> = [
     shownBy: ["redis/healthy", 2]
   },
   {
-    name: "a replay takes once more",
+    name: "a replay takes its permits again",
     changes: [[`member) == 1 then count(fieldsOf(member)) end`, `member) >= 0 then count(fieldsOf(member)) end`]],
     shownBy: ["redis/healthy", 0]
   },
@@ -63,7 +63,7 @@ export const mutants: ReadonlyArray<PartMutant> = [
     shownBy: ["redis/network", 4]
   },
   {
-    name: "a second release gives back once more",
+    name: "a second release frees its permits again",
     changes: [[
       `local released = 0`,
       `local released = 0
@@ -75,7 +75,7 @@ end`
     shownBy: ["redis/network", 0]
   },
   {
-    name: "a part that has ended is never given back",
+    name: "a part that has ended is never freed",
     changes: [[`if tonumber(front[2]) >= now then return true end`, `do return true end`]],
     shownBy: ["redis/rates", 4]
   },
@@ -95,7 +95,7 @@ end`
     shownBy: ["redis/healthy", 0]
   },
   {
-    name: "a dead owner id is let in",
+    name: "a released owner id gets a grant",
     changes: [[`not mine and redis.call("EXISTS", KEYS[4]) == 0`, `not mine`]],
     shownBy: ["redis/network", 4]
   },
@@ -115,12 +115,12 @@ end`
     shownBy: ["redis/processes", 5]
   },
   {
-    name: "a caller that leaves the queue lets nobody in",
+    name: "a caller that leaves the queue causes no grant to the next waiter",
     changes: [[`  released = 1\nend\nserve(channels)`, `  released = 1\n  serve(channels)\nend`]],
     shownBy: ["redis/healthy", 4]
   },
   {
-    name: "a newcomer takes what is free before those who wait",
+    name: "a new caller takes free permits before the waiters",
     changes: [[`not fence and not first and fits`, `not fence and fits`]],
     shownBy: ["redis/healthy", 0]
   },
@@ -138,17 +138,17 @@ end`
     shownBy: ["redis/healthy", 2]
   },
   {
-    name: "letting in ends with the first",
+    name: "a release serves only the first waiter",
     changes: [[keep, `${keep}\n      return`]],
     shownBy: ["redis/healthy", 7]
   },
   {
-    name: "the claim that makes a part of all of the lock lets nobody in",
+    name: "the claim that makes a part of all of the lock causes no grant to the next waiter",
     changes: [[serveAsker, `if not (mine and mine.key == KEYS[1]) then ${serveAsker} end`]],
     shownBy: ["redis/healthy", 5]
   },
   {
-    name: "letting in ends with the asker",
+    name: "an attempt serves no waiter behind its caller",
     changes: [[`      take()\n`, `      take()\n      return\n`]],
     shownBy: ["redis/rates", 25]
   },
@@ -158,12 +158,12 @@ end`
     shownBy: ["redis/healthy", 2]
   },
   {
-    name: "the record tells the token of the first part, not the last",
+    name: "the record has the token of the first part, not the last",
     changes: [[`"%shared", last, since`, `"%shared", since, since`]],
     shownBy: ["redis/healthy", 0]
   },
   {
-    name: "a grant is written only if somebody has heard of it",
+    name: "a grant is written only if its message had a subscriber",
     changes: [
       [heard, `true`],
       [`  redis.call("PUBLISH", channel, `, `  local _ = (`],

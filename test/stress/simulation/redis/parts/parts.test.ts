@@ -1,5 +1,5 @@
 /**
- * The test of the simulation of parts: its histories hold several at once, and it notices scripts that are wrong on purpose.
+ * Chosen histories of parts on Redis. `randomFaults.test.ts` runs the random ones.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { acquirePart, breakPart } from "../../../../../src/backends/redis/partScripts.ts"
@@ -13,7 +13,7 @@ import { stateOf } from "./state.ts"
 Error.stackTraceLimit = 3
 
 describe("the simulation of parts on Redis", () => {
-  it("makes one history of one seed, in which several callers trust a lease at once", () => {
+  it("control: the histories include several holders at once", () => {
     const outcomes = Array.from(
       { length: sized({ whole: 50, sample: 3 }) },
       (_, seed) => simulate(seed, redisMixes["redis/everything"], { rounds: 2 })
@@ -21,7 +21,7 @@ describe("the simulation of parts on Redis", () => {
     assert.isAbove(Math.max(...outcomes.map(({ mostTrusted }) => mostTrusted)), 1)
   })
 
-  it("found that a part which drains in its last millisecond must not live for another", () => {
+  it("draining a part in its last millisecond does not extend it", () => {
     let now = 1
     const server = new RedisServer("model", { now: () => now, after: () => {} })
     const keys = ["lock::{k}", "lock::{k}:f", "lock::{k}:q", "lock::{k}:d:a"]

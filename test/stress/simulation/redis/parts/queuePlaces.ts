@@ -1,5 +1,5 @@
 /**
- * When the master last heard of each place in the queue, and so which places may lapse.
+ * Tracks the last confirmation of each place in the queue, which decides whether it may lapse.
  */
 import { lapsingMark, signLife, silentFor } from "../../../../../src/backends/redis/placeScripts.ts"
 import type { State, Waiting } from "./state.ts"

@@ -23,9 +23,9 @@ export interface Step extends Pick<Arrival, "script" | "args"> {
   readonly lastToken: number
   /** For how long a lock must be kept for a waiting caller, in milliseconds. */
   readonly window: number
-  /** Whether the master counts somebody that listens for this caller. */
+  /** Whether the master counts a subscriber for this caller. */
   readonly isHeard: (waiting: Waiting) => boolean
-  /** Whether the master has not heard of this place for so long that it may lapse. */
+  /** Whether the master has had no confirmation of this place for so long that it may lapse. */
   readonly mayLapse: (waiting: Waiting) => boolean
   /** Whether the owner id that the script is about was given up with a tombstone. */
   readonly isDead: boolean
@@ -73,23 +73,23 @@ const renewalIsWritten: Rule = ({ after, answer, args: [ownerId, fence, ttl], be
 }
 
 // A waiting caller of 6233748 trusts a message without asking: from its last refusal on, for the window, if the token is larger
-// than the one that the refusal told. This rule and the next are what makes that right.
+// than the one in the refusal. This rule and the next are what makes that right.
 const messageIsWritten: Rule = ({ after, before, granted, isHeard, messages, window }) => {
   const kept = granted.filter(({ state }) => state === "w")
-  const told = kept.map(({ fence, isPart, ownerId }) => `${ownerId}|${fence}${isPart ? PartScripts.partMark : ""}|`)
-  if (messages.length !== told.length || told.some((start, at) => !messages[at]!.startsWith(start))) {
-    return `it has told ${messages.join(", ") || "nothing"}, and has kept it for ${words(kept)}`
+  const reported = kept.map(({ fence, isPart, ownerId }) => `${ownerId}|${fence}${isPart ? PartScripts.partMark : ""}|`)
+  if (messages.length !== reported.length || reported.some((start, at) => !messages[at]!.startsWith(start))) {
+    return `it has published ${messages.join(", ") || "nothing"}, and has kept it for ${words(kept)}`
   }
   const wrong = kept.filter(({ expiresAt, ownerId }) =>
     expiresAt < after.millis + window || !before.queue.some((each) => each.ownerId === ownerId && isHeard(each))
   )
-  return wrong.length > 0 && `it is kept too briefly, or nobody listens here, for ${words(wrong)}`
+  return wrong.length > 0 && `it is kept too briefly, or without a subscriber, for ${words(wrong)}`
 }
 
-const refusalTellsTheLastToken: Rule = ({ answer, lastToken, script }) => {
+const refusalHasTheLastToken: Rule = ({ answer, lastToken, script }) => {
   const [verdict, , record] = listOf(answer)
   if (!acquires.includes(script) || verdict !== 0 || typeof record !== "string") return undefined
-  return Number(record.split("|")[2]) < lastToken && `its refusal tells ${record}, and ${lastToken} was given`
+  return Number(record.split("|")[2]) < lastToken && `its refusal returns ${record}, and ${lastToken} was given`
 }
 
 /** Whether a caller that waited before the step had a claim to its place, and has neither left it nor been let in. */
@@ -120,14 +120,14 @@ const confirmationAddsNothing: Rule = ({ after, before, granted, script }) =>
   (granted.length > 0 || after.queue.some((each) => !before.queue.some(({ ownerId }) => ownerId === each.ownerId))) &&
   "it has made a holder or a place"
 
-// A caller that asks is alive, and keeps its place although nobody listens for it.
+// A caller that asks is alive, and keeps its place even without a subscriber.
 const noRoomIsIdle: Rule = ({ after, args, isHeard, isReordered, script }) => {
   if (!serves.includes(script) || isReordered) return undefined
   const first = after.queue.find((each) => isHeard(each) || (acquires.includes(script) && each.ownerId === args[0]))
   return first !== undefined && fits(first, after.holders) && `${first.ownerId} is first and has room`
 }
 
-const noRefusalInVain: Rule = ({ after, answer, args: [ownerId, , metadata = ""], isDead, script }) => {
+const noNeedlessRefusal: Rule = ({ after, answer, args: [ownerId, , metadata = ""], isDead, script }) => {
   if (script !== PartScripts.acquirePart || listOf(answer)[0] === 1 || isDead) return undefined
   const isExcused = after.queue.some((each) => each.ownerId !== ownerId) ||
     after.holders.some((held) => held.ownerId === ownerId && held.state === "d")
@@ -143,11 +143,11 @@ const releaseFrees: Rule = ({ after, args: [ownerId, which], script }) => {
   return left.length > 0 && `it has left ${words(left)}`
 }
 
-const inspectionTellsAll: Rule = ({ after, answer, script }) => {
+const inspectionListsAll: Rule = ({ after, answer, script }) => {
   if (script !== PartScripts.inspectParts) return undefined
-  const told = listOf(answer).filter((value) => typeof value === "string").map((value) => value.split("|")[1])
-  const untold = after.holders.filter(({ ownerId }) => !told.includes(ownerId))
-  return untold.length > 0 && `it does not tell of ${words(untold)}`
+  const reported = listOf(answer).filter((value) => typeof value === "string").map((value) => value.split("|")[1])
+  const omitted = after.holders.filter(({ ownerId }) => !reported.includes(ownerId))
+  return omitted.length > 0 && `it omits ${words(omitted)}`
 }
 
 /** Each rule, and the oracle that it belongs to. */
@@ -157,13 +157,13 @@ export const rules: ReadonlyArray<readonly [Oracle, Rule]> = [
   ["trust", grantIsWritten],
   ["trust", renewalIsWritten],
   ["trust", messageIsWritten],
-  ["trust", refusalTellsTheLastToken],
+  ["trust", refusalHasTheLastToken],
   ["error", ({ after }) => after.flaw],
   ["order", nobodyOvertakes],
   ["order", nobodyLosesItsPlace],
   ["residue", confirmationAddsNothing],
   ["liveness", noRoomIsIdle],
-  ["liveness", noRefusalInVain],
+  ["liveness", noNeedlessRefusal],
   ["residue", releaseFrees],
-  ["error", inspectionTellsAll]
+  ["error", inspectionListsAll]
 ]

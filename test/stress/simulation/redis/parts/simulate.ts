@@ -94,7 +94,7 @@ export const simulate = (
   }
 }
 
-/** Who calls in the history of a seed. In three of ten, the processes disagree about the limit. */
+/** The callers of a seed's history. In three of ten, the processes disagree about the limit. */
 const crowdOf = (seed: number, processes: number) => {
   const next = chance(seed, 30)
   const callers = 1 + Math.floor(next() * 4)
