@@ -1,5 +1,6 @@
 /**
- * The present code under the access rules of each released version, and of the present pages: whoever has set one keeps it.
+ * Runs this version under the access rules from the pages of each released version and of this one. Users set a rule
+ * once, and do not change it when they upgrade.
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -35,19 +36,19 @@ import { frozen, type Page, rightsOf } from "./rights.ts"
 
 type Service = LockBackend["Service"]
 
-/** Makes a backend that may do what the rule says and no more, as a process of its own would. */
+/** Makes a backend, as a separate process would, that has only the rights of the rule. */
 type Make = Effect.Effect<Service, unknown, Scope.Scope>
 
 const repository = path.join(import.meta.dirname, "../..")
 
 const wordsOf = (rule: string): ReadonlyArray<string> => rule.split(/\s+/)
-/** What a sentence has in backquotes. */
+/** The words that a sentence has in backquotes. */
 const quoted = (rule: string): ReadonlyArray<string> => [...rule.matchAll(/`([^`]+)`/g)].map(([, word]) => word!)
 
 /** The verbs of a Role. */
 const verbsOf = (role: string): ReadonlyArray<string> => /verbs: \[(.*)\]/.exec(role)?.[1]?.split(", ") ?? []
 
-// Of the namespace `app`, with the password `secret`.
+// The pages' rule is for the namespace `app`, with the password `secret`.
 const redisWith = (rule: string) =>
   Effect.gen(function*() {
     const { port } = yield* redisServer()
@@ -81,7 +82,7 @@ const underPolicy = <
 
 interface Backend {
   readonly user: string
-  /** Or the server of a store, whose test is left out where `test/backends/records/clients` leaves it out. */
+  /** Whether the server is installed. For a store it is the server itself, and `isTried` decides. */
   readonly isThere: boolean | Stores.Store
   readonly hasParts?: boolean
   readonly start: (rule: string) => Effect.Effect<Make, unknown, Scope.Scope>
@@ -256,8 +257,8 @@ const backends: Readonly<Record<Page, Backend>> = {
 }
 
 /**
- * One holds, another one waits past a renewal and gets the lock, or the `part` of it; then an operator looks at it, and breaks
- * it.
+ * One caller holds the lock, or `part` of it. Another waits past a renewal and gets it. Then an operator inspects,
+ * lists and breaks it.
  */
 const everything = (who: string, make: Make, part?: Part) =>
   Effect.gen(function*() {
@@ -281,21 +282,21 @@ const everything = (who: string, make: Make, part?: Part) =>
     assert.strictEqual(renewal._tag, "Renewed", `${who} loses a lock that it renews`)
     assert.strictEqual((yield* wait)._tag, "Held", `${who} is let in beside a holder that has renewed`)
 
-    // As the core does: told when its turn has come, or by polls.
-    const told = other.awaitTurn?.({ key: own.key, ownerId: "b", part }) ?? Effect.never
+    // Like the core, it waits for a wake-up or polls.
+    const wakeUp = other.awaitTurn?.({ key: own.key, ownerId: "b", part }) ?? Effect.never
     const turn = yield* Effect.forkChild(
       until(
         `${who} gets a lock that it has waited for`,
         Effect.andThen(
-          can("be told when its turn has come", Effect.raceFirst(told, Effect.sleep("100 millis"))),
+          can("receive wake-ups", Effect.raceFirst(wakeUp, Effect.sleep("100 millis"))),
           Effect.map(wait, ({ _tag }) => _tag === "Acquired")
         )
       ),
       { startImmediately: true }
     )
     const handle = Option.some(first.handle)
-    const end = yield* can("give a lock back", one.release({ ...own, ownerId: "a", handle, unanswered: false }))
-    assert.strictEqual(end, "Released", `${who} does not give back what it had`)
+    const end = yield* can("release a lock", one.release({ ...own, ownerId: "a", handle, unanswered: false }))
+    assert.strictEqual(end, "Released", `${who} does not release its lock`)
     yield* Fiber.join(turn)
 
     const holders = yield* can("see who has a lock", one.inspect(own))
@@ -312,7 +313,7 @@ const everything = (who: string, make: Make, part?: Part) =>
     )
   })
 
-/** Each rule once, and whose pages have it. */
+/** Each distinct rule, with the versions whose pages have it. */
 const versions = [...frozen, ["this version", rightsOf(repository)] as const]
 const rules = (Object.keys(backends) as ReadonlyArray<Page>).flatMap((page) => {
   const byRule = new Map<string, Array<string>>()
@@ -327,14 +328,14 @@ const canDoEverything = (some: typeof rules) => () => {
     const { hasParts = false, isThere, start, user } = backends[page]
     if (typeof isThere === "object" && !isTried(isThere)) continue
     it.live.skipIf(typeof isThere === "object" ? !isInstalled(isThere.program) : !isThere)(
-      `${of} can do everything on ${page}`,
+      `on ${page}, every operation works under the access rule of ${of}`,
       () =>
         Effect.gen(function*() {
           const [who, make] = [`${user} with the rule of the page of ${of}`, yield* start(rule)]
           yield* everything(who, make)
           // The rule of the first version for Redis has no ZRANGE, which parts need.
           if (hasParts && of !== "56c3c74") {
-            yield* everything(`${who}, who asks for permits,`, make, { permits: 2, limit: 3 })
+            yield* everything(`${who}, asking for permits,`, make, { permits: 2, limit: 3 })
           }
         })
     )
@@ -343,13 +344,13 @@ const canDoEverything = (some: typeof rules) => () => {
 
 const isStore = ({ page }: (typeof rules)[number]) => typeof backends[page].isThere === "object"
 
-describe.concurrent("who has set the access rule of a page of", canDoEverything(rules.filter((rule) => !isStore(rule))))
-// One at a time: while this process loads a store's driver, it answers and awaits nothing else.
-describe("who has set the access rule of a store's page of", canDoEverything(rules.filter(isStore)))
+describe.concurrent("the access rules of the backends", canDoEverything(rules.filter((rule) => !isStore(rule))))
+// One at a time, because loading a store's driver blocks this process.
+describe("the access rules of the stores", canDoEverything(rules.filter(isStore)))
 
-describe("a service account of Kubernetes with the rule of the page of", () => {
+describe("the Role for Kubernetes", () => {
   for (const { of, rule } of rules.filter(({ page }) => page === "kubernetes")) {
-    it.effect(`${of} takes over from a holder that died`, () =>
+    it.effect(`a caller with the Role of ${of} takes over from a dead holder`, () =>
       Effect.gen(function*() {
         yield* TestClock.setTime(1_800_000_000_000)
         const api = yield* fakeApi({ tokens: new Map([["token", verbsOf(rule)]]) })
@@ -357,7 +358,7 @@ describe("a service account of Kubernetes with the rule of the page of", () => {
         yield* grant(yield* make, "dead")
         yield* TestClock.adjust("5 seconds")
         yield* refused(yield* make, "look")
-        assert.lengthOf(observations(api), 1, "what was seen is kept for the next")
+        assert.lengthOf(observations(api), 1, "the observation is stored for the next caller")
         yield* TestClock.adjust("22 seconds")
         yield* grant(yield* make, "next")
       }))

@@ -1,6 +1,6 @@
 /**
- * Each released version beside this one, as in the middle of a deployment: on every server there is, in processes of their
- * own, each with the Effect and the drivers that it was released with.
+ * Each released version runs beside this one, as during a deployment, on every server. Each version has its own
+ * process, with the Effect and the drivers that it was released with.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -18,13 +18,13 @@ import { besideParts } from "./partScenarios.ts"
 import { isTried, recordStores } from "./recordStores.ts"
 import {
   breaks,
-  holdsOn,
+  excludes,
+  keepsLock,
   keyOf,
   longEnough,
   type Named,
+  type Scenario,
   shares,
-  staysIn,
-  type Story,
   ticks,
   tokensGrow
 } from "./scenarios.ts"
@@ -45,7 +45,7 @@ const placeOf = (place: Omit<ServerUrl, "backend">): Place => ({
   ttl: place.scheme === "gs" ? 10_000 : 6000
 })
 
-/** Where every version has locks. */
+/** The servers that every version supports. */
 const common = [
   ...urls.filter(({ scheme }) => scheme !== "redis+sentinel" && scheme !== "k8s"),
   { scheme: "k8s", isInstalled: true, url: Effect.map(kubernetesServer(), ({ url }) => url) }
@@ -55,7 +55,7 @@ const stores = recordStores.filter(({ server }) => isTried(server)).map(({ isIns
   placeOf({ scheme, isInstalled, url: Effect.map(server.start, ({ port }) => server.url(port)) })
 )
 
-/** Where this version has parts, apart from the stores. */
+/** The servers on which this version has parts, apart from the stores. */
 const sharing = common.filter(({ scheme }) => ["redis", "sqlite", "postgres", "mysql"].includes(scheme)).flatMap((
   place
 ) =>
@@ -80,7 +80,7 @@ const part = { permits: 2, limit: 3 }
 
 const startBoth = (commit: string, folder: string) =>
   Effect.all(
-    // The names go into the keys, which keeps the stories of several released versions apart.
+    // The names go into the keys, which keeps the scenarios of several released versions apart.
     ([[commit, folder], [`this version beside ${commit}`, present]] as const).map(([name, folder]) =>
       Effect.map(startVersion(folder), (version): Named => ({ ...version, name }))
     ),
@@ -94,8 +94,8 @@ const loadDrivers = (places: ReadonlyArray<Place>) => (versions: ReadonlyArray<V
     { concurrency: "unbounded", discard: true }
   )
 
-/** A table gets a column of a later version while all of them work on it. */
-const grow = ({ ttl, url }: Parameters<Story>[0]) => {
+/** Adds a column of a later version to the table while both versions use it. */
+const grow = ({ ttl, url }: Parameters<Scenario>[0]) => {
   const open = databaseOf(url)
   if (open === undefined) return Effect.void
   const migrated = Effect.flatMap(
@@ -105,7 +105,7 @@ const grow = ({ ttl, url }: Parameters<Story>[0]) => {
   return Effect.delay(Effect.scoped(migrated), ttl / 2)
 }
 
-describe("beside each other", { concurrent: true }, () => {
+describe("a released version beside this one", { concurrent: true }, () => {
   for (
     const [commit, folder] of released("package-lock.json").filter(([, folder]) => has(folder, "effect-lock/fromUrl"))
   ) {
@@ -114,13 +114,13 @@ describe("beside each other", { concurrent: true }, () => {
       const places = isEarly(commit)
         ? common
         : [...sized({ whole: common, sample: common.filter((place) => sharing.includes(place)) }), ...stores]
-      /** Where both have parts. */
+      /** The servers on which both versions have parts. */
       const shared = isEarly(commit) ? [] : [...sharing, ...stores]
 
       // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
       const versions = oncePerFile(Effect.tap(startBoth(commit, folder), loadDrivers([...places, ...shared])))
 
-      /** Processes of both have taken locks everywhere, and were killed. */
+      /** The locks that a process of each version took on every server before it was killed. */
       const killed = oncePerFile(Effect.gen(function*() {
         const victims = yield* startBoth(commit, folder)
         const all = [
@@ -140,15 +140,19 @@ describe("beside each other", { concurrent: true }, () => {
         return left
       }))
 
-      /** Plays the stories, each in both directions, and lets each version follow the other's killed process. */
-      const play = (at: Parameters<Story>[0], [one, other]: ReadonlyArray<Named>, stories: ReadonlyArray<Story>) =>
+      /** Runs each scenario in both directions, and lets each version take over from the other's killed process. */
+      const play = (
+        at: Parameters<Scenario>[0],
+        [one, other]: ReadonlyArray<Named>,
+        scenarios: ReadonlyArray<Scenario>
+      ) =>
         Effect.gen(function*() {
-          const played = stories.flatMap((story) => [story(at, one!, other!), story(at, other!, one!)])
+          const played = scenarios.flatMap((scenario) => [scenario(at, one!, other!), scenario(at, other!, one!)])
           const left = (yield* killed).filter(({ part, url }) => url === at.url && part === at.part)
           const follows = left.map(({ key, taken, victim }) => {
-            const heir = victim.name === one!.name ? other! : one!
-            const after = heir.ask("take", { ...at, key, wait: longEnough })
-            return Effect.map(after, (after) => tokensGrow(victim, taken, heir, after))
+            const successor = victim.name === one!.name ? other! : one!
+            const after = successor.ask("take", { ...at, key, wait: longEnough })
+            return Effect.map(after, (after) => tokensGrow(victim, taken, successor, after))
           })
           const growing = yield* Effect.forkScoped(at.part === undefined ? grow(at) : Effect.void)
           const complaints = yield* Effect.all([...played, ...follows], { concurrency: "unbounded" })
@@ -157,38 +161,47 @@ describe("beside each other", { concurrent: true }, () => {
         })
 
       for (const { isInstalled, scheme, ttl, url } of places) {
-        it.live.skipIf(!isInstalled)(`exclude and follow each other: ${scheme}`, () =>
-          Effect.gen(function*() {
-            yield* play({ url: yield* url, ttl }, yield* versions, [holdsOn, breaks])
-          }))
+        it.live.skipIf(!isInstalled)(
+          `on ${scheme}, each version excludes the other and takes over from it`,
+          () =>
+            Effect.gen(function*() {
+              yield* play({ url: yield* url, ttl }, yield* versions, [excludes, breaks])
+            })
+        )
       }
 
       for (const { ttl, url } of places.filter(({ scheme }) => scheme === "file")) {
-        it.live("exclude and follow each other: file, this version blocking", () =>
+        it.live("on files, each version excludes the other and takes over from it when this version uses blocking calls", () =>
           Effect.gen(function*() {
             const [at, [old, ours]] = [{ url: `${yield* url}&namespace=blocking`, ttl }, yield* versions]
             const blocking: Named = {
               ...ours!,
               ask: (name, asked) => ours!.ask(name, { ...asked, url: `${at.url}&blocking=true` })
             }
-            yield* play(at, [old!, blocking], [holdsOn, breaks])
+            yield* play(at, [old!, blocking], [excludes, breaks])
           }))
       }
 
       for (const { isInstalled, scheme, ttl, url } of shared) {
-        it.live.skipIf(!isInstalled)(`count each other's parts: ${scheme}`, () =>
-          Effect.gen(function*() {
-            yield* play({ url: yield* url, ttl, part }, yield* versions, [holdsOn, breaks, shares])
-          }))
+        it.live.skipIf(!isInstalled)(
+          `on ${scheme}, each version counts the other's permits and readers`,
+          () =>
+            Effect.gen(function*() {
+              yield* play({ url: yield* url, ttl, part }, yield* versions, [excludes, breaks, shares])
+            })
+        )
       }
 
       for (const { isInstalled, scheme, ttl, url } of isEarly(commit) ? [] : places) {
-        it.live.skipIf(!isInstalled)(`run a job's tick once: ${scheme}`, () =>
-          Effect.gen(function*() {
-            const [at, [one, other]] = [{ url: yield* url, ttl }, yield* versions]
-            const stories = (["finish", "stop"] as const).map((how) => ticks(how)(at, one!, other!))
-            assert.deepStrictEqual((yield* Effect.all(stories, { concurrency: 2 })).flat(), [])
-          }))
+        it.live.skipIf(!isInstalled)(
+          `on ${scheme}, the two versions run a job's tick once between them`,
+          () =>
+            Effect.gen(function*() {
+              const [at, [one, other]] = [{ url: yield* url, ttl }, yield* versions]
+              const scenarios = (["finish", "stop"] as const).map((how) => ticks(how)(at, one!, other!))
+              assert.deepStrictEqual((yield* Effect.all(scenarios, { concurrency: 2 })).flat(), [])
+            })
+        )
       }
 
       for (
@@ -197,7 +210,7 @@ describe("beside each other", { concurrent: true }, () => {
           : [cluster]
       ) {
         for (const { name, run } of besideParts) {
-          it.live.skipIf(!isInstalled)(`${scheme}: the released one ${name}`, () =>
+          it.live.skipIf(!isInstalled)(`on ${scheme}, the released version ${name}`, () =>
             Effect.gen(function*() {
               const [old] = yield* versions
               yield* run(yield* url, scheme, old!)
@@ -207,14 +220,14 @@ describe("beside each other", { concurrent: true }, () => {
     })
   }
 
-  // It has smaller tokens, and takes later versions for other software; what is promised is that nobody's lock is taken.
+  // This version has smaller tokens and treats later versions as other software. Only exclusion is promised for it.
   const first = "56c3c74"
 
   it.live(`${first} and this version leave each other's locks alone on Kubernetes`, () =>
     Effect.gen(function*() {
       const [one, other] = yield* startBoth(first, path.join(import.meta.dirname, first))
       const at = { url: (yield* kubernetesServer()).url, ttl: 6000 }
-      const both = yield* Effect.all([staysIn(at, one!, other!), staysIn(at, other!, one!)], { concurrency: 2 })
+      const both = yield* Effect.all([keepsLock(at, one!, other!), keepsLock(at, other!, one!)], { concurrency: 2 })
       assert.deepStrictEqual(both.flatMap(({ complaints }) => complaints), [])
     }))
 })

@@ -1,6 +1,6 @@
 /**
- * A version that stores something under another name is noticed: it does not understand what a released one has left. What
- * programs use is renamed in `programs.test.ts`.
+ * Renames something stored in a copy of the sources, and checks that the stored records detect it. `programs.test.ts`
+ * does the same for the API.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -15,7 +15,7 @@ import { present, startVersion } from "./versions.ts"
 
 interface Mutant extends Change {
   readonly name: string
-  /** Which lock finds it out, on which server, and what is told then. */
+  /** The server and the lock's state that detect the change, and the expected complaint. */
   readonly scheme: string
   readonly state: string
   readonly complaint: RegExp
@@ -49,7 +49,7 @@ const mutants: ReadonlyArray<Mutant> = [
     replace: "holder",
     scheme: "sqlite",
     state: "fence",
-    complaint: /the next holder is told RegisterError/
+    complaint: /the claim of the next holder returns RegisterError/
   },
   {
     name: "a field of the fence in Redis",
@@ -59,7 +59,7 @@ const mutants: ReadonlyArray<Mutant> = [
     replace: "'number'",
     scheme: "redis",
     state: "fence",
-    complaint: /the late write of a holder before is accepted/
+    complaint: /the late write of an earlier holder is accepted/
   },
   {
     name: "a key of Redis",
@@ -113,7 +113,7 @@ const mutants: ReadonlyArray<Mutant> = [
     replace: `":parts:"`,
     scheme: "redis",
     state: "readers",
-    complaint: /an operator is told/
+    complaint: /inspect returns/
   },
   {
     name: "the tick in a job's owner id",
@@ -129,13 +129,13 @@ const mutants: ReadonlyArray<Mutant> = [
 
 const folder = path.join(import.meta.dirname, "ec0fc1f")
 
-describe("a version that renames", { concurrent: true }, () => {
+describe("a changed storage format", { concurrent: true }, () => {
   for (const { complaint, name, scheme, state, ...change } of everyNth(2, mutants)) {
     const place = places.find((place) => place.scheme === scheme)
     // A store that the tests leave out.
     if (place === undefined && scheme !== "notes") continue
     it.live.skipIf(place?.isInstalled === false)(
-      `${name} is noticed`,
+      `the stored records detect a change to ${name}`,
       () =>
         Effect.promise(() =>
           withChange(change, (_, copy) => {

@@ -1,4 +1,4 @@
-/** Steps that are done once, while processes of a released version and of this one share a store of marks. */
+/** A released version and this one share a store for the marks of `Once`. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -12,7 +12,7 @@ for (const [commit, folder] of released("records/notes.json")) {
   describe(`the marks of ${commit} and of this version`, () => {
     const there = started(folder)
 
-    /** Each asks in turn, for what the ones before it have left; answers what they are told. */
+    /** Each version runs the step on the marks that the ones before it left. Returns the outcomes. */
     const play = (...turns: ReadonlyArray<"here" | "there" | "here fails" | "there fails">) =>
       Effect.gen(function*() {
         let found: Readonly<Record<string, string>> = {}
@@ -27,7 +27,7 @@ for (const [commit, folder] of released("records/notes.json")) {
         return all
       })
 
-    it.live("are found by both", () =>
+    it.live("each version finds the marks that the other wrote for a finished or failed step", () =>
       Effect.gen(function*() {
         assert.deepStrictEqual(yield* play("here", "there", "here"), ["Done", "AlreadyDone", "AlreadyDone"])
         assert.deepStrictEqual(yield* play("there", "here", "there"), ["Done", "AlreadyDone", "AlreadyDone"])

@@ -22,7 +22,7 @@ const of = (permits: number, limit: number): Part => ({ permits, limit })
 const urlOf = (url: string, key: string): string =>
   key.endsWith("by polling") ? url.replace("wakeUp=listen", "wakeUp=poll") : url
 
-/** Brings a lock of parts into each state. Read the store at once: a reservation lasts 2 seconds on Redis. */
+/** Brings a lock of parts into each state. Read the store right afterwards: a reservation lasts 2 seconds on Redis. */
 export const captureParts = ({ ask }: Version, base: string): Effect.Effect<Readonly<Record<string, Callers>>> =>
   Effect.gen(function*() {
     const locks: Record<string, Record<string, Callers[string]>> = {}
@@ -66,22 +66,22 @@ export const captureParts = ({ ask }: Version, base: string): Effect.Effect<Read
   })
 
 /**
- * Lets a version use a lock of parts that another has left in the state `key`; tells what should be so.
- * `refresh` makes its reservation last 5 seconds at least.
+ * Lets a version use a lock of parts that another has left in the state `key`, and passes each check to `report`.
+ * `refresh` makes the lock's reservation last at least 5 more seconds.
  */
 export const judgeParts = (
   { ask }: Version,
   base: string,
   key: string,
   callers: Callers,
-  tell: (isSo: boolean, complaint: string) => void,
+  report: (isTrue: boolean, complaint: string) => void,
   refresh: Effect.Effect<void>
 ): Effect.Effect<void> =>
   Effect.gen(function*() {
     let isRight = true
-    const check = (isSo: boolean, complaint: string) => {
-      isRight &&= isSo
-      tell(isSo, complaint)
+    const check = (isTrue: boolean, complaint: string) => {
+      isRight &&= isTrue
+      report(isTrue, complaint)
     }
     const at = { url: urlOf(base, key), key }
     const verb = (verb: Asked["verb"]["verb"], caller: Callers[string]) =>
@@ -98,19 +98,19 @@ export const judgeParts = (
             holder.ownerId === ownerId && holder.token === token && holder.metadata["job"] === "books" &&
             holder.part?.permits === part?.permits && holder.part?.limit === part?.limit
           )
-        const isSo = holders.length === roles.length && roles.every((role) => isShown(callers[role]!))
-        check(isSo, `${key}: an operator is told ${JSON.stringify(holders)} of its holders`)
+        const isTrue = holders.length === roles.length && roles.every((role) => isShown(callers[role]!))
+        check(isTrue, `${key}: inspect returns ${JSON.stringify(holders)}`)
       })
     let others = 0
     const other = (part: Part | undefined) => ({ ownerId: `other ${++others}`, ...(part && { part }) })
     const refused = (part: Part | undefined, what: string) =>
       Effect.map(verb("tryAcquire", other(part)), ({ said }) => check(said === "Held", `${key}: ${what}`))
-    /** A caller gets it, sooner or later, with a larger token than all before. Then it gives it back. */
+    /** A caller must get the lock eventually, with a larger token than all earlier ones. Then it releases. */
     const granted = (caller: () => Callers[string], what: string) =>
       Effect.gen(function*() {
         let last = caller()
         let reply = yield* verb("tryAcquire", last)
-        // After a complaint, nothing is worth the wait.
+        // After a failed check, waiting would only delay the report.
         for (let left = isRight ? mostTries : 0; reply.said !== "Acquired" && left > 0; left--) {
           yield* Effect.sleep("200 millis")
           reply = yield* verb("tryAcquire", last = caller())
@@ -122,7 +122,7 @@ export const judgeParts = (
         yield* verb("release", { ...last, handle })
       })
     const gets = (part: Part | undefined, what: string) => granted(() => other(part), what)
-    /** The holders keep the whole lock from others, renew, and leave it free. */
+    /** The holders must exclude a caller for the whole lock, renew, and leave the lock free. */
     const end = (...roles: ReadonlyArray<string>) =>
       Effect.gen(function*() {
         for (const role of roles) {
@@ -163,7 +163,7 @@ export const judgeParts = (
         yield* answers("broken", "renew", "Lost")
         yield* answers("broken", "release", "Released")
         return yield* end("living")
-      // Its waiter has died, and holds nobody up for ever.
+      // The waiter has died, and must not block others for ever.
       case "awaited":
         yield* shows("reader")
         return yield* end("reader")

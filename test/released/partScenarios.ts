@@ -1,4 +1,6 @@
-/** A released version that knows no parts, on one name with permits and readers of this version, which run in this process. */
+/**
+ * A released version without parts shares a key with permits and readers of this version, which run in this process.
+ */
 import { assert } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Logger, Option, Redacted, Schedule, Scope } from "effect"
 import { type Lease, Lock, LockBackend, Permits } from "effect-lock"
@@ -13,28 +15,28 @@ interface At {
   readonly key: string
 }
 
-type Story = (at: At, old: Version) => Effect.Effect<void, unknown, LockBackend | Scope.Scope>
+type Scenario = (at: At, old: Version) => Effect.Effect<void, unknown, LockBackend | Scope.Scope>
 
 const wait = 120_000
 const options = { ttl: 60_000, wait }
 
 const permits = ({ key }: At, limit: number) => Permits.make(key, limit, options)
 
-/** In a scope of its own, so that the story can take several parts of one lock. */
+/** Takes a part in a separate scope, so that a scenario can take several parts of one lock. */
 const take = <E>(taken: Effect.Effect<Lease, E, LockBackend | Scope.Scope>) =>
   Effect.flatMap(Effect.scope, (scope) => Effect.flatMap(Scope.fork(scope), (own) => Scope.provide(taken, own)))
 
-/** A busy machine may leave a call without an answer. */
+/** Retries, because a call may time out on a busy machine. */
 const patiently = <A, E extends { readonly _tag: string }, R>(self: Effect.Effect<A, E, R>) =>
   Effect.retry(self, { schedule: Schedule.spaced(200), times: 100, while: ({ _tag }) => _tag === "LockBackendError" })
 
 const isKept = (lease: Lease) => Effect.isSuccess(patiently(lease.renew))
 
-/** One try of the old version, which keeps the lock if it gets it. */
+/** One attempt by the old version, which keeps the lock if it gets it. */
 const tryOf = (old: Version, at: At) =>
   old.ask("verb", { ...at, verb: "tryAcquire", ownerId: crypto.randomUUID(), ttl: options.ttl })
 
-/** How many callers stand in the queue of a lock; `undefined` where there is no queue. */
+/** The length of a lock's queue, or `undefined` on a backend without a queue. */
 const queueOf = ({ key, url }: At): Effect.Effect<Effect.Effect<number> | undefined, unknown, Scope.Scope> =>
   Effect.gen(function*() {
     if (url.startsWith("redis:")) {
@@ -50,7 +52,7 @@ const queueOf = ({ key, url }: At): Effect.Effect<Effect.Effect<number> | undefi
     return Effect.map(Effect.orDie(rows), ([row]) => row?.queue.split("|").filter(Boolean).length ?? 0)
   })
 
-const waitsForParts: Story = (at, old) =>
+const waitsForParts: Scenario = (at, old) =>
   Effect.gen(function*() {
     const before = yield* old.ask("take", { ...at, ...options })
     yield* old.ask("give", at)
@@ -67,7 +69,7 @@ const waitsForParts: Story = (at, old) =>
     assert.strictEqual(yield* old.ask("give", at), "Held")
   })
 
-const keepsPartsOut: Story = (at, old) =>
+const keepsPartsOut: Scenario = (at, old) =>
   Effect.gen(function*() {
     yield* old.ask("take", { ...at, ...options })
     const refusals = [
@@ -84,12 +86,12 @@ const keepsPartsOut: Story = (at, old) =>
     assert.strictEqual((yield* old.ask("inspect", at)).length, 1)
     assert.isTrue(waiting.every((fiber) => fiber.pollUnsafe() === undefined), "a waiting caller gets in beside it")
     assert.strictEqual(yield* old.ask("give", at), "Held")
-    // None is given back, so all three hold together.
+    // None is released, so all three hold together.
     for (const part of yield* Effect.forEach(waiting, Fiber.join)) assert.isTrue(yield* isKept(part))
     assert.strictEqual((yield* tryOf(old, at)).said, "Held")
   })
 
-const waitsBetweenParts: Story = (at, old) =>
+const waitsBetweenParts: Scenario = (at, old) =>
   Effect.gen(function*() {
     const all = yield* take(permits(at, 2).takeScoped(2))
     const queue = yield* queueOf(at)
@@ -101,7 +103,7 @@ const waitsBetweenParts: Story = (at, old) =>
       yield* Effect.sleep("100 millis")
       inside.delete(name)
     })
-    // Each on a backend of its own, as in a process of its own: callers of one backend have one place in the queue.
+    // Each caller gets a separate backend, as a process would: callers of one backend share one place in the queue.
     const part = (name: string) => Effect.scoped(on(at.url)(permits(at, 2).withPermit(work(name))))
     const whole = Effect.gen(function*() {
       yield* old.ask("take", { ...at, ...options })
@@ -117,7 +119,7 @@ const waitsBetweenParts: Story = (at, old) =>
     yield* Effect.forEach(waiting, Fiber.join)
   })
 
-const operates: Story = (at, old) =>
+const operates: Scenario = (at, old) =>
   Effect.gen(function*() {
     const parts = [yield* take(permits(at, 2).takeScoped(1)), yield* take(permits(at, 2).takeScoped(1))]
     const shown = yield* old.ask("inspect", at)
@@ -133,23 +135,23 @@ const operates: Story = (at, old) =>
     yield* old.ask("give", at)
   })
 
-/** On a backend of this version that lives as long as the scope. */
+/** Provides a backend of this version that lives as long as the scope. */
 const on = (url: string) => <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.flatMap(
     Layer.build(FromUrl.layer(Redacted.make(url))),
     (context) => Effect.provideService(Effect.scoped(self), LockBackend, Context.get(context, LockBackend))
   )
 
-const stories: Readonly<Record<string, Story>> = {
-  "is refused while parts are held, and served afterwards": waitsForParts,
-  "keeps parts out, and lets them in together": keepsPartsOut,
-  "is served between two callers that wait for parts": waitsBetweenParts,
+const scenarios: Readonly<Record<string, Scenario>> = {
+  "is refused while parts are held, and gets the lock afterwards": waitsForParts,
+  "excludes parts, which are granted together after its release": keepsPartsOut,
+  "gets the lock between two callers that wait for parts": waitsBetweenParts,
   "shows and lists a lock of parts as held, and can't break it": operates
 }
 
-/** What the old version does, by its name. */
-export const besideParts = Object.entries(stories).map(([name, story], index) => ({
+/** Each `name` completes the sentence "the released version …". */
+export const besideParts = Object.entries(scenarios).map(([name, scenario], index) => ({
   name,
   run: (url: string, place: string, old: Version) =>
-    on(url)(story({ url, key: `parts-${place}-${index}` }, old)).pipe(Effect.provide(Logger.layer([])))
+    on(url)(scenario({ url, key: `parts-${place}-${index}` }, old)).pipe(Effect.provide(Logger.layer([])))
 }))

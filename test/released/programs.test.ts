@@ -1,8 +1,6 @@
 /**
- * Programs that were written for a released version go on working.
- *
- * What a page or an example still shows as it was is left to `test/repo/documentation/codeBlocks.integration.test.ts` and `test/repo/examples.integration.test.ts`, which
- * run it anyway.
+ * Programs written for a released version still work. Those that a page or an example still shows unchanged are left
+ * out, because the tests in test/repo run them.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -22,7 +20,7 @@ const shown = new Set(programs.map(({ code }) => code))
 /** The files of an example belong together. */
 const wholeOf = ({ file, line }: CodeBlock) => line === 1 ? path.dirname(file) : `${file}:${line}`
 
-/** What is not shown any more. The program that a readme begins with wants a server. */
+/** The programs that are no longer shown. A README's first program needs a server. */
 const frozen = released("programs.md").map(([version, folder]) => {
   const kept = frozenIn(folder)
   const first = firstProgramOf(kept.filter(({ file }) => file === `${version}/README.md`))
@@ -33,7 +31,7 @@ const frozen = released("programs.md").map(([version, folder]) => {
   }
 })
 
-/** Which of three machines runs a job was never promised, and one example says it. */
+/** One example prints which of three machines runs a job, which was never promised. */
 const withoutNames = (program: CodeBlock): CodeBlock =>
   program.file.endsWith("examples/job/main.ts")
     ? {
@@ -48,10 +46,10 @@ const assertNone = (complaints: ReadonlyArray<string>) => {
 }
 
 describe("programs written for a released version", () => {
-  it("are there", () => assert.isNotEmpty(frozen))
+  it("at least one released version has saved programs", () => assert.isNotEmpty(frozen))
 
-  // All in one go, as in test/repo/documentation/codeBlocks.integration.test.ts.
-  it("compile, run and print what they say", async () => {
+  // One test for all, because a compilation for each would be slow.
+  it("every saved program compiles, runs and prints its expected output", async () => {
     const firsts = frozen.flatMap(({ first }) => first.map(({ program }) => program))
     const all = [...firsts, ...frozen.flatMap(({ others }) => others.map(withoutNames))]
     assertNone(await complaintsAbout(all, (program) => !firsts.includes(program) && isRun(program), "ts"))
@@ -59,14 +57,14 @@ describe("programs written for a released version", () => {
 
   for (const first of frozen.flatMap(({ first }) => first)) {
     it.live.skipIf(!isInstalled("redis-server"))(
-      `${first.program.file}: two of the first program take turns on a Redis`,
+      `${first.program.file}: two processes of the first program take turns on Redis`,
       () => Effect.map(complaintsAboutTurns(first), assertNone)
     )
   }
 })
 
 describe("the check of released programs", () => {
-  it("accepts what was added since, and says what is gone or takes less", async () => {
+  it("the check accepts additions, and reports a removed export, a removed option and a narrower type", async () => {
     const api = `effect-lock
 
 LockOptions

@@ -1,9 +1,8 @@
 /**
- * Programs that were written for a released version. What a version shows is kept as it was, in a folder that has the name
- * of its commit:
+ * Programs that were written for a released version. They are saved unchanged in a folder named after its commit:
  *
- * - `programs.md`: the programs of its pages, doc comments and examples, each under the place where it was.
- * - `uses.md`: programs that use all that it exports.
+ * - `programs.md`: the programs of its pages, doc comments and examples, each under its file and line.
+ * - `uses.md`: programs that use all of its exports.
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
@@ -13,11 +12,8 @@ import { codeOf, filesIn } from "../repo/documentation/pages.ts"
 import { usesOf } from "./uses.ts"
 
 /**
- * Keeps the programs of a version, once: `checkout` has all files of its commit, `folder` is `test/released/<commit>`.
- *
- * **Gotchas**
- *
- * What is kept is never written anew: programs that exist don't change when we do.
+ * Saves the programs of a version. `checkout` has all files of its commit, and `folder` is `test/released/<commit>`. It
+ * never overwrites saved programs, because users' programs do not change with the library either.
  */
 export const freeze = (checkout: string, folder: string): void => {
   const version = path.basename(folder)
@@ -36,7 +32,7 @@ export const freeze = (checkout: string, folder: string): void => {
   write("uses.md", `What a program can use of ${version}`, uses)
 }
 
-/** The programs of a checkout, the examples with all their files; and how the first one is started. */
+/** The programs of a checkout, the examples with all their files, and the command that starts the first program. */
 export const programsOf = (checkout: string): ReadonlyArray<CodeBlock> => {
   const blocks = codeOf(checkout)
   const { start } = firstProgramOf(blocks.filter(({ file }) => file === "README.md"))
@@ -51,7 +47,7 @@ export const programsOf = (checkout: string): ReadonlyArray<CodeBlock> => {
   ]
 }
 
-/** What was kept, each under the name of its version and the place where it was. */
+/** The saved programs, each under its version, file and line. */
 export const frozenIn = (folder: string): ReadonlyArray<CodeBlock> => {
   const version = path.basename(folder)
   const read = (file: string) => {
@@ -68,8 +64,8 @@ export const frozenIn = (folder: string): ReadonlyArray<CodeBlock> => {
 }
 
 /**
- * Whether a program can be run: not the types of `uses.md`, nor the part of an example that its program imports or starts,
- * nor what asks a server at an address of its own, where there is none or a stranger's, nor a whole program, which needs one.
+ * Whether a program can be run. These can't: the types in `uses.md`, a file that an example imports or starts, a
+ * program with a fixed server address, and a whole program, which needs a server.
  */
 export const isRun = ({ code, file, line }: CodeBlock): boolean =>
   !file.endsWith("/uses.md") && (line > 1 || says.test(code)) && !/["'`]\w+:\/\/[^/"'`]+:\d+/.test(code)

@@ -1,13 +1,13 @@
 /**
- * Locks as a version left them on a server: written down once, in every state that a lock can be in, and read by all that
- * come later.
+ * Captures the data that a version leaves on a server, for every state of a lock, and checks that another version reads
+ * it correctly.
  */
 import { Cause, Effect } from "effect"
 import { type Callers, captureParts, judgeParts, mostTries, reserved } from "./partRecords.ts"
 import type { Store, Stored } from "./stores.ts"
 import type { Version } from "./versions.ts"
 
-/** What the holder of a lock knows of it. */
+/** The holder's side of a lease. */
 export interface Known {
   readonly ownerId: string
   readonly handle?: string
@@ -17,7 +17,7 @@ export interface Known {
 export interface Records {
   /** When they were read, in milliseconds since 1970. */
   readonly at: number
-  /** By its state, which is the lock's key too. */
+  /** The locks by state. The state is also the lock's key. */
   readonly locks: Readonly<Record<string, Known>>
   /** The same for locks of parts, if the version and the server have them. */
   readonly parts?: Readonly<Record<string, Callers>>
@@ -26,7 +26,7 @@ export interface Records {
 
 const long = 120_000
 
-/** Brings a lock into each state that the backend knows, and reads what lies there then. */
+/** Brings a lock into each state that the backend supports, and reads the server's data. */
 export const capture = (version: Version, { read, url }: Store): Effect.Effect<Records> =>
   Effect.gen(function*() {
     const { ask } = version
@@ -64,7 +64,7 @@ export const capture = (version: Version, { read, url }: Store): Effect.Effect<R
       locks["given up"] = { ownerId: "given up-by" }
       yield* ask("verb", { url, key: "given up", verb: "release", ownerId: "given up-by", unanswered: true })
     }
-    // A token that is none of a lock's here, so that larger and smaller ones are known.
+    // A fixed token, so that the reader knows a larger and a smaller one.
     if (hasFence(url)) {
       yield* ask("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
     }
@@ -74,16 +74,16 @@ export const capture = (version: Version, { read, url }: Store): Effect.Effect<R
 
 const hasFence = (url: string): boolean => /^(redis|postgres|mysql|sqlite):/.test(url)
 
-/** Texts that a version leaves with others: in stores of the user's, and on the way between two of it. */
+/** Texts that a version writes outside the lock server: into the user's stores, and into HTTP messages. */
 export interface Notes {
-  /** Beside a value in a store with conditional writes. */
+  /** The fence's mark beside a value in a store with conditional writes. */
   readonly beside: string
-  /** Of a request that shows a token, and of the answer that refuses it. */
+  /** The header of a request with a token, and the body of the response that refuses it. */
   readonly header: string
   readonly refusal: string
-  /** What is remembered of steps that are done once, by key: one that was done, and one that failed. */
+  /** The marks of `Once` by key: of one step that was done, and one that failed. */
   readonly marks: Readonly<Record<string, string>>
-  /** The owner id of a scheduled job's run, which tells other machines its tick. Early versions have none. */
+  /** The owner id of a scheduled job's run, which contains its tick. Early versions have none. */
   readonly job?: { readonly due: number; readonly ownerId: string }
 }
 
@@ -104,7 +104,7 @@ export const captureNotes = ({ ask }: Version): Effect.Effect<Notes> =>
     return { beside, header, refusal, marks: { ...done.left, ...failed.left }, job: { due, ownerId: ownerId! } }
   })
 
-/** Lets a version read the texts of another; answers what goes wrong then, and for whom. */
+/** Lets a version read the texts of another, and returns what went wrong. */
 export const complaintsAboutNotes = (
   { ask }: Version,
   { beside, header, job, marks, refusal }: Notes
@@ -145,8 +145,8 @@ export const complaintsAboutNotes = (
   })
 
 /**
- * As if everything had happened so many whole seconds later. Times are told as dates and as milliseconds since 1970. The end
- * of a part or reservation in a database is in microseconds; so are tokens, which stay.
+ * Moves all times forward by whole seconds. Times are dates, or milliseconds since 1970. In a database, the end of a
+ * part or reservation is in microseconds. So are tokens, which do not move.
  */
 export const moved = (stored: Stored, seconds: number): Stored => {
   const date = /(\d{4}-\d\d-\d\d)([ T])(\d\d:\d\d:\d\d)/g
@@ -181,7 +181,7 @@ const reservationsIn = (stored: Stored, key: string): Stored =>
     return kept === undefined ? [] : [`UPDATE effect_lock SET kept = ${kept} WHERE name = '${key}'`]
   })
 
-/** Lets a version find what another has left; answers what goes wrong then, and for whom. */
+/** Lets a version use the locks that another has left, and returns what went wrong. */
 export const complaintsAbout = (
   version: Version,
   { url, write }: Store,
@@ -194,15 +194,17 @@ export const complaintsAbout = (
     yield* write(moved(prolonged(stored), secondsSince()))
     const refresh = (key: string) => Effect.suspend(() => write(moved(reservationsIn(stored, key), secondsSince() + 4)))
     const complaints: Array<string> = []
-    const check = (isSo: boolean, complaint: string) => {
-      if (!isSo) complaints.push(complaint)
+    const check = (isTrue: boolean, complaint: string) => {
+      if (!isTrue) complaints.push(complaint)
     }
     const verb = (key: string, verb: "tryAcquire" | "renew" | "release", known: Known) =>
       version.ask("verb", { url, key, verb, ...known })
     let others = 0
-    /** Somebody else's one try: an owner id that was refused, and does not wait, is not used again. */
+    /**
+     * One attempt by another caller. Each has a new owner id, because a refused id that does not wait is never reused.
+     */
     const attempt = (key: string) => verb(key, "tryAcquire", { ownerId: `other ${++others}` })
-    /** Somebody else gets it, sooner or later, with a larger token. */
+    /** Another caller must get the lock eventually, with a larger token. */
     const follow = (key: string) =>
       Effect.gen(function*() {
         let reply = yield* attempt(key)
@@ -226,10 +228,10 @@ export const complaintsAbout = (
       held: (known) =>
         Effect.gen(function*() {
           const [holder] = yield* version.ask("inspect", { url, key: "held" })
-          // Its fences have seen the token that it was given.
+          // Fences have seen the holder's token, so the one shown must not be smaller.
           const isShown = holder?.ownerId === known.ownerId && holder.metadata["job"] === "books" &&
             BigInt(holder.token ?? 0) >= BigInt(known.token ?? 0)
-          check(isShown, `held: an operator is told ${JSON.stringify(holder)} of its holder`)
+          check(isShown, `held: inspect returns ${JSON.stringify(holder)}`)
           yield* refused("held", "the lock of a live holder is given to another one: two holders")
           const renewed = yield* verb("held", "renew", known)
           check(renewed.said === "Renewed", `held: its holder's renewal is answered with ${renewed.said}`)
@@ -246,13 +248,13 @@ export const complaintsAbout = (
         Effect.gen(function*() {
           yield* refused("draining", "a lock that drains is given away before its holder has left: two holders")
           const { said } = yield* verb("draining", "renew", known)
-          check(said === "Lost", `draining: a renewal is answered with ${said}: what an operator broke goes on`)
+          check(said === "Lost", `draining: a renewal is answered with ${said}: a broken lease continues`)
           yield* verb("draining", "release", known)
           yield* follow("draining")
         }),
       closed: (known) =>
         Effect.gen(function*() {
-          yield* refused("closed", "a lock that was left closed is open: a job's tick is run twice")
+          yield* refused("closed", "a lock in its cooldown is granted: a job's tick is run twice")
           yield* version.ask("break", { url, key: "closed", ownerId: `closed:${known.ownerId}`, now: true })
           yield* follow("closed")
         }),
@@ -267,11 +269,11 @@ export const complaintsAbout = (
           const claim = (ownerId: string, token: string) =>
             version.ask("claim", { url, resource: "ledger", ownerId, token })
           const late = yield* claim("a", "41")
-          check(late === "FenceRejected", `fence: the late write of a holder before is ${late}`)
+          check(late === "FenceRejected", `fence: the late write of an earlier holder is ${late}`)
           const same = yield* claim(ownerId, token)
-          check(same === "accepted", `fence: the holder that has the resource is told ${same}`)
+          check(same === "accepted", `fence: the claim of the current holder returns ${same}`)
           const next = yield* claim("c", "43")
-          check(next === "accepted", `fence: the next holder is told ${next}`)
+          check(next === "accepted", `fence: the claim of the next holder returns ${next}`)
         })
     }
     const trials = [

@@ -1,4 +1,4 @@
-/** The released versions in one queue of Redis with this one, whose places lapse. They confirm nothing, and keep theirs. */
+/** Released versions share a Redis queue with this one, whose places lapse. They never confirm a place, and keep it. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
@@ -10,35 +10,39 @@ import { has, released, startVersion } from "./versions.ts"
 const queue = "lock::{k}:q"
 const reading = { part: reader, ttl: Duration.hours(1) }
 
-describe.skipIf(!isInstalled("redis-server"))("in the queue of Redis", { concurrent: true }, () => {
-  for (const [commit, folder] of released("package-lock.json")) {
-    if (!has(folder, "effect-lock/fromUrl")) continue
-    it.live(`a waiter of ${commit} keeps its place between two that lapse, and passes the lock on`, () =>
-      Effect.gen(function*() {
-        const { open, server: { url }, visitor: { call } } = yield* start()
-        const one = verbsWithin(Duration.minutes(1), (yield* open()).backend)
-        const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)
-        const members = Effect.map(call("ZRANGE", queue, 0, -1), (members) => members as Array<string>)
-        const at = { url, key: "k" }
-        yield* one.acquire("backup", reading)
-        yield* one.queue("before")
-        const taken = yield* Effect.forkScoped(old.ask("take", { ...at, ttl: 60_000, wait: 120_000 }))
-        yield* until("it waits", Effect.map(members, ({ length }) => length === 2))
-        yield* one.queue("behind")
-        const [, ofOld, behind] = yield* members
-        // All three have arrived long ago.
-        for (const member of yield* members) yield* call("ZINCRBY", queue, -2000 * signLife, member)
-        refused(yield* one.tryAcquire("reader", reading))
-        assert.deepStrictEqual(yield* members, [ofOld, behind])
+describe.skipIf(!isInstalled("redis-server"))(
+  "a Redis queue shared with a released version",
+  { concurrent: true },
+  () => {
+    for (const [commit, folder] of released("package-lock.json")) {
+      if (!has(folder, "effect-lock/fromUrl")) continue
+      it.live(`a waiter of ${commit} keeps its place between two that lapse, and passes the lock on`, () =>
+        Effect.gen(function*() {
+          const { open, server: { url }, visitor: { call } } = yield* start()
+          const one = verbsWithin(Duration.minutes(1), (yield* open()).backend)
+          const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)
+          const members = Effect.map(call("ZRANGE", queue, 0, -1), (members) => members as Array<string>)
+          const at = { url, key: "k" }
+          yield* one.acquire("backup", reading)
+          yield* one.queue("before")
+          const taken = yield* Effect.forkScoped(old.ask("take", { ...at, ttl: 60_000, wait: 120_000 }))
+          yield* until("it waits", Effect.map(members, ({ length }) => length === 2))
+          yield* one.queue("behind")
+          const [, ofOld, behind] = yield* members
+          // All three have arrived long ago.
+          for (const member of yield* members) yield* call("ZINCRBY", queue, -2000 * signLife, member)
+          refused(yield* one.tryAcquire("reader", reading))
+          assert.deepStrictEqual(yield* members, [ofOld, behind])
 
-        yield* one.release("backup", reading)
-        const { ownerId } = yield* Fiber.join(taken)
-        yield* one.queue("reader", reading)
-        assert.deepStrictEqual((yield* members).map((member) => member.split("|")[2]), ["reader"])
-        assert.strictEqual(yield* one.holder, ownerId)
-        assert.strictEqual(yield* old.ask("give", at), "Held")
-        yield* one.awaitTurn("reader")
-        yield* one.acquire("reader", { ...reading, willWait: true })
-      }))
+          yield* one.release("backup", reading)
+          const { ownerId } = yield* Fiber.join(taken)
+          yield* one.queue("reader", reading)
+          assert.deepStrictEqual((yield* members).map((member) => member.split("|")[2]), ["reader"])
+          assert.strictEqual(yield* one.holder, ownerId)
+          assert.strictEqual(yield* old.ask("give", at), "Held")
+          yield* one.awaitTurn("reader")
+          yield* one.acquire("reader", { ...reading, willWait: true })
+        }))
+    }
   }
-})
+)

@@ -1,6 +1,6 @@
 /**
- * The access rules that the pages of a version tell people to set, as they were when it was released: nobody changes a rule
- * because a program gets a newer version, so later ones have to do with it.
+ * The access rules that each version's pages recommended when it was released. Users do not change a rule when they
+ * upgrade, so later versions must work under it.
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
@@ -27,7 +27,7 @@ const rules = {
 /** The name of a page of `docs/backends` that has a rule. */
 export type Page = keyof typeof rules
 
-/** Literally, by the page; none of a backend that the version does not have. */
+/** The text of each page's rule. A backend that the version lacks has none. */
 export type Rights = { readonly [page in Page]?: string }
 
 /** The rules of the pages of a checkout. */
@@ -49,7 +49,7 @@ export const freeze = (checkout: string, folder: string): void => {
   writeFileSync(path.join(folder, file), `${JSON.stringify(rights, undefined, 2)}\n`)
 }
 
-/** What was kept of each released version, by its commit. */
+/** The saved rules of each released version, by its commit. */
 export const frozen: ReadonlyArray<readonly [commit: string, rights: Rights]> = released(file).map((
   [commit, folder]
 ) => [

@@ -1,15 +1,15 @@
-/** What happens to a lock in the middle of a deployment, while two versions use it. */
+/** Scenarios of a deployment, in which two versions use one lock. */
 import { Effect, Fiber, Option, type Scope } from "effect"
 import { type Part, reader } from "../../src/internal/contract/parts.ts"
 import type { Version } from "./versions.ts"
 
-/** A version as it is told of. */
+/** A version with a name for messages. */
 export interface Named extends Version {
   readonly name: string
 }
 
-/** Whatever happens to a lock in a deployment, and has to end well; answers what does not. Two of a `part` do not fit together. */
-export type Story = (
+/** Runs a scenario and returns what went wrong. Two requests for `part` do not fit together. */
+export type Scenario = (
   at: { readonly url: string; readonly ttl: number; readonly part?: Part | undefined },
   one: Named,
   other: Named
@@ -26,11 +26,11 @@ export const tokensGrow = (
   after: { readonly token: string | undefined }
 ): ReadonlyArray<string> =>
   before.token === undefined || after.token === undefined || BigInt(after.token) > BigInt(before.token) ? [] : [
-    `${other.name} gives the token ${after.token} after ${before.token} of ${one.name}: whatever has a fence refuses it`
+    `${other.name} gives the token ${after.token} after ${before.token} of ${one.name}: a fence would refuse it`
   ]
 
-/** Nobody else gets a lock while its holder renews it; whoever waits gets it when it is given back. */
-const staysInOnce = ({ part, ttl, url }: Parameters<Story>[0], one: Named, other: Named) =>
+/** The other version waits while the holder renews, and gets the lock after the release. */
+const keepsLockOnce = ({ part, ttl, url }: Parameters<Scenario>[0], one: Named, other: Named) =>
   Effect.gen(function*() {
     const at = { url, part, key: keyOf(`held by ${one.name}`, part) }
     const first = yield* one.ask("take", { ...at, ttl, wait: longEnough })
@@ -51,17 +51,17 @@ const staysInOnce = ({ part, ttl, url }: Parameters<Story>[0], one: Named, other
   })
 
 /**
- * A holder that could not renew in time proves nothing, so it tries again with twice the ttl. The last try counts as it
- * is. A lease that was taken from its holder ends as `Taken` or `Gone`, and counts at once.
+ * A try in which the holder could not renew in time proves nothing, so it is repeated with twice the ttl. The last try
+ * always counts, and so does one in which the lease ends as `Taken` or `Gone`.
  */
-export const staysIn = (at: Parameters<Story>[0], one: Named, other: Named): ReturnType<typeof staysInOnce> =>
+export const keepsLock = (at: Parameters<Scenario>[0], one: Named, other: Named): ReturnType<typeof keepsLockOnce> =>
   Effect.flatMap(
-    staysInOnce(at, one, other),
-    (seen) => seen.wasLate && at.ttl < 40_000 ? staysIn({ ...at, ttl: 2 * at.ttl }, one, other) : Effect.succeed(seen)
+    keepsLockOnce(at, one, other),
+    (seen) => seen.wasLate && at.ttl < 40_000 ? keepsLock({ ...at, ttl: 2 * at.ttl }, one, other) : Effect.succeed(seen)
   )
 
-export const holdsOn: Story = (at, one, other) =>
-  Effect.map(staysIn(at, one, other), ({ complaints, first, isListed, second, shown }) => {
+export const excludes: Scenario = (at, one, other) =>
+  Effect.map(keepsLock(at, one, other), ({ complaints, first, isListed, second, shown }) => {
     const isShown = shown.some(({ ownerId }) => ownerId === first.ownerId)
     return [
       ...complaints,
@@ -71,17 +71,17 @@ export const holdsOn: Story = (at, one, other) =>
     ]
   })
 
-export const breaks: Story = ({ part, ttl, url }, one, other) =>
+export const breaks: Scenario = ({ part, ttl, url }, one, other) =>
   Effect.gen(function*() {
     const at = { url, part, key: keyOf(`broken by ${other.name}`, part) }
     const complaints: Array<string> = []
     for (const now of [false, true]) {
       const { ownerId } = yield* one.ask("take", { ...at, ttl, wait: longEnough })
-      const told = yield* Effect.forkScoped(one.ask("lost", at))
+      const lost = yield* Effect.forkScoped(one.ask("lost", at))
       yield* other.ask("break", { ...at, ownerId, now })
       yield* other.ask("take", { ...at, ttl, wait: longEnough })
-      const reason = yield* Effect.timeoutOption(Fiber.join(told), longEnough)
-      if (Option.isNone(reason)) complaints.push(`${one.name} never learns that ${other.name} has broken its lock`)
+      const reason = yield* Effect.timeoutOption(Fiber.join(lost), longEnough)
+      if (Option.isNone(reason)) complaints.push(`${one.name} does not notice that ${other.name} has broken its lock`)
       yield* one.ask("give", at)
       yield* other.ask("give", at)
     }
@@ -89,7 +89,7 @@ export const breaks: Story = ({ part, ttl, url }, one, other) =>
   })
 
 /** Parts of both versions hold together, and count against one limit. */
-export const shares: Story = ({ url }, one, other) =>
+export const shares: Scenario = ({ url }, one, other) =>
   Effect.gen(function*() {
     const at = { url, key: `shared by ${one.name}` }
     const held = { ...at, ttl: longEnough, wait: longEnough }
@@ -98,7 +98,7 @@ export const shares: Story = ({ url }, one, other) =>
       Effect.forEach([one, other], ({ ask, name }) =>
         Effect.map(
           ask("verb", { ...at, verb: "tryAcquire", ownerId: crypto.randomUUID(), part }),
-          ({ said }) => said === "Held" || complaints.push(`${name} gives ${what}`)
+          ({ said }) => said === "Held" || complaints.push(`${name} grants ${what}`)
         ))
     const together = (first: Part | "reader", second: Part | "reader", further: Part, what: string) =>
       Effect.gen(function*() {
@@ -116,7 +116,7 @@ export const shares: Story = ({ url }, one, other) =>
           }
         }
         yield* one.ask("give", at)
-        yield* refused(undefined, `the whole lock after ${one.name} has given back only its own part`)
+        yield* refused(undefined, `the whole lock after ${one.name} has released only its own part`)
         yield* other.ask("give", at)
       })
     yield* together(
@@ -127,12 +127,12 @@ export const shares: Story = ({ url }, one, other) =>
     )
     yield* together("reader", "reader", { permits: 1, limit: 2 }, "a permit of 2 beside two readers")
     yield* one.ask("take", held)
-    yield* refused(reader, "a reader its part beside a writer")
+    yield* refused(reader, "a read lock beside a writer")
     yield* one.ask("give", at)
     return complaints
   })
 
-/** Schedules a job in both, for the same tick. If one of them hears of it too late, it tries a tick that is further off. */
+/** Schedules a job in both versions for the same tick. If one of them is too late for it, tries a later tick. */
 const schedule = (url: string, name: string, both: ReadonlyArray<Named>, lead = 1000): Effect.Effect<string> =>
   Effect.gen(function*() {
     const at = { url, key: `${name} ${lead}` }
@@ -144,10 +144,10 @@ const schedule = (url: string, name: string, both: ReadonlyArray<Named>, lead = 
   })
 
 /**
- * One of the two runs a tick. Where a lock can be left closed, the other one stands by: it takes over a run that is stopped,
- * and not one that has finished.
+ * One of the two versions runs a tick. On a backend with cooldowns the other stands by: it takes over a run that is
+ * stopped, but not one that has finished.
  */
-export const ticks = (how: "finish" | "stop"): Story => ({ url }, one, other) =>
+export const ticks = (how: "finish" | "stop"): Scenario => ({ url }, one, other) =>
   Effect.gen(function*() {
     const { close } = yield* one.ask("can", { url })
     const at = { url, key: yield* schedule(url, `job that ${one.name} may ${how}`, [one, other]) }
@@ -161,7 +161,7 @@ export const ticks = (how: "finish" | "stop"): Story => ({ url }, one, other) =>
     const [first, second] = index === 0 ? [one, other] : [other, one]
     const [begun, standby] = [outcomes[index]!, outcomes[1 - index]!]
     if ((yield* Fiber.join(begun)) === "skips") return [`${first.name} does not stand by for ${second.name}`]
-    // A chance to go wrong. If it has not asked by then, the story still has to end well.
+    // Gives the standby time to start wrongly. The scenario also passes if it has not asked for the lock by then.
     const early = yield* Effect.timeoutOption(Fiber.join(standby), "2 seconds")
     if (Option.isSome(early)) return [`${second.name} ${early.value} the tick while ${first.name} runs it`]
     yield* first.ask("end", { ...at, how })

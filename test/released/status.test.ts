@@ -1,6 +1,6 @@
 /**
- * The status, compared with what this test knows of processes that hold and wait: one of this version, and one of each
- * released version that has permits.
+ * Compares the status with the holders and waiters that the test has started: in one process of this version, and in
+ * one of each released version that has permits.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -21,11 +21,11 @@ const key = "exports"
 const times = { ttl: 3_600_000, wait: 3_600_000 }
 const of = (permits: number) => ({ permits, limit: 5 })
 
-/** The first status for which `isSo` holds. */
-const statusWhen = (isSo: (status: Status.Status) => boolean) =>
+/** The first status for which `matches` holds. */
+const statusWhen = (matches: (status: Status.Status) => boolean) =>
   Permits.status(key).pipe(
     Effect.retry({ schedule: Schedule.spaced(200), times: 100 }),
-    Effect.repeat({ schedule: Schedule.spaced(50), until: isSo })
+    Effect.repeat({ schedule: Schedule.spaced(50), until: matches })
   )
 
 const known = ({ reservation, waiters }: Status.Status) => [
@@ -37,74 +37,79 @@ const wanting = (status: Status.Status, permits: number) =>
   known(status).find(({ part }) => Option.getOrUndefined(part)?.permits === permits)
 
 for (const [commit, folder] of released("package-lock.json").filter(([commit]) => !isEarly(commit))) {
-  describe(`the status is what processes of this version and of ${commit} do`, () => {
+  describe(`the status of a lock shared with ${commit}`, () => {
     for (const { isInstalled, scheme, url: start } of places) {
-      it.live.skipIf(!isInstalled)(`on ${scheme}`, () =>
-        Effect.gen(function*() {
-          const url = yield* start
-          const [old, fresh] = yield* Effect.all([startVersion(folder), startVersion(present)], { concurrency: 2 })
-          const hasQueue = scheme !== "nats"
-          // Another URL is another layer, with a place of its own.
-          const [holds, waits] = [{ url, key }, { url: `${url}${url.includes("?") ? "&" : "?"}ttl=61s`, key }]
-          const layer = yield* Layer.build(FromUrl.layer(Redacted.make(url)))
-          yield* Effect.gen(function*() {
-            const holders = [
-              { ...yield* old.ask("take", { ...holds, ...times, part: of(2) }), part: of(2) },
-              { ...yield* fresh.ask("take", { ...holds, ...times, part: of(1) }), part: of(1) }
-            ]
-            const quiet = yield* statusWhen(() => true)
-            assert.sameDeepMembers(
-              quiet.holders.map(({ ownerId, part }) => [ownerId, part]),
-              holders.map(({ ownerId, part }) => [ownerId, part])
-            )
-            assert.deepStrictEqual([quiet.permits, quiet.limit, quiet.readers], [3, 5, 0].map(Option.some))
-            assert.deepStrictEqual(quiet.waiting, hasQueue ? Option.some(0) : Option.none())
+      it.live.skipIf(!isInstalled)(
+        `on ${scheme}, the status shows the holders and waiters of both versions`,
+        () =>
+          Effect.gen(function*() {
+            const url = yield* start
+            const [old, fresh] = yield* Effect.all([startVersion(folder), startVersion(present)], { concurrency: 2 })
+            const hasQueue = scheme !== "nats"
+            // Another URL makes another layer, with a separate place in the queue.
+            const [holds, waits] = [{ url, key }, { url: `${url}${url.includes("?") ? "&" : "?"}ttl=61s`, key }]
+            const layer = yield* Layer.build(FromUrl.layer(Redacted.make(url)))
+            yield* Effect.gen(function*() {
+              const holders = [
+                { ...yield* old.ask("take", { ...holds, ...times, part: of(2) }), part: of(2) },
+                { ...yield* fresh.ask("take", { ...holds, ...times, part: of(1) }), part: of(1) }
+              ]
+              const quiet = yield* statusWhen(() => true)
+              assert.sameDeepMembers(
+                quiet.holders.map(({ ownerId, part }) => [ownerId, part]),
+                holders.map(({ ownerId, part }) => [ownerId, part])
+              )
+              assert.deepStrictEqual([quiet.permits, quiet.limit, quiet.readers], [3, 5, 0].map(Option.some))
+              assert.deepStrictEqual(quiet.waiting, hasQueue ? Option.some(0) : Option.none())
 
-            const asked = Date.now()
-            const three = yield* Effect.forkScoped(fresh.ask("take", { ...waits, ...times, part: of(3) }))
-            const first = wanting(yield* statusWhen((status) => wanting(status, 3) !== undefined), 3)!
-            assert.isAtLeast(Option.getOrThrow(first.since).epochMilliseconds, asked - 1)
-            assert.isAtMost(Option.getOrThrow(first.since).epochMilliseconds, Date.now())
+              const asked = Date.now()
+              const three = yield* Effect.forkScoped(fresh.ask("take", { ...waits, ...times, part: of(3) }))
+              const first = wanting(yield* statusWhen((status) => wanting(status, 3) !== undefined), 3)!
+              assert.isAtLeast(Option.getOrThrow(first.since).epochMilliseconds, asked - 1)
+              assert.isAtMost(Option.getOrThrow(first.since).epochMilliseconds, Date.now())
 
-            const four = yield* Effect.forkScoped(old.ask("take", { ...waits, ...times, part: of(4) }))
-            const here = yield* Effect.forkScoped(
-              Effect.replicateEffect(Lock.guard(Effect.never, key, { outageBudget: times.wait }), 3, { concurrency: 3 })
-            )
-            const crowd = yield* statusWhen((status) =>
-              known(status).length === (hasQueue ? 3 : 1) && status.waitingHere + (wanting(status, 1) ? 1 : 0) >= 3
-            )
-            // On a slow machine the reservation may have passed to a caller of this process.
-            assert.strictEqual(crowd.waitingHere, wanting(crowd, 1) === undefined ? 3 : 2)
-            assert.deepStrictEqual(crowd.waiting, hasQueue ? Option.some(3) : Option.none())
-            assert.strictEqual(Option.isSome(crowd.waiters), hasQueue)
-            const ofOld = known(crowd).find((waiter) => waiter !== wanting(crowd, 3) && waiter !== wanting(crowd, 1))
-            if (hasQueue) {
-              const isStored = scheme === "redis"
-              assert.deepStrictEqual(ofOld!.part, isStored ? Option.some(of(4)) : Option.none())
-              assert.deepStrictEqual([ofOld!.since, ofOld!.metadata].map(({ _tag }) => _tag === "Some"), [
-                isStored,
-                isStored
+              const four = yield* Effect.forkScoped(old.ask("take", { ...waits, ...times, part: of(4) }))
+              const here = yield* Effect.forkScoped(
+                Effect.replicateEffect(Lock.guard(Effect.never, key, { outageBudget: times.wait }), 3, {
+                  concurrency: 3
+                })
+              )
+              const crowd = yield* statusWhen((status) =>
+                known(status).length === (hasQueue ? 3 : 1) && status.waitingHere + (wanting(status, 1) ? 1 : 0) >= 3
+              )
+              // On a slow machine the reservation may have passed to a caller of this process.
+              assert.strictEqual(crowd.waitingHere, wanting(crowd, 1) === undefined ? 3 : 2)
+              assert.deepStrictEqual(crowd.waiting, hasQueue ? Option.some(3) : Option.none())
+              assert.strictEqual(Option.isSome(crowd.waiters), hasQueue)
+              const ofOld = known(crowd).find((waiter) => waiter !== wanting(crowd, 3) && waiter !== wanting(crowd, 1))
+              if (hasQueue) {
+                const isStored = scheme === "redis"
+                assert.deepStrictEqual(ofOld!.part, isStored ? Option.some(of(4)) : Option.none())
+                assert.deepStrictEqual([ofOld!.since, ofOld!.metadata].map(({ _tag }) => _tag === "Some"), [
+                  isStored,
+                  isStored
+                ])
+              }
+              yield* Fiber.interrupt(here)
+
+              yield* old.ask("break", { ...holds, ownerId: holders[1]!.ownerId, now: false })
+              const { holders: after } = yield* statusWhen(() => true)
+              assert.deepStrictEqual(after.flatMap(({ draining, ownerId }) => draining ? [ownerId] : []), [
+                holders[1]!.ownerId
               ])
-            }
-            yield* Fiber.interrupt(here)
 
-            yield* old.ask("break", { ...holds, ownerId: holders[1]!.ownerId, now: false })
-            const { holders: after } = yield* statusWhen(() => true)
-            assert.deepStrictEqual(after.flatMap(({ draining, ownerId }) => draining ? [ownerId] : []), [
-              holders[1]!.ownerId
-            ])
-
-            // Each version serves the other's waiter, and the waiters turn out to be those that the status has named.
-            yield* Effect.andThen(fresh.ask("give", holds), old.ask("give", holds))
-            const served = yield* Effect.all([
-              Effect.tap(Fiber.join(three), fresh.ask("give", waits)),
-              Effect.tap(Fiber.join(four), old.ask("give", waits))
-            ], { concurrency: 2 })
-            assert.strictEqual(served[0].ownerId, first.ownerId)
-            if (hasQueue) assert.strictEqual(served[1].ownerId, ofOld!.ownerId)
-            yield* statusWhen((status) => status.holders.length + known(status).length + status.waitingHere === 0)
-          }).pipe(Effect.provideContext(layer))
-        }).pipe(Effect.provide(NodeServices.layer)))
+              // Each version hands the lock to the other's waiter. These must be the waiters that the status named.
+              yield* Effect.andThen(fresh.ask("give", holds), old.ask("give", holds))
+              const served = yield* Effect.all([
+                Effect.tap(Fiber.join(three), fresh.ask("give", waits)),
+                Effect.tap(Fiber.join(four), old.ask("give", waits))
+              ], { concurrency: 2 })
+              assert.strictEqual(served[0].ownerId, first.ownerId)
+              if (hasQueue) assert.strictEqual(served[1].ownerId, ofOld!.ownerId)
+              yield* statusWhen((status) => status.holders.length + known(status).length + status.waitingHere === 0)
+            }).pipe(Effect.provideContext(layer))
+          }).pipe(Effect.provide(NodeServices.layer))
+      )
     }
   })
 }

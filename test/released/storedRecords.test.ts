@@ -1,4 +1,4 @@
-/** What released versions have left on servers, in fences and in marks, and this one finds there. */
+/** This version reads the data that released versions left on servers, in fences and in marks, and the reverse. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -17,17 +17,20 @@ const read = (folder: string, name: string) =>
 
 for (const [commit, folder] of released("records")) {
   const isThere = (name: string) => existsSync(path.join(folder, "records", `${name}.json`))
-  describe(`what ${commit} has left is understood`, { concurrent: true }, () => {
+  describe(`data written by ${commit}, read by this version`, { concurrent: true }, () => {
     for (const { isInstalled, scheme, store } of places.filter(({ scheme }) => isThere(scheme))) {
-      it.live.skipIf(!isInstalled)(`on ${scheme}`, () =>
-        Effect.gen(function*() {
-          const complaints = yield* complaintsAbout(yield* version, yield* store, read(folder, scheme))
-          assert.deepStrictEqual(complaints, [])
-        }))
+      it.live.skipIf(!isInstalled)(
+        `on ${scheme}, locks in every state keep their meaning`,
+        () =>
+          Effect.gen(function*() {
+            const complaints = yield* complaintsAbout(yield* version, yield* store, read(folder, scheme))
+            assert.deepStrictEqual(complaints, [])
+          })
+      )
     }
 
     if (isThere("notes")) {
-      it.live("in stores of the user's, over HTTP, and in a job's owner id", () =>
+      it.live("fence marks, HTTP headers, the marks of Once and a job's owner id keep their meaning", () =>
         Effect.gen(function*() {
           assert.deepStrictEqual(yield* complaintsAboutNotes(yield* version, read(folder, "notes")), [])
         }))
@@ -37,24 +40,27 @@ for (const [commit, folder] of released("records")) {
 
 // As after a deployment that is rolled back.
 for (const [commit, folder] of released("records").filter(([commit]) => !isEarly(commit))) {
-  describe(`what this version leaves is understood by ${commit}`, { concurrent: true }, () => {
+  describe(`data written by this version, read by ${commit}`, { concurrent: true }, () => {
     const old = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 
     for (const { isInstalled, scheme, store } of sized({ whole: places, sample: [] })) {
-      it.live.skipIf(!isInstalled)(`on ${scheme}`, () =>
-        Effect.gen(function*() {
-          const records = yield* Effect.scoped(Effect.gen(function*() {
-            return yield* capture(yield* version, yield* store)
-          }))
-          // On a busy machine a reservation is over before it is read.
-          const parts = Object.fromEntries(
-            Object.entries(records.parts ?? {}).filter(([key]) => !key.includes(reserved))
-          )
-          assert.deepStrictEqual(yield* complaintsAbout(yield* old, yield* store, { ...records, parts }), [])
-        }))
+      it.live.skipIf(!isInstalled)(
+        `on ${scheme}, locks in every state keep their meaning`,
+        () =>
+          Effect.gen(function*() {
+            const records = yield* Effect.scoped(Effect.gen(function*() {
+              return yield* capture(yield* version, yield* store)
+            }))
+            // On a busy machine a reservation is over before it is read.
+            const parts = Object.fromEntries(
+              Object.entries(records.parts ?? {}).filter(([key]) => !key.includes(reserved))
+            )
+            assert.deepStrictEqual(yield* complaintsAbout(yield* old, yield* store, { ...records, parts }), [])
+          })
+      )
     }
 
-    it.live("in stores of the user's, over HTTP, and in a job's owner id", () =>
+    it.live("fence marks, HTTP headers, the marks of Once and a job's owner id keep their meaning", () =>
       Effect.gen(function*() {
         assert.deepStrictEqual(yield* complaintsAboutNotes(yield* old, yield* captureNotes(yield* version)), [])
       }))

@@ -1,6 +1,6 @@
 /**
- * Servers whose locks can be read and written behind the back of every version: as the literal text that lies there, so that
- * it can be kept, and put into a server of another day.
+ * Reads and writes the raw data of locks on each server, bypassing the library, so that the data can be saved and later
+ * loaded into a new server.
  */
 import { Effect, type Scope } from "effect"
 import * as SqlFence from "effect-lock/fences/Sql"
@@ -16,11 +16,11 @@ import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
 import { urls } from "../support/servers/urls.ts"
 import { isTried, recordStores } from "./recordStores.ts"
 
-/** What a store holds: lines of text, or pieces of them. */
+/** The raw data of a server, in a form that JSON can hold. */
 export type Stored = ReadonlyArray<unknown>
 
 export interface Store {
-  /** Of its locks, for `worker.ts`. */
+  /** The URL of its locks, for `worker.ts`. */
   readonly url: string
   readonly read: Effect.Effect<Stored>
   readonly write: (stored: Stored) => Effect.Effect<void>
@@ -29,7 +29,7 @@ export interface Store {
 export interface Place {
   readonly scheme: string
   readonly isInstalled: boolean
-  /** A lease whose end can be waited for, on a busy machine too, in milliseconds. */
+  /** In milliseconds: short enough to wait for, and long enough for a busy machine. */
   readonly ttl: number
   readonly store: Effect.Effect<Store, unknown, Scope.Scope>
 }
@@ -44,11 +44,11 @@ const files = (url: string): Store => {
     url,
     read: Effect.sync(() =>
       readdirSync(root, { recursive: true, withFileTypes: true })
-        // What is in `tmp` comes and goes, and means nothing.
+        // Files in `tmp` are temporary and hold no state.
         .filter((entry) => entry.isFile() && entry.parentPath !== path.join(root, "tmp"))
         .map((entry) => {
           const file = path.join(entry.parentPath, entry.name)
-          // Of a process of this boot the next reader could prove that it is dead.
+          // With this boot's id, the next reader could prove that the holder's process is dead.
           const text = readFileSync(file, "utf8").replace(/"bootId":"[^"]*"/, `"bootId":"another"`)
           return [path.relative(root, file), Math.floor(statSync(file).mtimeMs), text]
         })
@@ -59,7 +59,7 @@ const files = (url: string): Store => {
           const file = path.join(root, name)
           mkdirSync(path.dirname(file), { recursive: true, mode: 0o700 })
           writeFileSync(file, text, { mode: 0o600 })
-          // Half a millisecond more, as it loses the last one on its way.
+          // Half a millisecond more, because the conversion rounds down.
           utimesSync(file, Date.now() / 1000, mtime === 0 ? 0 : (mtime + 0.5) / 1000)
         }
       })
@@ -68,7 +68,7 @@ const files = (url: string): Store => {
 
 type Command = readonly [name: string, ...args: ReadonlyArray<string>]
 
-/** As the commands that write it. */
+/** The data is a list of the commands that write it. */
 const redis = (url: string): Store => {
   const use = <A>(work: (driver: Driver) => Promise<A>) =>
     Effect.acquireUseRelease(
@@ -105,7 +105,7 @@ const redlock = (url: string): Store => {
   }
 }
 
-/** As the commands that write it, each with its value. */
+/** The data is a list of keys, each with its ttl and value. */
 const memcached = (url: string): Store => {
   const { hostname, port } = new URL(url.replace(/^memcached:/, "http:"))
   const say = (text: string, end: RegExp) =>
@@ -152,7 +152,7 @@ interface EtcdKey {
   readonly ttl: number
 }
 
-/** Revisions are a part of it: what others write comes in between. */
+/** The data includes revisions. Writes to another key fill the gaps between them. */
 const etcd = (url: string): Store => {
   const call = (method: string, body: object) =>
     Effect.promise(async () => {
@@ -191,7 +191,7 @@ const etcd = (url: string): Store => {
   }
 }
 
-/** As the statements that write it. The values are text, which each column takes. */
+/** A table's rows as INSERT statements. The values are text, which every column accepts. */
 export const rowsOf = (sql: SqlClient, table: string): Effect.Effect<ReadonlyArray<string>> => {
   const text = (column: string) =>
     sql.onDialectOrElse({
@@ -301,8 +301,8 @@ const otherPlaces: ReadonlyArray<Place> = [
   { scheme: "k8s", isInstalled: true, ttl: 6000, store: cluster }
 ]
 
-/** Each kind of server that locks can be on. */
+/** Every kind of server that can keep locks. */
 export const everyPlace: ReadonlyArray<Place> = [...otherPlaces, ...recordStores]
 
-/** Those that the tests run on. */
+/** The servers that this run tests. */
 export const places: ReadonlyArray<Place> = [...otherPlaces, ...recordStores.filter(({ server }) => isTried(server))]

@@ -1,6 +1,6 @@
 /**
- * A waiter of this version writes to the record of a holder, on each store's server. Holders of this version and of released
- * ones must not suffer from it.
+ * On the stores, a waiter of this version writes its name into the holder's record. That must not disturb a holder of
+ * this or a released version.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -28,8 +28,8 @@ for (const { isInstalled, scheme, store: opened } of stores) {
 
   for (const { name, version } of holders) {
     /** The holder has taken the lock twice, and the waiter has named itself as its successor. */
-    const passed = Effect.fnUntraced(function*(story: string, ttl: number) {
-      const [{ read, url }, key] = [yield* store, `${story} of ${name}`]
+    const passed = Effect.fnUntraced(function*(scenario: string, ttl: number) {
+      const [{ read, url }, key] = [yield* store, `${scenario} of ${name}`]
       const on = ({ ask }: Version) => (verb: Asked["verb"]["verb"], ownerId: string, more?: Partial<Asked["verb"]>) =>
         ask("verb", { url, key, verb, ownerId: `${key}: ${ownerId}`, ttl: long, ...more })
       const [byHolder, byWaiter] = [on(yield* version), on(yield* waiter)]
@@ -45,7 +45,7 @@ for (const { isInstalled, scheme, store: opened } of stores) {
     })
 
     describe.skipIf(!isInstalled)(`on ${scheme}, a holder of ${name} with a successor`, () => {
-      it.live("renews and releases its lease, and then the successor is served", () =>
+      it.live("the holder renews and releases its lease, and then the successor gets the lock", () =>
         Effect.gen(function*() {
           const { byHolder, handle, isNamed, said, token, wait } = yield* passed("renewal", long)
           assert.deepStrictEqual([said, yield* isNamed], ["Held", true])
@@ -55,7 +55,7 @@ for (const { isInstalled, scheme, store: opened } of stores) {
           assert.isTrue(BigInt((yield* wait).token!) > token)
         }))
 
-      it.live("keeps its lease when the successor gives up", () =>
+      it.live("the holder keeps its lease when the successor gives up", () =>
         Effect.gen(function*() {
           const { byHolder, byWaiter, handle } = yield* passed("withdrawal", long)
           yield* byWaiter("release", "waiter")
@@ -64,10 +64,10 @@ for (const { isInstalled, scheme, store: opened } of stores) {
           assert.strictEqual((yield* byWaiter("tryAcquire", "next", { willWait: true })).said, "Acquired")
         }))
 
-      it.live("is replaced after its death, and not before its ttl", () =>
+      it.live("a dead holder is replaced, but not before its ttl has passed", () =>
         Effect.gen(function*() {
           const { byHolder, said, takenAt, wait } = yield* passed("death", 3000)
-          // A machine that stood still has let the waiter take over.
+          // After a long stall, the waiter has already taken over.
           let isReplaced = said === "Acquired"
           for (let left = mostTries; !isReplaced && left > 0; left--) {
             const replies = [yield* Effect.delay(byHolder("tryAcquire", `other ${left}`), 200), yield* wait]

@@ -1,4 +1,4 @@
-/** The tables as released versions made them: text that is written once, and never made anew by a later version. */
+/** The SQL tables as released versions created them. The statements are saved once, and never regenerated. */
 import { readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
@@ -28,7 +28,7 @@ export const freeze = async (checkout: string, folder: string): Promise<void> =>
 export const releases: ReadonlyArray<readonly [version: string, tables: Tables]> = released(file)
   .map(([version, folder]) => [version, JSON.parse(readFileSync(path.join(folder, file), "utf8"))])
 
-/** A column as a later version may need it, with a name that none will give it. */
+/** A column such as a later version may add, with a name that no version will use. */
 export const later: Column = {
   name: "of_a_later_version",
   pg: "jsonb NOT NULL DEFAULT '{}'",

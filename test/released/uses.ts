@@ -1,7 +1,6 @@
 /**
- * The uses that a program can make of a version, from its `test/repo/api.d.txt`: every export, every field, what each option takes
- * and with what each function is called. They are types, so that the compiler says which of them a later version breaks;
- * what that version adds breaks none.
+ * Generates, from a version's `api.d.txt`, types that use every export, field, option and call signature. The compiler
+ * then reports which of them a later version breaks. Additions break none.
  */
 import * as effect from "effect"
 import type { Node, Statement, TSSignature, TSType } from "oxc-parser"
@@ -18,13 +17,13 @@ interface Item {
 
 interface Field {
   readonly isOptional: boolean
-  /** As the program writes it; `any` is in it where a program can't. */
+  /** The type as the program writes it, with `any` for a type that a program can't name. */
   readonly type: string
-  /** If it is a function: its arguments, whatever it answers. */
+  /** For a function: its parameters, with any return type. */
   readonly call: string | undefined
 }
 
-/** The fields of each member of a union, by name; of what is none, there is one. */
+/** The fields of each member of a union, by name. Any other type has one member. */
 type Shapes = ReadonlyArray<Readonly<Record<string, Field>>>
 
 /** A program for each subpath. */
@@ -39,7 +38,7 @@ export const usesOf = (api: string): ReadonlyArray<readonly [subpath: string, co
 
 const main = "effect-lock"
 const builtIn = /^(Array|Exclude|Iterable|Omit|Partial|Pick|Promise|Readonly|ReadonlyArray|Record)$/
-/** What the program needs to say it. */
+/** Helper types that the generated program needs. */
 const helpers: Readonly<Record<string, string>> = {
   "Fits<": `
 /** Compiles if the first can stand where the second is wanted. */
@@ -73,7 +72,7 @@ const typeOfConstant = (node: Statement): TSType | undefined => {
   return id?.type === "Identifier" ? id.typeAnnotation?.typeAnnotation : undefined
 }
 
-/** What a function answers with when it was given all its arguments; nothing for what is no function. */
+/** A function's return type after all its arguments, or nothing for any other type. */
 const answersOf = (type: TSType | undefined): ReadonlyArray<TSType> => {
   const signatures = type?.type === "TSFunctionType" ? [type] : type?.type === "TSTypeLiteral" ? type.members : []
   return signatures.flatMap((signature) => {
@@ -99,7 +98,7 @@ class Uses {
   readonly code: string
   private readonly items: ReadonlyArray<Item>
   private readonly imports = new Map<string, Set<string>>()
-  /** The types that functions answer with. */
+  /** The types that functions return. */
   private readonly answers: string
 
   constructor(items: ReadonlyArray<Item>, subpath: string) {
@@ -145,7 +144,7 @@ class Uses {
     if (item.name.endsWith("Options")) {
       const fields = this.fields(name, shapes, "options")
       if (shapes.length > 1 || fields.length === 0) return [name, ...fields]
-      // What had to be given then is enough now.
+      // The fields that were required then must still be enough.
       const required = Object.entries(shapes[0]!).flatMap(([field, { isOptional }]) => isOptional ? [] : `"${field}"`)
       return [`Fits<${required.length === 0 ? "{}" : `Pick<${name}, ${required.join(" | ")}>`}, ${name}>`, ...fields]
     }
@@ -157,7 +156,7 @@ class Uses {
     ]
   }
 
-  /** Options are given by programs, and an answer's functions are called by them. */
+  /** Programs pass options, and call the functions of a result. */
   private fields(of: string, shapes: Shapes, role: "options" | "answer" | "other"): ReadonlyArray<string> {
     return [...new Set(shapes.flatMap((shape) => Object.keys(shape)))].map((name) => {
       const found = shapes.flatMap((shape) => shape[name] ?? [])
@@ -257,7 +256,7 @@ class Uses {
     }))
   }
 
-  /** The type of a function that is called in the same way, and may answer anything. */
+  /** The type of a function with the same parameters and any return type. */
   private call(item: Item, type: TSType): string | undefined {
     const answers = answersOf(type)
     return answers.length === 0 ? undefined : this.text(item, type, answers)
@@ -275,7 +274,7 @@ class Uses {
         parameters.add(key.name)
       },
       TSTypeLiteral: ({ members }) => {
-        // What was on lines of its own comes onto one.
+        // The members are joined on one line, so they need separators.
         for (const { end } of members.slice(0, -1)) changes.push({ start: end, end, text: () => ";" })
       },
       TSTypeReference: (node) => {

@@ -1,4 +1,4 @@
-/** The released versions that are kept here, and processes that have one of them, or this one. */
+/** Lists the released versions in this folder, and starts worker processes for them and for this version. */
 import { Deferred, Effect, Stream } from "effect"
 import { existsSync, readdirSync } from "node:fs"
 import { createRequire } from "node:module"
@@ -6,7 +6,7 @@ import * as path from "node:path"
 import { start } from "../stress/process/children.ts"
 import type { Answers, Asked, Reply } from "./workerProtocol.ts"
 
-/** The folder that this version of the package is found from. */
+/** The folder from which this version of the package resolves. */
 export const present = path.join(import.meta.dirname, "../..")
 
 /** The folders of the released versions, by commit, that have this file. */
@@ -27,13 +27,13 @@ export const has = (folder: string, module: string): boolean => {
 /** Whether a version is from before parts, the five stores, and jobs that stand by for each other. */
 export const isEarly = (commit: string): boolean => ["56c3c74", "6233748"].includes(commit)
 
-/** A process that has one version. Whatever it fails with is a defect. */
+/** A worker process for one version. Its failures are defects. */
 export interface Version {
   readonly ask: <Name extends keyof Asked>(name: Name, asked: Asked[Name]) => Effect.Effect<Answers[Name]>
   readonly kill: Effect.Effect<void>
 }
 
-/** Starts a process with the version that is found from `folder`. */
+/** Starts a worker for the version that resolves from `folder`. */
 export const startVersion = Effect.fn(function*(folder: string) {
   const child = yield* start(import.meta.resolve("./worker.ts"), [folder])
   yield* child.expect("ready")

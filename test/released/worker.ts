@@ -1,9 +1,9 @@
 /**
- * A process with one version of the package, and with the Effect and the drivers that this version was installed with:
- * `worker.ts FOLDER`, where FOLDER is any folder that finds it.
+ * A process that runs one version of the package, with the Effect and the drivers installed with it: `worker.ts
+ * FOLDER`, where FOLDER is any folder from which the package resolves.
  *
- * Each line that it is told is an order as JSON, `{ id, do, … }`, and so is each answer: `{ id, answer }` or `{ id, failure }`.
- * A version is asked only for what it has.
+ * Each line of input is a command in JSON, `{ id, do, … }`. Each line of output is `{ id, answer }` or `{ id, failure
+ * }`. The tests send a version only commands that it supports.
  */
 import type * as HttpClient from "@effect/platform-node/NodeHttpClient"
 import type * as Effects from "effect"
@@ -34,7 +34,7 @@ const { Lock, LockBackend, LockBackendError, Permits, withLock } = await load<ty
 
 type Locks = Effects.ManagedRuntime.ManagedRuntime<Package.LockBackend, unknown>
 
-/** `http:` is a Kubernetes: its client library, which reads kubeconfigs, is no part of what is tried here. */
+/** An `http:` URL means Kubernetes. Its client library, which reads kubeconfigs, is not tested here. */
 const layerOf = async (url: string): Promise<Effects.Layer.Layer<Package.LockBackend, unknown>> => {
   // The early versions take a Cluster only as a client.
   if (url.startsWith("redis+cluster:") && Permits === undefined) {
@@ -52,7 +52,9 @@ const layerOf = async (url: string): Promise<Effects.Layer.Layer<Package.LockBac
   return layer({ endpoint: url, kubernetesNamespace: "default" }).pipe(Layer.provide(layerUndici))
 }
 
-/** A runtime remembers that its layer has failed, so each try has its own. A busy machine may miss a server's greeting. */
+/**
+ * A runtime remembers that its layer failed, so each try makes a new one. On a busy machine, connecting may time out.
+ */
 const open = async (url: string, tries = 10): Promise<Locks> => {
   const locks = ManagedRuntime.make(Layer.provideMerge(await layerOf(url), Logger.layer([])))
   try {
@@ -72,7 +74,7 @@ const locksOf = (url: string): Promise<Locks> => {
   return locks
 }
 
-/** Operators' verbs ask once, and a busy machine may need longer. */
+/** Retries calls that the library sends only once, because they may time out on a busy machine. */
 const patiently = <A, R>(
   self: Effects.Effect.Effect<A, Package.InvalidLockRequest | Package.LockBackendError, R>
 ) =>
@@ -192,6 +194,6 @@ const input = createInterface({ input: process.stdin })
 input.on("line", (line) => {
   void answer(JSON.parse(line)).then((reply) => process.stdout.write(`${JSON.stringify(reply)}\n`))
 })
-// Whoever started it has gone.
+// The parent process has ended.
 input.on("close", () => process.exit(0))
 process.stdout.write("ready\n")

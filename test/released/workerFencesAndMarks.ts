@@ -1,7 +1,4 @@
-/**
- * The orders about what locks leave elsewhere than on their server: tokens in fences, and marks of what was done once. A part
- * of `worker.ts`.
- */
+/** The commands of `worker.ts` for data outside the lock server: tokens in fences, and the marks of `Once`. */
 import type * as Mysql from "@effect/sql-mysql2"
 import type * as Postgres from "@effect/sql-pg"
 import type * as Sqlite from "@effect/sql-sqlite-node"

@@ -1,4 +1,4 @@
-/** The orders about scheduled jobs. A part of `worker.ts`. */
+/** The commands of `worker.ts` for scheduled jobs. */
 import type * as Effects from "effect"
 import type * as Package from "effect-lock"
 import type * as MemoryLock from "effect-lock/layers/Memory"

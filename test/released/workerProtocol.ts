@@ -1,4 +1,4 @@
-/** What a version is asked by others that have another one: plain data, over the standard streams of `worker.ts`. */
+/** The commands and answers of `worker.ts`: plain data, sent over its standard streams. */
 import type { Part } from "../../src/internal/contract/parts.ts"
 
 interface OnLock {
@@ -13,27 +13,27 @@ export interface Holder {
   readonly part?: Part | undefined
 }
 
-/** Whoever shows a fencing token. */
+/** A fencing token and its holder. */
 export interface Shown {
   readonly token: string
   readonly ownerId: string
 }
 
-/** The orders, by their names. Times in milliseconds. */
+/** The commands, by name. Times are in milliseconds. */
 export interface Asked {
-  /** Takes a lock, and holds it until it is told otherwise. It waits for a slow server as long as for a holder. */
+  /** Takes a lock and holds it until `give`. `wait` also limits the wait for a slow server. */
   readonly take: OnLock & { readonly ttl: number; readonly wait: number; readonly part?: Part | "reader" | undefined }
-  /** Gives it back; answers in what state the lease was. */
+  /** Releases the lock, and returns the state that the lease had. */
   readonly give: OnLock
-  /** Answers when the lease was lost: why. */
+  /** Waits until the lease is lost, and returns the reason. */
   readonly lost: OnLock
   readonly inspect: OnLock
   readonly list: { readonly url: string }
   /** Where the backend can't drain, the lock is free at once. */
   readonly break: OnLock & { readonly ownerId: string; readonly now: boolean }
-  /** What the backend can. */
+  /** Returns the backend's capabilities. */
   readonly can: { readonly url: string }
-  /** A verb of the backend itself, for an owner id of the asker's choice. The ttl is ten seconds unless given. */
+  /** Calls the backend directly, with the given owner id. The ttl is ten seconds by default. */
   readonly verb: OnLock & {
     readonly verb: "tryAcquire" | "renew" | "release"
     readonly ownerId: string
@@ -44,23 +44,23 @@ export interface Asked {
     readonly part?: Part | undefined
     readonly willWait?: boolean
   }
-  /** Schedules a job whose only tick is at that whole second. Its run lasts until it is told to end. */
+  /** Schedules a job whose only tick is at that whole second. Its run lasts until `end`. */
   readonly schedule: OnLock & { readonly due: number }
-  /** Answers when this process runs the job, or has left the tick to others. */
+  /** Waits until this process runs the job or skips the tick. */
   readonly outcome: OnLock
   /** Lets the job's run succeed, or interrupts the job. */
   readonly end: OnLock & { readonly how: "finish" | "stop" }
-  /** Plays a job's tick in memory and in virtual time. The owner id `found` holds its lock then, and is cut short. */
+  /** Runs a job's tick in memory and in virtual time. The owner id `found` holds the lock at first, and ends early. */
   readonly tick: { readonly due: number; readonly found?: string }
-  /** Shows a token to the register in a database or a Redis, for a resource of that name. */
+  /** Claims a resource with a token, at the fence in a database or in Redis. */
   readonly claim: Shown & { readonly url: string; readonly resource: string }
-  /** The same where the store keeps a text beside the value: `found`, if there is one. */
+  /** Claims at a store that keeps a mark beside the value. `found` is the existing mark. */
   readonly claimBeside: Shown & { readonly found?: string }
-  /** Asks an HTTP server that answers so, 204 if absent. */
+  /** Sends a token to a stub HTTP server, which answers 412 with the body `answered`, or else 204. */
   readonly request: Shown & { readonly answered?: string }
-  /** Serves a request with this header, after one of somebody else's. */
+  /** Serves a request with this header, after another holder's request with the header `after`. */
   readonly serve: { readonly header: string; readonly after?: string }
-  /** Does a step once that is marked in a store, and fails if it is told to. */
+  /** Runs a step of `Once` on a store that holds the marks `found`. */
   readonly step: {
     readonly found: Readonly<Record<string, string>>
     readonly key: string
@@ -102,7 +102,7 @@ export interface Answers {
   readonly step: { readonly said: string; readonly left: Readonly<Record<string, string>> }
 }
 
-/** What answers the orders of these names. */
+/** The handlers of these commands. */
 export type Answering<Name extends keyof Asked> = {
   readonly [N in Name]: (asked: Asked[N]) => Promise<Answers[N]>
 }

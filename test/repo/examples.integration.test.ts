@@ -1,6 +1,4 @@
-/**
- * The examples run, print what they say, and the custom backend keeps the laws.
- */
+/** Runs the examples, and the laws on the two custom backends. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import { BackendLaws, RecordLaws } from "effect-lock/testing"
@@ -22,7 +20,7 @@ describe("the examples", () => {
     ...["late-transaction/main", "several-keys/main", "telemetry/main", "two-backends/main"]
   ]
   for (const program of programs) {
-    it(`${program} prints what it says`, async () => {
+    it(`${program} prints its expected output`, async () => {
       const file = `examples/${program}.ts`
       assert.include(read(file), "// prints: ")
       assert.isUndefined(await complaintAboutRunning(path.join(root, file)))
@@ -34,10 +32,10 @@ describe("the page about adding a backend", () => {
   const page = "docs/adding-a-backend.md"
   const source = read("examples/custom-backend/twoFunctions.ts")
 
-  it("begins with the example that the laws run on", () =>
+  it("the page begins with the example that the laws run on", () =>
     assert.strictEqual(blocksOf(page, read(page))[0]?.code, source))
 
-  it("names laws that there are", () => {
+  it("every law that the page names exists", () => {
     const known = new Set(RecordLaws.all(twoFunctions).map(({ id }) => id))
     const named = [...read(page).matchAll(/`([a-z]+\/[a-z-]+)`/g)].map(([, id = ""]) => id)
     assert.isAbove(named.length, 10)
@@ -46,7 +44,7 @@ describe("the page about adding a backend", () => {
 })
 
 await testLaws(
-  "a backend of one's own keeps the laws",
+  "the example backend on a key-value store",
   Effect.gen(function*() {
     const store = KeyValueStore.make()
     return BackendLaws.LawEnvironment.make({
@@ -64,7 +62,7 @@ await testLaws(
 )
 
 await testLaws(
-  "a store of two functions keeps the laws",
+  "the example store of two functions",
   RecordLaws.environment(twoFunctions, {
     expirySlack: Duration.millis(500),
     contenders: 20,

@@ -31,7 +31,7 @@ const writeManifest = (prepack: string) =>
   )
 
 describe("the script that builds after an install", () => {
-  it("builds what is installed by a git URL, and nothing after npm ci", async () => {
+  it("the script builds a package that is installed by a git URL, and builds nothing after npm ci", async () => {
     writeManifest("node --eval \"fs.cpSync('package.json', 'dist/built.json')\"")
     await succeed("npm", ["install", "--offline", "--ignore-scripts"], { cwd: repository })
     await succeed("npm", ["ci", "--offline"], { cwd: repository })
@@ -40,7 +40,7 @@ describe("the script that builds after an install", () => {
     assert.isTrue(existsSync(path.join(project, "node_modules/effect-lock/dist/built.json")))
   })
 
-  it("fails as the build does, and where there is one does nothing", async () => {
+  it("the script exits with the build's code, and does nothing if dist exists", async () => {
     writeManifest("exit 7")
     const prepared = () => run(process.execPath, ["scripts/prepare.mjs"], { cwd: repository })
     assert.strictEqual((await prepared()).code, 7)

@@ -8,8 +8,8 @@ import { succeed } from "../support/command.ts"
 const root = path.join(import.meta.dirname, "../..")
 
 /**
- * Commits what is in `repository` of this folder, and types in an empty project beside it the command that installs
- * effect-lock, with the URL in the place of that name. Answers with the project's folder.
+ * Commits the subfolder `repository`, and runs `command` in an empty project beside it, with the git URL in place of
+ * the name effect-lock. Returns the project's folder.
  */
 export const installFromGit = async (folder: string, command: string): Promise<string> => {
   const repository = path.join(folder, "repository")
@@ -28,9 +28,9 @@ export const installFromGit = async (folder: string, command: string): Promise<s
   const PATH = [path.dirname(process.execPath), ...outside]
   const env = { PATH: PATH.join(path.delimiter), npm_config_cache: await cacheIn(folder) }
   const url = `git+file://${repository}`
-  // npm installs in the clone all that the package is built with.
+  // npm installs all development dependencies in the clone.
   await succeed("sh", ["-c", command.replace("effect-lock", url)], { cwd: project, env, timeout: 1_200_000 })
-  // The packed clone: nobody asks for it again.
+  // The packed clone is never needed again.
   const { stdout: commit } = await git("rev-parse", "HEAD")
   await succeed("npm", ["cache", "rm", `pacote:tarball:${url}#${commit.trim()}`], { cwd: project, env })
   return project

@@ -65,7 +65,7 @@ describe("the package", () => {
       .filter((entry) => entry.isFile())
       .map((entry) => path.relative(installed, path.join(entry.parentPath, entry.name)).replaceAll(path.sep, "/"))
 
-  it("holds the built library, its sources, the command line's bundle and four documents, and nothing else", () => {
+  it("the package holds the built library, its sources, the command line's bundle and four documents, and nothing else", () => {
     const built =
       /^(src\/.+\.ts|dist\/(bin\/(LICENSES\.txt|bom\.cdx\.json|[\w@-]+\.mjs)|(?!cli\/|bin\/).+\.(js|d\.ts)(\.map)?))$/
     assert.deepStrictEqual(
@@ -74,7 +74,7 @@ describe("the package", () => {
     )
   })
 
-  it("has the comments of its sources, and maps that lead to them", () => {
+  it("the built files keep their comments, and have maps that lead to the sources", () => {
     const library = files().filter((file) => /^dist\/(?!bin\/).+\.(js|d\.ts)$/.test(file))
     for (const file of library) {
       const { sources } = JSON.parse(readFileSync(path.join(installed, `${file}.map`), "utf8"))
@@ -86,9 +86,9 @@ describe("the package", () => {
     }
   })
 
-  it("is installed without a warning about it", () => assert.notInclude(installation.stderr, "effect-lock"))
+  it("npm installs the package without a warning about it", () => assert.notInclude(installation.stderr, "effect-lock"))
 
-  it("depends on nothing, and has effect as its only required peer", () => {
+  it("the package has no dependencies, and has effect as its only required peer", () => {
     const { dependencies, engines, optionalDependencies, peerDependencies, peerDependenciesMeta } = JSON.parse(
       readFileSync(path.join(installed, "package.json"), "utf8")
     )
@@ -100,7 +100,7 @@ describe("the package", () => {
   })
 
   // In an empty folder, as npx has it: not even effect is there.
-  describe("has a command line that needs nothing else", () => {
+  describe("the command line, with no other package installed", () => {
     let folder: string
     let bin: string
     beforeAll(() => {
@@ -120,14 +120,14 @@ describe("the package", () => {
     const effectLock = (args: ReadonlyArray<string>, env: Readonly<Record<string, string>> = {}) =>
       run(process.execPath, [bin, ...args], { cwd: path.join(folder, "project"), env })
 
-    it("and runs a command", async () => {
+    it("the command line runs a command under a lock", async () => {
       assert.include((await effectLock(["--version"])).stdout, manifest.version)
       const env = { EFFECT_LOCK_URL: `file://${folder}/locks` }
       const { code, stdout } = await effectLock(["run", "k", "--", "sh", "-c", "echo $EFFECT_LOCK_KEY; exit 3"], env)
       assert.deepStrictEqual([code, stdout], [3, "k\n"])
     })
 
-    it("and looks for drivers beside itself, never in the working directory, but where npx was started", async () => {
+    it("the command line finds a driver where npx was started, but not in the working directory", async () => {
       const url = { EFFECT_LOCK_URL: "redis://127.0.0.1:1" }
       const alone = await effectLock(["run", "--try", "k", "--", "true"], url)
       assert.match(alone.stderr, /needs the package ioredis: run npm install ioredis@6 .* npm install -g ioredis@6/)
@@ -144,7 +144,7 @@ describe("the package", () => {
         ["node", "20.20.2", /needs Node 22.19/]
       ] as const
     ) {
-      it(`and says that it does not run on ${name} ${version}`, async () => {
+      it(`the command line refuses to run on ${name} ${version}`, async () => {
         const pretend =
           `data:text/javascript,Object.defineProperty(process.versions, "${name}", { value: "${version}" })`
         const { code, stderr } = await run(process.execPath, ["--import", pretend, bin, "--version"], { cwd: folder })
@@ -153,7 +153,7 @@ describe("the package", () => {
       })
     }
 
-    it("and keeps its compiled code where XDG_CACHE_HOME says", async () => {
+    it("the command line caches its compiled code under XDG_CACHE_HOME", async () => {
       const env = { XDG_CACHE_HOME: path.join(folder, "caches"), NODE_COMPILE_CACHE: "" }
       assert.strictEqual((await effectLock(["--version"], env)).code, 0)
       assert.isAbove(readdirSync(path.join(folder, "caches/effect-lock"), { recursive: true }).length, 1)
@@ -162,12 +162,12 @@ describe("the package", () => {
     const beside = (file: string) => readFileSync(path.join(path.dirname(bin), file), "utf8")
     const code = () => readdirSync(path.dirname(bin)).filter((file) => file.endsWith(".mjs")).map(beside).join("\n")
 
-    it("and can be read, and changes nothing about how Node loads modules", () => {
+    it("the bundle is not minified, and registers no module hooks", () => {
       assert.isTrue(code().includes("\nconst selectBackend = "), "it has lost its names")
       assert.isNull(/registerHooks|[mM]odule\.register\(/.exec(code())?.[0] ?? null)
     })
 
-    it("and lists each package that is in it, with its version and licence, as SECURITY.md does", () => {
+    it("the licence file, the bill of materials and SECURITY.md list each bundled package", () => {
       const origins = code().matchAll(/^\/\/.*node_modules\/((?:@[^/]+\/)?[^/]+)\//gm)
       const inside = [...new Set([...origins].map(([, name = ""]) => name))].sort()
       assert.includeMembers(inside, ["effect", "undici"])
@@ -184,18 +184,18 @@ describe("the package", () => {
     })
   })
 
-  // Whoever does not use a driver need not have it.
+  // Users need only the drivers that they use.
   describe("without any driver", () => {
     for (const example of readdirSync(path.join(import.meta.dirname, "package"))) {
-      it(`runs the program ${example}`, async () => {
+      it(`the program ${example} runs`, async () => {
         const { stdout } = await node([path.join(project, "src", example)])
         assert.strictEqual(stdout, "held 1, then free\n")
       })
     }
 
-    it("has declarations that compile", () => compile(["effect-lock", ...withoutDriver], "alone.ts"))
+    it("the declarations compile", () => compile(["effect-lock", ...withoutDriver], "alone.ts"))
 
-    it("says which is missing", async () => {
+    it("the Redis layer names the missing driver", async () => {
       const failure = await evaluate(`
         const { Effect } = await import("effect")
         const Redis = await import("effect-lock/layers/Redis")
@@ -205,7 +205,7 @@ describe("the package", () => {
       assert.match(String(failure), /Misconfigured: the package ioredis is not installed: npm install ioredis@6/)
     })
 
-    it("says which client of a store is missing", async () => {
+    it("the stores' layers load, and the MongoDB layer names the missing driver", async () => {
       const failure = await evaluate(`
         const { Effect } = await import("effect")
         const MongoDb = await import("effect-lock/layers/MongoDb")
@@ -243,7 +243,7 @@ describe("the package, with every driver", () => {
     assert.deepStrictEqual(actual, expected)
   })
 
-  it("keeps its inner modules to itself", async () => {
+  it("a program can't import internal modules", async () => {
     const inner = [
       "internal/lock/timer",
       "backends/support/deadlines",
@@ -266,10 +266,10 @@ describe("the package, with every driver", () => {
     })
   })
 
-  it("has declarations that compile in a strict project, library files checked too", () =>
+  it("the declarations compile in a strict project, library files checked too", () =>
     compile(subpaths().map(([subpath]) => subpath), "all.ts"))
 
-  it.live.skipIf(!isInstalled("redis-server"))("runs the readme's first program, two of which take turns", () => {
+  it.live.skipIf(!isInstalled("redis-server"))("two processes of the README's first program take turns", () => {
     const first = firstProgramOf(blocksOf("README.md", readFileSync(path.join(root, "README.md"), "utf8")))
     return Effect.map(complaintsAboutTurnsIn(project, first), (complaints) => assert.deepStrictEqual(complaints, []))
   })
@@ -279,7 +279,7 @@ const withoutDriver = ["EffectRedis", "Etcd", "File", "Gcs", "Kubernetes", "Memc
   `effect-lock/layers/${name}`
 )
 
-/** A strict project that imports all of these. */
+/** Compiles a strict project that imports all of these. */
 const compile = async (entries: ReadonlyArray<string>, file: string) => {
   const compilerOptions = {
     target: "ES2023",

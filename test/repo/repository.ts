@@ -1,6 +1,4 @@
-/**
- * What does not belong in the repository: traces of the machine it was written on.
- */
+/** Checks that the repository does not depend on the machine that it was written on. */
 
 /** The patterns are in pieces so that this file is not an example of what it forbids. */
 const traces: ReadonlyArray<readonly [what: string, pattern: RegExp]> = [

@@ -1,7 +1,7 @@
-/** What a journal of `in TOKEN` and `out TOKEN` proves of the processes that wrote it. */
+/** Checks a journal of `in TOKEN` and `out TOKEN` lines that several processes wrote. */
 import { assert } from "@effect/vitest"
 
-/** One holder at a time, each with a larger token than all before it. How many came, how many left. */
+/** Asserts one holder at a time, each with a larger token than all before it. Counts the entries and exits. */
 export const audit = (journal: ReadonlyArray<string>) => {
   let holder = 0n
   let [entered, left] = [0, 0]

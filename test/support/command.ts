@@ -35,7 +35,7 @@ export const run = (
     })
   })
 
-/** Fails, with all that was printed, unless the program ended well. */
+/** Throws with the program's output unless it exits with 0. */
 export const succeed = async (...call: Parameters<typeof run>): Promise<Outcome> => {
   const outcome = await run(...call)
   if (outcome.code === 0) return outcome

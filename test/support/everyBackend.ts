@@ -1,7 +1,6 @@
 /**
- * Every backend on its server, for what is claimed of all of them. Google Cloud Storage, which can't be had, and
- * Kubernetes, which takes seconds to start, are in this process and answer as the real ones do; the contract is asked of
- * the real Kubernetes.
+ * Every backend with its server, for tests that run on all of them. Cloud Storage has no local server and Kubernetes
+ * takes seconds to start, so both are doubles in this process. The contract tests also run on a real Kubernetes.
  */
 import { NodeHttpClient, NodeServices } from "@effect/platform-node"
 import { Duration, Effect, Layer, Redacted, type Scope } from "effect"
@@ -36,7 +35,7 @@ import { sized } from "./size.ts"
 
 export type Service = LockBackend["Service"]
 
-/** Makes a backend on a running server, as a process of its own would: it shares nothing with another but the server. */
+/** Makes a backend on a running server, as a separate process would: backends share only the server. */
 export type Make = (namespace: string) => Effect.Effect<Service, LockBackendError, Scope.Scope>
 
 export interface BackendUnderTest {
@@ -44,16 +43,16 @@ export interface BackendUnderTest {
   /** The program that has to be installed. */
   readonly program: string | undefined
   readonly start: Effect.Effect<Make, unknown, Scope.Scope>
-  /** The same on a server that can be set back to what it had, where there is a way to do that. */
+  /** The same on a server that can be restored to an earlier state, if that is possible. */
   readonly startRewinding?: Effect.Effect<
     { readonly make: Make; readonly rewind: BackendLaws.LawEnvironment["Service"]["rewind"] },
     unknown,
     Scope.Scope
   >
-  /** A lease whose end can be waited for, and how much later it may be seen to end. */
+  /** A ttl that is short enough to wait for, and how much later the expiry may be seen. */
   readonly ttl: Duration.Duration
   readonly slack: Duration.Duration
-  /** Which version of the server it is; asked of the program. */
+  /** The server's version, as its program reports it. */
   readonly version: ReadonlyArray<string> | string
   /** Laws that it does not claim to keep, and why. */
   readonly notClaimed?: { readonly laws: ReadonlyArray<string>; readonly because: string }
@@ -74,7 +73,7 @@ const onGcs = (expiry: "observed" | "serverDate") =>
     return make
   })
 
-// Whoever comes to an expired lock looks at it for a whole ttl before it believes that.
+// A caller observes an expired lock for a whole ttl before it takes over.
 const kubernetesSlack = Duration.seconds(12)
 
 const onKubernetes = ({ url }: KubernetesServer, options?: typeof byServerDate) =>
@@ -227,18 +226,18 @@ export const backends: ReadonlyArray<BackendUnderTest> = [
   }
 ]
 
-/** Cloud Storage where its clock is not believed, as by default on endpoints that are not Google's: it promises less. */
+/** Cloud Storage without trust in its clock, the default on endpoints that are not Google's. It promises less. */
 const observedGcs: BackendUnderTest = {
   name: "gcs observed",
   program: undefined,
   start: onGcs("observed"),
   ttl: Duration.seconds(10),
-  // Whoever comes to an expired lock looks at it for a whole ttl, and a grace, before it believes that.
+  // A caller observes an expired lock for a whole ttl and a grace period before it takes over.
   slack: Duration.seconds(20),
   version: "the same, by observation",
   notClaimed: {
     laws: ["expiry/inspect", "expiry/one-takes-over"],
-    because: "by observation a lock is over for who has watched it for its ttl; until then its last holder is shown"
+    because: "with expiry by observation, a process shows the last holder until it has watched the lock for its ttl"
   }
 }
 
@@ -260,7 +259,7 @@ const realKubernetes: BackendUnderTest = {
   startRewinding: Effect.gen(function*() {
     const started = yield* startKubeApiserver
     const { etcd, server } = started
-    // The API server remembers what its etcd had, so it is started anew.
+    // The API server caches etcd's data, so it is restarted.
     const whileStopped = (restore: Effect.Effect<void>) =>
       Effect.andThen(Effect.andThen(server.stop, restore), server.start)
     return { make: yield* onRealKubernetes(started), rewind: Effect.map(keepEtcd(etcd), whileStopped) }

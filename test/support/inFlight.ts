@@ -45,8 +45,9 @@ export const gateTo = (
   })
 
 /**
- * Asks for more keys than `limit` while the gate is closed. Exactly `limit` operations must arrive there. So must one
- * that passes the core's line as a renewal does: the driver has room for it. Then everybody is served, without a warning.
+ * Asks for more keys than `limit` while the gate is closed. Exactly `limit` operations must arrive at the gate. So must
+ * one more that bypasses the core's queue, as a renewal does: the driver has room for it. Then all must succeed without
+ * a warning.
  */
 export const assertInFlight = (gate: Gate, limit: number): Effect.Effect<void, unknown, LockBackend | Scope.Scope> =>
   Effect.gen(function*() {

@@ -1,6 +1,6 @@
 /**
- * Interruption at every operation: a fiber made to yield between almost all of its runtime operations is interrupted after
- * the k-th yield, for every k.
+ * Interrupts a program at every operation: its fiber yields between almost all runtime operations, and is interrupted
+ * after the k-th yield, for every k.
  */
 import { Effect, Exit, Fiber, Scheduler, Scope } from "effect"
 import { LockBackend } from "effect-lock"
@@ -47,7 +47,7 @@ export const traces = ({ service }: World) => {
       state.queues.size,
       state.leases.size,
       state.acquiring + (state.sendQueue?.others.load ?? 0),
-      // One that idles has its timer for a moment.
+      // An idle backend keeps its timer for a moment.
       state.timers.filter(({ isIdling, size, fiber }) => size > 0 || (fiber !== undefined && !isIdling)).length
     ]
 }

@@ -1,6 +1,4 @@
-/**
- * How much a sweep does. `npm test` runs samples of the long ones, `npm run test:full` all of them, whole.
- */
+/** The size of a sweep. `test:full` runs long sweeps whole, and the other commands run a sample. */
 const isFull = process.env["EFFECT_LOCK_FULL"] !== undefined
 
 export const sized = <A>(size: { readonly whole: A; readonly sample: A }): A => isFull ? size.whole : size.sample

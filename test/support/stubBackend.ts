@@ -1,4 +1,4 @@
-/** Backends made of the memory backend with some verbs replaced, and a count of what was sent. */
+/** The memory backend with some operations replaced, and a count of the calls. */
 import { Duration, Effect, Layer, Option } from "effect"
 import { LockBackend, LockBackendError, Unreachable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
@@ -32,7 +32,7 @@ export const backend = (replace: (real: Service, sent: Array<Sent>) => Partial<S
       renew: (request) => Effect.andThen(noted("renew", request.ownerId), replaced.renew(request)),
       release: (request) => Effect.andThen(noted("release", request.ownerId), replaced.release(request))
     })
-    // A test that failed leaves its clock standing, and the layer would wait for ever for what it still has to send.
+    // After a failed test the clock stands still, and the layer would wait for ever for its pending requests.
     yield* Effect.addFinalizer(() =>
       Effect.clockWith((clock) => "adjust" in clock ? Effect.forkDetach(TestClock.adjust("1 hour")) : Effect.void)
     )
@@ -44,7 +44,7 @@ export const backend = (replace: (real: Service, sent: Array<Sent>) => Partial<S
       layer: Layer.succeed(LockBackend, service),
       provide: Effect.provideService(LockBackend, service),
       count: (verb: Verb) => sent.filter((each) => each.verb === verb).length,
-      /** Who holds the key, asked of the real backend. */
+      /** The key's holders, from the real backend. */
       holder: (key: string) =>
         Effect.map(real.inspect({ key, budget: real.capabilities.minTtl }), (holders) => holders[0]?.ownerId)
     }
@@ -53,7 +53,7 @@ export const backend = (replace: (real: Service, sent: Array<Sent>) => Partial<S
 export const unreachable = (operation: LockBackendError["operation"], key = "k"): LockBackendError =>
   new LockBackendError({ backend: "test", operation, key, reason: new Unreachable({ detail: "ECONNRESET" }) })
 
-/** Takes the key from whoever holds it, as another process would. */
+/** Takes the key from its holder, as another process would. */
 export const steal = (real: Service, key: string) =>
   Effect.gen(function*() {
     const holders = yield* real.inspect({ key, budget: real.capabilities.minTtl })
@@ -63,7 +63,7 @@ export const steal = (real: Service, key: string) =>
     return yield* hold(real, key, "thief")
   })
 
-/** Another process's hold of the key, for ever as far as a test goes. */
+/** Holds the key as another process would, for longer than any test. */
 export const hold = (real: Service, key: string, ownerId: string, ttl = 3_600_000 * 24) =>
   Effect.gen(function*() {
     const reply = yield* real.tryAcquire({

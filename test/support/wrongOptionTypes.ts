@@ -1,8 +1,8 @@
-/** Options of the wrong kind, as a program without types may pass them. */
+/** Options of the wrong type, as a JavaScript program may pass them. */
 import { Cause, Effect, Exit, Option, type Scope } from "effect"
 import type { LockBackendError } from "effect-lock"
 
-/** One value of each kind, and none that is right by chance. */
+/** One value of each type. None is valid by chance. */
 const kinds = {
   null: null,
   boolean: true,
@@ -18,8 +18,8 @@ const kinds = {
 type Kind = keyof typeof kinds
 
 /**
- * Builds a backend with each option in turn replaced by a value of each kind, and with each of them for all options.
- * Answers what did not end as `Misconfigured`, except the kinds that an option `takes`.
+ * Builds a backend with each option in turn, and then the whole options object, replaced by a value of each type.
+ * Returns the cases that did not fail with `Misconfigured`, except for the types that an option `takes`.
  */
 export const wrongTypesAccepted = <Options extends object, R>(
   right: Options,

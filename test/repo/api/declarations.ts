@@ -1,6 +1,6 @@
 /**
- * What a program can import, with its type and its comment, from the declarations that the compiler emits: it says what
- * the types are, dprint lays them out, and the parser finds them. No second compiler is needed.
+ * Every export with its type and comment, from the declarations that the compiler emits. dprint lays them out and the
+ * parser finds them, so no second compiler is needed.
  */
 import { execFileSync } from "node:child_process"
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
@@ -20,7 +20,7 @@ export interface Export {
   readonly comment: string
 }
 
-/** A module of `src`, or a namespace: what one writes before the dot. */
+/** A module of `src`, or a namespace. */
 export interface Module {
   readonly exports: ReadonlyMap<string, Export>
   /** `export * as name from "./file.ts"`: name and file. */
@@ -60,7 +60,7 @@ export const published = (
     return [subpath, [...exports, ...within].sort(([a], [b]) => a < b ? -1 : 1)]
   })
 
-/** The text of `test/repo/api.d.txt`: every export with its type, so that a type which changes shows in a difference. */
+/** The text of `test/repo/api.d.txt`: every export with its type, so that a changed type shows in a diff. */
 export const signatures = (modules = declarations()): string =>
   published(modules).flatMap(([subpath, exports]) => [
     subpath,
@@ -133,7 +133,7 @@ const markdown = (comment: string) => comment.split("\n").map((line) => line.rep
 /** What one file declares, exported or not. */
 class Declared {
   private readonly items = new Map<string, Export>()
-  /** What a class extends is a constant of its own in a declaration file; a reader wants to see it in its place. */
+  /** A declaration file has a class's base as a separate constant. The listing puts it back in place. */
   private readonly bases = new Map<string, string>()
 
   private readonly text: string
@@ -148,7 +148,7 @@ class Declared {
     return this.items.get(name)
   }
 
-  /** Takes note of a declaration, and says its name. */
+  /** Records a declaration, and returns its name. */
   add(node: Statement | Directive | Declaration, start: number): string | undefined {
     const target = node.type === "VariableDeclaration" ? node.declarations[0] : node
     if (target === undefined || !("id" in target) || target.id === null || !("name" in target.id)) return undefined

@@ -40,7 +40,7 @@ const answersOf = (form: { readonly args: ReadonlyArray<string>; readonly entry:
 
 describe("effect-lock/fromUrl in a bundle of esbuild", () => {
   it.live.skipIf(!isInstalled("redis-server"))(
-    "takes a lock, and names a driver that is not installed",
+    "the bundle takes a lock, and names a driver that is not installed",
     () =>
       Effect.gen(function*() {
         const { url } = yield* redisServer()
@@ -51,7 +51,7 @@ describe("effect-lock/fromUrl in a bundle of esbuild", () => {
   )
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "understands the server's refusals also if the classes of ioredis 5 have lost their names",
+    "a minified bundle recognises the server's refusals, although the classes of ioredis 5 have lost their names",
     () =>
       Effect.gen(function*() {
         const { port, url } = yield* redisServer("--user", "plain", "on", ">p", "~*", "&*", "+@all", "-client")
@@ -63,7 +63,7 @@ describe("effect-lock/fromUrl in a bundle of esbuild", () => {
       })
   )
 
-  it.live("says what a driver threw in an ES module without require, and what helps", () =>
+  it.live("an ES module without require reports the driver's error and how to fix it", () =>
     Effect.map(answersOf(withoutRequire, "redis://127.0.0.1:1"), ([answer = ""]) => {
       assert.match(answer, /Misconfigured: the package ioredis failed to load: Dynamic require of .* createRequire/)
     }))

@@ -1,11 +1,11 @@
 /**
- * The code blocks of the documentation, and what must be true of them: whatever a reader can paste works.
+ * Finds the code blocks of the documentation, and checks that each works when a reader pastes it.
  *
- * - `ts`: an `.mts` file of its own; it compiles, runs, and prints what its lines `// prints: …` say, if it has any.
- *   One that calls `runMain` is run by wholePrograms.ts, which gives it the servers that it needs.
- * - `ts fragment`: a piece that can't be pasted, such as a signature; it parses.
+ * - `ts`: a separate `.mts` file. It compiles, runs, and prints the text of its `// prints: …` comments, if it has any.
+ *   wholePrograms.ts runs those that call `runMain`, with the servers that they need.
+ * - `ts fragment`: a piece that can't be pasted, such as a signature. It parses.
  * - `sh`: commands that exist.
- * - any other language is data.
+ * - Any other language is data.
  */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
@@ -55,11 +55,11 @@ export const withoutComments = (code: string): string => code.replace(/(^|\s)\/\
 export const printsOf = (code: string): ReadonlyArray<string> =>
   [...code.matchAll(/\/\/ prints: ?(.*?)\s*$/gm)].map(([, text = ""]) => text)
 
-/** Whether a block of a page or comment is a whole program, which needs a process of its own and often a server. */
+/** Whether a block is a whole program, which needs a separate process and often a server. */
 export const isWhole = (block: CodeBlock): boolean =>
   block.info === "ts" && !isFile(block) && /\brunMain\b/.test(withoutComments(block.code))
 
-/** The complaints about all of them; each starts with the file and line. Programs that `isRun` excepts only compile. */
+/** Returns the problems of all blocks, each with its file and line. Programs that `isRun` rejects are only compiled. */
 export const complaintsAbout = async (
   blocks: ReadonlyArray<CodeBlock>,
   isRun: (program: CodeBlock) => boolean = (program) => !isWhole(program),
@@ -108,7 +108,7 @@ const tryPrograms = async (
     const tsc = await run(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), "--pretty", "false"], {
       cwd: folder
     })
-    // An error may go on over several lines, which say how it comes about.
+    // An error may continue on indented lines.
     const errors = tsc.stdout.split(/\n(?=\S)/).flatMap((text) => {
       const [, file, line, error] = /^(.+)\((\d+),\d+\): error (TS[^]*)$/.exec(text.trim()) ?? []
       return file === undefined || error === undefined ? [] : [{ file, line: Number(line), error }]
@@ -136,8 +136,8 @@ const tryPrograms = async (
 }
 
 /**
- * Runs the programs of a folder one after the other in one process, because most of their time goes into loading what they
- * import, and gives those that print what they say. What the others are worth shows when they are run alone.
+ * Runs the programs one after the other in one process, because most of their time goes into loading imports. Returns
+ * those whose output is right. The caller runs the others alone.
  */
 const goodTogether = async (folder: string, files: ReadonlyArray<string>): Promise<ReadonlySet<string>> => {
   const mark = (text: string) => `process.stdout.write(${JSON.stringify(`\0${text}\0`)})\n`
@@ -167,7 +167,7 @@ const complaintAboutOutput = (file: string, stdout: string): string | undefined 
   return `prints\n  ${printed.join("\n  ")}\ninstead of\n  ${expected.join("\n  ")}`
 }
 
-/** The commands that a reader may be told to type: scripts of package.json, and the installation of the package. */
+/** A page may show only scripts of package.json, the package's command, and the installation of the package. */
 const complaintsAboutCommands = (code: string): ReadonlyArray<string> => {
   const { name, peerDependencies, devDependencies, scripts } = JSON.parse(
     readFileSync(path.join(root, "package.json"), "utf8")

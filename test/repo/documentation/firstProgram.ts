@@ -1,6 +1,4 @@
-/**
- * The program that the readme begins with. It wants a Redis, and is started as the readme says: twice at once.
- */
+/** The README's first program. It needs Redis, and the README starts it twice at once. */
 import { Effect, type Scope } from "effect"
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
@@ -12,13 +10,13 @@ const root = path.join(import.meta.dirname, "../../..")
 
 export interface FirstProgram {
   readonly program: CodeBlock
-  /** What is typed in a shell. */
+  /** The shell command that starts it. */
   readonly start: CodeBlock
-  /** That the program is saved under. */
+  /** The program's file name. */
   readonly name: string
 }
 
-/** Of the code of a readme, from its beginning. How to install the package may come before it. */
+/** Finds it among a README's code blocks. Commands for the installation may come before it. */
 export const firstProgramOf = (readme: ReadonlyArray<CodeBlock>): FirstProgram => {
   const [program, start] = readme.filter(({ info }) => info !== "sh")
   const name = /node (\w+\.mts)/.exec(start?.code ?? "")?.[1]
@@ -38,7 +36,9 @@ export const complaintsAboutTurns = (first: FirstProgram): Effect.Effect<Readonl
     )
   })
 
-/** In a project that has the package: what is wrong unless each of the two says all it has to say before the other begins. */
+/**
+ * Runs two copies in a project that has the package, and complains unless one prints all its lines before the other.
+ */
 export const complaintsAboutTurnsIn = (
   project: string,
   { name, program, start }: FirstProgram,
@@ -47,7 +47,9 @@ export const complaintsAboutTurnsIn = (
   Effect.gen(function*() {
     const { url } = yield* redisServer()
     const typed = start.code.replace("redis://127.0.0.1:6379", url)
-    if (!typed.includes(url)) return [`${start.file}:${start.line}: names no server to put another one in the place of`]
+    if (!typed.includes(url)) {
+      return [`${start.file}:${start.line}: does not contain redis://127.0.0.1:6379, which the test replaces`]
+    }
     writeFileSync(path.join(project, name), program.code)
     const PATH = `${path.dirname(process.execPath)}:${process.env["PATH"]}`
     const { stderr, stdout } = yield* Effect.promise(() =>
@@ -56,5 +58,5 @@ export const complaintsAboutTurnsIn = (
     const turn = [...program.code.matchAll(/console\.log\("(.*)"\)/g)].map(([, text]) => `${text}\n`).join("")
     return turn !== "" && stdout === turn.repeat(2)
       ? []
-      : [`${program.file}:${program.line}: two of them don't take turns:\n${stdout}${stderr}`]
+      : [`${program.file}:${program.line}: the two processes don't take turns:\n${stdout}${stderr}`]
   })

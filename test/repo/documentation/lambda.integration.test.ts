@@ -20,7 +20,7 @@ const page = "docs/deploying.md"
 const { code } = blocksOf(page, readFileSync(path.join(root, page), "utf8"))
   .find(({ code }) => code.includes("export const handler"))!
 
-/** So long that a lock which is free was released, and that no request times out on a slow machine. */
+/** Long enough that a free lock must have been released, and that no request times out on a slow machine. */
 const defaults = { ttl: "10 minutes", operationTimeout: "1 minute" } as const
 
 /** It reads each event synchronously, so nothing runs between a response and the next call. */
@@ -42,7 +42,7 @@ const lambda = `
 
 describe.skipIf(!isInstalled("redis-server"))("the Lambda handler of the page about deploying", () => {
   it.live(
-    "releases before it responds, and works after a freeze that has cost its connection",
+    "the handler releases before it responds, and works after its connection was closed during a freeze",
     () =>
       Effect.gen(function*() {
         const fs = yield* FileSystem.FileSystem

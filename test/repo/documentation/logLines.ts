@@ -1,6 +1,4 @@
-/**
- * The lines that the package writes to the log, as its source has them: what is only known when they are written is `…`.
- */
+/** Finds the package's log lines in its source. `…` stands for text that is only known at run time. */
 import type { Expression, Node } from "oxc-parser"
 import { type Source, visit } from "../api/Source.ts"
 
@@ -10,7 +8,7 @@ export interface LogLine {
   readonly text: string
 }
 
-/** The level that a call writes at: by its name, as Effect's own functions do it, or by its argument, as the core's do. */
+/** A call's log level: from its name for Effect's functions, or from its argument for the core's. */
 const levelOf = (name: string, args: ReadonlyArray<Node>): string | undefined => {
   if (name === "warn" || name === "warnIn") return "Warning"
   const [, own] = /^log(Debug|Info|Warning|Error)$/.exec(name) ?? []
@@ -26,7 +24,7 @@ export const logLinesOf = (source: Source): ReadonlyArray<LogLine> => {
       if (id.type === "Identifier" && init !== null) constants.set(id.name, init)
     }
   })
-  /** The texts that an expression may be; none if it is no text. */
+  /** The texts that an expression can have. None if it is not a string. */
   const textsOf = (node: Node, isWhole = true): ReadonlyArray<string> => {
     switch (node.type) {
       case "Literal":
@@ -61,7 +59,7 @@ export const logLinesOf = (source: Source): ReadonlyArray<LogLine> => {
       if (level === undefined || !/^(sayOn|say|tell|warn|warnIn|log.*)$/.test(name)) return
       for (const text of args.flatMap((each) => textsOf(each))) {
         const plain = text.replaceAll(/…[^ ]?…/g, "…").replaceAll("……", "…").trim()
-        // Not the level, and not what only passes on.
+        // Leaves out the level, and texts that are only passed on.
         if (/[a-z] [a-z]/.test(plain)) lines.push({ file: source.path, level, text: plain })
       }
     }

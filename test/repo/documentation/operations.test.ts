@@ -1,4 +1,4 @@
-/** What the page for operators says of metrics, spans and log lines is what the code has. */
+/** Compares the metrics, spans and log lines in docs/operations.md, and the queries, with the code. */
 import { assert, describe, it } from "@effect/vitest"
 import { LockLost, prometheusName } from "effect-lock"
 import { readdirSync } from "node:fs"
@@ -23,12 +23,12 @@ const code = (cell: string) => [...cell.matchAll(/`([^`]+)`/g)].map(([, text = "
 
 const known: Readonly<Record<string, Definition>> = definitions
 
-/** What a Collector of OpenTelemetry calls a metric of ours: it adds `_ratio` to gauges, and to nothing else. */
+/** A metric's name in an OpenTelemetry Collector, which adds `_ratio` only to gauges. */
 const collectorName = (name: string): string =>
   known[name]!.type === "gauge" ? prometheusName(name) : prometheusName(name).replace(/_ratio$/, "")
 
-describe("the page for operators", () => {
-  it("has every metric, with its unit, its labels and its name in Prometheus", () => {
+describe("the tables in docs/operations.md", () => {
+  it("the page lists every metric, with its unit, its labels and its name in Prometheus", () => {
     const rows = table("Metrics").map(([name = "", inPrometheus = "", , unit = "", labels = ""]) => [
       ...code(name),
       ...code(inPrometheus),
@@ -42,10 +42,10 @@ describe("the page for operators", () => {
     assert.deepStrictEqual(rows, metrics)
   })
 
-  it("has every span", () =>
+  it("the page lists every span", () =>
     assert.deepStrictEqual(table("Spans").flatMap(([name = ""]) => code(name)), [...spanNames]))
 
-  it("has every line of the log, with its level", () => {
+  it("the page lists every log line, with its level", () => {
     const files = readdirSync(path.join(root, "src"), { recursive: true, encoding: "utf8" })
       .filter((file) => file.endsWith(".ts") && !/^(cli|testing)/.test(file))
       .map((file) => `src/${file.replaceAll(path.sep, "/")}`)
@@ -64,7 +64,7 @@ describe("the page for operators", () => {
   })
 })
 
-/** What is wrong with a query: it names no metric of ours, or one or a label that does not exist. */
+/** Complains if a query names none of the library's metrics, or an unknown metric or label. */
 const complaintsAbout = (query: string): ReadonlyArray<string> => {
   const names = new Map(
     Object.entries(known).flatMap(([name, definition]) =>
@@ -97,13 +97,13 @@ const dashboard: ReadonlyArray<string> = JSON.parse(read("docs/grafana.json")).p
   ({ targets }: { readonly targets: ReadonlyArray<{ readonly expr: string }> }) => targets.map(({ expr }) => expr)
 )
 
-describe("queries", () => {
-  it("of the dashboard name metrics and labels that there are", () => {
+describe("the Prometheus queries", () => {
+  it("the dashboard's queries use only metrics and labels that exist", () => {
     assert.isAbove(dashboard.length, 10)
     assert.deepStrictEqual(dashboard.flatMap(complaintsAbout), [])
   })
 
-  it("of the dashboard find what a Collector writes, and what this process serves", () => {
+  it("the dashboard finds a metric under the Collector's name and under the library's", () => {
     const others = Object.keys(known).filter((name) => collectorName(name) !== prometheusName(name))
     assert.deepStrictEqual(others, ["effect_lock.renew.margin"])
     const [served, written] = [prometheusName(others[0]!), collectorName(others[0]!)]
@@ -116,7 +116,7 @@ describe("queries", () => {
     assert.include(page, `\`${written}\``)
   })
 
-  it("of the three alerts do too", () => {
+  it("the three alerts use only metrics and labels that exist", () => {
     const rules = page.split("- alert: ").slice(1)
     assert.lengthOf(rules, 3)
     assert.deepStrictEqual(

@@ -8,7 +8,7 @@ import { examplePages, oldAddresses, placeOf, relinked, root, sources } from "..
 describe("the pages of the site", () => {
   const copy = (line: string, repository?: string) => relinked("docs/backends/redis.md", line, repository)
 
-  it("link to pages, examples and attachments, and to the repository for other files", () => {
+  it("links lead to the site's pages, examples and attachments, and to the repository for other files", () => {
     assert.strictEqual(copy("[a](../job.md#options)"), "[a](/job.md#options)")
     assert.strictEqual(copy("[b](../../README.md) [c](../../SECURITY.md)"), "[b](/index.md) [c](/security.md)")
     assert.strictEqual(copy("[d](../../examples/)"), "[d](/examples/index.md)")
@@ -20,17 +20,17 @@ describe("the pages of the site", () => {
     assert.throws(() => copy("[g](nowhere.md)"), /redis\.md links to nowhere\.md/)
   })
 
-  it("leave code alone", () => {
+  it("links inside code are not rewritten", () => {
     const code = "```ts\n[e](nowhere.md)\n```\n`[e](nowhere.md)`"
     assert.strictEqual(copy(code), code)
   })
 
-  it("are all in the side bar", () => {
+  it("every page in docs is in the sidebar", () => {
     const docs = globSync("docs/**/*.md", { cwd: root }).map((file) => file.replaceAll("\\", "/"))
     assert.sameMembers(sources.filter((file) => file.startsWith("docs/")), docs)
   })
 
-  it("are where the old addresses lead, and no redirect hides one", () => {
+  it("every old address redirects to a page, and no redirect hides a page", () => {
     const pages = [...sources.map(placeOf), ...examplePages().map(([place]) => place)]
       .map((place) => place.replace(/md$/, "html"))
     for (const [from, to] of oldAddresses.filter(([from]) => !from.startsWith("api/"))) {

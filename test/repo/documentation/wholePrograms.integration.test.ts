@@ -1,7 +1,4 @@
-/**
- * The whole programs of the pages, on real servers. `npm test` compiles them all (documentation.test.ts), and runs those of the readme
- * and of Redis. `npm run test:full` runs them all.
- */
+/** Runs the whole programs of the pages on real servers: those for Redis in `test:faults`, and all in `test:full`. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as path from "node:path"
@@ -16,7 +13,7 @@ describe("whole programs", () => {
   const pages = Map.groupBy(all.filter((block) => isWhole(block) && !needsStore(block)), ({ file }) => file)
   for (const [page, programs] of pages) {
     it.live.skipIf(!hasServersFor(programs))(
-      page,
+      `the programs of ${page} run and print their expected output`,
       () => Effect.map(complaintsAboutWhole(programs), (complaints) => assert.deepStrictEqual(complaints, []))
     )
   }

@@ -1,6 +1,5 @@
 /**
- * What is said of what a server, a driver or a file system answers, if it is no answer to what a lock asked: by the functions
- * that the layers translate it with.
+ * The messages for errors of servers, drivers and file systems, from the functions that the layers translate them with.
  */
 import { PlatformError } from "effect"
 import { SqlError, UnknownError } from "effect/sql/SqlError"

@@ -1,8 +1,6 @@
 /**
- * Every kind of message, on every backend, as it is in `messages.txt`: what happened, to which lock, who has it, what to do.
- * Read that file when it changes; it is written anew with
- *
- *   EFFECT_LOCK_MESSAGES=write npx vitest run test/repo/messages
+ * Compares every kind of message, on every backend, with `messages.txt`. `npm run fix` rewrites that file. Read the
+ * difference: each message should say what happened, to which lock, who holds it, and what to do.
  */
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { Effect, Random, type Scope } from "effect"
@@ -33,12 +31,12 @@ const written = new Map(
 /** In the order of the file. */
 const titles: Array<string> = []
 
-const says = (title: string, section: Effect.Effect<Section, unknown, Scope.Scope>) => {
+const matches = (title: string, section: Effect.Effect<Section, unknown, Scope.Scope>) => {
   titles.push(title)
   return () =>
     Effect.map(section, (section) => {
       const text = textOf(section)
-      assert.notMatch(text, /\dns\b/, "nobody reads nanoseconds")
+      assert.notMatch(text, /\dns\b/, "a message shows nanoseconds")
       if (isWritten) written.set(title, text)
       assert.strictEqual(text, written.get(title) ?? "", title)
     })
@@ -50,7 +48,7 @@ afterAll(() => {
   writeFileSync(file, head + sections.join(""))
 })
 
-describe("what is said", () => {
+describe("the messages of the core", () => {
   const core = {
     "Somebody else has the lock": Core.contention,
     "Permits and readers": Core.parts,
@@ -60,20 +58,30 @@ describe("what is said", () => {
     "A request is wrong": Core.requests,
     "A backend is wrong, whichever it is": Core.backends
   }
-  // Renewals are spread by chance, and what is left of a ttl with them.
+  // Renewals are jittered, which would change the remaining ttl in the messages.
   const half = Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 })
-  for (const [title, section] of Object.entries(core)) it.effect(title, says(title, half(section)))
+  for (const [title, section] of Object.entries(core)) {
+    it.effect(`the messages match the section "${title}" of messages.txt`, matches(title, half(section)))
+  }
 })
 
-describe("what is said, on its server, by", { concurrent: true }, () => {
+describe("the messages of the backends", { concurrent: true }, () => {
   for (const backend of backends) {
     const name = backend.name as keyof typeof options
-    it.live(`${name}, of its options`, says(`${name}: its options`, options[name]))
+    it.live(
+      `the messages of ${name} about wrong options match messages.txt`,
+      matches(`${name}: its options`, options[name])
+    )
     if (name !== "memory") {
       const all = Effect.map(unreachable(name), (said) => [...said, ...answers[name]])
-      it.live(`${name}, of answers`, says(`${name}: answers`, all))
+      it.live(`the messages of ${name} about server errors match messages.txt`, matches(`${name}: answers`, all))
     }
-    it.live.skipIf(isMissing(backend))(`${name}, of a holder`, says(`${name}: a holder`, held(backend)))
+    it.live.skipIf(isMissing(backend))(
+      `the message of ${name} about another holder matches messages.txt`,
+      matches(`${name}: a holder`, held(backend))
+    )
   }
-  for (const [name, section] of Object.entries(stores)) it.live(name, says(`${name}: options and answers`, section))
+  for (const [name, section] of Object.entries(stores)) {
+    it.live(`the messages of ${name} match messages.txt`, matches(`${name}: options and answers`, section))
+  }
 })

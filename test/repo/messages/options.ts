@@ -1,4 +1,4 @@
-/** What is said of a layer's options, when it is built, and of a lock directory that can't carry locks. */
+/** The messages for a layer's wrong options, and for a directory that can't hold locks. */
 import { NodeHttpClient, NodeServices } from "@effect/platform-node"
 import { Effect, type Layer, Redacted, Result, type Scope } from "effect"
 import type { LockBackendError } from "effect-lock"
@@ -20,8 +20,8 @@ import { type Entry, type Section } from "./Section.ts"
 
 type Wrong = ReadonlyArray<readonly [situation: string, options: object]>
 
-/** The error, or, where the options are taken all the same, what the log says of them. */
-const told = <R>(situation: string, made: Effect.Effect<unknown, LockBackendError, R | Scope.Scope>) =>
+/** The error, or the log lines if the options are accepted. */
+const entryFor = <R>(situation: string, made: Effect.Effect<unknown, LockBackendError, R | Scope.Scope>) =>
   Effect.map(
     logged(Effect.scoped(made)),
     ({ lines, result }): Entry => [situation, Result.isFailure(result) ? result.failure : lines.join("\n")]
@@ -31,7 +31,7 @@ const refused = <Options, R>(
   make: (options: Options) => Effect.Effect<unknown, LockBackendError, R | Scope.Scope>,
   wrong: Wrong
 ): Effect.Effect<Section, unknown, R> =>
-  Effect.forEach(wrong, ([situation, options]) => told(situation, make(options as Options)))
+  Effect.forEach(wrong, ([situation, options]) => entryFor(situation, make(options as Options)))
 
 const overHttp = <A, E>(self: Effect.Effect<A, E, Layer.Success<typeof NodeHttpClient.layerUndici>>) =>
   Effect.provide(self, NodeHttpClient.layerUndici)
@@ -111,7 +111,7 @@ const kubernetes = overHttp(refused(Kubernetes.make, [
 
 // Its layer can't fail, so every operation does.
 const memory = Effect.forEach(common({}), ([situation, options]) =>
-  told(
+  entryFor(
     situation,
     Effect.flatMap(
       Memory.make(options),
@@ -143,7 +143,7 @@ const file = Effect.gen(function*() {
   ])
 }).pipe(Effect.scoped, Effect.provide(NodeServices.layer))
 
-/** Without a server: a client that only says what it speaks. */
+/** A client without a server, which only reports its dialect. */
 const sql = (dialect: "pg" | "mysql" | "sqlite") =>
   Effect.flatMap(sqliteClient(":memory:"), (client) => {
     const speaking = new Proxy(client, {

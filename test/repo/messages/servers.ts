@@ -1,4 +1,4 @@
-/** What is said of a lock that another process has, and of a server that is not there, by each backend on its server. */
+/** Each backend's messages for a lock that another process holds, and for a missing server. */
 import { NodeHttpClient } from "@effect/platform-node"
 import { Effect, Layer, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
@@ -34,7 +34,7 @@ export const held = ({ start }: BackendUnderTest): Effect.Effect<Section, unknow
 
 type Absent = (port: number) => Effect.Effect<Service, LockBackendError, Scope.Scope>
 
-// Until the scope closes, not only for as long as it takes to make a backend.
+// The client must live until the scope closes, not only while the backend is made.
 const overHttp = <A, E>(self: Effect.Effect<A, E, Layer.Success<typeof NodeHttpClient.layerUndici> | Scope.Scope>) =>
   Effect.flatMap(Layer.build(NodeHttpClient.layerUndici), (client) => Effect.provideContext(self, client))
 
@@ -49,7 +49,7 @@ const absent: Readonly<Record<string, Absent>> = {
   postgres: (port) => Effect.flatMap(Effect.orDie(postgresClient(port)), (client) => locksOn(client))
 }
 
-/** Nobody listens where the server should be, or it accepts and says nothing. */
+/** The messages for a closed port, and for a server that accepts the connection and never answers. */
 export const unreachable = (name: string): Effect.Effect<Section, unknown, Scope.Scope> =>
   Effect.gen(function*() {
     const make = absent[name]
@@ -64,8 +64,8 @@ export const unreachable = (name: string): Effect.Effect<Section, unknown, Scope
             Effect.map(({ message }) => asIfTimed(message))
           )
       )
-    // On a slow machine others end first: the core ends the call of a backend that would have said more, and Redlock's
-    // connection its question, which has as long.
+    // On a slow machine another timeout may come first: the core's instead of the backend's, or that of Redlock's
+    // connection instead of its request's. Then the call is repeated.
     const isCutOff = (said: string) => name !== "postgres" && said.includes("TimedOut: no answer within")
     const isUnasked = (said: string) => name === "redlock" && said.includes("nothing was sent")
     const silent = asked((yield* saysNothing).port, 4000).pipe(

@@ -26,15 +26,15 @@ const asked = (made: Made, millis = 60_000) =>
     Effect.as(Effect.flatMap(made, ({ inspect }) => inspect({ key, budget: Duration.millis(millis) })), "answered")
   )
 
-const section = (store: Store, cases: (deaf: number) => Readonly<Record<string, Made>>) =>
+const section = (store: Store, cases: (closed: number) => Readonly<Record<string, Made>>) =>
   Effect.gen(function*() {
-    const deaf = yield* closedPort
+    const closed = yield* closedPort
     // MongoDB's driver waits for a server. On a slow machine the call ends before the driver has said why there is none.
-    const absent = yield* asked(backendAt(store.url(deaf)), store === mongodb ? 1500 : 60_000).pipe(
+    const absent = yield* asked(backendAt(store.url(closed)), store === mongodb ? 1500 : 60_000).pipe(
       Effect.repeat({ until: (said) => said.includes("ECONNREFUSED"), times: 20 })
     )
     const said = yield* Effect.forEach(
-      Object.entries(cases(deaf)),
+      Object.entries(cases(closed)),
       ([situation, made]) => Effect.map(asked(made), (said) => [situation, said] as const)
     )
     return [["no server listens", absent] as const, ...said]
@@ -56,14 +56,14 @@ const dynamo = (type: string) => answers(dynalite, 400, JSON.stringify({ __type:
 const failing = (name: string) => () => Promise.reject(Object.assign(new Error("s3cr3t"), { name }))
 
 export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope.Scope>>> = {
-  s3: section(minio, (deaf) => {
-    const right = { bucket: "locks", options: awsOptions(deaf) }
+  s3: section(minio, (closed) => {
+    const right = { bucket: "locks", options: awsOptions(closed) }
     const withOptions = (more: object) => S3.make({ ...right, options: { ...right.options, ...more } })
     return {
       "the bucket is a URL": S3.make({ ...right, bucket: "s3://key:s3cr3t@locks" }),
       "the prefix leaves its folder": S3.make({ ...right, objectPrefix: "a/../" }),
       "both client and options are given": S3.make({ ...right, client: {} as never }),
-      "the endpoint has no scheme": withOptions({ endpoint: `127.0.0.1:${deaf}` }),
+      "the endpoint has no scheme": withOptions({ endpoint: `127.0.0.1:${closed}` }),
       "there is no region": withOptions({ region: failing("Error") }),
       "there are no credentials": withOptions({ credentials: failing("CredentialsProviderError") }),
       "a right is missing": xml(minio, 403, "AccessDenied"),
@@ -75,8 +75,8 @@ export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope
       "the object expires": answers(minio, 200, "{}", { "x-amz-expiration": "expiry-date=\"\"" })
     }
   }),
-  dynamodb: section(dynalite, (deaf) => ({
-    "no table is named": DynamoDb.make({ options: awsOptions(deaf) } as never),
+  dynamodb: section(dynalite, (closed) => ({
+    "no table is named": DynamoDb.make({ options: awsOptions(closed) } as never),
     "the table is missing": dynamo("ResourceNotFoundException"),
     "a right is missing": dynamo("AccessDeniedException"),
     "another region writes the item": dynamo("ReplicatedWriteConflictException"),
@@ -84,14 +84,14 @@ export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope
     "the table is global": answers(dynalite, 200, JSON.stringify({ Table: { ...table, Replicas: [{}] } })),
     "the endpoint is a web site": answers(dynalite, 200, "<html>")
   })),
-  mongodb: section(mongodb, (deaf) => ({
+  mongodb: section(mongodb, (closed) => ({
     "there is no URL": MongoDb.make({}),
-    "the URL is for another kind of server": MongoDb.make({ url: nats.url(deaf) }),
-    "the password is not encoded": MongoDb.make({ url: `mongodb://u:s3cr3t:%@127.0.0.1:${deaf}` }),
-    "it is a system collection": MongoDb.make({ url: mongodb.url(deaf), collection: "system.users" })
+    "the URL is for another kind of server": MongoDb.make({ url: nats.url(closed) }),
+    "the password is not encoded": MongoDb.make({ url: `mongodb://u:s3cr3t:%@127.0.0.1:${closed}` }),
+    "it is a system collection": MongoDb.make({ url: mongodb.url(closed), collection: "system.users" })
   })),
-  nats: section(nats, (deaf) => ({
-    "the bucket has a dot": backendAt(`${nats.url(deaf)}.a`),
+  nats: section(nats, (closed) => ({
+    "the bucket has a dot": backendAt(`${nats.url(closed)}.a`),
     "no server is named": Nats.make({ bucket: "locks" }),
     "the password is wrong": Effect.flatMap(
       server((socket) =>
@@ -102,8 +102,8 @@ export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope
       ({ port }) => backendAt(nats.url(port))
     )
   })),
-  "azure-blob": section(azurite, (deaf) => ({
-    "the container has capitals": AzureBlob.make({ container: "Locks", connectionString: azureAdmin(deaf) }),
+  "azure-blob": section(azurite, (closed) => ({
+    "the container has capitals": AzureBlob.make({ container: "Locks", connectionString: azureAdmin(closed) }),
     "the connection string is incomplete": AzureBlob.make({
       container: "locks",
       connectionString: "AccountKey=s3cr3t"
@@ -115,7 +115,7 @@ export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope
     ),
     "the endpoint is the secondary one": AzureBlob.make({
       container: "locks",
-      connectionString: `${azureAdmin(deaf)}-secondary`
+      connectionString: `${azureAdmin(closed)}-secondary`
     }),
     "a right is missing": xml(azurite, 403, "AuthorizationPermissionMismatch"),
     "the container is missing": xml(azurite, 404, "ContainerNotFound"),

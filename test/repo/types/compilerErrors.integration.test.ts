@@ -1,4 +1,4 @@
-/** What the compiler says of a mistake: it points at what is wrong, not at something beside it. */
+/** The compiler's error for a wrong option points at that option. */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
@@ -15,7 +15,7 @@ const imports = [
   "const work = Effect.succeed(5)"
 ]
 
-/** Where the mistake begins, and what is said of it there. */
+/** Each mistake, the word where the error must be, and the error's text. */
 const mistakes: ReadonlyArray<readonly [code: string, at: string, says: RegExp]> = [
   ["work.pipe(Lock.guard(\"k\", { ttl: \"30s\" }))", "ttl", /'"30s"' is not assignable to type 'Input/],
   ["Lock.guard(work, \"k\", { ttl: \"30s\" })", "ttl", /'"30s"' is not assignable to type 'Input/],
@@ -44,8 +44,8 @@ beforeAll(() => {
 })
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
-describe("the compiler", () => {
-  it("points at the option that is wrong", async () => {
+describe("type errors", () => {
+  it("the compiler's error points at the wrong option", async () => {
     const lines = [...imports, ...mistakes.map(([code], index) => `export const x${index} = ${code}`)]
     writeFileSync(path.join(folder, "mistakes.ts"), lines.join("\n"))
     writeFileSync(

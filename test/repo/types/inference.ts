@@ -165,7 +165,7 @@ exactly<Effect.Effect<void, LockLost | LockBackendError | InvalidLockRequest>>()
 exactly<Effect.Effect<void>>()(lease.release)
 
 // -----------------------------------------------------------------------------
-// a backend of one's own
+// a custom backend
 // -----------------------------------------------------------------------------
 
 const invoices = Lock.on(Invoices)

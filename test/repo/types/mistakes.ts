@@ -116,7 +116,7 @@ compiles(lease.check === true)
 lease.key = "other"
 // @ts-expect-error -- a lease has no `unlock`
 export const unlocked = lease.unlock
-// @ts-expect-error -- whoever gives up tells by which error; there is no boolean
+// @ts-expect-error -- the error's tag says why a caller gave up; there is no boolean
 const acquired: Effect.Effect<boolean, never, LockBackend> = Effect.scoped(withLock("k"))
 
 // @ts-expect-error -- a lease needs a scope to end in

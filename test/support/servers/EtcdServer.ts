@@ -62,7 +62,7 @@ const member = (
 export const etcdServer = (...args: ReadonlyArray<string>) =>
   Effect.flatMap(freePort, (peerPort) => member("m0", peerPort, `m0=http://127.0.0.1:${peerPort}`, args))
 
-/** Keeps what the server has now; the effect that it answers sets the server back to that, once. */
+/** Takes a snapshot of the server. The returned effect restores it, once. */
 export const keepEtcd = (server: EtcdServer): Effect.Effect<Effect.Effect<void>> => {
   const data = `${server.directory}/data`
   const whileStopped = (self: Effect.Effect<void>) => Effect.andThen(Effect.andThen(server.stop, self), server.start)

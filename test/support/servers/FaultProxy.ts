@@ -1,4 +1,4 @@
-/** The relay, for tests that throw bytes away: a request or a reply is lost, and its connection goes on. */
+/** A relay that discards bytes: a request or a reply is lost, and its connection stays open. */
 import { Effect, type Scope } from "effect"
 import type { Socket } from "node:net"
 import { relay } from "./relay.ts"

@@ -1,8 +1,8 @@
 /**
- * A server of Cloud Storage's JSON API in this process, as far as locks use it, with a network that a test controls.
+ * A double of Cloud Storage's JSON API, as far as locks use it, with a network that the test controls.
  *
- * It is reached over a real socket (`listen`), or directly by an `HttpClient` of its own (`client`), whose time is that
- * of the calling fiber, so that a test can move it.
+ * Clients reach it over a real socket (`listen`), or directly through its `HttpClient` (`client`). That client uses the
+ * calling fiber's clock, so a test can move the time.
  */
 import { Clock, Deferred, Effect, type Scope } from "effect"
 import { HttpClient, HttpClientError, HttpClientResponse } from "effect/http"
@@ -16,7 +16,7 @@ export { type Method, problem, type Reply, type Request } from "./gcsObjects.ts"
  * What happens to a request. `applied`: its effect happens before.
  *
  * - `Answer`: that answer, whatever happened. - `Reset`: the connection is cut. - `Hang`: no answer ever.
- * - `Meanwhile`: something else happens before the request arrives, such as somebody else's.
+ * - `Meanwhile`: something else happens before the request arrives, such as another client's request.
  */
 export type Fault =
   | { readonly _tag: "Answer"; readonly reply: Reply; readonly applied: boolean }
@@ -35,7 +35,7 @@ export class GcsServer {
   readonly asked: Array<Asked> = []
   /** Decides for each request what happens to it. */
   fault: (asked: Asked) => Fault | undefined = () => undefined
-  /** How many are open, of those over a socket. */
+  /** The number of open socket connections. */
   connections = 0
   #virtual: Clock.Clock | undefined
 
@@ -48,7 +48,7 @@ export class GcsServer {
     return this.data.settings
   }
 
-  /** The methods that were called since the last time somebody asked. */
+  /** The methods called since the last call of this function. */
   methods(): ReadonlyArray<Method> {
     return this.asked.splice(0).map(({ method }) => method)
   }
@@ -64,7 +64,7 @@ export class GcsServer {
     }
   }
 
-  /** The only object there is. */
+  /** The only stored object. */
   get object() {
     const [object] = this.data.objects.values()
     if (object === undefined) throw new Error("there is no object")

@@ -1,8 +1,8 @@
 /**
- * A real API server of Kubernetes, with RBAC and TLS, on an etcd of its own. Nothing runs on it: leases need no nodes.
+ * A real Kubernetes API server, with RBAC, TLS and a separate etcd. It has no nodes, because Leases need none.
  *
- * Or one that somebody else runs: KUBE_TEST_URL, KUBE_TEST_TOKEN (who may do everything with leases in `default`),
- * KUBE_TEST_WEAK_TOKEN (who may do nothing; optional), and the file of its CA in NODE_EXTRA_CA_CERTS.
+ * To use an existing server, set KUBE_TEST_URL, KUBE_TEST_TOKEN (all rights on Leases in `default`),
+ * KUBE_TEST_WEAK_TOKEN (no rights; optional), and NODE_EXTRA_CA_CERTS (the file of its CA).
  */
 import { Effect, type Scope } from "effect"
 import { randomBytes } from "node:crypto"
@@ -16,7 +16,7 @@ import { isInstalled, serverProcess } from "./ServerProcess.ts"
 
 export interface KubeApiserver {
   readonly url: string
-  /** What signed its certificate, in PEM. */
+  /** Its CA, in PEM. */
   readonly ca: string
   readonly token: string
   readonly weakToken: string | undefined
@@ -36,7 +36,7 @@ const named: KubeApiserver | undefined =
 
 export const hasKubeApiserver = named !== undefined || (isInstalled("kube-apiserver") && isInstalled("etcd"))
 
-/** One of our own, that can be killed and stopped. */
+/** Starts a server that the test can kill and stop. */
 export const startKubeApiserver = Effect.gen(function*() {
   const etcd = yield* etcdServer()
   const { cert, key } = yield* certificate
@@ -57,25 +57,25 @@ export const startKubeApiserver = Effect.gen(function*() {
         ...[`--etcd-servers=${etcd.url}`, `--secure-port=${port}`, "--bind-address=127.0.0.1"],
         ...[`--tls-cert-file=${certFile}`, `--tls-private-key-file=${keyFile}`, `--cert-dir=${directory}`],
         ...[`--token-auth-file=${users}`, "--authorization-mode=RBAC", "--service-cluster-ip-range=10.0.0.0/24"],
-        // No pods, so no accounts of theirs; it wants their keys all the same.
+        // There are no pods, so no service accounts, but the server still requires their keys.
         ...["--disable-admission-plugins=ServiceAccount", "--service-account-issuer=https://127.0.0.1"],
         ...[`--service-account-key-file=${certFile}`, `--service-account-signing-key-file=${keyFile}`]
       ]
     },
     answers: (port) => hasNamespace(port, ca, token)
   })
-  // It keeps in memory what happened since its start: a new one would know of everything, as none does that is in use.
+  // The server caches the history since its start. After a restart that history is incomplete, as in production.
   yield* server.stop
   yield* server.start
   return { server, etcd, url: `https://127.0.0.1:${server.port}`, ca, token, weakToken }
 })
 
-/** One that this process trusts. */
+/** A server whose certificate this process trusts. */
 export const kubeApiserver: Effect.Effect<KubeApiserver, never, Scope.Scope> = named !== undefined
   ? Effect.succeed(named)
   : Effect.tap(startKubeApiserver, ({ ca }) => trusting(ca))
 
-/** Whether `default` is there, which it makes a while after its start. */
+/** Whether the namespace `default` exists. The server creates it some time after its start. */
 const hasNamespace = (port: number, ca: string, token: string): Effect.Effect<boolean> =>
   Effect.promise((signal) =>
     new Promise((resolve) => {

@@ -1,4 +1,4 @@
-/** The API server's double on a socket of its own: real HTTP, for clients that are real too. */
+/** The API server's double behind a real socket, for real HTTP clients. */
 import { Effect, type Scope } from "effect"
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http"
 import { bodyOf } from "./bodyOf.ts"

@@ -1,11 +1,11 @@
-/** A real MariaDB: a data directory of its own, made at the first start, whose user is `root` without a password. */
+/** A real MariaDB with a new data directory, whose user is `root` without a password. */
 import { Effect } from "effect"
 import { serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
 import { unprivileged } from "./unprivileged.ts"
 
-// The system tables alone: what else an installation makes takes seconds. Its data get their name once they are whole: who
-// is killed in the middle leaves none, and nobody who still writes into them.
+// Only the system tables, because the rest of an installation takes seconds. The data directory is renamed when it is
+// complete, so a kill during the set-up leaves none, and no process that still writes into it.
 const script = `
 test -d data || {
   mariadb-install-db --no-defaults --auth-root-authentication-method=normal --skip-test-db --skip-name-resolve \\
@@ -24,6 +24,6 @@ export const mariadbServer = (...args: ReadonlyArray<string>) =>
         ...["sh", "-c", script, "mariadbd", `--port=${port}`, "--innodb-flush-log-at-trx-commit=2"] as const,
         ...["--innodb-buffer-pool-size=32M", "--innodb-log-file-size=16M", "--max-connections=300", ...args]
       ]),
-    // It greets whoever connects.
+    // The server sends a greeting on every connection.
     answers: (port) => Effect.map(tcpAnswer(port, ""), (said) => said.includes("mysql_native_password"))
   })

@@ -1,4 +1,4 @@
-/** A real MySQL: a data directory of its own, made at the first start, whose user is `root` without a password. */
+/** A real MySQL with a new data directory, whose user is `root` without a password. */
 import { Effect } from "effect"
 import * as path from "node:path"
 import { programOf, serverProcess } from "./ServerProcess.ts"
@@ -9,8 +9,8 @@ export const mysqlProgram = programOf("mysqld")
 
 export const hasMysql = path.isAbsolute(mysqlProgram)
 
-// Its data get their name once they are whole: who is killed in the middle leaves none. The root that it makes may only
-// come by the socket. Nobody else might read the program's folder, so it runs as who runs the tests.
+// The data directory is renamed when it is complete, so a kill during the set-up leaves none. The default root may only
+// connect through the socket. The server runs as the current user, because others may be unable to read its folder.
 const script = `
 user=$(id -un)
 test -d data || {
@@ -31,6 +31,6 @@ export const mysqlServer = (...args: ReadonlyArray<string>) =>
       ...["sh", "-c", script, mysqlProgram, `--port=${port}`, "--innodb-flush-log-at-trx-commit=2"] as const,
       ...["--innodb-buffer-pool-size=32M", "--innodb-redo-log-capacity=16M", "--max-connections=300", ...args]
     ],
-    // It greets whoever connects.
+    // The server sends a greeting on every connection.
     answers: (port) => Effect.map(tcpAnswer(port, ""), (said) => said.includes("caching_sha2_password"))
   })

@@ -1,4 +1,4 @@
-/** A real pgbouncer before a PostgreSQL, which hands out its connections for a transaction at a time. */
+/** A real PgBouncer in front of PostgreSQL, with transaction pooling. */
 import { Effect } from "effect"
 import { writeFileSync } from "node:fs"
 import * as path from "node:path"

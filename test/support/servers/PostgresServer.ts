@@ -1,4 +1,4 @@
-/** A real PostgreSQL: a cluster of its own, made at the first start, whose superuser is `postgres` without a password. */
+/** A real PostgreSQL with a new cluster, whose superuser is `postgres` without a password. */
 import { Effect } from "effect"
 import { existsSync, readdirSync } from "node:fs"
 import * as path from "node:path"
@@ -34,7 +34,7 @@ fi
 exec "$0/postgres" -D data -h 127.0.0.1 -k "$PWD" "$@"
 `
 
-/** What a client says first. The answer begins with R where it is let in. */
+/** A client's startup message. The answer begins with R if the server accepts it. */
 export const postgresHello = (() => {
   const parameters = "\0\x03\0\0user\0postgres\0database\0postgres\0\0"
   return `\0\0\0${String.fromCharCode(parameters.length + 4)}${parameters}`

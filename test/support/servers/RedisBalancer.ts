@@ -1,6 +1,6 @@
 /**
- * One address over several Redis servers, as a TCP balancer or an endpoint that moves is: each connection goes to one of
- * them. It counts what passes, and does to connections for messages what networks do.
+ * One address for several Redis servers, like a TCP load balancer or an endpoint that moves. Each connection goes to
+ * one server. It counts the traffic, and injects faults into subscriber connections.
  */
 import { Effect, type Scope } from "effect"
 import { connect, createServer, type Socket } from "node:net"
@@ -19,15 +19,15 @@ export interface RedisBalancer {
   /** Calls of scripts that were sent, messages that came. */
   readonly scripts: () => number
   readonly messages: () => number
-  /** Keeps what servers say to connections for messages, until `letGo`. */
+  /** Holds back data for subscriber connections, until `letGo`. */
   readonly hold: Effect.Effect<void>
   readonly letGo: Effect.Effect<void>
-  /** Connections for messages that are open carry nothing any more and are not closed. */
+  /** Open subscriber connections stop carrying data, but stay open. */
   readonly freeze: Effect.Effect<void>
-  /** The next chunk that somebody sends to a server is kept and its sender's connection reset. */
+  /** Holds back the next chunk that a client sends, and resets that client's connection. */
   readonly holdUpOne: Effect.Effect<void>
   readonly heldUp: () => number
-  /** What was held up arrives. */
+  /** Delivers the data that was held back. */
   readonly arrive: Effect.Effect<void>
 }
 

@@ -20,7 +20,7 @@ export interface Move {
   /** Its keys that have not moved yet. */
   readonly left: Effect.Effect<ReadonlyArray<string>>
   readonly carry: (name: string) => Effect.Effect<void>
-  /** Carries the rest, and tells every node. */
+  /** Moves the remaining keys, and informs every node. */
   readonly finish: Effect.Effect<void>
 }
 
@@ -61,7 +61,9 @@ export const redisCluster: Effect.Effect<RedisCluster, never, Scope.Scope> = Eff
     return { slot, nth: moved.get(slot) ?? Math.floor(slot / third) }
   })
 
-  /** Until these nodes know that `master` has the slot. A node that has not heard it yet would later undo it. */
+  /**
+   * Waits until these nodes know that `master` has the slot. A node that does not know it would undo the move later.
+   */
   const agreed = (slot: number, master: Node, among: ReadonlyArray<Node>) =>
     Effect.forEach(among, ({ call }) =>
       until(

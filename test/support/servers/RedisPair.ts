@@ -44,7 +44,7 @@ export const redisPair = (...args: ReadonlyArray<string>): Effect.Effect<RedisPa
     }
     const follows = Effect.suspend(() => awaitRole(replica().port, /master_link_status:up/))
     yield* follows
-    // Who is master is known between two changes only.
+    // The master is only known while no change is in progress.
     const turns = yield* Semaphore.make(1)
     return {
       master,
@@ -80,11 +80,11 @@ export const redisPair = (...args: ReadonlyArray<string>): Effect.Effect<RedisPa
 
 const isMaster = (info: string) => /role:master/.test(info)
 
-/** How much a server has of all that was written; no number if it does not answer. */
+/** A server's replication offset. Not a number if the server does not answer. */
 const offsetOf = (port: number): Effect.Effect<number> =>
   Effect.map(ask(port, "INFO replication"), (info) => Number(/master_repl_offset:(\d+)/.exec(info)?.[1]))
 
-/** Until the server says so of itself. */
+/** Waits until the server reports this about itself. */
 const awaitRole = (port: number, what: RegExp): Effect.Effect<void> =>
   Effect.gen(function*() {
     const deadline = performance.now() + 60_000

@@ -14,7 +14,7 @@ export const redisServer = (...args: ReadonlyArray<string>) => redisServerIn({},
 export const redisServerIn = (environment: Readonly<Record<string, string>>, ...args: ReadonlyArray<string>) =>
   redisServerAs(() => args, environment)
 
-/** With the arguments that are right each time it starts. */
+/** Computes the arguments at each start. */
 export const redisServerAs = (
   args: () => ReadonlyArray<string>,
   environment: Readonly<Record<string, string>> = {}
@@ -36,8 +36,8 @@ export const redisServerAs = (
   )
 
 /**
- * One that speaks TLS on another port, with this certificate, which is in the file `ca` too. Others are taken if they are
- * signed by it.
+ * A server with TLS on a second port. Its certificate is also in the file `ca`, and it accepts client certificates
+ * signed by that.
  */
 export const redisServerWithTls = ({ cert, key }: Certificate, ...args: ReadonlyArray<string>) =>
   Effect.gen(function*() {
@@ -58,7 +58,7 @@ export const redisServerWithTls = ({ cert, key }: Certificate, ...args: Readonly
     return { ...server, tlsPort, ca }
   })
 
-/** Whether the program was built with it. */
+/** Whether redis-server was built with TLS. */
 export const speaksTls = (): boolean =>
   !/Bad directive/.test(String(spawnSync(programOf("redis-server"), ["--tls-auth-clients", "perhaps"]).stderr))
 
@@ -66,5 +66,5 @@ export const speaksTls = (): boolean =>
 export const slots = (from: number, to: number): ReadonlyArray<number> =>
   Array.from({ length: to - from + 1 }, (_, index) => from + index)
 
-/** What a server says to one command, as far as it fits into its first packet; nothing if it says nothing in time. */
+/** The first packet of a server's reply to one command, or "" if none comes in time. */
 export const ask = (port: number, command: string): Effect.Effect<string> => tcpAnswer(port, `${command}\r\n`)

@@ -3,8 +3,8 @@ import { programOf, serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
 
 /**
- * A Sentinel that looks after one master, and takes it for down when it is silent for longer than a busy machine is. `more`
- * are lines of its configuration.
+ * A Sentinel that monitors one master. Its timeout is longer than the stalls of a busy machine. `more` are lines of its
+ * configuration.
  */
 export const sentinel = (master: number, ...more: ReadonlyArray<string>) =>
   serverProcess({

@@ -1,10 +1,11 @@
 /**
- * A real server that a test starts on a free port of loopback, and stops by pid.
+ * A real server that a test starts on a free loopback port, and stops by pid.
  *
- * A server dies with the process that started it, however that ends, and leaves no files.
+ * The server dies with the process that started it, however that ends, and leaves no files.
  *
- * It is the program of that name on the PATH, or another version that a variable of the environment names:
- * `EFFECT_LOCK_REDIS_SERVER=/opt/valkey/bin/valkey-server`, and so `EFFECT_LOCK_MEMCACHED` and `EFFECT_LOCK_ETCD`.
+ * The program comes from the PATH, unless an environment variable names another one:
+ * `EFFECT_LOCK_REDIS_SERVER=/opt/valkey/bin/valkey-server`, and likewise `EFFECT_LOCK_MEMCACHED` and
+ * `EFFECT_LOCK_ETCD`.
  */
 import { Deferred, Effect, Exit, type Scope, Semaphore } from "effect"
 import { type ChildProcess, spawn } from "node:child_process"
@@ -15,12 +16,12 @@ import * as path from "node:path"
 
 export interface ServerOptions {
   readonly name: string
-  /** The program and its arguments, with the port and a directory of its own. */
+  /** The program and its arguments, given a port and a new directory. */
   readonly command: (
     at: { readonly port: number; readonly directory: string }
   ) => readonly [string, ...ReadonlyArray<string>]
   readonly env?: Readonly<Record<string, string>>
-  /** Whether it answers; asked again and again until it does. */
+  /** Whether the server answers. It is polled until it does. */
   readonly answers: (port: number) => Effect.Effect<boolean>
   /** Instead of SIGTERM and SIGKILL, for a server to which they mean something else. */
   readonly endedBy?: { readonly stop: NodeJS.Signals; readonly kill: NodeJS.Signals }
@@ -28,15 +29,15 @@ export interface ServerOptions {
 
 export interface ServerProcess {
   readonly port: number
-  /** Where the server keeps its data; survives restarts, goes with the scope. */
+  /** The server's data. It survives restarts, and is removed when the scope closes. */
   readonly directory: string
   readonly pid: () => number
   readonly signal: (signal: NodeJS.Signals) => Effect.Effect<void>
-  /** SIGKILL, or what the server takes for it, and wait for the end. */
+  /** Sends SIGKILL, or `endedBy.kill`, and waits for the exit. */
   readonly kill: Effect.Effect<void>
-  /** SIGTERM, or what the server takes for it, and wait for the end. */
+  /** Sends SIGTERM, or `endedBy.stop`, and waits for the exit. */
   readonly stop: Effect.Effect<void>
-  /** On the same port, with the same data; nothing if it runs. */
+  /** Starts the server on the same port with the same data, unless it is running. */
   readonly start: Effect.Effect<void>
 }
 
@@ -65,8 +66,8 @@ export const pathOf = (name: string): string =>
 export const isInstalled = (name: string): boolean => pathOf(name) !== ""
 
 /**
- * A port of loopback that nobody listens on at this moment. Below those that the system hands out by itself, or a
- * connection of another test might have it before the server does.
+ * A loopback port that is free now. It is below the ephemeral ports, so that another test's connection can't take it
+ * before the server does.
  */
 export const freePort: Effect.Effect<number> = Effect.suspend(() => {
   const port = 10_000 + Math.floor(Math.random() * 22_000)
@@ -80,7 +81,7 @@ const isFree = (port: number): Effect.Effect<boolean> =>
     server.listen(port, "127.0.0.1", () => server.close(() => resume(Effect.succeed(true))))
   })
 
-/** Starts a server and waits until it answers; the port may be lost to another program in between, so it is tried anew. */
+/** Starts a server and waits until it answers. Tries again if another program takes the port first. */
 export const serverProcess = (options: ServerOptions): Effect.Effect<ServerProcess, never, Scope.Scope> =>
   Effect.gen(function*() {
     const directory = yield* Effect.acquireRelease(
@@ -90,7 +91,7 @@ export const serverProcess = (options: ServerOptions): Effect.Effect<ServerProce
     const running: Running = { child: undefined, said: "" }
     const { kill, stop } = options.endedBy ?? { stop: "SIGTERM", kill: "SIGKILL" }
     yield* Effect.addFinalizer(() => end(running, kill))
-    // One that did not answer in time may be about to: the next would find its data taken.
+    // A server that did not answer in time may still run, and would keep the next one from its data.
     const launch = (port: number) => Effect.onError(begin(running, options, port, directory), () => end(running, kill))
     // Faults of several kinds overlap: a kill in the middle of a start, or two starts, would end a server for good.
     const turns = yield* Semaphore.make(1)
@@ -149,7 +150,7 @@ const begin = (running: Running, options: ServerOptions, port: number, directory
       }
       yield* Effect.sleep("20 millis")
     }
-    // Who answers may be another test's server, and ours about to find the port taken.
+    // The answer may come from another test's server, while ours is about to find the port taken.
     yield* Effect.sleep("30 millis")
     if (child.exitCode !== null || child.signalCode !== null) {
       return yield* Effect.die(new Error(`${options.name} ended: ${running.said}`))
@@ -163,7 +164,7 @@ const end = (running: Running, signal: NodeJS.Signals): Effect.Effect<void> =>
     const ended = yield* Deferred.make<void>()
     child.once("exit", () => Deferred.doneUnsafe(ended, Effect.void))
     child.kill(signal)
-    // A stopped process takes nothing but SIGKILL.
+    // A stopped process handles no signal but SIGKILL.
     if (signal !== "SIGKILL") child.kill("SIGCONT")
     yield* Deferred.await(ended)
   })

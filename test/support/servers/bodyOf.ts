@@ -1,6 +1,6 @@
 import type { IncomingMessage } from "node:http"
 
-/** What came with a request; nothing if its connection was cut in the middle, so that it never came. */
+/** A request's body, or nothing if the connection was cut before its end. */
 export const bodyOf = async (request: IncomingMessage): Promise<string | undefined> => {
   const chunks: Array<Buffer> = []
   try {

@@ -1,4 +1,4 @@
-/** A port where nobody listens. */
+/** A port on which no server listens. */
 import { Effect, type Scope } from "effect"
 import { connect, createServer, type Socket } from "node:net"
 
@@ -10,8 +10,8 @@ interface Ends {
 }
 
 /**
- * A port that refuses every connection, and that no other server can be given meanwhile: it is the near end of a connection
- * that is open.
+ * Refuses every connection. No other server can take the port meanwhile, because it is the local end of an open
+ * connection.
  */
 export const closedPort: Effect.Effect<number, never, Scope.Scope> = Effect.map(
   Effect.acquireRelease(

@@ -1,4 +1,4 @@
-/** The stages of a connection at which it may fail, each as a server that fails there, and what a program is told of it. */
+/** Servers that fail at each stage of a connection, and the error that a caller then gets. */
 import { Deferred, Duration, Effect, Logger, Option, type Scope } from "effect"
 import { LockBackend, type LockBackendError, withLock } from "effect-lock"
 import { createServer, type Socket } from "node:net"
@@ -6,12 +6,12 @@ import { createServer as createSecureServer, type TlsOptions } from "node:tls"
 import { closedPort } from "./closedPort.ts"
 import { resetConnection } from "./reset.ts"
 
-/** Where a server is that fails so. */
+/** The address of a server that fails at one stage. */
 export type Stage = Effect.Effect<{ readonly host: string; readonly port: number }, never, Scope.Scope>
 
 const host = "127.0.0.1"
 
-/** A server that does so with each connection, over TLS if it has a certificate. */
+/** A server that passes each connection to `use`, over TLS if it has a certificate. */
 export const server = (use: (socket: Socket) => void, tls?: TlsOptions): Stage =>
   Effect.gen(function*() {
     const sockets = new Set<Socket>()
@@ -41,13 +41,13 @@ export const hasNoAddress: Stage = Effect.succeed({ host: "nowhere.invalid", por
 
 export const saysNothing: Stage = server(() => {})
 
-/** Resets the connection as soon as it hears anything. */
+/** Resets the connection when the first data arrives. */
 export const cutsWhenAsked: Stage = server((socket) => socket.once("data", () => resetConnection(socket)))
 
 /**
- * What a program is told that wants a lock and tries once: the class of the error, whether anything can have been applied,
- * and what was logged of a release. Each request may take an hour, unless `patience` says otherwise: who waits for that
- * although nothing could be sent does not come back in time.
+ * The result of one attempt to take a lock: the error's reason, its outcome, and whether a release was logged. Each
+ * request may take `patience`, by default an hour, so the test times out if a backend waits for a request that it never
+ * sent.
  */
 export const outcomeOfOneAttempt = <E extends LockBackendError>(
   backend: Effect.Effect<LockBackend["Service"], E, Scope.Scope>,

@@ -35,9 +35,9 @@ export interface Settings {
   buckets: Set<string>
   /** One change per second and object; creates, updates and deletes count. */
   limited: boolean
-  /** `undefined`: anybody may. */
+  /** `undefined` allows every caller. */
   authorization: string | undefined
-  /** Who does not name a project to pay is refused. */
+  /** Requests that name no project to bill are refused. */
   requesterPays: boolean
   /** Objects can't be deleted or overwritten. */
   retained: boolean
@@ -45,7 +45,7 @@ export interface Settings {
   forbidden: Set<Method>
   /** Otherwise every metageneration is 1, as with some emulators. */
   countsMetageneration: boolean
-  /** Whether answers say what time it is. */
+  /** Whether responses have a `Date` header. */
   dates: boolean
   /** How far the clock of the server that answers is ahead of the storage's, in milliseconds: there may be several. */
   ahead: () => number

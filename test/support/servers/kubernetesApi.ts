@@ -17,7 +17,7 @@ export interface ApiReply {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   readonly body: string
-  /** Of a watch: what follows; gives back how to stop listening. */
+  /** For a watch: subscribes to later events, and returns a function that unsubscribes. */
   readonly follow?: (line: (text: string) => void, end: () => void) => () => void
 }
 
@@ -42,7 +42,7 @@ export interface ApiOptions {
   /** The server's clock, in milliseconds since 1970. */
   readonly now?: () => number
   readonly namespaces?: ReadonlyArray<string>
-  /** Who may do what: verbs by token. Absent: everybody everything. */
+  /** The allowed verbs, by token. Without it, every request is allowed. */
   readonly tokens?: ReadonlyMap<string, ReadonlyArray<string>>
 }
 
@@ -53,7 +53,7 @@ export class FakeApi {
   tokens: ReadonlyMap<string, ReadonlyArray<string>> | undefined
   // The one counter of the whole server, as etcd's revision is.
   #revision = 100
-  // What happened before is not kept.
+  // Earlier events are not kept.
   #compacted = 50
   readonly #leases = new Map<string, Json>()
   readonly #events: Array<Event> = []
@@ -79,7 +79,7 @@ export class FakeApi {
     return [...this.#leases.values()].map((lease) => structuredClone(lease))
   }
 
-  /** Keeps what its etcd holds now; gives how to restore it, with which versions go back. */
+  /** Takes a snapshot, and returns a function that restores it. Resource versions then go back. */
   backup(): () => void {
     const leases = structuredClone([...this.#leases])
     const revision = this.#revision
@@ -117,7 +117,7 @@ export class FakeApi {
     for (const watcher of [...this.#watchers]) watcher.end()
   }
 
-  /** Sends a line of the test's making to whoever watches. */
+  /** Sends any line to all watchers. */
   say(line: string): void {
     for (const watcher of [...this.#watchers]) watcher.line(line)
   }
@@ -382,7 +382,7 @@ export class FakeApi {
     return { "content-type": type, date: new Date(this.#now() + this.#ahead).toUTCString() }
   }
 
-  /** What a server says that is not able to. */
+  /** The response of a server that can't serve the request. */
   refusal(status: number, retryAfter?: number): ApiReply {
     const reply = this.#status(status, reasons[status] ?? "InternalError", "not now")
     return retryAfter === undefined
@@ -433,7 +433,7 @@ const tell = (watcher: Watcher, { namespace, object, type }: Event): void => {
   if (watcher.sees(namespace, object)) watcher.line(JSON.stringify({ type, object }))
 }
 
-// What the server can't read into its types: 400.
+// A body that does not fit the server's types gets 400.
 const typeError = ({ metadata, spec = {} }: Json): string | undefined => {
   for (const field of ["acquireTime", "renewTime"]) {
     const time = spec?.[field]
@@ -460,7 +460,7 @@ const typeError = ({ metadata, spec = {} }: Json): string | undefined => {
 const subdomain = /^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$/
 const labelValue = /^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$/
 
-// What it can read and does not allow: 422.
+// A body that fits the types but is invalid gets 422.
 const invalidity = ({ metadata, spec = {} }: Json): string | undefined => {
   const name = metadata?.name
   if (typeof name !== "string" || name.length > 253 || !subdomain.test(name)) {

@@ -1,4 +1,4 @@
-/** What the tests of a file share. */
+/** A resource that the tests of a file share. */
 import { Effect, Exit, Scope } from "effect"
 import { afterAll } from "vitest"
 

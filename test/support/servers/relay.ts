@@ -1,8 +1,8 @@
 /**
- * The way between clients and one server on this machine. It can be long, and it can be bad.
+ * A TCP relay between clients and one local server, which adds latency and faults.
  *
- * It never leaves a hole in a stream: TCP doesn't. What it withholds is delivered late, all of it and in order, or never,
- * and then the connection is over. An end or a reset travels behind the data. Only TCP's own handshake takes no time.
+ * Like TCP, it never leaves a hole in a stream. Withheld data arrives late, whole and in order, or the connection ends.
+ * An end or a reset arrives after the data before it. Only TCP's handshake is not delayed.
  */
 import { Effect, type Scope } from "effect"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
@@ -11,7 +11,7 @@ import { resetConnection } from "./reset.ts"
 export interface RelayOptions {
   /** Milliseconds of a round trip. Each direction takes half of them. */
   readonly distance?: number | undefined
-  /** Sees each piece as it enters. `client` tells the connections apart. A piece is thrown away if it says so. */
+  /** Called for each piece as it enters, and may discard it. `client` identifies the connection. */
   readonly onPiece?: ((piece: Buffer, direction: Direction, client: Socket) => "lost" | void) | undefined
   /** Times the delays. Default: Node's timers, which are a millisecond late or more. */
   readonly timer?: Timer | undefined
@@ -210,7 +210,7 @@ class Lane {
       this.push(piece)
     })
     from.on("end", () => this.push("end"))
-    // Who gives up does not take back what it has sent: that still arrives.
+    // Data that was sent before the sender closed still arrives.
     from.on("error", () => this.push("reset"))
   }
   get isEmpty(): boolean {

@@ -18,13 +18,13 @@ export interface Store {
   readonly program: string
   /** The name of its backend, and of its page. */
   readonly backend: string
-  /** Whether it keeps what it has confirmed when it is killed. */
+  /** Whether confirmed writes survive a kill. */
   readonly isDurable: boolean
   /** How many milliseconds after its ttl a lease may end, as its page says. */
   readonly lateBy: number
   readonly start: Effect.Effect<ServerProcess, never, Scope.Scope>
   readonly url: (port: number, password?: string) => string
-  /** What the first program of its page reads. */
+  /** The environment variables that its page's first program reads. */
   readonly env: (port: number) => Readonly<Record<string, string>>
 }
 
@@ -54,7 +54,7 @@ const prepared = (prepare: (port: number) => Promise<unknown>) => (start: Store[
 // AWS
 // -----------------------------------------------------------------------------
 
-// Of this process and those that it starts: the SDK asks nothing of the machine.
+// Keeps the SDK from looking for this machine's credentials, here and in child processes.
 Object.assign(process.env, {
   AWS_EC2_METADATA_DISABLED: "true",
   AWS_CONFIG_FILE: devNull,
@@ -330,7 +330,7 @@ export const azurite: Store = {
 
 export const stores: ReadonlyArray<Store> = [minio, seaweedfs, dynalite, mongodb, nats, azurite]
 
-/** Those that the machine has; `EFFECT_LOCK_STORES=minio,nats` narrows them down. */
+/** The installed stores. `EFFECT_LOCK_STORES=minio,nats` chooses among them. */
 export const presentStores: ReadonlyArray<Store> = stores.filter(({ name, program }) =>
   isInstalled(program) && (process.env["EFFECT_LOCK_STORES"]?.split(",").includes(name) ?? true)
 )

@@ -1,4 +1,4 @@
-/** Asks a server a line over TCP, for readiness checks: what it said within a second, or nothing. */
+/** Sends a line over TCP, for readiness checks. Returns the first reply within a second, or "". */
 import { Effect } from "effect"
 import { connect } from "node:net"
 

@@ -1,4 +1,4 @@
-/** What a server that refuses to run as root is started with: as nobody, to whom its directory is given. */
+/** Under root, runs a server that refuses root as the user nobody, and gives that user the server's directory. */
 import { chownSync } from "node:fs"
 
 const nobody = 65534

@@ -1,4 +1,4 @@
-/** A URL of locks for every scheme, on a server of its own: a real one where a machine can have it. */
+/** A lock URL for every scheme, each with a new server: a real one if it can be installed. */
 import { Effect, type Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
@@ -17,7 +17,7 @@ import { isInstalled } from "./ServerProcess.ts"
 
 export interface ServerUrl {
   readonly scheme: string
-  /** What its locks call themselves. */
+  /** The backend's name. */
   readonly backend: string
   readonly isInstalled: boolean
   readonly url: Effect.Effect<string, unknown, Scope.Scope>
@@ -73,7 +73,7 @@ export const urls: ReadonlyArray<ServerUrl> = [
     isInstalled: isInstalled("redis-server"),
     url: Effect.map(
       Effect.all([redisServer(), redisServer(), redisServer()]),
-      // A busy machine takes longer than a master is waited for by default.
+      // A busy machine may exceed the default timeout for a master.
       (servers) =>
         `redlock://${servers.map(({ port }) => `127.0.0.1:${port}`).join(",")}?restartGuard=false&perNodeTimeout=3s`
     )
