@@ -11,7 +11,7 @@ const conditions = [source, "node", "development|production"]
 // Each of these files gets a fresh process. They count their process's memory, descriptors, requests or metrics, or they
 // load changed copies of the sources.
 const alone = [
-  "test/Lock/Lock.load.test.ts",
+  "test/stress/load/**/*.test.ts",
   "test/backends/gcs/Gcs.credentialsAndOptions.integration.test.ts",
   "test/stress/leaks/**/*.test.ts",
   "test/stress/simulation/**/*.test.ts",

@@ -834,30 +834,31 @@ describe("arbitrary input", () => {
       }
       const [call, defaults, layer] = [options(0.2), options(0.02), options(0.02)] as Array<LockOptions>
       const floor = { minTtl: one([0, 100, 1_000, 10_000]) as number, granularity: one([0, 1_000]) as number }
+      // Cheaper than an assertion for each condition that holds.
+      const check = (isSo: boolean) => isSo || assert.fail(`seed ${seed}`)
       const resolved = resolve(floor, call, defaults, layer)
       if (Result.isFailure(resolved)) {
         failures++
-        assert.instanceOf(resolved.failure, InvalidLockRequest)
+        check(resolved.failure instanceof InvalidLockRequest)
         const { field } = resolved.failure
-        assert.include(["options", ...names], field.split(".")[0], `seed ${seed}`)
-        assert.isAtMost(resolved.failure.message.length, limit, `seed ${seed}`)
+        check(["options", ...names].includes(field.split(".")[0]!))
+        check(resolved.failure.message.length <= limit)
         continue
       }
       successes++
       const it = resolved.success
-      assert.isTrue(it.ttl > 0 && it.ttl >= floor.minTtl && it.ttl <= 86_400_000, `seed ${seed}`)
-      assert.isTrue(it.safetyMargin >= 0 && it.safetyMargin <= it.ttl / 4, `seed ${seed}`)
-      assert.isTrue(it.operationTimeout > 0 && it.operationTimeout <= it.ttl / 3, `seed ${seed}`)
-      assert.isTrue(
+      check(it.ttl > 0 && it.ttl >= floor.minTtl && it.ttl <= 86_400_000)
+      check(it.safetyMargin >= 0 && it.safetyMargin <= it.ttl / 4)
+      check(it.operationTimeout > 0 && it.operationTimeout <= it.ttl / 3)
+      check(
         it.renewEvery === false
-          || (it.renewEvery > 0 && it.renewEvery + it.operationTimeout < it.ttl - it.safetyMargin),
-        `seed ${seed}`
+          || (it.renewEvery > 0 && it.renewEvery + it.operationTimeout < it.ttl - it.safetyMargin)
       )
-      assert.isTrue(it.wait >= 0 && it.outageBudget >= 0 && it.maxHold > 0, `seed ${seed}`)
-      assert.isTrue(Number.isSafeInteger(it.maxWaiters) && it.maxWaiters >= 0, `seed ${seed}`)
-      assert.isTrue(Schedule.isSchedule(it.schedule), `seed ${seed}`)
-      assert.isTrue(Object.values(it.metadata).every((value) => typeof value === "string"), `seed ${seed}`)
-      assert.isAtMost(Buffer.byteLength(JSON.stringify(it.metadata)), 4096, `seed ${seed}`)
+      check(it.wait >= 0 && it.outageBudget >= 0 && it.maxHold > 0)
+      check(Number.isSafeInteger(it.maxWaiters) && it.maxWaiters >= 0)
+      check(Schedule.isSchedule(it.schedule))
+      check(Object.values(it.metadata).every((value) => typeof value === "string"))
+      check(Buffer.byteLength(JSON.stringify(it.metadata)) <= 4096)
     }
     // Neither half of the claim is empty.
     assert.isAbove(successes, 2_000)

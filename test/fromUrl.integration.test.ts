@@ -1,6 +1,6 @@
 /** Locks by URL, on the servers that they name. */
 import { assert, describe, it } from "@effect/vitest"
-import { ConfigProvider, Effect, type Layer, Option, Redacted } from "effect"
+import { Effect, type Layer, Option, Redacted } from "effect"
 import { Lock, LockBackend, type LockBackendError, withLock, withLockIfAvailable } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { closedPort } from "./support/servers/closedPort.ts"
@@ -41,19 +41,9 @@ describe("the URL of each backend", { concurrent: true }, () => {
   }
 })
 
-describe("FromUrl", () => {
+describe("sockets and failures", () => {
   const failure = (layer: Layer.Layer<LockBackend, unknown>) =>
     Effect.flip(Effect.provide(Effect.scoped(withLock("k", { outageBudget: 0 })), layer))
-
-  it.live("a memory: URL gives a working backend", () =>
-    Effect.provide(Effect.scoped(withLock("k")), FromUrl.layer("memory:")))
-
-  it.live("an invalid URL fails with Misconfigured, without its password", () =>
-    Effect.gen(function*() {
-      const error = yield* failure(FromUrl.layer(Redacted.make("redis://:s3cr3t@a:1,b:2")))
-      assert.include(String(error), "url: build failed: Misconfigured: redis: takes one host")
-      assert.notInclude(`${error} ${JSON.stringify(error)}`, "s3cr3t")
-    }))
 
   it.live.skipIf(!isInstalled("redis-server"))(
     "the URL of a Unix socket reaches the same locks as the server's port",
@@ -81,16 +71,5 @@ describe("FromUrl", () => {
     Effect.gen(function*() {
       const error = yield* failure(FromUrl.layer(`sqlite://${import.meta.filename}/locks.db`))
       assert.include(String(error), "the database file can't be opened (SQLITE_14)")
-    }))
-
-  it.live("layerConfig reads the URL from EFFECT_LOCK_URL, or from the given variable", () =>
-    Effect.gen(function*() {
-      const configured = (values: Readonly<Record<string, string>>, layer: ReturnType<typeof FromUrl.layerConfig>) =>
-        Effect.provide(Effect.scoped(withLock("k")), layer).pipe(
-          Effect.provideService(ConfigProvider.ConfigProvider, ConfigProvider.fromUnknown(values))
-        )
-      yield* configured({ EFFECT_LOCK_URL: "memory:" }, FromUrl.layerConfig())
-      yield* configured({ LOCKS: "memory:" }, FromUrl.layerConfig({ variable: "LOCKS" }))
-      assert.include(String(yield* Effect.flip(configured({}, FromUrl.layerConfig()))), "EFFECT_LOCK_URL")
     }))
 })

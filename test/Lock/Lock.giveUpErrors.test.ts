@@ -6,7 +6,7 @@ import { Effect } from "effect"
 import * as core from "effect-lock"
 import * as memory from "effect-lock/layers/Memory"
 import { sized } from "../support/size.ts"
-import { verdictOf } from "./verdicts.ts"
+import { verdictOf } from "./giveUpHistories.ts"
 
 describe("the error of a caller that gives up", () => {
   it.effect("a caller that gives up gets the error that matches the cause", () =>

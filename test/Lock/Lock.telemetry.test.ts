@@ -138,11 +138,12 @@ describe("the telemetry of the modules built on locks", () => {
       const works = Job.schedule(Effect.sleep("40 minutes"), "job", Schedule.cron("0 * * * *", "UTC"), {
         atMostFor: "1 hour"
       })
+      yield* TestClock.adjust("59 minutes")
       const first = [yield* machine(leads), yield* machine(works)]
       yield* TestClock.adjust("1 second")
       yield* Effect.all([machine(leads), machine(works), machine(waits)])
       // The job runs since the full hour.
-      yield* Effect.forEach(Array.from({ length: 70 }), () => TestClock.adjust("1 minute"))
+      yield* Effect.forEach(Array.from({ length: 3 }), () => TestClock.adjust("1 minute"))
       const [, , [before]] = yield* seen
       assert.deepStrictEqual((yield* seen).slice(0, 2), [[2], [1]])
       yield* Effect.forEach(first, Fiber.interrupt)

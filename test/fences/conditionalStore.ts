@@ -1,7 +1,6 @@
 /** A store with conditional writes, as an object store has them, whose answers a test controls. */
 import { Data, Effect } from "effect"
-import { Fence } from "effect-lock"
-import { type Counter, orRefused } from "./counters.ts"
+import type { Fence } from "effect-lock"
 
 /**
  * How a write goes: it is done or not, and answered `true`, `false`, or not at all.
@@ -26,22 +25,3 @@ export const conditionalStore = (ways: Array<Way> = []) => {
   }
   return { store, ways, value: Effect.sync(() => stored?.value ?? 0), version: Effect.sync(() => stored?.version) }
 }
-
-export const inConditionalStore: Effect.Effect<Counter> = Effect.sync(() => {
-  const { store, value } = conditionalStore()
-  const { claim, reset } = Fence.conditional(store)
-  return {
-    claim: (lease) =>
-      Effect.map(orRefused(claim(lease, "counter")), ({ read, update }) => ({
-        read: Effect.orDie(read),
-        write: (value) => orRefused(Effect.asVoid(update(() => Effect.succeed(value))))
-      })),
-    reset: (seen, to) => orRefused(reset("counter", { seen, to })),
-    read: value,
-    write: (value) =>
-      Effect.gen(function*() {
-        const stored = yield* store.read("counter")
-        yield* store.write("counter", { value, mark: stored?.mark ?? "" }, stored?.version)
-      }).pipe(Effect.orDie)
-  }
-})

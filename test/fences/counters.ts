@@ -10,6 +10,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import { Redis } from "ioredis"
 import { createServer } from "node:http"
 import { clientOf, type Open } from "../backends/sql/clients.ts"
+import { conditionalStore } from "./conditionalStore.ts"
 
 /** Access to the counter for a holder that has claimed the fence. */
 export interface Access {
@@ -52,6 +53,25 @@ export const inMemory: Effect.Effect<Counter, never, Scope.Scope> = Effect.gen(f
   const register = yield* Effect.provideContext(Fence.Register, yield* Layer.build(Fence.layerMemory))
   let count = 0
   return registered(register, Effect.sync(() => count), (value) => Effect.sync(() => void (count = value)))
+})
+
+export const inConditionalStore: Effect.Effect<Counter> = Effect.sync(() => {
+  const { store, value } = conditionalStore()
+  const { claim, reset } = Fence.conditional(store)
+  return {
+    claim: (lease) =>
+      Effect.map(orRefused(claim(lease, "counter")), ({ read, update }) => ({
+        read: Effect.orDie(read),
+        write: (value) => orRefused(Effect.asVoid(update(() => Effect.succeed(value))))
+      })),
+    reset: (seen, to) => orRefused(reset("counter", { seen, to })),
+    read: value,
+    write: (value) =>
+      Effect.gen(function*() {
+        const stored = yield* store.read("counter")
+        yield* store.write("counter", { value, mark: stored?.mark ?? "" }, stored?.version)
+      }).pipe(Effect.orDie)
+  }
 })
 
 export const inDatabase = (open: Open) =>

@@ -4,7 +4,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { TestClock } from "effect/testing"
-import { type Library, verdictOf } from "../../Lock/verdicts.ts"
+import { type Library, verdictOf } from "../../Lock/giveUpHistories.ts"
 import { type Change, withChange } from "./changedSources.ts"
 
 const mutants: ReadonlyArray<Change & { readonly name: string }> = [

@@ -11,8 +11,8 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
-import { sized } from "../support/size.ts"
-import { start } from "../support/stubBackend.ts"
+import { sized } from "../../support/size.ts"
+import { start } from "../../support/stubBackend.ts"
 
 setFlagsFromString("--expose-gc")
 const collect = runInNewContext("gc") as () => void
@@ -25,7 +25,11 @@ const heap = Effect.promise(async () => {
   return process.memoryUsage().heapUsed
 })
 
-const resources = () => process.getActiveResourcesInfo().filter((each) => each !== "Immediate").sort().join()
+// The core's timer idles for 50 ms after the last release. Timers fire in order, so it is gone after a longer sleep.
+const resources = Effect.delay(
+  Effect.sync(() => process.getActiveResourcesInfo().filter((each) => each !== "Immediate").sort().join()),
+  "200 millis"
+)
 
 const traces = Effect.map(LockBackend, ({ slot }) => {
   const state = slot.state as unknown as { queues: Map<string, unknown>; leases: Set<unknown>; acquiring: number }
@@ -71,11 +75,11 @@ const noGrowth = (count: number, most: number) =>
   Effect.gen(function*() {
     yield* cycles(count)
     const before = yield* heap
-    const open = resources()
+    const open = yield* resources
     yield* cycles(count)
     const after = yield* heap
     assert.isAtMost(after - before, most, `bytes of heap after ${count} cycles`)
-    assert.strictEqual(resources(), open)
+    assert.strictEqual(yield* resources, open)
     assert.deepStrictEqual(yield* traces, [0, 0, 0])
   })
 

@@ -2,8 +2,7 @@
 import { Effect } from "effect"
 import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
-import { inConditionalStore } from "./conditionalStore.ts"
-import { counterOf, inMemory, serveCounter } from "./counters.ts"
+import { counterOf, inConditionalStore, inMemory, serveCounter } from "./counters.ts"
 import { testFenceRules } from "./rules.ts"
 
 testFenceRules("memory", true, inMemory)

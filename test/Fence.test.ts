@@ -215,6 +215,9 @@ describe("a fence", () => {
 
 describe("a fence in a store with conditional writes", () => {
   const increment = (value: number) => Effect.succeed(value + 1)
+  /** Runs `self` while enough virtual time passes for the fence's retries. */
+  const withRetries = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+    Effect.forkChild(self, start).pipe(Effect.tap(() => TestClock.adjust("1 minute")), Effect.flatMap(Fiber.join))
 
   const ways: Readonly<Record<string, ReadonlyArray<Way>>> = {
     "the write is done, its reply is lost, and the retry of the client is refused": [[true, false]],
@@ -223,30 +226,30 @@ describe("a fence in a store with conditional writes", () => {
     "the store reports a conflict three times": [[false, false], [false, false], [false, false]]
   }
   for (const [what, faults] of Object.entries(ways)) {
-    it.live(`an update is applied once if ${what}`, () =>
+    it.effect(`an update is applied once if ${what}`, () =>
       Effect.gen(function*() {
         const { store, value, ways } = conditionalStore()
         const { update } = yield* Fence.conditional(store).claim(yield* leaseWith(1n))
         yield* update(increment)
         ways.push(...faults)
-        yield* update(increment)
+        yield* withRetries(update(increment))
         assert.strictEqual(yield* value, 2)
       }))
   }
 
-  it.live("an update is rejected if a later holder claimed the fence while the reply was lost", () =>
+  it.effect("an update is rejected if a later holder claimed the fence while the reply was lost", () =>
     Effect.gen(function*() {
       const { store, value, ways } = conditionalStore()
       const fence = Fence.conditional(store)
       const old = yield* fence.claim(yield* leaseWith(1n))
-      const late = yield* Effect.flip(old.update((value) =>
+      const late = yield* withRetries(Effect.flip(old.update((value) =>
         Effect.gen(function*() {
           const next = yield* fence.claim(yield* leaseWith(2n))
           yield* next.update(() => Effect.succeed(10))
           ways.push([false, "lost"])
           return value + 1
         })
-      ))
+      )))
       assert.instanceOf(late, Fence.FenceRejected)
       assert.strictEqual(yield* value, 10)
     }))

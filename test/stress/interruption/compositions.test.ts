@@ -6,9 +6,9 @@ import { Effect, Fiber, Option, Schedule, Scheduler } from "effect"
 import { Flight, Job, Leader, Lock, LockBackend, Once, Permits } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { locked, type Pace, sweep, traces, type World } from "./support/interruptions.ts"
-import { sized } from "./support/size.ts"
-import { start } from "./support/stubBackend.ts"
+import { locked, type Pace, sweep, traces, type World } from "../../support/interruptions.ts"
+import { sized } from "../../support/size.ts"
+import { start } from "../../support/stubBackend.ts"
 
 const paces: ReadonlyArray<Pace> = sized({
   whole: [1, 6].flatMap((steps) => [3, 4, 5, 6, 8, 12, 16, 24, 32, 48, 64].map((n) => [n, steps] as const)),

@@ -219,7 +219,6 @@ describe("exceptions from the services and options of a program", () => {
         const calls = (yield* run()).get(kind)!
         assert.isAbove(calls, 0, `${kind} is never called`)
         const every = calls > most ? 17 : 1
-        process.stdout.write(`${kind}: ${calls} calls, every ${every}\n`)
         for (let call = 1; call <= calls; call += every) {
           yield* run({ kind, call, forGood: false })
           // The time of a clock that is broken for good is the platform's, which this test's does not follow.

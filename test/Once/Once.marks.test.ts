@@ -1,0 +1,133 @@
+/** Marks in stores that fold different keys into one, refuse long names, fail and lose data. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Once } from "effect-lock"
+import { ask, expectOutcome, keepsApart, long } from "./marks.ts"
+
+class Refused extends Error {
+  readonly _tag = "Refused"
+}
+
+/** As a table of MySQL with its usual collation; a test can have it refuse other names. */
+const folding = () => {
+  const fold = (name: string) => name.normalize("NFD").replaceAll(/\p{M}/gu, "").toLowerCase().trimEnd()
+  const kept = new Map<string, string>()
+  const refuses: Record<"get" | "set", (name: string) => boolean> = {
+    get: () => false,
+    set: (name) => name.length > 191
+  }
+  const ask = <A>(verb: "get" | "set", name: string, answer: (name: string) => A) =>
+    Effect.suspend(() => refuses[verb](name) ? Effect.fail(new Refused(name)) : Effect.succeed(answer(fold(name))))
+  return {
+    refuses,
+    get: (name: string) => ask("get", name, (name) => kept.get(name)),
+    set: (name: string, text: string) => ask("set", name, (name) => kept.set(name, text)),
+    remove: (name: string) => Effect.sync(() => kept.delete(fold(name)))
+  }
+}
+
+/** A mark as version 6233748 writes it, under the key itself. */
+const earlier = (fingerprint = "1", failure?: string) =>
+  JSON.stringify({ fingerprint, at: "2026-11-21T00:40:00.000Z", token: "1", failure })
+
+describe("the mark of a step", () => {
+  it.effect("similar keys have separate marks in a store that folds case and limits names", () => keepsApart(folding()))
+
+  it.effect("a mark is found under either name if the store refuses the other", () =>
+    Effect.gen(function*() {
+      for (const at of [0, 1]) {
+        const name = (yield* Once.markNames("seed"))[at]!
+        const refused = folding()
+        refused.refuses.set = (asked) => asked === name
+        // What can't be written under its own name fails the call, but not the next one.
+        assert.propertyVal(yield* ask(refused, "seed"), "tag", at === 0 ? "Refused" : "Done")
+        yield* expectOutcome(refused, "seed", "AlreadyDone")
+      }
+    }))
+
+  it.effect("every version finds a mark whose process died between its two writes", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      let writes = 0
+      const dying = {
+        ...store,
+        set: (name: string, text: string) => ++writes > 1 ? Effect.die("killed") : store.set(name, text)
+      }
+      yield* Effect.exit(ask(dying, "seed"))
+      assert.strictEqual(writes, 2)
+      assert.include(yield* store.get("seed"), "fingerprint")
+      yield* expectOutcome(store, "seed", "AlreadyDone")
+    }))
+
+  it.effect("the work does not run if the store refuses to read either name", () =>
+    Effect.gen(function*() {
+      for (const key of ["seed", long]) {
+        const store = folding()
+        for (const refused of yield* Once.markNames(key)) {
+          store.refuses.get = (name) => name === refused
+          yield* expectOutcome(store, key, "Refused")
+        }
+      }
+    }))
+
+  it.effect("a mark never overwrites a value that may belong to another key", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      for (const other of [earlier(), "a setting of the user's"]) {
+        const key = `seed ${other.length}`
+        yield* expectOutcome(store, key, "Done", { meanwhile: store.set(key.toUpperCase(), other) })
+        assert.strictEqual(yield* store.get(key), other)
+        yield* expectOutcome(store, key, "AlreadyDone")
+      }
+      yield* expectOutcome(store, "Rates", "Done")
+      yield* expectOutcome(store, "rates", "Done")
+      assert.include(yield* store.get("rates"), `"Rates"`)
+    }))
+
+  it.effect("a mark that an earlier version wrote counts", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      yield* store.set("seed", earlier())
+      yield* expectOutcome(store, "seed", "AlreadyDone")
+      yield* expectOutcome(store, "seed", "DoneDifferently", { fingerprint: "2" })
+      // It may be the one of "seed": the store can't tell.
+      yield* expectOutcome(store, "SEED", "AlreadyDone")
+      yield* store.set("broken", earlier("1", "no space left"))
+      yield* expectOutcome(store, "broken", "FailedBefore")
+    }))
+})
+
+describe("the removal of a mark", () => {
+  it.effect("a step runs again after removing the names in the error, or only the key", () =>
+    Effect.gen(function*() {
+      const both = yield* Once.markNames("seed")
+      assert.deepStrictEqual(both, ["effect-lock-mark-seed", "seed"])
+      for (
+        const [error, asked] of [["FailedBefore", { fails: true }], ["DoneDifferently", { fingerprint: "0" }]] as const
+      ) {
+        for (const [there, removed] of [[both, both], [both, ["seed"]], [["seed"], ["seed"]]]) {
+          const store = folding()
+          yield* ask(store, "seed", asked)
+          for (const name of both) if (!there!.includes(name)) yield* store.remove(name)
+          const outcome = yield* expectOutcome(store, "seed", error)
+          assert(outcome instanceof Once.FailedBefore || outcome instanceof Once.DoneDifferently)
+          assert.deepStrictEqual(outcome.names, there)
+          assert.include(
+            outcome.message,
+            `remove its mark from the store: ${there!.map((name) => `"${name}"`).join(" and ")}.`
+          )
+          for (const name of removed!) yield* store.remove(name)
+          yield* expectOutcome(store, "seed", "Done")
+          yield* expectOutcome(store, "seed", "AlreadyDone")
+        }
+      }
+    }))
+
+  it.effect("a success that an earlier version wrote replaces a recorded failure", () =>
+    Effect.gen(function*() {
+      const store = folding()
+      yield* expectOutcome(store, "seed", "Broken", { fails: true })
+      yield* store.set("seed", earlier())
+      yield* expectOutcome(store, "seed", "AlreadyDone")
+    }))
+})
