@@ -23,6 +23,7 @@ export const plan: Readonly<Record<string, Readonly<Record<string, string>>>> = 
     "docs/errors.md": "Errors",
     "docs/deploying.md": "Deploying",
     "docs/operations.md": "Operations",
+    "docs/upgrading.md": "Upgrading",
     "docs/compare.md": "Compare"
   },
   "Backends": {

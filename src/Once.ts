@@ -157,7 +157,7 @@ export interface MarkStore<E> {
 
 /**
  * The record of a step: what it was (`fingerprint`), when it ran, its fencing token, and its error if it failed.
- * `underKey` says that a copy is stored under the bare `key`. Marks of version 6233748 have no `key`.
+ * `underKey` says that a copy is stored under the bare `key`. Marks of version 0.2 have no `key`.
  *
  * @category models
  */

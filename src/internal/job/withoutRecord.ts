@@ -1,5 +1,5 @@
 /**
- * Everything that exists only for machines that keep no record: those of version ec0fc1f, and those whose backend
+ * Everything that exists only for machines that keep no record: those of version 0.3, and those whose backend
  * can't keep one.
  *
  * They tell from the job's lock alone whether a run has finished. A finished run leaves the lock closed for longer than
