@@ -1,6 +1,7 @@
 /** Results for people: Markdown beside the charts, and text for the terminal. */
 import { chart, format } from "./chart.ts"
 import type { Column, Results, Row, Table } from "./harness/Table.ts"
+import { summary } from "./summary.ts"
 
 /** All charts, by file name. */
 export const charts = ({ tables }: Results): ReadonlyArray<readonly [file: string, svg: string]> =>
@@ -39,17 +40,16 @@ const lines = (table: Table, name: (row: Row) => string): ReadonlyArray<Readonly
 
 const markdownCell = (text: string): string => text.replaceAll("|", "\\|").replaceAll("<", "&lt;")
 
+const markdownLines = ([titles = [], ...rest]: ReadonlyArray<ReadonlyArray<string>>): string =>
+  [titles, titles.map((_, index) => index === 0 ? "---" : "--:"), ...rest]
+    .map((line) => `| ${line.map(markdownCell).join(" | ")} |`).join("\n")
+
 const markdownTable = (table: Table): string => {
   const name = (row: Row) =>
     row.role === "effect-lock" ? `**${row.name}**` : row.role === "floor" ? `*${row.name}*` : row.name
   const mark = (line: ReadonlyArray<string>) =>
     line.map((text) => text.startsWith("VIOLATED") ? `🔴 **${text}**` : text)
-  const row = (line: ReadonlyArray<string>) => `| ${line.map(markdownCell).join(" | ")} |`
-  return [
-    row(headings(table)),
-    row(headings(table).map((_, index) => index === 0 ? "---" : "--:")),
-    ...lines(table, name).map((line) => row(mark(line)))
-  ].join("\n")
+  return markdownLines([headings(table), ...lines(table, name).map(mark)])
 }
 
 const listed = (all: Readonly<Record<string, string | number>>): string =>
@@ -60,9 +60,18 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
   [
     "# Results",
     "",
-    "Written by `npm run bench` from the files beside it; don't edit. What is measured, and how: [../README.md](../README.md).",
+    "effect-lock with its default options, beside the fastest other library. A ratio above 1 means that effect-lock is "
+    + "faster. The server is on the same machine, unless the shape says how far away it is.",
     "",
-    "Each number is a median, with the tenth and the ninetieth percentile in brackets. **Ours** are bold, *floors* in "
+    markdownLines(summary(all.flatMap(({ tables }) => tables))),
+    "",
+    "A lock is one caller's turn, from asking to releasing. Where one process has several waiters, that includes "
+    + "hand-overs, which need no request. Without waiters, the ratio compares slices of time that ran in turns, so it can "
+    + "differ from the quotient of the two rates.",
+    "",
+    "`npm run bench` writes this page from the files beside it. [The method](../README.md) says what each table measures.",
+    "",
+    "Each number below is a median, with the tenth and the ninetieth percentile in brackets. **Ours** are bold, *floors* in "
     + "italics: what the server, or the platform, does at best. A ratio `× floor` of 0.9 says that 0.9 locks are taken in "
     + "the time of one of the floor's.",
     ...all.flatMap(({ effort, finishedAt, machine, startedAt, suite, tables, versions }) => [

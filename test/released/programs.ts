@@ -6,7 +6,7 @@
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { blocksOf, type CodeBlock, isWhole } from "../repo/documentation/CodeBlock.ts"
+import { blocksOf, type CodeBlock, isTest, isWhole } from "../repo/documentation/CodeBlock.ts"
 import { firstProgramOf } from "../repo/documentation/firstProgram.ts"
 import { codeOf, filesIn } from "../repo/documentation/pages.ts"
 import { usesOf } from "./uses.ts"
@@ -69,7 +69,7 @@ export const frozenIn = (folder: string): ReadonlyArray<CodeBlock> => {
  */
 export const isRun = ({ code, file, line }: CodeBlock): boolean =>
   !file.endsWith("/uses.md") && (line > 1 || says.test(code)) && !/["'`]\w+:\/\/[^/"'`]+:\d+/.test(code)
-  && !isWhole({ code, file, line, info: "ts" })
+  && !isWhole({ code, file, line, info: "ts" }) && !isTest({ code, file, line, info: "ts" })
 
 // -----------------------------------------------------------------------------
 // internal

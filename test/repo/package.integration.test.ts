@@ -17,7 +17,6 @@ import {
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { type Outcome, run, succeed } from "../support/command.ts"
-import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { subpaths } from "./api/subpaths.ts"
 import { blocksOf } from "./documentation/CodeBlock.ts"
 import { complaintsAboutTurnsIn, firstProgramOf } from "./documentation/firstProgram.ts"
@@ -269,7 +268,7 @@ describe("the package, with every driver", () => {
   it("the declarations compile in a strict project, library files checked too", () =>
     compile(subpaths().map(([subpath]) => subpath), "all.ts"))
 
-  it.live.skipIf(!isInstalled("redis-server"))("two processes of the README's first program take turns", () => {
+  it.live("two processes of the README's first program take turns", () => {
     const first = firstProgramOf(blocksOf("README.md", readFileSync(path.join(root, "README.md"), "utf8")))
     return Effect.map(complaintsAboutTurnsIn(project, first), (complaints) => assert.deepStrictEqual(complaints, []))
   })

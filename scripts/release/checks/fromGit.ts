@@ -20,7 +20,10 @@ export const fromGit = async (): Promise<Complaints> => {
     if (file !== "node_modules") cpSync(path.join(root, file), path.join(folder, "repository", file))
   }
   const readme = blocksOf("README.md", readFileSync(path.join(root, "README.md"), "utf8"))
-  const command = /^npm install .*/m.exec(readme[0]!.code)![0].replace(/\S+\.tgz/, "effect-lock")
+  const command = /^npm install .*/m.exec(readme.map(({ code }) => code).join(""))![0].replace(
+    /\S+\.tgz/,
+    "effect-lock"
+  )
   const project = await installFromGit(folder, command)
 
   await succeed("tar", ["xzf", packed], { cwd: folder })

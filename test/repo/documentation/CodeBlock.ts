@@ -3,6 +3,7 @@
  *
  * - `ts`: a separate `.mts` file. It compiles, runs, and prints the text of its `// prints: …` comments, if it has any.
  *   wholePrograms.ts runs those that call `runMain`, with the servers that they need.
+ *   testsOnPages.test.ts runs those that call `it.effect`.
  * - `ts fragment`: a piece that can't be pasted, such as a signature. It parses.
  * - `sh`: commands that exist.
  * - Any other language is data.
@@ -58,6 +59,9 @@ export const printsOf = (code: string): ReadonlyArray<string> =>
 /** Whether a block is a whole program, which needs a separate process and often a server. */
 export const isWhole = (block: CodeBlock): boolean =>
   block.info === "ts" && !isFile(block) && /\brunMain\b/.test(withoutComments(block.code))
+
+/** Whether a block is a test file for vitest. */
+export const isTest = ({ code, info }: CodeBlock): boolean => info === "ts" && /^it\.effect\(/m.test(code)
 
 /** Returns the problems of all blocks, each with its file and line. Programs that `isRun` rejects are only compiled. */
 export const complaintsAbout = async (

@@ -1,24 +1,28 @@
 import { assert, it } from "@effect/vitest"
 import { read } from "./pages.ts"
 
-/** The cells of each table row in a text, without the row of dashes. */
-const rowsOf = (text: string): ReadonlyArray<ReadonlyArray<string>> =>
-  text.split("\n").filter((line) => /^\|(?!-)/.test(line)).map((line) =>
-    line.replaceAll("*", "").split(/ *\| */).slice(1, -1)
-  )
-
-/** The median time for a free lock in the benchmark's results, as the README writes it. */
-const measured = (server: string): string => {
-  const [, section = ""] = read("bench/results/README.md").split(`### ${server}: one caller after another\n`)
-  const [columns = [], ...rows] = rowsOf(section)
-  const cell = rows.find(([name]) => name === "effect-lock")?.[columns.indexOf("p50 (ms)")]
-  return `${Number.parseFloat(cell ?? "").toFixed(1)} ms`
+/** The rows of the table whose first heading is `heading`, by their first cell. */
+const tableOf = (page: string, heading: string): ReadonlyMap<string, ReadonlyArray<string>> => {
+  const text = read(page)
+  const [table = ""] = text.slice(text.indexOf(`| ${heading} |`)).split("\n\n")
+  const rows = table.split("\n").slice(2).map((line) => line.split(/ *\| */).slice(1, -1))
+  return new Map(rows.map(([name = "", ...cells]) => [name, cells]))
 }
 
-it("the README's table of times for a free lock agrees with bench/results", () => {
-  const rows = rowsOf(read("README.md"))
-  const index = rows.findIndex(([title = ""]) => title.includes("same machine"))
-  assert.isAbove(index, 0, "the README has no row for a server on the same machine")
-  const servers = rows[index - 1]!.slice(1).map((name) => name === "files" ? "File" : name)
-  assert.deepStrictEqual(rows[index]!.slice(1), servers.map(measured))
+/** The README's name for each shape of the results. */
+const shapes: Readonly<Record<string, string>> = {
+  "Redis, one caller, a free lock": "Redis, 1 ms away: one caller after another",
+  "Redis, 100 callers, a free lock each": "Redis, 1 ms away: 100 keys at once",
+  "Redis, 80 callers in 8 processes, one lock": "Redis, 1 ms away: 8 processes × 10 waiters",
+  "Redis, 200 callers in 8 processes, 50 permits": "Permits on Redis, 1 ms away: 200 callers for 50 permits",
+  "PostgreSQL, one caller, a free lock": "PostgreSQL, 1 ms away: one caller after another",
+  "PostgreSQL, 80 callers in 8 processes, one lock": "PostgreSQL, 1 ms away: 8 processes × 10 waiters"
+}
+
+it("the README's figures are those of bench/results", () => {
+  const measured = tableOf("bench/results/README.md", "Shape")
+  assert.deepStrictEqual<unknown>(
+    [...tableOf("README.md", "Load")],
+    Object.entries(shapes).map(([name, shape]) => [name, measured.get(shape)])
+  )
 })

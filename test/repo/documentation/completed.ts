@@ -1,6 +1,6 @@
 /** What a reader adds to the blocks of the manual that do nothing by themselves. */
 import { strictEqual } from "node:assert"
-import { type CodeBlock, isWhole } from "./CodeBlock.ts"
+import { type CodeBlock, isTest, isWhole } from "./CodeBlock.ts"
 
 /** Each ending follows the one block that has its text. */
 const endings: Readonly<Record<string, string>> = {
@@ -23,6 +23,35 @@ const endings: Readonly<Record<string, string>> = {
     // prints: 2026-11-21T02:10:00.000Z
     // prints: 2026-11-22T02:00:00.000Z
   `,
+  // Each variant with a free lock, a lock that is taken, a lease that is lost, and a server that is down.
+  "const continues =": `
+    import { Fiber, Layer, Logger } from "effect"
+    import * as MemoryLock from "effect-lock/layers/Memory"
+    import { Doubles, FaultyBackend } from "effect-lock/testing"
+    import { TestClock } from "effect/testing"
+    import type { LockBackend } from "effect-lock"
+
+    const down = Layer.tap(FaultyBackend.layer(MemoryLock.layer()), (context) =>
+      Effect.provide(FaultyBackend.FaultyBackend.use(({ inject }) => inject({ _tag: "Outage" })), context))
+    const losing = Doubles.loseAfter(MemoryLock.layer({ defaults: { ttl: "1 second" } }), 0)
+    const infos = Logger.layer([Logger.make(({ logLevel, message }) =>
+      logLevel === "Info" && console.log(String(message).split(":")[0]))])
+    const show = (self: Effect.Effect<void, { _tag: string }, LockBackend>, layer: Layer.Layer<LockBackend>) =>
+      Effect.gen(function*() {
+        const fiber = yield* Effect.forkChild(Effect.match(self, { onSuccess: () => "done", onFailure: (e) => e._tag }))
+        yield* TestClock.adjust("1 minute")
+        console.log(yield* Fiber.join(fiber))
+      }).pipe(Effect.provide(layer), Effect.provide([infos, TestClock.layer()]), Effect.runPromise)
+
+    await show(stops, losing) // prints: LockLost
+    await show(continues, losing) // prints: done
+    await show(guarded, MemoryLock.layer()) // prints: done
+    await show(retried, Doubles.alwaysContended()) // prints: LockContended
+    await show(handled, Doubles.alwaysContended()) // prints: another process has the lock
+    // prints: done
+    await show(handled, down) // prints: the server failed
+    // prints: done
+  `,
   "await testLaws(\"four operations\"": `
     import { store } from "../../examples/custom-backend/twoFunctions.ts"
     import { make } from "../../examples/custom-backend/KeyValueLock.ts"
@@ -38,4 +67,5 @@ export const completed = (blocks: ReadonlyArray<CodeBlock>): ReadonlyArray<CodeB
   }, blocks)
 
 /** The laws need vitest, so their block only compiles. examples.integration.test.ts makes the same two calls. */
-export const isRun = (block: CodeBlock): boolean => !isWhole(block) && !block.code.includes("await testLaws(")
+export const isRun = (block: CodeBlock): boolean =>
+  !isWhole(block) && !isTest(block) && !block.code.includes("await testLaws(")

@@ -1,4 +1,6 @@
-/** The README's first program. It needs Redis, and the README starts it twice at once. */
+/**
+ * The program that a README begins with, started as the README says: twice at once.
+ */
 import { Effect, type Scope } from "effect"
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
@@ -26,6 +28,17 @@ export const firstProgramOf = (readme: ReadonlyArray<CodeBlock>): FirstProgram =
   return { program, start, name }
 }
 
+/** The first program with the README's line for Redis in place of its own layer. */
+export const onRedis = (readme: ReadonlyArray<CodeBlock>): FirstProgram => {
+  const first = firstProgramOf(readme)
+  const lines = readme.flatMap(({ code }) => code.split("\n")).filter((line) => line.includes("RedisLock"))
+  const code = first.program.code.replace(/^const locks = .*$/m, () => lines.join("\n"))
+  if (!code.includes(localRedis)) throw new Error("the README has no line for Redis that fits its first program")
+  return { ...first, program: { ...first.program, code } }
+}
+
+const localRedis = "redis://127.0.0.1:6379"
+
 /** Runs two copies of the program on the sources here, and complains unless they take turns. It does not check types. */
 export const complaintsAboutTurns = (first: FirstProgram): Effect.Effect<ReadonlyArray<string>, never, Scope.Scope> =>
   Effect.gen(function*() {
@@ -45,12 +58,9 @@ export const complaintsAboutTurnsIn = (
   env: Readonly<Record<string, string>> = {}
 ): Effect.Effect<ReadonlyArray<string>, never, Scope.Scope> =>
   Effect.gen(function*() {
-    const { url } = yield* redisServer()
-    const typed = start.code.replace("redis://127.0.0.1:6379", url)
-    if (!typed.includes(url)) {
-      return [`${start.file}:${start.line}: does not contain redis://127.0.0.1:6379, which the test replaces`]
-    }
-    writeFileSync(path.join(project, name), program.code)
+    const url = (program.code + start.code).includes(localRedis) ? (yield* redisServer()).url : ""
+    const typed = start.code.replace(localRedis, url)
+    writeFileSync(path.join(project, name), program.code.replace(localRedis, url))
     const PATH = `${path.dirname(process.execPath)}:${process.env["PATH"]}`
     const { stderr, stdout } = yield* Effect.promise(() =>
       run("sh", ["-c", typed], { cwd: project, env: { PATH, ...env } })
