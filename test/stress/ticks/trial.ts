@@ -131,7 +131,8 @@ const play = (
       )
     })
 
-    const show = (outcome: Outcome) => [...outcome.wrong, ...historyOf(outcome, notes, hits, setup)].join("\n  ")
+    const show = (outcome: Outcome) =>
+      [`tick ${outcome.tick}:`, ...outcome.wrong, ...historyOf(outcome, notes, hits, setup)].join("\n  ")
 
     const outcomesOf = (from: number, to: number) =>
       Array.from(
@@ -291,15 +292,15 @@ const inject = (
     }
   })
 
-/** The faults and messages around a tick, one on each line. */
+/** The faults and messages within three periods of a tick, one on each line. Times count from the tick. */
 const historyOf = (
-  { runs, tick }: Outcome,
+  { tick }: Outcome,
   notes: ReadonlyArray<Note>,
   hits: ReadonlyArray<Hit>,
   { every }: MachineSetup
 ): ReadonlyArray<string> => {
-  const from = runs[0]?.begunAt ?? hits.find((hit) => hit.tick >= tick)?.at ?? 0
-  return [...notes, ...hits].filter(({ at }) => at > from - 1000 && at < from + 1500 * every)
+  const from = hostTime() - (Date.now() - tick)
+  return [...notes, ...hits].filter(({ at }) => Math.abs(at - from) < 3000 * every)
     .sort((a, b) => a.at - b.at)
     .map(({ at, ...what }) => `${((at - from) / 1000).toFixed(3)} s: ${JSON.stringify(what)}`)
 }

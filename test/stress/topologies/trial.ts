@@ -37,7 +37,7 @@ export const programs = (count: number, ...args: ReadonlyArray<"careless">) =>
   Effect.gen(function*() {
     const children = yield* Effect.forEach(
       Array.from({ length: count }),
-      () => start("./program.ts", args),
+      () => start("../topologies/program.ts", args),
       { concurrency: "unbounded" }
     )
     for (const child of children) yield* child.expect("ready")
