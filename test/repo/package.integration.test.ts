@@ -17,6 +17,7 @@ import {
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { type Outcome, run, succeed } from "../support/command.ts"
+import { isValue } from "./api/declarations.ts"
 import { subpaths } from "./api/subpaths.ts"
 import { blocksOf } from "./documentation/CodeBlock.ts"
 import { complaintsAboutTurnsIn, firstProgramOf } from "./documentation/firstProgram.ts"
@@ -228,7 +229,7 @@ describe("the package, with every driver", () => {
     const expected: Record<string, Array<string>> = {}
     for (const section of readFileSync(path.join(root, "test/repo/api.d.txt"), "utf8").split(/^(?=effect-lock)/m)) {
       const [subpath = "", ...items] = section.trim().split("\n\n")
-      const values = items.filter((item) => /^ {2}(const|class) /m.test(item)).map((item) => item.split(/[.\n]/)[0]!)
+      const values = items.filter(isValue).map((item) => item.split(/[.\n]/)[0]!)
       expected[subpath] = [...new Set(values)].sort()
     }
     const actual = await evaluate(`

@@ -60,6 +60,12 @@ export const published = (
     return [subpath, [...exports, ...within].sort(([a], [b]) => a < b ? -1 : 1)]
   })
 
+const onlyType = "// Only the type is exported."
+
+/** Whether the export with this signature exists at run time. */
+export const isValue = (signature: string): boolean =>
+  /^ *(const|class) /m.test(signature) && !signature.includes(onlyType)
+
 /** The text of `test/repo/api.d.txt`: every export with its type, so that a changed type shows in a diff. */
 export const signatures = (modules = declarations()): string =>
   published(modules).flatMap(([subpath, exports]) => [
@@ -111,13 +117,15 @@ const read = (folder: string, file: string, load: (file: string) => Module): Mod
       const name = declared.add(statement.declaration, statement.start)
       if (name !== undefined) exports.set(name, declared.get(name)!)
     } else {
-      for (const { exported, local, start } of statement.specifiers) {
+      for (const { exported, exportKind, local, start } of statement.specifiers) {
         const [name, source] = [nameOf(exported), statement.source?.value]
         const item = source === undefined
           ? declared.get(nameOf(local))
           : load(fileOf(source)).exports.get(nameOf(local))
         if (item === undefined) continue
-        const signature = item.signature.replace(new RegExp(`\\b${item.name}\\b`), name)
+        const renamed = item.signature.replace(new RegExp(`\\b${item.name}\\b`), name)
+        const hidesValue = [statement.exportKind, exportKind].includes("type") && isValue(renamed)
+        const signature = hidesValue ? `${onlyType}\n${renamed}` : renamed
         exports.set(name, { ...item, name, signature, comment: declared.commentBefore(start) || item.comment })
       }
     }
