@@ -19,9 +19,10 @@ import { type Gateway, make as makeGateway, within } from "../backends/etcd/gate
 import { keyOf, nameOf, namesOf, read, rootPrefix } from "../backends/etcd/record.ts"
 import { breakLock, release, renew } from "../backends/etcd/renewAndRelease.ts"
 import * as Requests from "../backends/etcd/requests.ts"
-import type { Etcd } from "../backends/etcd/state.ts"
+import { type Etcd, maxRemembered } from "../backends/etcd/state.ts"
 import { makeClient } from "../backends/etcd/tls.ts"
 import { awaitTurn } from "../backends/etcd/watch.ts"
+import { BoundedMap, BoundedSet } from "../backends/support/bounded.ts"
 import { unapplied } from "../backends/support/errorOutcome.ts"
 import {
   type Backend,
@@ -246,9 +247,9 @@ const open = (
       gateway: makeGateway({ client, endpoints, auth }),
       names: namesOf(namespace),
       tombstones: Tombstones.make(),
-      contended: new Set(),
-      leased: new Map(),
-      uncertain: new Set()
+      contended: new BoundedSet(maxRemembered),
+      leased: new BoundedMap(maxRemembered),
+      uncertain: new BoundedSet(maxRemembered)
     }
   })
 

@@ -9,7 +9,6 @@
 import type * as Config from "effect/Config"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Hex from "effect/encoding/Hex"
 import * as FileSystem from "effect/FileSystem"
 import * as Layer from "effect/Layer"
 import * as Path from "effect/Path"
@@ -20,7 +19,7 @@ import * as Acquire from "../backends/file/acquire.ts"
 import * as BackgroundCleanup from "../backends/file/backgroundCleanup.ts"
 import * as BlockingCalls from "../backends/file/blockingCalls.ts"
 import * as Directory from "../backends/file/directory.ts"
-import { directoryOf, type FileStore, list, orElseMissing, stamp, within } from "../backends/file/disk.ts"
+import { directoryOf, type FileStore, list, orElseMissing, within } from "../backends/file/disk.ts"
 import { type FileFailure, reasonOf, unapplied } from "../backends/file/errors.ts"
 import * as Expiry from "../backends/file/expiry.ts"
 import { checkFileSystem } from "../backends/file/fileSystemCheck.ts"
@@ -45,7 +44,9 @@ import {
   refuseNames
 } from "../backends/support/layerOptions.ts"
 import * as Observations from "../backends/support/observations.ts"
+import { randomId } from "../backends/support/randomId.ts"
 import { warnOfSpelling } from "../backends/support/spelling.ts"
+import { stamp } from "../backends/support/stamp.ts"
 import { tokensPerGrant } from "../backends/support/tokenBlocks.ts"
 import * as Tombstones from "../backends/support/tombstones.ts"
 import { decode, encode, fileName } from "../internal/contract/encodedName.ts"
@@ -233,7 +234,7 @@ const open = (
     yield* checkNamespace(namespace)
     yield* checkConnections(options.connections)
     const calls = options.blocking === true ? yield* BlockingCalls.make(fs) : fs
-    const name = Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
+    const name = randomId()
     const setup: Directory.Setup = {
       fs,
       path,

@@ -7,7 +7,6 @@
 import type * as Config from "effect/Config"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Hex from "effect/encoding/Hex"
 import { identity } from "effect/Function"
 import * as Layer from "effect/Layer"
 import type * as Redacted from "effect/Redacted"
@@ -26,6 +25,7 @@ import {
   fromConfig,
   type InnerOperations
 } from "../backends/support/layerOptions.ts"
+import { randomId } from "../backends/support/randomId.ts"
 import * as LockBackend from "../LockBackend.ts"
 import type { BackendReason, LockBackendError, Misconfigured } from "../LockError.ts"
 import type * as LockOptions from "../LockOptions.ts"
@@ -175,7 +175,7 @@ const open = (options: Options): Effect.Effect<Locks, Misconfigured, Scope.Scope
     yield* check(options, limits)
     yield* checkConnections(options.connections)
     const address = yield* Effect.fromResult(Address.read(options))
-    const id = Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
+    const id = randomId()
     const connection = yield* Connection.make(address, id)
     return { connection, namespace: options.namespace ?? "", grants: 0 }
   })

@@ -23,7 +23,7 @@ import { type Limits, within } from "./gateway.ts"
 import { leaseId, tombstoneOf, valueOf } from "./record.ts"
 import { confirm, retire, secondsOf } from "./renewAndRelease.ts"
 import * as Requests from "./requests.ts"
-import { type Etcd, remember, rememberLease } from "./state.ts"
+import { type Etcd } from "./state.ts"
 
 /** Takes the lock. If this owner id already holds it, renews it. */
 export const acquire = (
@@ -41,7 +41,7 @@ export const acquire = (
       return yield* Effect.ensuring(
         attempt(etcd, limits, request),
         Effect.sync(() => {
-          if (limits.unanswered) remember(etcd.uncertain, ownerId, true)
+          if (limits.unanswered) etcd.uncertain.remember(ownerId)
         })
       )
     }).pipe(
@@ -69,7 +69,7 @@ const attempt = (
     const at = { key: names.locks + key, tombstone: tombstoneOf(names, key, ownerId), lease: own, value }
     const outcome = yield* Requests.take(gateway, limits, at)
     if (outcome._tag === "Done") {
-      remember(etcd.contended, key, false)
+      etcd.contended.delete(key)
       // For a lease that existed before, the keep-alive's ttl counts only if it came from the present leader.
       const hasWholeTtl = kept !== undefined && kept.seconds >= seconds && (kept.fresh || kept.term === outcome.term)
       return hasWholeTtl
@@ -79,7 +79,7 @@ const attempt = (
     const { found } = outcome.seen
     const isOurs = found !== undefined && found.ownerId === ownerId
     if (isOurs && outcome._tag === "Refused") return yield* replayed(etcd, limits, request, found.revision, found.lease)
-    if (found !== undefined) remember(etcd.contended, key, true)
+    if (found !== undefined) etcd.contended.remember(key)
     // A caller that will retry keeps its lease. Any other is done with this owner id, and revokes it.
     if (!request.willWait || outcome._tag !== "Refused") {
       const { unanswered } = limits
@@ -107,7 +107,7 @@ const leaseFor = (
     }
     const id = leaseId(etcd.names, key, ownerId, last)
     // Before the request, whose answer may be lost.
-    rememberLease(etcd, ownerId, id)
+    etcd.leased.remember(ownerId, id)
     return { id, kept: yield* Requests.grant(etcd.gateway, limits, id, secondsOf(ttl)) }
   })
 
@@ -121,7 +121,7 @@ const replayed = (
 ): Effect.Effect<LockBackend.Acquired | LockBackend.Held, EtcdFailure> =>
   Effect.suspend(() => {
     // The lease may be from an earlier attempt, and it is the one that a release must revoke.
-    rememberLease(etcd, request.ownerId, lease)
+    etcd.leased.remember(request.ownerId, lease)
     return Effect.map(
       confirm(etcd, limits, { ...request, revision, lease }),
       (reply) => reply._tag === "Lost" ? held(undefined) : acquired(revision, reply.grantedTtl)

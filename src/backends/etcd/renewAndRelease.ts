@@ -18,7 +18,7 @@ import type { EtcdFailure } from "./errors.ts"
 import { type Limits, within } from "./gateway.ts"
 import { leaseId, tombstoneOf } from "./record.ts"
 import * as Requests from "./requests.ts"
-import { type Etcd, leaseOf, remember, rememberLease } from "./state.ts"
+import { type Etcd, leaseOf } from "./state.ts"
 
 /** Renews a grant: resets the ttl, and proves that the grant still holds the lock. */
 export const renew = (
@@ -48,7 +48,7 @@ export const release = (
       const mayBeFreed = isKnown && limits.unanswered
       const reply = isFreed ? "Released" : yield* retire(etcd, limits, { key, ownerId, own, unanswered })
       etcd.leased.delete(ownerId)
-      remember(etcd.uncertain, ownerId, false)
+      etcd.uncertain.delete(ownerId)
       return isClosed || mayBeFreed ? "Released" : reply
     }))
 
@@ -100,7 +100,7 @@ export const confirm = (
       if (found.revision !== revision) return { _tag: "Lost", reason: "Gone" }
       if (found.lease !== lease) {
         lease = found.lease
-        rememberLease(etcd, ownerId, lease)
+        etcd.leased.remember(ownerId, lease)
       } else if (kept.seconds <= 0) {
         return yield* Effect.fail(
           new Unreachable({ detail: "the lease is expiring, or a new leader does not know it yet" })
@@ -112,7 +112,7 @@ export const confirm = (
         const longer = yield* Requests.grantOrKeep(gateway, limits, to, seconds)
         etcd.leased.delete(ownerId)
         if (yield* Requests.move(gateway, limits, { key: path, revision, from: lease, to })) {
-          rememberLease(etcd, ownerId, to)
+          etcd.leased.remember(ownerId, to)
           yield* Effect.ignore(Requests.revoke(gateway, limits, lease))
           if (longer.fresh) return renewed(revision, longer.seconds)
           lease = to

@@ -33,6 +33,7 @@ import * as Option from "effect/Option"
 import * as Lease from "../../Lease.ts"
 import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
 import { Misconfigured } from "../../LockError.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 import { inBackground } from "./backgroundCleanup.ts"
 import {
@@ -79,7 +80,7 @@ export const acquire = Effect.fnUntraced(function*(
   const ttl = Math.ceil(Duration.toMillis(request.ttl))
   const directory = yield* directoryOf(store, key)
   const clock = yield* Clock.Clock
-  let last = nobody
+  let last = heldByUnknown
   const known = RecentlyReleased.take(store.released, directory, Lease.stamp(clock))
   if (known !== undefined && !turn.givenUp) {
     const { at, generation } = known
@@ -179,8 +180,6 @@ export const renewInPlace = Effect.fnUntraced(function*(
 /** After losing this many races in a row, an attempt reports contention. */
 const maxRounds = 16
 
-const nobody: Held = { _tag: "Held", holders: [], retryAfter: Option.none() }
-
 const refused = (answer: Held): Attempt => ({ answer, taken: undefined })
 
 const refusal = ({ holder, retryAfter }: Expiry.Held): Held => ({ _tag: "Held", holders: [holder], retryAfter })
@@ -223,7 +222,7 @@ export const take = Effect.fnUntraced(function*(
   if (!isOurs) return undefined
   if (turn.givenUp) {
     yield* markReleased(store, pathOf(store, directory, generation))
-    return refused(nobody)
+    return refused(heldByUnknown)
   }
   const degraded = verdict.damaged ? tookDamaged : undefined
   return { answer: granted({ generation, ttl, ownerId: request.ownerId }, degraded), taken: generation }

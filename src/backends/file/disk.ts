@@ -19,6 +19,7 @@ import { fileName } from "../../internal/contract/encodedName.ts"
 import * as Lease from "../../Lease.ts"
 import { Protocol } from "../../LockError.ts"
 import type * as Observations from "../support/observations.ts"
+import { stamp } from "../support/stamp.ts"
 import type * as Tombstones from "../support/tombstones.ts"
 import { inBackground, uncancellable } from "./backgroundCleanup.ts"
 import type { Calls, Info } from "./calls.ts"
@@ -251,9 +252,6 @@ export const concurrently = <A, E, B, E2>(
           })
       )
   )
-
-/** Reads both local clocks. */
-export const stamp: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
 
 // -----------------------------------------------------------------------------
 // internal

@@ -11,11 +11,12 @@
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Hex from "effect/encoding/Hex"
 import { fileName } from "../../internal/contract/encodedName.ts"
 import * as Lease from "../../Lease.ts"
+import { randomId } from "../support/randomId.ts"
+import { stamp } from "../support/stamp.ts"
 import * as Acquire from "./acquire.ts"
-import { type FileStore, list, markReleased, mtimeOf, orElseMissing, pathOf, read, removeAll, stamp } from "./disk.ts"
+import { type FileStore, list, markReleased, mtimeOf, orElseMissing, pathOf, read, removeAll } from "./disk.ts"
 import { type FileFailure, reasonOf } from "./errors.ts"
 import * as FileNames from "./fileNames.ts"
 import * as OwnerQueue from "./ownerQueue.ts"
@@ -52,7 +53,7 @@ export const pruneLock = (store: FileStore, name: string, olderThan: number): Ef
     if (found?._tag !== "Record" || found.record.namespace !== store.namespace) return false
     const { key } = found.record
     if ((yield* fileName("l", key)) !== name) return false
-    const ownerId = Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(16)))
+    const ownerId = randomId(16)
     return yield* OwnerQueue.run(store.queue, ownerId, (turn) =>
       Effect.gen(function*() {
         const request = { key, ownerId, ttl, metadata: {}, willWait: false, budget: ttl }

@@ -3,11 +3,11 @@
  * another process was faster, the attempt finds out.
  */
 import type * as Lease from "../../Lease.ts"
-import { forgetOldest } from "../support/observations.ts"
+import { BoundedMap } from "../support/bounded.ts"
 import * as FileNames from "./fileNames.ts"
 
 /** The tips that this process released last, by the lock's directory; oldest first. */
-export type RecentlyReleased = Map<string, ReleasedTip>
+export type RecentlyReleased = BoundedMap<ReleasedTip>
 
 /** `at` is a moment at which it was known to be the tip. */
 export interface ReleasedTip {
@@ -20,18 +20,16 @@ export interface ReleasedTip {
 export const most = 1024
 
 /** None yet. */
-export const make = (): RecentlyReleased => new Map()
+export const make = (): RecentlyReleased => new BoundedMap(most)
 
 /** Records that this process has just released its grant, the tip of a lock. */
 export const add = (self: RecentlyReleased, directory: string, generation: string, at: Lease.Stamp): void => {
   const before = self.get(directory)
-  self.delete(directory)
-  self.set(directory, {
+  self.remember(directory, {
     generation,
     at,
     isAlone: before !== undefined && FileNames.next(before.generation) === generation
   })
-  forgetOldest(self, most)
 }
 
 /**
@@ -40,7 +38,7 @@ export const add = (self: RecentlyReleased, directory: string, generation: strin
  * Only if the grant before it was also this process's. If others take the lock too, most attempts would fail, and each
  * one writes a record.
  */
-export const take = (self: RecentlyReleased, directory: string, now: Lease.Stamp): ReleasedTip | undefined => {
+export const take = (self: Map<string, ReleasedTip>, directory: string, now: Lease.Stamp): ReleasedTip | undefined => {
   const known = self.get(directory)
   if (known?.isAlone !== true || !FileNames.isFresh(known.at, now)) return undefined
   self.set(directory, { ...known, isAlone: false })

@@ -6,20 +6,10 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { BreakRequest, Lost, ReleaseRequest, Renewed, RenewRequest } from "../../LockBackend.ts"
+import { stamp } from "../support/stamp.ts"
 import { renewInPlace } from "./acquire.ts"
 import { close } from "./cooldown.ts"
-import {
-  concurrently,
-  directoryOf,
-  type FileStore,
-  list,
-  mark,
-  markReleased,
-  modified,
-  pathOf,
-  read,
-  stamp
-} from "./disk.ts"
+import { concurrently, directoryOf, type FileStore, list, mark, markReleased, modified, pathOf, read } from "./disk.ts"
 import { type FileFailure, unapplied } from "./errors.ts"
 import * as Expiry from "./expiry.ts"
 import * as FileNames from "./fileNames.ts"

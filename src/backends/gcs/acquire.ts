@@ -12,7 +12,9 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
 import * as Observations from "../support/observations.ts"
+import { stamp } from "../support/stamp.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import * as Api from "./api.ts"
 import { checkConditions } from "./conditionCheck.ts"
@@ -21,7 +23,7 @@ import { type ObjectName, objectOf } from "./objectNames.ts"
 import { decode, encode, nextFence, versionOf } from "./record.ts"
 import { acquired, extend, lengthen, wholeTtl } from "./renew.ts"
 import { type Budget, within } from "./request.ts"
-import { type GcsStore, hasTried, readObject, stamp } from "./state.ts"
+import { type GcsStore, hasTried, readObject } from "./state.ts"
 import { timeLeftByStorage } from "./storageClock.ts"
 import * as StoredObservation from "./storedObservation.ts"
 
@@ -34,7 +36,7 @@ export const tryAcquire = (
 ): Effect.Effect<Reply, BackendReason> =>
   within(request.budget, (budget) =>
     Effect.gen(function*() {
-      if (Tombstones.has(store.tombstones, request.ownerId, (yield* stamp).monotonic)) return refusal
+      if (Tombstones.has(store.tombstones, request.ownerId, (yield* stamp).monotonic)) return heldByUnknown
       yield* checkConditions(store, budget)
       // A poll starts with a read, because even a failed create counts against the object's one change per second. With
       // `onRelease: "keep"`, the object nearly always exists.
@@ -56,7 +58,7 @@ export const tryAcquire = (
         writeError = outcome.writeError
         next = outcome.write === undefined ? readAndDecide(attempt, writeError) : outcome.write
       }
-      return writeError === undefined ? refusal : yield* Effect.fail(writeError)
+      return writeError === undefined ? heldByUnknown : yield* Effect.fail(writeError)
     }))
 
 // -----------------------------------------------------------------------------
@@ -81,8 +83,6 @@ const maxSteps = 8
 
 // How long to wait after exceeding an object's rate limit, in milliseconds.
 const rateLimitPause = 1000
-
-const refusal: LockBackend.Held = { _tag: "Held", holders: [], retryAfter: Option.none() }
 
 const create = (attempt: Attempt): Step => write(attempt, { generation: 0n }, 0n)
 

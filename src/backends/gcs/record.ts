@@ -5,10 +5,10 @@
  * base64 of its UTF-8 under `<name>-base64`. A value has at most 4 KiB, and a longer one is split in two.
  */
 import * as Base64 from "effect/encoding/Base64"
-import * as Hex from "effect/encoding/Hex"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import { randomId } from "../support/randomId.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 
 /**
@@ -98,7 +98,7 @@ export const stampsOf = (resource: typeof Resource.Type) => ({
 })
 
 /** A random value for each change. It proves in the response that the change was applied, and marks a new version. */
-export const freshSeq = (): string => Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(8)))
+export const freshSeq = (): string => randomId(8)
 
 /** Identifies a version of a lock, even on emulators that don't count metagenerations. */
 export const versionOf = ({ generation, metageneration, seq }: LockObject): string =>

@@ -4,9 +4,10 @@
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import * as Lease from "../../Lease.ts"
 import type { BackendReason } from "../../LockError.ts"
-import { forgetOldest, type Observations } from "../support/observations.ts"
+import type { BoundedSet } from "../support/bounded.ts"
+import { type Observations } from "../support/observations.ts"
+import { stamp } from "../support/stamp.ts"
 import type { Tombstones } from "../support/tombstones.ts"
 import * as Api from "./api.ts"
 import type { Seen } from "./expiry.ts"
@@ -29,7 +30,7 @@ export interface GcsStore {
   readonly tombstones: Tombstones
   readonly observations: Observations
   /** Owner ids that have tried before. Their further attempts are polls, which start with a read. */
-  readonly tried: Set<string>
+  readonly tried: BoundedSet
   /** The bucket may contain stored observations. */
   storesObservations: boolean
   /** The server is known to enforce conditional writes. */
@@ -43,14 +44,10 @@ export const maxTried = 4096
 
 /** Records an attempt of this owner id, and returns whether it tried before. */
 export const hasTried = ({ tried }: GcsStore, ownerId: string): boolean => {
-  const known = tried.delete(ownerId)
-  tried.add(ownerId)
-  forgetOldest(tried, maxTried)
+  const known = tried.has(ownerId)
+  tried.remember(ownerId)
   return known
 }
-
-/** Both local clocks, now. */
-export const stamp: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
 
 /** Reads a lock's object; `undefined` if there is none. */
 export const readObject = (

@@ -13,6 +13,8 @@ import * as Option from "effect/Option"
 import * as Lease from "../../Lease.ts"
 import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
+import { randomId } from "../support/randomId.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import type * as Api from "./api.ts"
@@ -20,7 +22,7 @@ import { type Call, call, read, write } from "./call.ts"
 import * as Errors from "./errors.ts"
 import * as Expiry from "./expiry.ts"
 import * as ReadLease from "./readLease.ts"
-import { handleOf, isLate, leaseTimes, maxRounds, prolong, random, wholeSeconds } from "./renew.ts"
+import { handleOf, isLate, leaseTimes, maxRounds, prolong, wholeSeconds } from "./renew.ts"
 import * as State from "./state.ts"
 import * as StoredObservation from "./storedObservation.ts"
 import * as WriteLease from "./writeLease.ts"
@@ -50,7 +52,7 @@ const take = (call: Call, request: AcquireRequest): Effect.Effect<Acquired | Hel
       const isOver = isDead(store, ownerId, clock) ||
         (lease !== undefined && ReadLease.tombstonesOf(lease).has(ownerId))
       if (lease === undefined) {
-        if (isOver) return nobody
+        if (isOver) return heldByUnknown
       } else if (isOver || (own ? ReadLease.isDraining(lease) : verdict._tag === "Held")) {
         return heldBy(store, request, lease, verdict)
       }
@@ -64,7 +66,7 @@ const take = (call: Call, request: AcquireRequest): Effect.Effect<Acquired | Hel
       if (!own && token <= firstToken(newest)) {
         return yield* Errors.rewound(newest, ReadLease.revisionOf(written.lease))
       }
-      State.remember(store.written, ownerId, written.lease)
+      store.written.remember(ownerId, written.lease)
       store.refused.delete(ownerId)
       yield* StoredObservation.forget(call)
       return {
@@ -74,7 +76,7 @@ const take = (call: Call, request: AcquireRequest): Effect.Effect<Acquired | Hel
         grantedTtl: wholeSeconds(ttl)
       }
     }
-    return own ? yield* Errors.keptChanging() : nobody
+    return own ? yield* Errors.keptChanging() : heldByUnknown
   })
 
 const free: Expiry.Verdict = { _tag: "Free" }
@@ -101,12 +103,10 @@ const begin = (
     const times = leaseTimes(call.store, yield* Clock.Clock, ttl, undefined)
     const written = yield* write(
       call,
-      WriteLease.take(call.target, found, { ...times, ownerId, grant: random(), metadata })
+      WriteLease.take(call.target, found, { ...times, ownerId, grant: randomId(), metadata })
     )
     return written === undefined || !isLate(written) ? written : yield* prolong(call, written.lease, { ttl })
   })
-
-const nobody: Held = { _tag: "Held", holders: [], retryAfter: Option.none() }
 
 const isDead = (store: State.Store, ownerId: string, clock: Clock.Clock): boolean =>
   Tombstones.has(store.tombstones, ownerId, Lease.stamp(clock).monotonic)
@@ -117,8 +117,8 @@ const heldBy = (
   lease: ReadLease.LeaseObject,
   verdict: Expiry.Verdict
 ): Held => {
-  if (willWait) State.remember(store.refused, ownerId, lease.metadata.resourceVersion)
-  if (verdict._tag !== "Held") return nobody
+  if (willWait) store.refused.remember(ownerId, lease.metadata.resourceVersion)
+  if (verdict._tag !== "Held") return heldByUnknown
   const holder = ReadLease.shownHolder(lease, verdict.holder, verdict.left)
   return { _tag: "Held", holders: [holder], retryAfter: holder.remaining }
 }

@@ -7,11 +7,12 @@ import * as Option from "effect/Option"
 import * as Lease from "../../Lease.ts"
 import { type BreakRequest, closedBy, type ReleaseRequest } from "../../LockBackend.ts"
 import { type BackendReason, Misconfigured } from "../../LockError.ts"
+import { randomId } from "../support/randomId.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import { type Call, call, read, write } from "./call.ts"
 import * as Errors from "./errors.ts"
 import * as ReadLease from "./readLease.ts"
-import { isGrant, leaseTimes, maxRounds, random } from "./renew.ts"
+import { isGrant, leaseTimes, maxRounds } from "./renew.ts"
 import type * as State from "./state.ts"
 import { nowOf } from "./time.ts"
 import * as WriteLease from "./writeLease.ts"
@@ -89,7 +90,7 @@ const end = (
           : WriteLease.close(target, lease, {
             ...leaseTimes(store, clock, closedFor, undefined),
             ownerId,
-            renewal: random()
+            renewal: randomId()
           })
         if ((yield* write(call, leaseWrite)) !== undefined) return "Released"
       } else if (closedFor !== undefined && lease !== undefined && isClosed(lease)) {

@@ -5,10 +5,10 @@
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Hex from "effect/encoding/Hex"
 import * as Lease from "../../Lease.ts"
 import type { AcquireRequest, Lost, Renewed, RenewRequest } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { randomId } from "../support/randomId.ts"
 import type * as Api from "./api.ts"
 import { type Call, call, read, write } from "./call.ts"
 import * as Errors from "./errors.ts"
@@ -40,7 +40,7 @@ export const renew = (store: State.Store, request: RenewRequest): Effect.Effect<
         }
         const written = yield* prolong(call, lease, { ttl })
         if (written !== undefined) {
-          State.remember(store.written, ownerId, written.lease)
+          store.written.remember(ownerId, written.lease)
           return { _tag: "Renewed", handle, grantedTtl: wholeSeconds(ttl) }
         }
         lease = undefined
@@ -69,7 +69,7 @@ export const prolong = (
       const times = leaseTimes(call.store, clock, ttl, found)
       const written = yield* write(
         call,
-        WriteLease.renew(call.target, found, { ...times, renewal: random(), metadata })
+        WriteLease.renew(call.target, found, { ...times, renewal: randomId(), metadata })
       )
       if (written === undefined || !isLate(written)) return written
       found = written.lease
@@ -100,9 +100,6 @@ export const leaseTimes = (
 
 /** The granted ttl. The server stored this duration or a longer one. */
 export const wholeSeconds = (ttl: Duration.Duration): Duration.Duration => Duration.seconds(secondsOf(ttl))
-
-/** A unique id. */
-export const random = (): string => Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
 
 /** The handle includes the uid, because a grant ends with its object. */
 export const handleOf = (lease: ReadLease.LeaseObject): string => `${ReadLease.grantOf(lease)}.${lease.metadata.uid}`

@@ -5,6 +5,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type * as Lease from "../../Lease.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { BoundedMap } from "../support/bounded.ts"
 import * as Observations from "../support/observations.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import type { Answer, Api } from "./api.ts"
@@ -27,15 +28,15 @@ export interface Store {
   readonly observations: Observations.Observations
   readonly tombstones: Tombstones.Tombstones
   /** The last lease that each owner id wrote, so that its next write needs no read. */
-  readonly written: Map<string, LeaseObject>
+  readonly written: BoundedMap<LeaseObject>
   /** The resourceVersion at which a waiting owner id was refused. */
-  readonly refused: Map<string, string>
+  readonly refused: BoundedMap<string>
   /**
    * By lease name, the last version that was shared with other processes, and the object that stores the observation.
    */
-  readonly shared: Map<string, { readonly version: string; readonly observation: LeaseObject | undefined }>
+  readonly shared: BoundedMap<{ readonly version: string; readonly observation: LeaseObject | undefined }>
   /** The object names of keys, cached because hashing takes time. */
-  readonly places: Map<string, Place>
+  readonly places: BoundedMap<Place>
   server: ServerTime | undefined
   /** The highest resourceVersion seen. Every later write has a higher one. */
   newest: bigint
@@ -51,10 +52,10 @@ export const make = (
     scope,
     observations: Observations.make(),
     tombstones: Tombstones.make(),
-    written: new Map(),
-    refused: new Map(),
-    shared: new Map(),
-    places: new Map(),
+    written: new BoundedMap(maxRemembered),
+    refused: new BoundedMap(maxRemembered),
+    shared: new BoundedMap(maxRemembered),
+    places: new BoundedMap(maxRemembered),
     server: undefined,
     newest: 0n
   }))
@@ -62,20 +63,13 @@ export const make = (
 /** The size limit of each cache. A forgotten entry costs one more request. */
 export const maxRemembered = 4096
 
-/** Caches `value`, and forgets the oldest entry if the cache is full. */
-export const remember = <A>(map: Map<string, A>, name: string, value: A): void => {
-  map.delete(name)
-  map.set(name, value)
-  Observations.forgetOldest(map, maxRemembered)
-}
-
 /** Where a key's lock is. */
 export const targetOf = (store: Store, key: string): Effect.Effect<Target> =>
   Effect.suspend(() => {
     const known = store.places.get(key)
     if (known !== undefined) return Effect.succeed({ place: known, label: store.label })
     return Effect.map(placeOf(store.namespace, key), (place) => {
-      remember(store.places, key, place)
+      store.places.remember(key, place)
       return { place, label: store.label }
     })
   })

@@ -38,7 +38,7 @@ export const share = (call: Call, lease: LeaseObject, answer: Api.Answer): Effec
     const version = versionOf(lease)
     if (server === undefined || store.shared.get(place.name)?.version === version) return Effect.void
     if (!isOverdue(store, lease, answer)) return Effect.void
-    State.remember(store.shared, place.name, { version, observation: undefined })
+    store.shared.remember(place.name, { version, observation: undefined })
     // This is optional: if it takes too long, the caller still gets its refusal and not an outage.
     return Effect.timeoutOption(ageOf(call, version, server), timeout).pipe(
       Effect.map((age) => {
@@ -85,7 +85,7 @@ const ageOf = (
       if (seen === undefined || !isOf(found, place)) return 0
       const age = atLeast - (millisOf(annotationOf(found, "seenAt")) ?? Infinity)
       if (seen === version && age >= -Expiry.uncertainty(store)) {
-        State.remember(store.shared, place.name, { version, observation: found })
+        store.shared.remember(place.name, { version, observation: found })
         return age - Expiry.uncertainty(store)
       }
     }
@@ -93,6 +93,6 @@ const ageOf = (
     const written = yield* (found === undefined
       ? Api.create(store.api, leaseWrite, timeout)
       : Api.replace(store.api, name, leaseWrite, timeout))
-    if (written !== undefined) State.remember(store.shared, place.name, { version, observation: written.lease })
+    if (written !== undefined) store.shared.remember(place.name, { version, observation: written.lease })
     return 0
   })

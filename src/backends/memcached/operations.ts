@@ -7,6 +7,7 @@ import * as Option from "effect/Option"
 import type * as LockBackend from "../../LockBackend.ts"
 import { closedBy } from "../../LockBackend.ts"
 import { type BackendReason, Misconfigured, Protocol } from "../../LockError.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
 import * as Commands from "./commands.ts"
 import * as Record from "./record.ts"
 import * as ReplyParser from "./replyParser.ts"
@@ -193,7 +194,6 @@ const close = (
 
 const gone: LockBackend.Lost = { _tag: "Lost", reason: "Gone" }
 const taken: LockBackend.Lost = { _tag: "Lost", reason: "Taken" }
-const heldByUnknown: LockBackend.Held = { _tag: "Held", holders: [], retryAfter: Option.none() }
 
 const tooLong = new Misconfigured({ detail: "memcached reads an expiry above 30 days as a date: choose a shorter ttl" })
 const foreign = new Protocol({

@@ -10,6 +10,7 @@ import { drainingIf, type Holder } from "../../Holder.ts"
 import { monotonicOf } from "../../Lease.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import { closedBy } from "../../LockBackend.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import { SharedGrant } from "./sharedGrant.ts"
 import { firstSweepAbove, type Grant, type Space, type Store } from "./store.ts"
@@ -85,7 +86,7 @@ export const put = (space: Space, key: string, grant: Grant, now: number): Grant
 
 /** The reply to a caller that is refused. */
 export const refusal = (held: Grant | undefined, now: number): LockBackend.Held => {
-  if (held === undefined) return { _tag: "Held", holders: [], retryAfter: Option.none() }
+  if (held === undefined) return heldByUnknown
   const ends = held instanceof SharedGrant ? held.soonest : held.expiresAt
   return { _tag: "Held", holders: [holderOf(held, now)], retryAfter: Option.some(Duration.millis(ends - now)) }
 }

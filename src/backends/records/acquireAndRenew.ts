@@ -12,26 +12,17 @@ import { whole } from "../../internal/contract/parts.ts"
 import * as Lease from "../../Lease.ts"
 import type { Acquired, AcquireRequest, Held, Lost, Renewed, RenewRequest } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
+import { stamp } from "../support/stamp.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 import { check } from "./ages.ts"
-import {
-  ask,
-  type Call,
-  call,
-  conflicts,
-  maxRounds,
-  proveCondition,
-  put,
-  readRecord,
-  type Seen,
-  stamp
-} from "./call.ts"
-import { contended, held, kept, lost, restamp, timeLeft } from "./expiry.ts"
+import { ask, type Call, call, conflicts, maxRounds, proveCondition, put, readRecord, type Seen } from "./call.ts"
+import { held, kept, lost, restamp, timeLeft } from "./expiry.ts"
 import { inProgress } from "./futileWrites.ts"
 import * as Handle from "./handle.ts"
 import { refuseWhole } from "./parts.ts"
 import * as Record from "./record.ts"
-import { guess, type Locks, remember, stopsWaiting, took } from "./state.ts"
+import { guess, type Locks, stopsWaiting, took } from "./state.ts"
 import type { Stored } from "./store.ts"
 import * as Successor from "./successor.ts"
 import { behindHolder, isDead } from "./waiting.ts"
@@ -59,10 +50,10 @@ export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect
         const now = yield* stamp
         // Checked before each write: this owner id may have been released during the read.
         if (left > 0 || byParts !== undefined || isDead(locks, { now, record }, ownerId)) {
-          if (willWait) remember(locks.refused, ownerId, version)
+          if (willWait) locks.refused.remember(ownerId, version)
           if (seen === undefined || left <= 0) {
             if (seen !== undefined) yield* restamp(call, seen)
-            return byParts ?? contended
+            return byParts ?? heldByUnknown
           }
           const { answer, isOutrun } = yield* refuseBehind(call, seen, request, held(record, left))
           // A slow store must not turn this refusal into a timeout.
@@ -82,7 +73,9 @@ export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect
         found = seen = written.seen
         if (round === maxRounds) {
           // It is contention only if somebody else won.
-          return found?.version === version || found?.record.ownerId === ownerId ? yield* conflicts(round) : contended
+          return found?.version === version || found?.record.ownerId === ownerId
+            ? yield* conflicts(round)
+            : heldByUnknown
         }
       }
     }))

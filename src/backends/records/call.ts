@@ -8,6 +8,7 @@ import * as Result from "effect/Result"
 import * as Lease from "../../Lease.ts"
 import { type BackendReason, Misconfigured, Protocol, Throttled, TimedOut } from "../../LockError.ts"
 import { withOutcome } from "../support/errorOutcome.ts"
+import { stamp } from "../support/stamp.ts"
 import * as FutileWrites from "./futileWrites.ts"
 import { freed, type LockName, type LockRecord, shows } from "./record.ts"
 import { type Locks, nameOf } from "./state.ts"
@@ -56,9 +57,6 @@ export const tooLate: TimedOut = new TimedOut({
   after: Duration.zero,
   outcome: "none"
 })
-
-/** Both local clocks, now. */
-export const stamp: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
 
 /** Runs an operation within its budget. If it fails, the reason says whether it may have changed anything. */
 export const call = <A>(

@@ -76,9 +76,6 @@ export const held = (record: LockRecord, left: number): Held => ({
   retryAfter: Option.some(Duration.millis(left))
 })
 
-/** A refusal that names no holder. */
-export const contended: Held = { _tag: "Held", holders: [], retryAfter: Option.none() }
-
 /** The answer to a renewal that came too late. */
 export const lost = (reason: Lost["reason"]): Lost => ({ _tag: "Lost", reason })
 

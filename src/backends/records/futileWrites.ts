@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Lease from "../../Lease.ts"
 import { Misconfigured, Throttled } from "../../LockError.ts"
-import { type Locks, remember } from "./state.ts"
+import { type Locks } from "./state.ts"
 
 /** The failure of a write that met another one, which is not visible yet. That is contention, however long it lasts. */
 export const inProgress: Throttled = new Throttled({
@@ -28,7 +28,7 @@ export const note = (
   Effect.flatMap(Lease.monotonic, (now) => {
     const last = futile.get(name)
     const { count, since } = last !== undefined && last.version === version ? last : { count: 0, since: now }
-    remember(futile, name, { version, since, count: count + 1 })
+    futile.remember(name, { version, since, count: count + 1 })
     return count + 1 >= limit.count && now - since >= limit.millis ? Effect.fail(stuck(name, version)) : Effect.void
   })
 

@@ -8,12 +8,13 @@ import { isReading, type Part, whole } from "../../internal/contract/parts.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { fits, tallyOf } from "../support/freePermits.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 import { type Call, call, type Seen } from "./call.ts"
-import { contended, held, holderOf, lost } from "./expiry.ts"
+import { held, holderOf, lost } from "./expiry.ts"
 import { sharedBy, type View, viewOf } from "./partExpiry.ts"
 import * as Record from "./record.ts"
-import { type Locks, remember, stopsWaiting } from "./state.ts"
+import { type Locks, stopsWaiting } from "./state.ts"
 import * as Successor from "./successor.ts"
 import { amongParts, behindHolder, givesWay, isDead, only } from "./waiting.ts"
 import { change, type Decision, type Role } from "./writeBatch.ts"
@@ -37,7 +38,7 @@ export const tryAcquire = (
       Effect.map(
         change(call, "judges", (view, unfit) => take(locks, view, request, part, unfit)),
         ({ answer, version }) => {
-          if (answer._tag === "Held" && request.willWait) remember(locks.refused, request.ownerId, version)
+          if (answer._tag === "Held" && request.willWait) locks.refused.remember(request.ownerId, version)
           else stopsWaiting(locks, request.ownerId)
           return answer
         }
@@ -158,7 +159,7 @@ const take = (
     isGrant: true,
     // After `Held`, the core would not release what an earlier write has taken. And a reader that does not wait would
     // conclude that there is a writer.
-    otherwise: isReplay || (!willWait && isReading(part)) ? undefined : contended
+    otherwise: isReplay || (!willWait && isReading(part)) ? undefined : heldByUnknown
   }
 }
 

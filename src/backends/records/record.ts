@@ -10,13 +10,13 @@
  *   takes or frees the lock, but changes the owner. A new sharing replaces the field. So no part comes back.
  */
 import * as Duration from "effect/Duration"
-import * as Hex from "effect/encoding/Hex"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import { isPart, type Part, shared, summaryOf } from "../../internal/contract/parts.ts"
 import { closedBy } from "../../LockBackend.ts"
 import type { Rival } from "../support/freePermits.ts"
+import { randomId } from "../support/randomId.ts"
 
 /** The full name of a lock. */
 export interface LockName {
@@ -178,7 +178,7 @@ export const entry = (
   permits,
   limit,
   number: String(number),
-  mark: freshMark(),
+  mark: randomId(),
   ttl: wholeMillis(ttl),
   idle: 0,
   since,
@@ -188,7 +188,7 @@ export const entry = (
 /** The same part with its ttl restarted. The ttl may grow, but never shrinks. */
 export const renewedEntry = (part: Entry, ttl: Duration.Duration): Entry => ({
   ...Struct.omit(part, ["stamped"]),
-  mark: freshMark(),
+  mark: randomId(),
   ttl: Math.max(part.ttl, wholeMillis(ttl)),
   idle: 0
 })
@@ -235,11 +235,9 @@ const latestClock = 4_102_444_800_000
 
 const wholeMillis = (duration: Duration.Duration): number => Math.max(Math.ceil(Duration.toMillis(duration)), 1)
 
-const freshMark = (): string => Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
-
 const marked = (record: LockRecord): LockRecord => ({
   ...Struct.omit(record, ["parts", "stamped", "successor"]),
-  mark: freshMark(),
+  mark: randomId(),
   idle: 0
 })
 

@@ -5,6 +5,7 @@ import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
 import { fileName } from "../../internal/contract/encodedName.ts"
 import type * as Lease from "../../Lease.ts"
+import { BoundedMap } from "../support/bounded.ts"
 import type { Waiter } from "../support/freePermits.ts"
 import * as Observations from "../support/observations.ts"
 import * as Tombstones from "../support/tombstones.ts"
@@ -20,17 +21,17 @@ export interface Locks {
   readonly folder: string
   readonly observations: Observations.Observations
   readonly dead: Tombstones.Tombstones
-  readonly lastUse: Map<string, LastUse>
+  readonly lastUse: BoundedMap<LastUse>
   /** The write queue of each record whose parts it has changed. */
-  readonly queues: Map<string, WriteQueue.WriteQueue<Operation>>
+  readonly queues: BoundedMap<WriteQueue.WriteQueue<Operation>>
   /** The version at which each waiting owner id was last refused. */
-  readonly refused: Map<string, string | undefined>
+  readonly refused: BoundedMap<string | undefined>
   /** The owner ids that were refused and wait. */
-  readonly waiters: Map<string, Waiter>
+  readonly waiters: BoundedMap<Waiter>
   /** The conditions that the store has not yet been seen to enforce. */
   readonly unproven: Set<"create" | "replace">
   /** The records whose last writes were refused without a reason (`futileWrites.ts`). */
-  readonly futile: Map<string, Futile>
+  readonly futile: BoundedMap<Futile>
   readonly clock: StoreClock
 }
 
@@ -66,12 +67,12 @@ export const make = (store: RecordStore, namespace: string): Effect.Effect<Locks
     folder: `${folder}/`,
     observations: Observations.make(),
     dead: Tombstones.make(),
-    lastUse: new Map(),
-    queues: new Map(),
-    refused: new Map(),
-    waiters: new Map(),
+    lastUse: new BoundedMap(maxRemembered),
+    queues: new BoundedMap(maxRemembered),
+    refused: new BoundedMap(maxRemembered),
+    waiters: new BoundedMap(maxRemembered),
     unproven: new Set(store.isConditional ? [] : ["create", "replace"] as const),
-    futile: new Map(),
+    futile: new BoundedMap(maxRemembered),
     clock: { turn: Semaphore.makeUnsafe(1), begun: 0, last: undefined, excess: 0, measuredAt: -Infinity }
   }))
 
@@ -82,13 +83,6 @@ export const nameOf = ({ folder }: Locks, key: string): Effect.Effect<string> =>
 /** How many entries each table keeps. */
 export const maxRemembered = 1024
 
-/** Remembers `value`, and forgets the oldest entry of a full table. */
-export const remember = <A>(table: Map<string, A>, name: string, value: A): void => {
-  table.delete(name)
-  table.set(name, value)
-  Observations.forgetOldest(table, maxRemembered)
-}
-
 /** Forgets an owner id that no longer waits. */
 export const stopsWaiting = ({ refused, waiters }: Locks, ownerId: string): void => {
   refused.delete(ownerId)
@@ -98,7 +92,7 @@ export const stopsWaiting = ({ refused, waiters }: Locks, ownerId: string): void
 /** The write queue of a record. */
 export const queueOf = ({ queues }: Locks, name: string): WriteQueue.WriteQueue<Operation> => {
   const queue = queues.get(name) ?? WriteQueue.make<Operation>()
-  remember(queues, name, queue)
+  queues.remember(name, queue)
   return queue
 }
 
@@ -116,13 +110,13 @@ export const guess = ({ lastUse }: Locks, name: string): Stored | undefined => {
 /** Notes that this backend took the lock by replacing `version`. */
 export const took = ({ lastUse, observations }: Locks, name: string, version: string | undefined): void => {
   const last = lastUse.get(name)
-  remember(lastUse, name, { released: undefined, isAlone: last === undefined || last.released?.version === version })
+  lastUse.remember(name, { released: undefined, isAlone: last === undefined || last.released?.version === version })
   observations.known.delete(name)
 }
 
 /** Notes the record that a release left. */
 export const released = ({ lastUse }: Locks, name: string, stored: Stored): void =>
-  remember(lastUse, name, { released: stored, isAlone: lastUse.get(name)?.isAlone ?? true })
+  lastUse.remember(name, { released: stored, isAlone: lastUse.get(name)?.isAlone ?? true })
 
 // -----------------------------------------------------------------------------
 // internal

@@ -8,7 +8,7 @@ import { tallyOf, Waiter } from "../support/freePermits.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import type { View } from "./partExpiry.ts"
 import * as Record from "./record.ts"
-import { type Locks, remember } from "./state.ts"
+import { type Locks } from "./state.ts"
 import * as Successor from "./successor.ts"
 
 /** A refusal, and the record to write first, if any. `otherwise` is the refusal if that write fails. */
@@ -82,6 +82,6 @@ const renewReservationAfter = 2000
 const waiterOf = (locks: Locks, view: Found, { ownerId, willWait }: Asking): Waiter | undefined => {
   if (!willWait || isDead(locks, view, ownerId)) return undefined
   const waiter = locks.waiters.get(ownerId) ?? new Waiter(view.now.monotonic, view.record.number, view.now.wall)
-  remember(locks.waiters, ownerId, waiter)
+  locks.waiters.remember(ownerId, waiter)
   return waiter
 }

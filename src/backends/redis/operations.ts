@@ -12,6 +12,8 @@ import { shared } from "../../internal/contract/parts.ts"
 import { monotonicOf } from "../../Lease.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { BoundedSet } from "../support/bounded.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
 import type { RedisClient, RedisScript } from "./client.ts"
 import { renewOnCluster } from "./clusterRenewal.ts"
 import { foreignData, notUnderstood } from "./errors.ts"
@@ -20,7 +22,7 @@ import { inspectParts } from "./partScripts.ts"
 import { noChannels, QueueRights } from "./queueRights.ts"
 import { holderOf, isShared, withPart } from "./record.ts"
 import { Reservations } from "./reservations.ts"
-import { remember, withRetry } from "./retry.ts"
+import { withRetry } from "./retry.ts"
 import {
   keysOf,
   maxQueueSteps,
@@ -48,7 +50,7 @@ export interface Locks {
   /** Only on a cluster, in place of the queue. */
   readonly reservations: Reservations | undefined
   /** Owner ids with an attempt that was answered, but of which a second copy may still arrive. */
-  readonly duplicated: Set<string>
+  readonly duplicated: BoundedSet
   /** The layer's scope. Background work ends with it. */
   readonly scope: Scope.Scope
 }
@@ -77,7 +79,8 @@ export const make = (
     queues,
     inbox: client.kind === "cluster" ? undefined : new Inbox(client, names.channels, context, decline),
     reservations: client.kind === "cluster" ? new Reservations(client, names, clock) : undefined,
-    duplicated: new Set(),
+    // The limit drops owner ids whose release never got through.
+    duplicated: new BoundedSet(10_000),
     scope: Context.get(context, Scope.Scope)
   }
 }
@@ -104,7 +107,7 @@ export const tryAcquire = (
     // A waiter that must subscribe first needs several requests. It gets no retry here, because it asks again anyway.
     return request.willWait && self.inbox?.isOpen === false
       ? ask(request.budget)
-      : withRetry(self.client, request.budget, ask, () => remember(self.duplicated, escapeOwner(request.ownerId)))
+      : withRetry(self.client, request.budget, ask, () => self.duplicated.remember(escapeOwner(request.ownerId)))
   })
 
 // At most three requests in a row, within `budget` in total.
@@ -160,7 +163,7 @@ const sendAcquire = (
       self.client.run(scripts.acquire, keysOf(self.names, key, owner), args, timeout),
     (answer): Effect.Effect<LockBackend.Acquired | LockBackend.Held, BackendReason> => {
       if (!Array.isArray(answer)) return notUnderstood(self.client)
-      if (self.client.resends() !== resends) remember(self.duplicated, owner)
+      if (self.client.resends() !== resends) self.duplicated.remember(owner)
       const [verdict, second, third, fourth, soonest] = answer
       const granted = integerOf(verdict)
       if (granted === 2) {
@@ -211,8 +214,6 @@ const textOf = (metadata: LockBackend.AcquireRequest["metadata"]): string => {
   texts.set(metadata, text)
   return text
 }
-
-const heldByUnknown: LockBackend.Held = { _tag: "Held", holders: [], retryAfter: Option.none() }
 
 // A part may fit when the first holder's lease ends. The whole lock is free only when the last one ends.
 const refusalOf = (record: unknown, left: unknown, soonest: unknown): LockBackend.Held => {

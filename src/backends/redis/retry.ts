@@ -4,7 +4,6 @@
 import * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type { BackendReason } from "../../LockError.ts"
-import { forgetOldest } from "../support/observations.ts"
 import { retryOnDeadConnection } from "../support/retryOnDeadConnection.ts"
 import { maxSilence, type RedisClient } from "./client.ts"
 
@@ -23,12 +22,3 @@ export const withRetry = <A>(
   const first = Math.min(Math.max(Math.ceil(millis / 3), maxSilence), 2 * maxSilence)
   return retryOnDeadConnection(budget, 2 * first > millis ? budget : Duration.millis(first), ask, onUnknown)
 }
-
-/** Remembers that a second copy of `owner`'s attempt may still arrive, although the attempt was answered. */
-export const remember = (owners: Set<string>, owner: string): void => {
-  owners.add(owner)
-  // Drops owner ids whose release never got through.
-  forgetOldest(owners, maxRemembered)
-}
-
-const maxRemembered = 10_000

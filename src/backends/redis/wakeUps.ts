@@ -12,12 +12,12 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Hex from "effect/encoding/Hex"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import { monotonicOf } from "../../Lease.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { randomId } from "../support/randomId.ts"
 import type { RedisClient } from "./client.ts"
 import { partMark } from "./partScripts.ts"
 import { confirmEvery, lapsingMark } from "./placeScripts.ts"
@@ -60,7 +60,7 @@ const messageFormat = new RegExp(`^([^|]*)\\|(\\d{1,19})(${partMark})?\\|(.*)$`,
 /** The inbox of one backend. */
 export class Inbox {
   /** The end of the channel's name. It is random, so that no other process uses it. */
-  readonly id = Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(12))) + lapsingMark
+  readonly id = randomId() + lapsingMark
   /** The layer's clock. */
   readonly clock: Clock.Clock
   private readonly client: RedisClient

@@ -95,18 +95,6 @@ export const backdate = (self: Observations, name: string, version: string, age:
   }
 }
 
-/**
- * Call after adding an entry: drops the oldest one beyond `maxSize`. Maps and sets keep the order of insertion, so
- * delete an entry first to make it the newest.
- */
-export const forgetOldest = (memory: Map<string, unknown> | Set<string>, maxSize: number): void => {
-  if (memory.size <= maxSize) return
-  for (const oldest of memory.keys()) {
-    memory.delete(oldest)
-    return
-  }
-}
-
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------

@@ -153,17 +153,4 @@ describe("more things than there is room for", () => {
     assert.isFalse(observations.known.has(`${Observations.capacity - 1}`))
     assert.strictEqual(observations.known.size, Observations.capacity)
   })
-
-  it("what else a process remembers is bounded in the same way, a set or a map", () => {
-    const names = new Set(["a", "b", "c"])
-    Observations.forgetOldest(names, 3)
-    assert.deepStrictEqual([...names], ["a", "b", "c"])
-    names.delete("a")
-    names.add("a").add("d")
-    Observations.forgetOldest(names, 3)
-    assert.deepStrictEqual([...names], ["c", "a", "d"])
-    const values = new Map([["a", 1], ["b", 2]])
-    Observations.forgetOldest(values, 1)
-    assert.deepStrictEqual([...values], [["b", 2]])
-  })
 })

@@ -8,8 +8,9 @@
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { BackendReason } from "../../../../LockError.ts"
+import { BoundedMap } from "../../../support/bounded.ts"
 import { misconfigured } from "../../../support/layerOptions.ts"
-import { remember } from "../../state.ts"
+import { maxRemembered } from "../../state.ts"
 import * as Requests from "../requests.ts"
 
 /** The requests of a trial. Both return the object's ETag, or `undefined` if it is missing or the write was refused. */
@@ -34,7 +35,7 @@ export const trialName = "if-match"
 /** Starts with quotes, and sends nothing while they work. */
 export const make = (objects: Objects): Effect.Effect<IfMatch, never, Scope.Scope> =>
   Effect.gen(function*() {
-    const refused = new Map<string, string>()
+    const refused = new BoundedMap<string>(maxRemembered)
     let isBare = false
     let doubted: string | undefined
     const tried = yield* Requests.onDemand(
@@ -50,7 +51,7 @@ export const make = (objects: Objects): Effect.Effect<IfMatch, never, Scope.Scop
     return {
       headerOf: (etag) =>
         Effect.suspend(() => Effect.map(doubted === undefined ? Effect.void : tried, () => inForm(etag, isBare))),
-      onRefused: (name, etag) => remember(refused, name, etag),
+      onRefused: (name, etag) => refused.remember(name, etag),
       onRead: (name, etag) => {
         if (refused.get(name) === etag) doubted = name
         refused.delete(name)

@@ -1,0 +1,7 @@
+/**
+ * Ids that must differ between processes. They don't come from Effect's `Random`, which a program may seed.
+ */
+import * as Hex from "effect/encoding/Hex"
+
+/** That many random bytes, as two lower-case hexadecimal digits each. */
+export const randomId = (bytes = 12): string => Hex.encode(globalThis.crypto.getRandomValues(new Uint8Array(bytes)))

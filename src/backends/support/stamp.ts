@@ -1,0 +1,8 @@
+/**
+ * Reads the clocks of the current fiber.
+ */
+import * as Effect from "effect/Effect"
+import * as Lease from "../../Lease.ts"
+
+/** Both local clocks, now. */
+export const stamp: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
