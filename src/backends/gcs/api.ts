@@ -8,10 +8,11 @@ import * as HttpClientRequest from "effect/http/HttpClientRequest"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { BackendReason } from "../../LockError.ts"
+import type { Budget } from "../support/budget.ts"
 import type { Exchange } from "../support/http/httpExchange.ts"
 import { type Method, notALock, reasonOf, undecodable } from "./errors.ts"
 import { decode, fields, type LockObject, Resource } from "./record.ts"
-import { ask, type Budget, change, type Service, url } from "./request.ts"
+import { ask, change, type Service, url } from "./request.ts"
 
 /** The version that an object must have for a write to apply. Generation 0 means that it must not exist. */
 export interface Condition {

@@ -3,8 +3,8 @@
  */
 import * as Effect from "effect/Effect"
 import { type BackendReason, Misconfigured } from "../../LockError.ts"
+import type { Budget } from "../support/budget.ts"
 import * as Api from "./api.ts"
-import type { Budget } from "./request.ts"
 import type { GcsStore } from "./state.ts"
 
 /**

@@ -10,10 +10,10 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as LockBackend from "../../LockBackend.ts"
 import { type BackendReason, Protocol } from "../../LockError.ts"
+import { type Budget, within } from "../support/budget.ts"
 import * as Api from "./api.ts"
 import { objectOf } from "./objectNames.ts"
 import { decode, freshSeq, type LockObject, tokenOf } from "./record.ts"
-import { type Budget, within } from "./request.ts"
 import { type GcsStore, readObject } from "./state.ts"
 
 /** A grant, as encoded in its handle. */

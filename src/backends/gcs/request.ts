@@ -1,16 +1,15 @@
 /**
  * Sends one request to the JSON API, with credentials and a time limit. It is interruptible.
  */
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as HttpClient from "effect/http/HttpClient"
 import * as HttpClientRequest from "effect/http/HttpClientRequest"
 import * as Option from "effect/Option"
 import { monotonic } from "../../Lease.ts"
-import { type BackendReason, TimedOut, Unauthorized } from "../../LockError.ts"
+import { type BackendReason, Unauthorized } from "../../LockError.ts"
+import { type Budget, nextTimeout } from "../support/budget.ts"
 import * as Lapses from "../support/credentialLapses.ts"
-import { withOutcome } from "../support/errorOutcome.ts"
 import { type Exchange, exchange, unanswered } from "../support/http/httpExchange.ts"
 import * as Credentials from "./credentials.ts"
 import type { Access } from "./endpoint.ts"
@@ -25,37 +24,13 @@ export interface Service {
 }
 
 /**
- * The time limits of one operation: `each` per request (a third of the budget), and `until` for all together.
- * `mayHaveChanged`: one of the requests may have changed a lock.
- */
-export interface Budget {
-  readonly each: number
-  readonly until: number
-  mayHaveChanged: boolean
-}
-
-/** Runs an operation within its budget. A failure's outcome says whether the operation can have changed anything. */
-export const within = <A>(
-  budget: Duration.Duration,
-  operation: (budget: Budget) => Effect.Effect<A, BackendReason>
-): Effect.Effect<A, BackendReason> =>
-  Effect.flatMap(monotonic, (now) => {
-    const millis = Duration.toMillis(budget)
-    const started: Budget = { each: millis / 3, until: now + millis, mayHaveChanged: false }
-    return Effect.mapError(
-      operation(started),
-      (reason) => withOutcome(reason, started.mayHaveChanged ? "unknown" : "none")
-    )
-  })
-
-/**
  * A budget for optional requests that change no lock: half of the remaining time, so that the operation can still
  * finish.
  */
-export const optionalBudget = ({ each, until }: Budget): Effect.Effect<Budget> =>
+export const optionalBudget = ({ deadline, timeout }: Budget): Effect.Effect<Budget> =>
   Effect.map(monotonic, (now) => {
-    const half = Math.max(until - now, 0) / 2
-    return { each: Math.min(each, half / 2), until: now + half, mayHaveChanged: false }
+    const half = Math.max(deadline - now, 0) / 2
+    return { timeout: Math.min(timeout, half / 2), deadline: now + half, mayHaveChanged: false }
   })
 
 /** Sends a request that only reads. */
@@ -68,12 +43,13 @@ export const ask = (
     const { credentials } = self.access
     // A process's first credentials may take seconds, so they get all the time that the request itself does not need.
     // Later, the last credentials serve as a fallback.
-    const timeout = credentials.last === undefined ? budget.until - (yield* monotonic) - budget.each : budget.each / 3
+    const timeout = credentials.last === undefined
+      ? budget.deadline - (yield* monotonic) - budget.timeout
+      : budget.timeout / 3
     const authorization = yield* Credentials.current(credentials, timeout)
-    const left = Math.ceil(Math.min(budget.each, budget.until - (yield* monotonic)))
-    if (left <= 0) return yield* tooLate
+    const left = yield* nextTimeout(budget)
     const send = (authorization: Credentials.Authorization) =>
-      exchange(self.client, HttpClientRequest.setHeaders(request, authorization), Duration.millis(left))
+      exchange(self.client, HttpClientRequest.setHeaders(request, authorization), left)
     return yield* send(authorization).pipe(
       // The credentials may be rotating. That must not fail a holder or a waiter.
       Effect.flatMap((answer) =>
@@ -87,8 +63,8 @@ export const ask = (
       }),
       Effect.mapError((reason) => Lapses.judged(credentials, reason)),
       Effect.timeoutOrElse({
-        duration: Duration.millis(left),
-        orElse: () => Effect.fail(unanswered(request, Duration.millis(left)))
+        duration: left,
+        orElse: () => Effect.fail(unanswered(request, left))
       })
     )
   })
@@ -130,5 +106,3 @@ export const url = (
 // -----------------------------------------------------------------------------
 
 const refused = new Unauthorized({ detail: "the service refuses them (HTTP 401)", outcome: "none" })
-
-const tooLate = new TimedOut({ detail: "no time was left to send the request", after: Duration.zero, outcome: "none" })

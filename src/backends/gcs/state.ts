@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { BackendReason } from "../../LockError.ts"
 import type { BoundedSet } from "../support/bounded.ts"
+import type { Budget } from "../support/budget.ts"
 import { type Observations } from "../support/observations.ts"
 import { stamp } from "../support/stamp.ts"
 import type { Tombstones } from "../support/tombstones.ts"
@@ -13,7 +14,7 @@ import * as Api from "./api.ts"
 import type { Seen } from "./expiry.ts"
 import type { Place } from "./objectNames.ts"
 import { decode } from "./record.ts"
-import type { Budget, Service } from "./request.ts"
+import type { Service } from "./request.ts"
 
 /** One backend. */
 export interface GcsStore {

@@ -7,8 +7,8 @@
  */
 import * as Effect from "effect/Effect"
 import type { BackendReason } from "../../LockError.ts"
+import type { Budget } from "../support/budget.ts"
 import { neededFor, type Seen } from "./expiry.ts"
-import type { Budget } from "./request.ts"
 import type { GcsStore } from "./state.ts"
 import * as StoredObservation from "./storedObservation.ts"
 

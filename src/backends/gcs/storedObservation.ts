@@ -22,11 +22,12 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import type { BackendReason } from "../../LockError.ts"
+import type { Budget } from "../support/budget.ts"
 import * as Api from "./api.ts"
 import type { Seen } from "./expiry.ts"
 import { observationOf } from "./objectNames.ts"
 import { freshSeq, type Resource, stampsOf, versionOf } from "./record.ts"
-import { type Budget, optionalBudget } from "./request.ts"
+import { optionalBudget } from "./request.ts"
 import type { GcsStore } from "./state.ts"
 
 /**
@@ -64,7 +65,7 @@ export const write = (store: GcsStore, budget: Budget, key: string, seen: Seen):
 /** Removes the observation of a lock, in the background. */
 export const forget = (store: GcsStore, key: string): Effect.Effect<void> =>
   Effect.gen(function*() {
-    const budget: Budget = { each: timeout, until: Infinity, mayHaveChanged: false }
+    const budget: Budget = { timeout, deadline: Infinity, mayHaveChanged: false }
     yield* Api.remove(store.service, budget, yield* observationOf(store.place, key))
   }).pipe(
     // It may have been written less than a second ago, and an object allows one change per second.

@@ -23,7 +23,7 @@ import * as Errors from "./errors.ts"
 import * as Expiry from "./expiry.ts"
 import * as ReadLease from "./readLease.ts"
 import { handleOf, isLate, leaseTimes, maxRounds, prolong, wholeSeconds } from "./renew.ts"
-import * as State from "./state.ts"
+import type * as State from "./state.ts"
 import * as StoredObservation from "./storedObservation.ts"
 import * as WriteLease from "./writeLease.ts"
 

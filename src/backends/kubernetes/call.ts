@@ -4,7 +4,7 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { BackendReason } from "../../LockError.ts"
-import { withOutcome } from "../support/errorOutcome.ts"
+import { type Budget, within } from "../support/budget.ts"
 import * as Api from "./api.ts"
 import * as Errors from "./errors.ts"
 import * as Expiry from "./expiry.ts"
@@ -18,20 +18,19 @@ export interface Call {
   readonly target: WriteLease.Target
   /** The time limit of one request. */
   readonly timeout: Duration.Duration
-  /** A write was sent that may have been applied. */
-  hasWritten: boolean
+  readonly budget: Budget
 }
 
 /** Runs an operation. A failure has the outcome `none` only if no write can have been applied. */
 export const call = <A>(
   store: State.Store,
-  { budget, key }: { readonly budget: Duration.Duration; readonly key: string },
+  { budget: total, key }: { readonly budget: Duration.Duration; readonly key: string },
   run: (call: Call) => Effect.Effect<A, BackendReason>
 ): Effect.Effect<A, BackendReason> =>
-  Effect.flatMap(State.targetOf(store, key), (target) => {
-    const call: Call = { store, target, timeout: Duration.times(budget, 1 / 3), hasWritten: false }
-    return Effect.mapError(run(call), (reason) => withOutcome(reason, call.hasWritten ? "unknown" : "none"))
-  })
+  Effect.flatMap(
+    State.targetOf(store, key),
+    (target) => within(total, (budget) => run({ store, target, timeout: Duration.millis(budget.timeout), budget }))
+  )
 
 /** Reads the key's lease, and checks that it belongs to that key. */
 export const read = ({ store, target: { place }, timeout }: Call): Effect.Effect<Api.Seen, BackendReason> =>
@@ -58,18 +57,19 @@ export const write = (
   leaseWrite: WriteLease.LeaseWrite
 ): Effect.Effect<Api.Written | undefined, BackendReason> =>
   Effect.suspend(() => {
-    const { hasWritten, store, target: { place }, timeout } = call
-    call.hasWritten = true
+    const { budget, store, target: { place }, timeout } = call
+    const { mayHaveChanged } = budget
+    budget.mayHaveChanged = true
     const sent = leaseWrite.metadata.uid === undefined
       ? Api.create(store.api, leaseWrite, timeout)
       : Api.replace(store.api, place.name, leaseWrite, timeout)
     return Effect.matchEffect(State.recordResponse(store, sent), {
       onFailure: (reason) => {
-        if (reason.outcome === "none") call.hasWritten = hasWritten
+        if (reason.outcome === "none") budget.mayHaveChanged = mayHaveChanged
         return Effect.fail(reason)
       },
       onSuccess: (written): Effect.Effect<Api.Written | undefined, BackendReason> => {
-        // `hasWritten` stays set: if a client or proxy retries by itself, the conflict may answer the second copy.
+        // `mayHaveChanged` stays set: if a client or proxy retries by itself, the conflict may answer the second copy.
         if (written === undefined) return Effect.undefined
         if (!WriteLease.isStored(leaseWrite, written.lease)) return Effect.fail(Errors.writeNotStored())
         Expiry.observe(store, written.lease, written.after)

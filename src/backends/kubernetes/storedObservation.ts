@@ -26,7 +26,7 @@ import * as Api from "./api.ts"
 import type { Call } from "./call.ts"
 import * as Expiry from "./expiry.ts"
 import { annotationOf, durationOf, isOf, type LeaseObject, versionOf } from "./readLease.ts"
-import * as State from "./state.ts"
+import type * as State from "./state.ts"
 import { millisOf, type ServerTime } from "./time.ts"
 import * as WriteLease from "./writeLease.ts"
 

@@ -57,7 +57,7 @@ export const tryAcquire = (locks: Locks, request: AcquireRequest): Effect.Effect
           }
           const { answer, isOutrun } = yield* refuseBehind(call, seen, request, held(record, left))
           // A slow store must not turn this refusal into a timeout.
-          const hasTime = call.deadline - (yield* Lease.monotonic) > 2 * call.timeout
+          const hasTime = call.budget.deadline - (yield* Lease.monotonic) > 2 * call.budget.timeout
           if (!isOutrun || round === maxRounds || !hasTime) return answer
           found = seen = yield* readRecord(call)
           continue

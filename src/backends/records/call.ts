@@ -5,24 +5,21 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import * as Lease from "../../Lease.ts"
-import { type BackendReason, Misconfigured, Protocol, Throttled, TimedOut } from "../../LockError.ts"
-import { withOutcome } from "../support/errorOutcome.ts"
+import type * as Lease from "../../Lease.ts"
+import { type BackendReason, Misconfigured, Protocol, Throttled } from "../../LockError.ts"
+import { type Budget, nextTimeout, within } from "../support/budget.ts"
 import { stamp } from "../support/stamp.ts"
 import * as FutileWrites from "./futileWrites.ts"
 import { freed, type LockName, type LockRecord, shows } from "./record.ts"
 import { type Locks, nameOf } from "./state.ts"
 import type { Request, Stored } from "./store.ts"
 
-/** One operation in progress. Times are monotonic milliseconds. */
+/** One operation in progress. */
 export interface Call extends LockName {
   readonly locks: Locks
   /** The record's name. */
   readonly name: string
-  /** The timeout of each request: a third of the budget. */
-  readonly timeout: number
-  readonly deadline: number
-  mayHaveChanged: boolean
+  readonly budget: Budget
 }
 
 /** A record, and the times before and after it was read. */
@@ -51,36 +48,22 @@ export const conflicts = (rounds: number): Effect.Effect<never, Throttled> =>
     })
   )
 
-/** The failure of an operation whose budget is spent. */
-export const tooLate: TimedOut = new TimedOut({
-  detail: "no time was left to send the request",
-  after: Duration.zero,
-  outcome: "none"
-})
-
 /** Runs an operation within its budget. If it fails, the reason says whether it may have changed anything. */
 export const call = <A>(
   locks: Locks,
-  { budget, key }: { readonly budget: Duration.Duration; readonly key: string },
+  { budget: total, key }: { readonly budget: Duration.Duration; readonly key: string },
   operation: (call: Call) => Effect.Effect<A, BackendReason>
 ): Effect.Effect<A, BackendReason> =>
-  Effect.gen(function*() {
-    const timeout = Duration.toMillis(budget) / 3
-    const deadline = (yield* Lease.monotonic) + Duration.toMillis(budget)
-    const name = yield* nameOf(locks, key)
-    const started: Call = { locks, namespace: locks.namespace, key, name, timeout, deadline, mayHaveChanged: false }
-    return yield* locks.store.ready(Duration.millis(Math.ceil(2 * timeout))).pipe(
-      Effect.flatMap(() => operation(started)),
-      Effect.mapError((reason) => withOutcome(reason, started.mayHaveChanged ? "unknown" : "none"))
-    )
-  })
+  within(total, (budget) =>
+    Effect.gen(function*() {
+      const name = yield* nameOf(locks, key)
+      yield* locks.store.ready(Duration.millis(Math.ceil(2 * budget.timeout)))
+      return yield* operation({ locks, namespace: locks.namespace, key, name, budget })
+    }))
 
 /** Sends a request with its share of the budget. */
 export const ask = <A>(call: Call, request: Request<A>): Effect.Effect<A, BackendReason> =>
-  Effect.flatMap(Lease.monotonic, (now) => {
-    const left = Math.ceil(Math.min(call.timeout, call.deadline - now))
-    return left > 0 ? request(Duration.millis(left)) : Effect.fail(tooLate)
-  })
+  Effect.flatMap(nextTimeout(call.budget), request)
 
 /** Reads the lock's record; `undefined` if there is none. */
 export const readRecord = (call: Call): Effect.Effect<Seen | undefined, BackendReason> =>
@@ -106,7 +89,7 @@ export const put = (call: Call, record: LockRecord, version: string | undefined)
     const answer = yield* Effect.result(ask(call, call.locks.store.write(call.name, record, version)))
     const failure = Result.isFailure(answer) ? answer.failure : undefined
     if (failure?.outcome === "none") return yield* failure
-    call.mayHaveChanged = true
+    call.budget.mayHaveChanged = true
     if (failure?.isRetryable === false) return yield* failure
     const stored = Result.getOrUndefined(answer)
     if (stored !== undefined) return settled(call, { isDone: true, stored })

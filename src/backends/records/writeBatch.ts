@@ -8,9 +8,10 @@ import * as Effect from "effect/Effect"
 import type { Part } from "../../internal/contract/parts.ts"
 import type * as Lease from "../../Lease.ts"
 import type { BackendReason } from "../../LockError.ts"
+import { tooLate } from "../support/budget.ts"
 import { stamp } from "../support/stamp.ts"
 import { check } from "./ages.ts"
-import { type Call, conflicts, maxRounds, proveCondition, put, readRecord, type Seen, tooLate } from "./call.ts"
+import { type Call, conflicts, maxRounds, proveCondition, put, readRecord, type Seen } from "./call.ts"
 import { restamp } from "./expiry.ts"
 import { type View, viewOf, watch } from "./partExpiry.ts"
 import * as Record from "./record.ts"
@@ -74,8 +75,8 @@ export const change = <A>(
       behind: undefined,
       outcome: undefined
     }
-    const answered = WriteQueue.awaitTurn(queue, operation, call.timeout).pipe(
-      Effect.timeoutOrElse({ duration: 3 * call.timeout, orElse: () => Effect.fail(tooLate) }),
+    const answered = WriteQueue.awaitTurn(queue, operation, call.budget.timeout).pipe(
+      Effect.timeoutOrElse({ duration: 3 * call.budget.timeout, orElse: () => Effect.fail(tooLate) }),
       Effect.flatMap(() => operation.outcome ?? writeForAll(queue, operation))
     )
     return Effect.acquireUseRelease(
@@ -134,7 +135,7 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
       for (const operation of decided.keys()) {
         operation.rounds++
         operation.sentOn.add(version)
-        if (operation !== first) operation.call.mayHaveChanged = true
+        if (operation !== first) operation.call.budget.mayHaveChanged = true
       }
       const written = yield* put(call, next, version)
       if (!written.isDone) {
@@ -181,7 +182,8 @@ const decideAll = (batch: ReadonlyArray<Operation>, { informed, afterTwoRounds, 
     const isFinal = (decision.next ?? next) === undefined
     // An operation without a fallback answer has more to lose.
     const limit = decision.otherwise === undefined ? 4 * maxRounds : maxRounds
-    const isSpent = operation.rounds >= limit || (operation.rounds > 0 && afterTwoRounds > operation.call.deadline)
+    const isSpent = operation.rounds >= limit ||
+      (operation.rounds > 0 && afterTwoRounds > operation.call.budget.deadline)
     if (informed.has(operation) && (isFinal || isSpent)) {
       const answer = isFinal ? decision.answer : decision.otherwise
       const isInDoubt = answer === undefined || operation.sentOn.has(version)

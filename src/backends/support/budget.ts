@@ -1,0 +1,46 @@
+/**
+ * The time budget of an operation that sends several requests, and the outcome of its failure.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import { monotonic } from "../../Lease.ts"
+import { type BackendReason, TimedOut } from "../../LockError.ts"
+import { withOutcome } from "./errorOutcome.ts"
+
+/** One operation in progress. Times are milliseconds. */
+export interface Budget {
+  /** The timeout of each request: a third of the budget. */
+  readonly timeout: number
+  /** The monotonic time at which the budget is spent. */
+  readonly deadline: number
+  /** A write was sent that may have been applied. */
+  mayHaveChanged: boolean
+}
+
+/** Starts the budget and runs the operation. A failure has the outcome `none` only if nothing can have changed. */
+export const within = <A>(
+  total: Duration.Duration,
+  operation: (budget: Budget) => Effect.Effect<A, BackendReason>
+): Effect.Effect<A, BackendReason> =>
+  Effect.flatMap(monotonic, (now) => {
+    const millis = Duration.toMillis(total)
+    const budget: Budget = { timeout: millis / 3, deadline: now + millis, mayHaveChanged: false }
+    return Effect.mapError(
+      operation(budget),
+      (reason) => withOutcome(reason, budget.mayHaveChanged ? "unknown" : "none")
+    )
+  })
+
+/** The timeout of a request that is sent now. It ends at the deadline at the latest. */
+export const nextTimeout = ({ deadline, timeout }: Budget): Effect.Effect<Duration.Duration, TimedOut> =>
+  Effect.flatMap(monotonic, (now) => {
+    const left = Math.ceil(Math.min(timeout, deadline - now))
+    return left > 0 ? Effect.succeed(Duration.millis(left)) : Effect.fail(tooLate)
+  })
+
+/** The failure of an operation whose budget is spent. */
+export const tooLate: TimedOut = new TimedOut({
+  detail: "no time was left to send the request",
+  after: Duration.zero,
+  outcome: "none"
+})
