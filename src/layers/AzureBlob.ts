@@ -13,6 +13,7 @@ import * as StoreLayer from "../backends/records/clients/storeLayer.ts"
 import * as Lapses from "../backends/support/credentialLapses.ts"
 import { azureBlob } from "../backends/support/drivers/azureBlob.ts"
 import { type ConfigDefaults, fromConfig, misconfigured } from "../backends/support/layerOptions.ts"
+import * as Rules from "../backends/support/optionRules.ts"
 import { LockBackend } from "../LockBackend.ts"
 import type { LockBackendError } from "../LockError.ts"
 
@@ -209,12 +210,12 @@ const service: StoreLayer.Service<Options> = {
   name: "azure-blob",
   minTtl: 2000,
   rules: {
-    container: StoreLayer.required(
-      StoreLayer.named(/^(?=.{3,63}$)[a-z\d]+(-[a-z\d]+)*$/, "3 to 63 lower-case letters, digits and single hyphens")
+    container: Rules.required(
+      Rules.named(/^(?=.{3,63}$)[a-z\d]+(-[a-z\d]+)*$/, "3 to 63 lower-case letters, digits and single hyphens")
     ),
-    objectPrefix: StoreLayer.prefix,
-    connectionString: StoreLayer.required(StoreLayer.secret(/^\w+=/, connectionForm)),
-    client: StoreLayer.client("getContainerClient", "a BlobServiceClient of @azure/storage-blob")
+    objectPrefix: Rules.prefix,
+    connectionString: Rules.required(Rules.secret(/^\w+=/, connectionForm)),
+    client: Rules.client("getContainerClient", "a BlobServiceClient of @azure/storage-blob")
   },
   withoutClient: ["connectionString"],
   open

@@ -15,6 +15,7 @@ import * as StoreLayer from "../backends/records/clients/storeLayer.ts"
 import type { TextStore } from "../backends/records/textStore.ts"
 import { dynamoDb } from "../backends/support/drivers/dynamoDb.ts"
 import { type ConfigDefaults, fromConfig, misconfigured } from "../backends/support/layerOptions.ts"
+import * as Rules from "../backends/support/optionRules.ts"
 import { stamp } from "../backends/support/stamp.ts"
 import * as Lease from "../Lease.ts"
 import { LockBackend } from "../LockBackend.ts"
@@ -265,9 +266,9 @@ const service: StoreLayer.Service<Options> = {
   name: "dynamodb",
   minTtl: 2000,
   rules: {
-    table: StoreLayer.required(StoreLayer.named(/^(arn:[\w:-]+\/)?[\w.-]{3,255}$/, "the name or ARN of a table")),
-    options: StoreLayer.settings,
-    client: StoreLayer.client("send", "a DynamoDBClient of @aws-sdk/client-dynamodb")
+    table: Rules.required(Rules.named(/^(arn:[\w:-]+\/)?[\w.-]{3,255}$/, "the name or ARN of a table")),
+    options: Rules.settings,
+    client: Rules.client("send", "a DynamoDBClient of @aws-sdk/client-dynamodb")
   },
   withoutClient: ["options"],
   variables: StoreLayer.awsVariables("DYNAMODB"),

@@ -28,7 +28,6 @@ import {
   type Backend,
   build,
   check,
-  checkConnections,
   checkNames,
   type ConfigDefaults,
   defaultConnections,
@@ -39,6 +38,7 @@ import {
   mergeDefaults,
   misconfigured
 } from "../backends/support/layerOptions.ts"
+import * as Rules from "../backends/support/optionRules.ts"
 import { tokensPerGrant } from "../backends/support/tokenBlocks.ts"
 import * as Tombstones from "../backends/support/tombstones.ts"
 import * as LockBackend from "../LockBackend.ts"
@@ -240,8 +240,7 @@ const open = (
     yield* checkNames(`the ${backend.name} layer`, options, known)
     const endpoints = yield* endpointsOf(options)
     const { auth, namespace = "" } = options
-    yield* checkAuth(options)
-    yield* checkConnections(options.connections)
+    yield* Rules.check(options, rules)
     yield* check(options, { minTtl, granularity: 0 })
     return {
       gateway: makeGateway({ client, endpoints, auth }),
@@ -278,10 +277,14 @@ const endpointsOf = ({ endpoints }: Options): Effect.Effect<ReadonlyArray<string
     return urls
   })
 
-const checkAuth = ({ auth }: Options): Effect.Effect<void, Misconfigured> =>
-  auth === undefined || isAuth(auth)
-    ? Effect.void
-    : misconfigured("auth must be { user, password }, the password as Redacted.make(…) of effect/Redacted")
+const rules: Rules.Table<Options> = {
+  auth: {
+    allowed: "{ user, password }, the password as Redacted.make(…) of effect/Redacted",
+    test: (auth) => isAuth(auth as Exclude<Options["auth"], undefined>)
+  },
+  connections: Rules.connections,
+  defaults: Rules.defaults
+}
 
 const isAuth = (auth: Exclude<Options["auth"], undefined>): boolean =>
   typeof auth === "object" && auth !== null && typeof auth.user === "string" && auth.user !== ""

@@ -32,7 +32,6 @@ import { awaitTurn } from "../backends/file/watch.ts"
 import {
   type Backend,
   build,
-  checkConnections,
   checkDefaults,
   checkNames,
   checkNamespace,
@@ -44,6 +43,7 @@ import {
   refuseNames
 } from "../backends/support/layerOptions.ts"
 import * as Observations from "../backends/support/observations.ts"
+import * as Rules from "../backends/support/optionRules.ts"
 import { randomId } from "../backends/support/randomId.ts"
 import { warnOfSpelling } from "../backends/support/spelling.ts"
 import { stamp } from "../backends/support/stamp.ts"
@@ -228,11 +228,10 @@ const open = (
   Effect.gen(function*() {
     const fs = yield* FileSystem.FileSystem
     const path = yield* Path.Path
-    yield* checkTypes(options)
     yield* checkNames(`the ${backend.name} layer`, options, optionNames)
+    yield* Rules.check(options, rules)
     const { directory, durable = false, namespace = "" } = options
     yield* checkNamespace(namespace)
-    yield* checkConnections(options.connections)
     const calls = options.blocking === true ? yield* BlockingCalls.make(fs) : fs
     const name = randomId()
     const setup: Directory.Setup = {
@@ -280,6 +279,14 @@ const ageOf = (olderThan: Duration.Input): Effect.Effect<number, Misconfigured> 
     : misconfigured("olderThan must be a duration of at least 10 minutes, such as \"30 days\"")
 }
 
+const rules: Rules.Table<Options> = {
+  directory: Rules.required(Rules.named(/^[^\0]+$/, "a path, such as \"/var/lib/app/locks\"")),
+  durable: Rules.flag,
+  blocking: Rules.flag,
+  connections: Rules.connections,
+  defaults: Rules.defaults
+}
+
 const optionNames: ReadonlySet<string> = new Set<keyof Options>([
   "directory",
   "namespace",
@@ -288,20 +295,6 @@ const optionNames: ReadonlySet<string> = new Set<keyof Options>([
   "connections",
   "defaults"
 ])
-
-// Plain JavaScript can pass anything.
-const checkTypes = (
-  { blocking = false, defaults = {}, directory, durable = false }: Options
-): Effect.Effect<void, Misconfigured> => {
-  if (typeof directory !== "string" || directory === "" || directory.includes("\0")) {
-    return misconfigured("directory must be a path, such as \"/var/lib/app/locks\"")
-  }
-  if (typeof durable !== "boolean") return misconfigured("durable must be true or false")
-  if (typeof blocking !== "boolean") return misconfigured("blocking must be true or false")
-  return typeof defaults === "object" && defaults !== null
-    ? Effect.void
-    : misconfigured("defaults must be an object of lock options, such as { ttl: \"30 seconds\" }")
-}
 
 const implementation = (store: FileStore, options: Options): InnerOperations<FileFailure> => ({
   capabilities: capabilities(store),

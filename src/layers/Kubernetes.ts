@@ -33,9 +33,7 @@ import {
   type Backend,
   build,
   check,
-  checkConnections,
   checkNames,
-  checkWord,
   type ConfigDefaults,
   defaultConnections,
   fromConfig,
@@ -46,6 +44,7 @@ import {
   misconfigured,
   refused
 } from "../backends/support/layerOptions.ts"
+import * as Rules from "../backends/support/optionRules.ts"
 import { tokensPerGrant } from "../backends/support/tokenBlocks.ts"
 import * as LockBackend from "../LockBackend.ts"
 import { type BackendReason, type LockBackendError, type Misconfigured, shape } from "../LockError.ts"
@@ -304,8 +303,8 @@ const makeWith = <O extends CommonOptions, R>(
     backend,
     Effect.gen(function*() {
       yield* checkNames(`the ${backend.name} layer`, options, new Set([...own, ...commonOptions]))
-      yield* checkTypes(options, own)
-      yield* checkConnections(options.connections)
+      yield* checkStrings(options, own)
+      yield* Rules.check<CommonOptions>(options, rules)
       return yield* open(yield* connect(options), options)
     }),
     ({ defaults, namespace, store }) => ({
@@ -317,17 +316,19 @@ const makeWith = <O extends CommonOptions, R>(
 
 const commonOptions: ReadonlyArray<keyof CommonOptions> = ["namespace", "expiry", "maxSkew", "connections", "defaults"]
 
+const rules: Rules.Table<CommonOptions> = {
+  expiry: Rules.word("observed", "serverDate"),
+  connections: Rules.connections,
+  defaults: Rules.defaults
+}
+
 // Plain JavaScript can pass anything.
-const checkTypes = <O extends CommonOptions>(
+const checkStrings = <O extends CommonOptions>(
   options: O,
   own: ReadonlyArray<keyof O & string>
 ): Effect.Effect<void, Misconfigured> => {
   const wrong = own.find((name) => name !== "token" && !["string", "undefined"].includes(typeof options[name]))
-  if (wrong !== undefined) return refused(wrong, shape(options[wrong]), "a string")
-  const { defaults } = options
-  return defaults === undefined || (typeof defaults === "object" && defaults !== null && !Array.isArray(defaults))
-    ? Effect.void
-    : refused("defaults", shape(defaults), "an object of lock options, such as { ttl: \"45 seconds\" }")
+  return wrong === undefined ? Effect.void : refused(wrong, shape(options[wrong]), "a string")
 }
 
 const connectionOf = ({ endpoint, kubernetesNamespace, token }: Options) =>
@@ -348,8 +349,7 @@ const open = (connection: Connection.Connection, options: CommonOptions) =>
     const { expiry = "observed", namespace = "" } = options
     const defaults = mergeDefaults(ownDefaults, options.defaults)
     const endpoint = yield* endpointOf(connection)
-    yield* checkKubernetesNamespace(connection.kubernetesNamespace)
-    yield* checkWord("expiry", expiry, ["observed", "serverDate"])
+    yield* Rules.checkOne("kubernetesNamespace", connection.kubernetesNamespace, namespaceName)
     const maxSkew = yield* skewOf(options.maxSkew)
     yield* check({ defaults, namespace }, { minTtl, granularity: 0 })
     const store = yield* State.make({ api: { ...connection, endpoint }, namespace, expiry, maxSkew })
@@ -376,10 +376,9 @@ const endpointOf = ({ endpoint, token }: Connection.Connection): Effect.Effect<s
   return Effect.succeed(url.href.replace(/\/+$/, ""))
 }
 
-const checkKubernetesNamespace = (name: unknown): Effect.Effect<void, Misconfigured> =>
-  typeof name === "string" && /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/.test(name)
-    ? Effect.void
-    : refused("kubernetesNamespace", shape(name), "the name of a Kubernetes namespace, such as \"default\"")
+const namespaceName: Rules.Rule = Rules.required(
+  Rules.named(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/, "the name of a Kubernetes namespace, such as \"default\"")
+)
 
 const isLoopback = (hostname: string): boolean => /^(localhost|127\.[0-9.]+|\[::1\])$/.test(hostname)
 

@@ -19,12 +19,12 @@ import {
   type Backend,
   build,
   check,
-  checkConnections,
   checkNames,
   type ConfigDefaults,
   fromConfig,
   type InnerOperations
 } from "../backends/support/layerOptions.ts"
+import * as Rules from "../backends/support/optionRules.ts"
 import { randomId } from "../backends/support/randomId.ts"
 import * as LockBackend from "../LockBackend.ts"
 import type { BackendReason, LockBackendError, Misconfigured } from "../LockError.ts"
@@ -150,8 +150,15 @@ const backend: Backend<BackendReason> = { name: "memcached", reasonOf: identity 
 const limits = { minTtl: 2000, granularity: 1000 }
 
 const optionNames: ReadonlySet<string> = new Set<keyof Options>([
-  ...["url", "host", "port", "path"] as const,
-  ...["auth", "tls", "namespace", "connections", "defaults"] as const
+  "url",
+  "host",
+  "port",
+  "path",
+  "auth",
+  "tls",
+  "namespace",
+  "connections",
+  "defaults"
 ])
 
 const capabilities: LockBackend.Capabilities = {
@@ -172,8 +179,8 @@ const capabilities: LockBackend.Capabilities = {
 const open = (options: Options): Effect.Effect<Locks, Misconfigured, Scope.Scope> =>
   Effect.gen(function*() {
     yield* checkNames(`the ${backend.name} layer`, options, optionNames)
+    yield* Rules.check(options, { connections: Rules.connections, defaults: Rules.defaults })
     yield* check(options, limits)
-    yield* checkConnections(options.connections)
     const address = yield* Effect.fromResult(Address.read(options))
     const id = randomId()
     const connection = yield* Connection.make(address, id)

@@ -29,8 +29,9 @@ import {
   mergeDefaults,
   misconfigured
 } from "../backends/support/layerOptions.ts"
+import * as Rules from "../backends/support/optionRules.ts"
 import * as LockBackend from "../LockBackend.ts"
-import { type BackendReason, invalid, type LockBackendError, type Misconfigured } from "../LockError.ts"
+import type { BackendReason, LockBackendError, Misconfigured } from "../LockError.ts"
 import * as LockOptions from "../LockOptions.ts"
 
 // -----------------------------------------------------------------------------
@@ -193,25 +194,35 @@ const capabilities: LockBackend.Capabilities = {
 }
 
 const optionNames: ReadonlySet<string> = new Set<keyof Options>([
-  ...["nodes", "namespace", "maxTtl", "restartGuard"] as const,
-  ...["perNodeTimeout", "drift", "defaults"] as const
+  "nodes",
+  "namespace",
+  "maxTtl",
+  "restartGuard",
+  "perNodeTimeout",
+  "drift",
+  "defaults"
 ])
+
+const rules: Rules.Table<Options> = {
+  restartGuard: Rules.flag,
+  drift: {
+    allowed: `a fraction of the ttl, from 0 to ${maxDrift}`,
+    test: (drift) => typeof drift === "number" && drift >= 0 && drift <= maxDrift,
+    isPublic: true
+  },
+  defaults: Rules.defaults
+}
 
 const open = (options: Options) =>
   Effect.gen(function*() {
     yield* checkNames(`the ${backend.name} layer`, options, optionNames)
     const { drift = defaultDrift, maxTtl: longest = defaultMaxTtl, namespace = "", nodes, restartGuard = true } =
       options
-    if (typeof restartGuard !== "boolean") {
-      return yield* misconfigured(invalid("restartGuard", restartGuard, "true or false").message)
-    }
+    yield* Rules.check(options, rules)
     const maxTtl = yield* within("maxTtl", longest, minTtl, longestMaxTtl)
     const nodeTimeout = options.perNodeTimeout === undefined
       ? undefined
       : yield* within("perNodeTimeout", options.perNodeTimeout, 1, maxTtl)
-    if (typeof drift !== "number" || !(drift >= 0 && drift <= maxDrift)) {
-      return yield* misconfigured(invalid("drift", drift, `a fraction of the ttl, from 0 to ${maxDrift}`).message)
-    }
     const defaults = mergeDefaults({ ttl: Math.min(defaultTtl, maxTtl) }, options.defaults)
     const { ttl } = yield* check({ namespace, defaults }, { minTtl, granularity: 1 })
     if (ttl > maxTtl) {

@@ -23,7 +23,7 @@ import { type Limits, within } from "./gateway.ts"
 import { leaseId, tombstoneOf, valueOf } from "./record.ts"
 import { confirm, retire, secondsOf } from "./renewAndRelease.ts"
 import * as Requests from "./requests.ts"
-import { type Etcd } from "./state.ts"
+import type { Etcd } from "./state.ts"
 
 /** Takes the lock. If this owner id already holds it, renews it. */
 export const acquire = (

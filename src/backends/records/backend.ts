@@ -14,12 +14,12 @@ import * as LockOptions from "../../LockOptions.ts"
 import {
   build,
   check,
-  checkConnections,
   checkNamespace,
   type InnerOperations,
   mergeDefaults,
   misconfigured
 } from "../support/layerOptions.ts"
+import * as Rules from "../support/optionRules.ts"
 import { tokensPerGrant } from "../support/tokenBlocks.ts"
 import { renew, tryAcquire } from "./acquireAndRenew.ts"
 import { checkForDisplay } from "./ages.ts"
@@ -74,8 +74,8 @@ export const make = <R>(
   const { connections, defaults: given, namespace = "" }: Options = Object(options)
   const defaults = mergeDefaults(mergeDefaults({ schedule: LockOptions.defaultSchedule }, own), given)
   const opened = Effect.gen(function*() {
+    yield* Rules.check({ connections, defaults }, { connections: Rules.connections, defaults: Rules.defaults })
     yield* check({ namespace, defaults }, { minTtl, granularity: 0 })
-    yield* checkConnections(connections)
     return yield* State.make(yield* store, namespace)
   })
   return build(

@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Lease from "../../Lease.ts"
 import { Misconfigured, Throttled } from "../../LockError.ts"
-import { type Locks } from "./state.ts"
+import type { Locks } from "./state.ts"
 
 /** The failure of a write that met another one, which is not visible yet. That is contention, however long it lasts. */
 export const inProgress: Throttled = new Throttled({

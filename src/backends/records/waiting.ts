@@ -8,7 +8,7 @@ import { tallyOf, Waiter } from "../support/freePermits.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import type { View } from "./partExpiry.ts"
 import * as Record from "./record.ts"
-import { type Locks } from "./state.ts"
+import type { Locks } from "./state.ts"
 import * as Successor from "./successor.ts"
 
 /** A refusal, and the record to write first, if any. `otherwise` is the refusal if that write fails. */

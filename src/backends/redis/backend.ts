@@ -9,7 +9,8 @@ import type * as Scope from "effect/Scope"
 import * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason, Misconfigured } from "../../LockError.ts"
 import * as LockOptions from "../../LockOptions.ts"
-import { type Backend, check, type InnerOperations, mergeDefaults, misconfigured } from "../support/layerOptions.ts"
+import { type Backend, check, type InnerOperations, mergeDefaults } from "../support/layerOptions.ts"
+import * as Rules from "../support/optionRules.ts"
 import { warnOfSpelling } from "../support/spelling.ts"
 import type { RedisClient } from "./client.ts"
 import * as Keys from "./keys.ts"
@@ -36,7 +37,7 @@ export const open = (
 ): Effect.Effect<Operations.Locks, Misconfigured, Scope.Scope> =>
   Effect.gen(function*() {
     const { acceptEviction = false, namespace = "" } = options
-    if (typeof acceptEviction !== "boolean") return yield* misconfigured("acceptEviction must be true or false")
+    yield* Rules.check(options, { acceptEviction: Rules.flag, defaults: Rules.defaults })
     yield* check(options, { minTtl, granularity: 1 })
     const client = yield* connect
     yield* warnOfSpelling("keyPrefix", client.keyPrefix)

@@ -11,7 +11,7 @@ import { invalidNamespace } from "../../internal/contract/names.ts"
 import { checkFields, refuseFields, warning } from "../../internal/contract/optionWarnings.ts"
 import { readConfig } from "../../internal/contract/variables.ts"
 import { type Implementation, LockBackend } from "../../LockBackend.ts"
-import { backendError, type BackendReason, type LockBackendError, Misconfigured, shape } from "../../LockError.ts"
+import { backendError, type BackendReason, type LockBackendError, Misconfigured } from "../../LockError.ts"
 import { type LockOptions, resolve, type ResolvedOptions, type TimeLimits } from "../../LockOptions.ts"
 import { warnOfSpelling } from "./spelling.ts"
 
@@ -80,12 +80,6 @@ export const checkDefaults = (
     })
   )
 
-/** Checks the option `connections`. */
-export const checkConnections = (connections: number | undefined): Effect.Effect<void, Misconfigured> =>
-  connections === undefined || (Number.isSafeInteger(connections) && connections >= 1)
-    ? Effect.void
-    : refused("connections", shape(connections), "a whole number, 1 or more")
-
 /**
  * How many operations go at once through a client that has no limit of its own. Without one, a burst of keys opens a
  * socket for each, and renewals stand behind them all.
@@ -94,16 +88,6 @@ export const checkConnections = (connections: number | undefined): Effect.Effect
  * a process can renew. More would only make each request slower, and a short ttl has short timeouts.
  */
 export const defaultConnections = 128
-
-/** Checks an option that must be one of a few words. */
-export const checkWord = <Word extends string>(
-  option: string,
-  value: Word,
-  words: ReadonlyArray<Word>
-): Effect.Effect<void, Misconfigured> =>
-  words.includes(value)
-    ? Effect.void
-    : refused(option, shape(value), words.map((word) => JSON.stringify(word)).join(" or "))
 
 /** The endpoint as a URL; `undefined` unless it is http or https. */
 export const httpUrlOf = (endpoint: unknown): URL | undefined => {
@@ -116,7 +100,7 @@ export const hasCredentials = ({ password, username }: URL): boolean => username
 
 /**
  * Merges the layer's defaults over the backend's own. An `undefined` field does not hide the backend's value. A value
- * that is not an object is returned as it is, for `check` to refuse.
+ * that is not an object is returned as it is, for the checks to refuse.
  */
 export const mergeDefaults = (own: LockOptions, given: LockOptions | undefined): LockOptions => {
   if (given === undefined) return own

@@ -76,8 +76,12 @@ describe("options of etcd", () => {
     ["a list in one string", { endpoints: ["http://a,http://b"] }, /endpoints\[0\] has several URLs: split/],
     ["a query", { endpoints: ["http://a:2379/?x=1"] }, /endpoints\[0\] must be a URL/],
     ["credentials in a URL", { endpoints: ["http://root:canary@a:2379"] }, /contains credentials: pass auth/],
-    ["no user", { endpoints, auth: { ...auth, user: "" } }, /auth must be/],
-    ["a bare password", { endpoints, auth: { user: "u", password: "canary" } }, /auth must be/],
+    ["no user", { endpoints, auth: { ...auth, user: "" } }, /auth is an object; allowed: \{ user, password \}/],
+    [
+      "a bare password",
+      { endpoints, auth: { user: "u", password: "canary" } },
+      /auth is an object; allowed: \{ user, password \}/
+    ],
     ["a bad namespace", { endpoints, namespace: "a\nb" }, /namespace/],
     ["a bad default", { endpoints, defaults: { ttl: -1 } }, /defaults: ttl/]
   ].map(([name, options, message]) => [

@@ -70,7 +70,7 @@ describe("prune", () => {
         [{ directory }, /olderThan must be a duration of at least 10 minutes/],
         [{ directory, olderThan: "9 minutes" }, /olderThan/],
         [{ directory, olderThan: NaN }, /olderThan/],
-        [{ directory: 7, olderThan }, /directory must be a path/],
+        [{ directory: 7, olderThan }, /directory is 7; allowed: a path/],
         [{ directory, olderThan, dryRun: true }, /dryRun/]
       ]
       for (const [options, message] of wrong) {

@@ -139,13 +139,13 @@ describe("the lock directory", () => {
       assert.match(yield* refused("a\0b"), /Misconfigured: directory/)
       // As plain JavaScript may pass them.
       const wrong: ReadonlyArray<readonly [unknown, RegExp]> = [
-        [undefined, /directory must be a path/],
-        ["/locks", /directory must be a path/],
-        [{ directory: 1 }, /directory must be a path/],
+        [undefined, /directory is undefined; allowed: a path/],
+        ["/locks", /options is "\/locks"; allowed: an object/],
+        [{ directory: 1 }, /directory is 1; allowed: a path/],
         [{ directory: "/locks", namespace: 1 }, /namespace is 1/],
-        [{ directory: "/locks", durable: "yes" }, /durable must be true or false/],
-        [{ directory: "/locks", defaults: "30 seconds" }, /defaults must be an object/],
-        [{ directory: "/locks", defaults: null }, /defaults must be an object/]
+        [{ directory: "/locks", durable: "yes" }, /durable is "yes"; allowed: true or false/],
+        [{ directory: "/locks", defaults: "30 seconds" }, /defaults is "30 seconds"; allowed: an object/],
+        [{ directory: "/locks", defaults: null }, /defaults is null; allowed: an object/]
       ]
       for (const [options, message] of wrong) {
         const error = yield* Effect.flip(Effect.provide(File.make(options as File.Options), NodeServices.layer))

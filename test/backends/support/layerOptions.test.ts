@@ -6,12 +6,12 @@ import {
   type Backend,
   build,
   check,
-  checkWord,
   hasCredentials,
   httpUrlOf,
   type InnerOperations,
   mergeDefaults
 } from "../../../src/backends/support/layerOptions.ts"
+import * as Rules from "../../../src/backends/support/optionRules.ts"
 import type { Capabilities } from "../../../src/LockBackend.ts"
 import { type Misconfigured, Protocol } from "../../../src/LockError.ts"
 
@@ -34,11 +34,11 @@ describe("options", () => {
 
   it.effect("a word is one of those that it may be", () =>
     Effect.gen(function*() {
-      yield* checkWord("onRelease", "keep", ["delete", "keep"])
+      yield* Rules.checkOne("onRelease", "keep", Rules.word("delete", "keep"))
       const wrong: ReadonlyArray<readonly [unknown, string]> = [["Keep", "\"Keep\""], ["", "\"\""], [null, "null"]]
       for (const [value, shown] of wrong) {
         assert.strictEqual(
-          yield* told(checkWord("onRelease", value as string, ["delete", "keep"])),
+          yield* told(Rules.checkOne("onRelease", value, Rules.word("delete", "keep"))),
           `onRelease is ${shown}; allowed: "delete" or "keep"`
         )
       }

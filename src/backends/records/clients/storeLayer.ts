@@ -7,21 +7,14 @@ import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import { refuseMarked } from "../../../internal/contract/variables.ts"
 import type { LockBackend } from "../../../LockBackend.ts"
-import { type BackendReason, isRecord, type LockBackendError, Misconfigured, shape } from "../../../LockError.ts"
-import { checkConnections, checkNames, misconfigured, refused, refuseNames } from "../../support/layerOptions.ts"
+import { type BackendReason, type LockBackendError, Misconfigured } from "../../../LockError.ts"
+import { checkNames, misconfigured, refuseNames } from "../../support/layerOptions.ts"
+import * as Rules from "../../support/optionRules.ts"
 import { warnOfSpelling } from "../../support/spelling.ts"
 import * as Records from "../backend.ts"
 import { recordsIn, type TextStore } from "../textStore.ts"
 
 export type { Options, PruneOptions } from "../backend.ts"
-
-/** The allowed values of an option. A refused value is quoted only if the option `isPublic`. */
-export interface Rule {
-  readonly allowed: string
-  readonly test: (value: unknown) => boolean
-  readonly isRequired?: boolean
-  readonly isPublic?: boolean
-}
 
 /** A store, and how many operations go through its client at once, unless the option `connections` is given. */
 export interface Opened extends TextStore {
@@ -39,7 +32,7 @@ export interface Opened extends TextStore {
 export interface Service<Options> {
   readonly name: string
   readonly minTtl: number
-  readonly rules: Readonly<Record<Exclude<keyof Options, keyof Records.Options>, Rule>>
+  readonly rules: Readonly<Record<Exclude<keyof Options, keyof Records.Options>, Rules.Rule>>
   readonly withoutClient: ReadonlyArray<string>
   readonly variables?: (options: Options) => ReadonlyArray<string>
   readonly open: (options: Options) => Effect.Effect<Opened, BackendReason, Scope.Scope>
@@ -61,7 +54,7 @@ export const prune = <Options extends Records.Options>(
   options: NoInfer<Options> & Records.PruneOptions
 ): Effect.Effect<number, LockBackendError> => {
   const known = refuseNames(options, namesOf(service, "olderThan")).pipe(
-    Effect.flatMap(() => checkConnections(options.connections))
+    Effect.flatMap(() => Rules.checkOne("connections", options.connections, Rules.connections))
   )
   return Records.prune(service.name, options, Effect.andThen(known, open(service, options)))
 }
@@ -88,39 +81,6 @@ export type Secret = string | Redacted.Redacted<string>
 export const reveal = (secret: Secret = ""): string => Redacted.isRedacted(secret) ? Redacted.value(secret) : secret
 
 // -----------------------------------------------------------------------------
-// rules
-// -----------------------------------------------------------------------------
-
-export const required = (rule: Rule): Rule => ({ ...rule, isRequired: true })
-
-export const named = (pattern: RegExp, allowed: string): Rule => ({
-  allowed,
-  test: (value) => typeof value === "string" && pattern.test(value),
-  isPublic: true
-})
-
-export const secret = (pattern: RegExp, allowed: string): Rule => ({
-  allowed,
-  test: (value) => named(pattern, allowed).test(Redacted.isRedacted(value) ? Redacted.value(value) : value)
-})
-
-/** A client is recognised by a method, because it may come from another copy of its library. */
-export const client = (method: string, allowed: string): Rule => ({
-  allowed,
-  test: (value) => typeof Object(value)[method] === "function"
-})
-
-export const settings: Rule = { allowed: "an object with options of the client", test: isRecord }
-
-export const flag: Rule = { allowed: "true or false", test: (value) => typeof value === "boolean", isPublic: true }
-
-/** Servers and proxies normalise paths, so a prefix must contain nothing that they would change. */
-export const prefix: Rule = named(
-  /^(?!(.*\/)?\.*\/)[\w./=-]{0,500}$/,
-  "at most 500 letters, digits and _ - = . /, such as \"locks/\", without a leading /, //, ./ or ../"
-)
-
-// -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
@@ -129,16 +89,12 @@ const namesOf = ({ rules }: { readonly rules: object }, ...more: ReadonlyArray<s
 
 const open = Effect.fnUntraced(function*<Options>(service: Service<Options>, options: Options) {
   const given = options as Readonly<Record<string, unknown>>
-  for (const [name, { allowed, isPublic, isRequired, test }] of Object.entries<Rule>(service.rules)) {
-    const value = given[name]
-    const makesClient = service.withoutClient.includes(name)
-    if (makesClient && given["client"] !== undefined) {
-      if (value !== undefined) return yield* misconfigured(`both client and ${name} are given; allowed: one of them`)
-    } else if (value === undefined ? isRequired : !test(value)) {
-      // A URL in the wrong place may have a password.
-      const isHidden = Redacted.isRedacted(value) || (typeof value === "string" && (!isPublic || /[@;?]/.test(value)))
-      const received = isHidden ? "a string in the wrong format" : shape(value)
-      return yield* refused(name, received, makesClient ? `${allowed}; or pass client` : allowed)
+  for (const [name, rule] of Object.entries<Rules.Rule>(service.rules)) {
+    if (!service.withoutClient.includes(name)) yield* Rules.checkOne(name, given[name], rule)
+    else if (given["client"] === undefined) {
+      yield* Rules.checkOne(name, given[name], { ...rule, allowed: `${rule.allowed}; or pass client` })
+    } else if (given[name] !== undefined) {
+      return yield* misconfigured(`both client and ${name} are given; allowed: one of them`)
     }
   }
   if (given["client"] === undefined) yield* refuseMarked(service.variables?.(options) ?? [])
