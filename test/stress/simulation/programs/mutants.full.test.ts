@@ -40,7 +40,7 @@ const sampled: ReadonlyArray<Mutant> = [
 const others: ReadonlyArray<Mutant> = [
   {
     name: "a second part in one Lock.scoped is refused",
-    file: "internal/lock/request.ts",
+    file: "internal/lock/selfWait.ts",
     find: "isLasting, ofOwnScope)",
     replace: "isLasting, undefined)"
   },

@@ -260,7 +260,7 @@ export const recordsMutants: ReadonlyArray<RecordsMutant> = [
     {
       name: "a renewal of a part keeps the old mark",
       file: "record.ts",
-      find: "[\"stamped\"]),\n  mark: freshMark(),",
+      find: "[\"stamped\"]),\n  mark: randomId(),",
       replace: "[\"stamped\"]),"
     },
     {
@@ -304,7 +304,7 @@ export const recordsMutants: ReadonlyArray<RecordsMutant> = [
     {
       name: "an operation that shares a write has its answer before the write is applied",
       file: "writeBatch.ts",
-      find: "if (operation !== first) operation.call.mayHaveChanged = true",
+      find: "if (operation !== first) operation.call.budget.mayHaveChanged = true",
       replace: "if (operation !== first) settle(operation, answered(decided.get(operation)!.answer, version))"
     },
     {

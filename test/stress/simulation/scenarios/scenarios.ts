@@ -101,7 +101,7 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
   },
   "a caller that would wait for itself ends instead of hanging": {
     wrong: "the core does not detect a caller that waits for itself",
-    file: "internal/lock/request.ts",
+    file: "internal/lock/selfWait.ts",
     find: "const queue = options.wait === Infinity ?",
     replace: "const queue = options.wait <= 0 ?",
     play: (sources) =>
