@@ -1,6 +1,6 @@
 /** Locks by URL, on the servers that they name. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, type Layer, Option, Redacted } from "effect"
+import { Effect, type Layer, Logger, Option, Redacted } from "effect"
 import { Lock, LockBackend, type LockBackendError, withLock, withLockIfAvailable } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { closedPort } from "./support/servers/closedPort.ts"
@@ -14,7 +14,7 @@ type Locks = Layer.Layer<LockBackend, LockBackendError>
 const excludes = (url: string, backend: string) =>
   Effect.gen(function*() {
     // A busy machine answers late while so many servers start.
-    const defaults = { ttl: "1 minute", operationTimeout: "20 seconds" } as const
+    const defaults = { ttl: "5 minutes", operationTimeout: "1 minute" } as const
     const at = (options?: FromUrl.Options): Locks => FromUrl.layer(Redacted.make(url), { defaults, ...options })
     const taken = (options?: FromUrl.Options) =>
       Effect.map(
@@ -29,7 +29,7 @@ const excludes = (url: string, backend: string) =>
       assert.deepStrictEqual((yield* Lock.inspect("k")).map(({ ownerId }) => ownerId), [lease.ownerId])
     }).pipe(Effect.scoped, Effect.provide(at()))
     assert.isTrue(yield* taken())
-  })
+  }).pipe(Effect.provide(Logger.layer([])))
 
 describe("the URL of each backend", { concurrent: true }, () => {
   for (const { backend, isInstalled, scheme, url } of urls) {

@@ -3,11 +3,27 @@
  * or is refused.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Clock, Deferred, Duration, Effect, Fiber, Layer, Schedule, type Scope, Semaphore } from "effect"
+import {
+  Cause,
+  Clock,
+  Deferred,
+  Duration,
+  Effect,
+  Fiber,
+  Latch,
+  Layer,
+  Logger,
+  Schedule,
+  type Scope,
+  Semaphore
+} from "effect"
 import { Job, Lock, LockBackend } from "effect-lock"
 import { FaultyBackend } from "effect-lock/testing"
 import { backendsAndStores, isMissing, type Make, withEitherExpiry } from "../support/everyBackend.ts"
 import { start } from "../support/stubBackend.ts"
+import { clockFrom } from "./clockFrom.ts"
+
+const quiet = Effect.provide(Logger.layer([]))
 
 /** As `Schedule.cron` would be with a single tick. */
 const once = (due: number) =>
@@ -24,35 +40,58 @@ describe("an interrupted job on every backend", { concurrent: true }, () => {
       () =>
         Effect.gen(function*() {
           const make = yield* backend.start
-          // First: to connect may take longer than it is until the tick.
-          const services = [yield* make("jobs"), yield* make("jobs")]
-          const due = (yield* Clock.currentTimeMillis) + 2000
+          const backends = [yield* make("jobs"), yield* make("jobs")]
+          const due = (yield* Clock.currentTimeMillis) + 500
+          // The memory backend needs one clock for both machines. It starts when both have found the tick.
+          const [base, areReady] = [yield* clockFrom(due - 500), yield* Latch.make()]
+          const clock: Clock.Clock = {
+            ...base,
+            sleep: (duration) => areReady.whenOpen(Effect.suspend(() => base.sleep(duration)))
+          }
           const began: Array<number> = []
           const isBegun = yield* Deferred.make<void>()
-          const machines = yield* Effect.forEach(services, (service, index) =>
+          const machines = yield* Effect.forEach(backends, (real, index) =>
             Effect.gen(function*() {
+              const isRefused = yield* Deferred.make<void>()
+              const service = yield* LockBackend.make({
+                ...real,
+                tryAcquire: (request) =>
+                  Effect.tap(
+                    real.tryAcquire(request),
+                    (reply) =>
+                      request.key === "k" && reply._tag === "Held" && reply.holders.length > 0
+                        ? Deferred.succeed(isRefused, undefined)
+                        : Effect.void
+                  )
+              })
               const work = Effect.suspend(() =>
                 began.push(index) === 1
                   ? Effect.andThen(Deferred.succeed(isBegun, undefined), Effect.never)
                   : Effect.void
               )
               const job = Job.schedule(work, "k", once(due), { atMostFor: "10 minutes", atLeastFor: "10 minutes" })
-              return {
-                fiber: yield* Effect.forkChild(Effect.provideService(job, LockBackend, service), start),
-                service
-              }
+              const fiber = yield* job.pipe(
+                Effect.provideService(LockBackend, service),
+                Effect.provideService(Clock.Clock, clock),
+                Effect.forkChild(start)
+              )
+              return { fiber, isRefused, service }
             }))
+          yield* areReady.open
           yield* Deferred.await(isBegun)
           const [first, second] = began[0] === 0 ? machines : machines.toReversed()
-          // So that the other one stands by.
-          yield* Effect.sleep("500 millis")
+          // From its refusal on, the other machine stands by.
+          yield* Deferred.await(second!.isRefused)
           yield* Fiber.interrupt(first!.fiber)
           assert.strictEqual(yield* Fiber.join(second!.fiber), due)
           const { closes = false } = second!.service.capabilities
           assert.lengthOf(began, closes ? 2 : 1)
-          const holders = yield* Effect.provideService(Lock.inspect("k"), LockBackend, second!.service)
+          const holders = yield* Lock.inspect("k").pipe(
+            Effect.provideService(LockBackend, second!.service),
+            Effect.provideService(Clock.Clock, clock)
+          )
           assert.deepStrictEqual(holders.map(({ ownerId }) => ownerId.slice(0, 11)), closes ? ["closed:job-"] : [])
-        })
+        }).pipe(quiet)
     )
   }
 })
@@ -79,7 +118,7 @@ describe("catchUp", { concurrent: true }, () => {
     const isOffered = !withoutIt.includes(backend.name)
     const claim = isOffered ? "a missed tick runs once" : "Job.layer refuses catchUp"
     const check = (make: Make): Effect.Effect<void, unknown, Scope.Scope> => isOffered ? catchesUp(make) : refuses(make)
-    const test = () => fewAtOnce(Effect.scoped(Effect.flatMap(backend.start, check)))
+    const test = () => fewAtOnce(Effect.scoped(Effect.flatMap(backend.start, check))).pipe(quiet)
     it.live.skipIf(isMissing(backend))(`${claim}, on ${backend.name}`, test, 600_000)
   }
 

@@ -7,9 +7,9 @@ import { Clock, Effect, Logger, Schedule } from "effect"
 import { Job, Lock, LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { isInstalled, start, until, visitor } from "../backends/redis/redisLocks.ts"
-import { settableClock } from "../stress/torture/workerFaults.ts"
 import { redisPair } from "../support/servers/RedisPair.ts"
 import { relay } from "../support/servers/relay.ts"
+import { clockFrom } from "./clockFrom.ts"
 
 const nightly = Schedule.cron("0 2 * * *", "UTC")
 const recordKey = "effect-lock/tick/8254c329a92850f6d539dd376f4816ee"
@@ -24,8 +24,7 @@ const machine = Effect.fn(
       inspect: (request) =>
         Effect.tap(real.inspect(request), () => Effect.sync(() => request.key === "k" && seen.looks++))
     })
-    const { clock, set } = settableClock(yield* Clock.Clock)
-    set(Date.parse(`2026-11-${time}Z`) - (yield* Clock.currentTimeMillis))
+    const clock = yield* clockFrom(Date.parse(`2026-11-${time}Z`))
     const counted = Effect.andThen(work ?? Effect.void, Effect.sync(() => seen.runs++))
     yield* Job.schedule(counted, "k", nightly, { atMostFor: "1 minute", ...options }).pipe(
       Effect.provideService(LockBackend, service),

@@ -1,12 +1,13 @@
 /** A lease that passes from one caller of a process to the next, on every backend, where a user asks for it. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Option, Stream } from "effect"
+import { Effect, Fiber, Logger, Option, Stream } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import { backendsAndStores, isMissing } from "../support/everyBackend.ts"
 
 const callers = 16
+const patient = { ttl: "5 minutes", operationTimeout: "1 minute" } as const
 
-// With all that means something in the names of some server.
+// It has the characters that are special in the names of some servers.
 const namespace = "hand over/{1}:%2F*"
 
 describe("hand-over on every backend", () => {
@@ -31,7 +32,7 @@ describe("hand-over on every backend", () => {
           })
           const tokens: Array<bigint> = []
           const lease = Effect.tap(
-            withLock("k", { ttl: "60 seconds", handOver: "15 seconds" }),
+            withLock("k", { ...patient, handOver: "1 minute" }),
             ({ fencingToken }) =>
               Effect.sync(() => {
                 tokens.push(...Option.toArray(fencingToken))
@@ -39,14 +40,6 @@ describe("hand-over on every backend", () => {
           )
           yield* Effect.gen(function*() {
             const first = yield* lease
-            // A backend in another namespace lists this one too.
-            const { listAllNamespaces } = yield* make("")
-            const seen = listAllNamespaces === undefined ? undefined : yield* Stream.runCollect(listAllNamespaces())
-            const cannotTell = ["memory", "memcached"].includes(backend.name)
-            assert.deepStrictEqual(
-              seen?.find(({ key }) => key === "k"),
-              cannotTell ? undefined : { namespace, key: "k" }
-            )
             const others = []
             for (let i = 1; i < callers; i++) {
               others.push(yield* Effect.forkDetach(Effect.scoped(lease), { startImmediately: true }))
@@ -55,6 +48,15 @@ describe("hand-over on every backend", () => {
             yield* Effect.forEach(others, Fiber.join)
           }).pipe(Effect.scoped, Effect.provideService(LockBackend, service))
           assert.strictEqual(requests, 2)
+          const next = yield* Effect.provideService(withLock("k", patient), LockBackend, real)
+          // A backend in another namespace lists this one too.
+          const { listAllNamespaces } = yield* make("")
+          const seen = listAllNamespaces === undefined ? undefined : yield* Stream.runCollect(listAllNamespaces())
+          const cannotTell = ["memory", "memcached"].includes(backend.name)
+          assert.deepStrictEqual(
+            seen?.find(({ key }) => key === "k"),
+            cannotTell ? undefined : { namespace, key: "k" }
+          )
           if (real.capabilities.fencing.grade === "none") {
             return assert.lengthOf(tokens, 0)
           }
@@ -62,9 +64,8 @@ describe("hand-over on every backend", () => {
             tokens,
             Array.from({ length: callers }, (_, index) => tokens[0]! + BigInt(index))
           )
-          const next = yield* Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, real))
           assert.isTrue(Option.getOrThrow(next.fencingToken) > tokens.at(-1)!)
-        })
+        }).pipe(Effect.provide(Logger.layer([])))
     )
   }
 })

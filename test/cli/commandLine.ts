@@ -128,6 +128,23 @@ export const until = (what: string, isSo: () => boolean): Effect.Effect<void> =>
     }
   })
 
+/**
+ * Repeats a set-up that returns `undefined`. It does so if a short ttl or time limit has ended before the set-up was
+ * complete, which a stall of the machine can cause.
+ */
+export const inTime = <A, E, R>(setUp: Effect.Effect<A | undefined, E, R>): Effect.Effect<A, E, R> =>
+  Effect.gen(function*() {
+    for (let round = 0; round < 10; round++) {
+      const result = yield* setUp
+      if (result !== undefined) return result
+    }
+    return yield* Effect.die(new Error("the set-up was cut short ten times"))
+  })
+
+/** Like `until`, but it also ends when the program does. Returns whether the program still runs. */
+export const runsUntil = ({ pid }: Running, what: string, isSo: () => boolean): Effect.Effect<boolean> =>
+  Effect.map(until(what, () => isSo() || !isRunning(pid)), () => isRunning(pid))
+
 /** A temporary folder. */
 export const folder = Effect.acquireRelease(
   Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-cli-"))),

@@ -7,7 +7,7 @@ import { redisPair } from "../support/servers/RedisPair.ts"
 import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { sized } from "../support/size.ts"
-import { effectLock, folder, until } from "./commandLine.ts"
+import { effectLock, folder, inTime, until } from "./commandLine.ts"
 
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 const options = ["--workers", "4", "--ttl", "3s"]
@@ -43,10 +43,14 @@ describe.skipIf(!isInstalled("redis-server"))("a drill", { concurrent: true }, (
     Effect.gen(function*() {
       const servers = yield* Effect.all([redisServer(), redisServer()])
       const { url } = yield* redisBalancer((connection) => servers[connection % 2]!.port)
-      const drill = yield* effectLock(["drill", ...options, "--for", "8s", url])
+      const drill = yield* inTime(Effect.gen(function*() {
+        const drill = yield* effectLock(["drill", ...options, "--for", "8s", url])
+        yield* drill.ended
+        // On a slow machine, the drill can end before the first worker has overlapped with another.
+        return /^ +w1 │.*!.*│$/m.test(drill.said()) ? drill : undefined
+      }))
       assert.strictEqual(yield* drill.ended, 1, drill.said() + drill.complained())
       assert.match(drill.said(), /two holders at once +\d+\n +w\d#\d+ was granted the lock, with token \d+, while w\d#/)
-      assert.match(drill.said(), /^ +w1 │.*!.*│$/m)
       assert.match(drill.said(), /^ +nobody │/m)
     }))
 

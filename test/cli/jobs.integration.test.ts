@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Layer, Logger, Schedule } from "effect"
 import { Job } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { settableClock } from "../stress/torture/workerFaults.ts"
+import { clockFrom } from "../Job/clockFrom.ts"
 import { files, run, until } from "./commandLine.ts"
 
 // Tomorrow, because file locks expire by the reader's clock.
@@ -18,8 +18,7 @@ describe("a job on the command line", () => {
       /** Until the scope ends. */
       const machine = Effect.fn(function*(time: string, work: Effect.Effect<unknown, string>) {
         const locks = yield* Layer.build(FromUrl.layer(env.EFFECT_LOCK_URL as FromUrl.LockUrl))
-        const { clock, set } = settableClock(yield* Clock.Clock)
-        set(Date.parse(`${day}T${time}Z`) - (yield* Clock.currentTimeMillis))
+        const clock = yield* clockFrom(Date.parse(`${day}T${time}Z`))
         yield* Job.schedule(work, "a job", Schedule.cron("0 2 * * *", "UTC"), { atMostFor: "10 minutes" }).pipe(
           Effect.provideContext(locks),
           Effect.provideService(Clock.Clock, clock),
@@ -36,7 +35,7 @@ describe("a job on the command line", () => {
 
       yield* Effect.scoped(Effect.gen(function*() {
         yield* machine("01:59:59", Effect.fail("no"))
-        yield* until("it has failed", () => lines.length > 0)
+        yield* until("it has failed", () => lines.some((line) => line.includes("job \"a job\" failed")))
       }))
       const [words, json, list] = yield* Effect.all(
         [ask("inspect", "a job"), ask("inspect", "--json", "a job"), ask("list", "--json")],

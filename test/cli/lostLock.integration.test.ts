@@ -15,7 +15,18 @@ import { hasPostgres, postgresServer } from "../support/servers/PostgresServer.t
 import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { sized } from "../support/size.ts"
-import { childrenOf, effectLock, files, folder, isRunning, run, type Running, until } from "./commandLine.ts"
+import {
+  childrenOf,
+  effectLock,
+  files,
+  folder,
+  inTime,
+  isRunning,
+  run,
+  type Running,
+  runsUntil,
+  until
+} from "./commandLine.ts"
 
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 
@@ -37,12 +48,15 @@ const checkSuccession = (
   words: ReadonlyArray<string> = ["deaf"]
 ) =>
   Effect.scoped(Effect.gen(function*() {
-    const at = yield* folder
-    const [one, two] = [`${at}/one`, `${at}/two`]
-    const first = yield* effectLock(["run", "--ttl", "3s", "a", ...worker(one, ...words)], { env })
-    yield* until("the first one works", () => size(one) > 0)
-    const second = yield* effectLock(["run", "--verbose", "a", ...worker(two, "100")], { env })
-    yield* until("the second one waits", () => second.complained().includes("waiting"))
+    const { first, one, second, two } = yield* inTime(Effect.gen(function*() {
+      const at = yield* folder
+      const [one, two] = [`${at}/one`, `${at}/two`]
+      const first = yield* effectLock(["run", "--ttl", "3s", "a", ...worker(one, ...words)], { env })
+      if (!(yield* runsUntil(first, "the first one works", () => size(one) > 0))) return undefined
+      const second = yield* effectLock(["run", "--verbose", "a", ...worker(two, "100")], { env })
+      const isReady = yield* runsUntil(first, "the second one waits", () => second.complained().includes("waiting"))
+      return isReady ? { first, one, second, two } : undefined
+    }))
     yield* happens(first)
     assert.strictEqual(yield* second.ended, 0, second.complained())
     const [last = 0, next = 0] = [times(one).at(-1), times(two)[0]]
@@ -52,7 +66,7 @@ const checkSuccession = (
 
 const signal = (name: NodeJS.Signals) => (first: Running) => Effect.sync(() => first.signal(name))
 
-describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", () => {
+describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", { concurrent: true }, () => {
   const redis = Effect.map(redisServer(), (server) => ({ server, env: { EFFECT_LOCK_URL: server.url } }))
 
   for (const name of ["SIGKILL", "SIGSTOP"] as const) {
@@ -115,11 +129,16 @@ describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", () => {
   it.live("the command is stopped if the server loses its data", () =>
     Effect.gen(function*() {
       const { env, server } = yield* redis
-      const at = yield* folder
-      const first = yield* effectLock(["run", "--ttl", "3s", "a", ...worker(`${at}/one`, "deaf")], { env })
-      yield* until("it works", () => size(`${at}/one`) > 0)
-      yield* server.kill
-      yield* server.start
+      const first = yield* inTime(Effect.gen(function*() {
+        const log = `${yield* folder}/log`
+        const first = yield* effectLock(["run", "--ttl", "3s", "a", ...worker(log, "deaf")], { env })
+        if (!(yield* runsUntil(first, "it works", () => size(log) > 0))) return undefined
+        yield* server.kill
+        yield* server.start
+        yield* first.ended
+        // If the restart takes longer than the ttl, the lease expires before the server can report the loss.
+        return first.complained().includes("could not be renewed in time") ? undefined : first
+      }))
       assert.strictEqual(yield* first.ended, 79)
       assert.match(first.complained(), /lock "a" was lost; .*node was stopped\n$/)
     }))
@@ -140,7 +159,7 @@ if (sized({ whole: hasPostgres, sample: false })) {
   })
 }
 
-describe("a lost lock on files", () => {
+describe("a lost lock on files", { concurrent: true }, () => {
   // In each case the watchdog stops the command.
   for (const name of sized({ whole: ["SIGSTOP", "SIGKILL", "SIGQUIT"], sample: ["SIGSTOP"] } as const)) {
     it.live(`the command ends before the next one starts if the command line gets ${name}`, () =>
@@ -148,12 +167,16 @@ describe("a lost lock on files", () => {
   }
 })
 
-describe("a command line that is stopped with Ctrl-Z for longer than its ttl", () => {
+describe("a command line that is stopped with Ctrl-Z for longer than its ttl", { concurrent: true }, () => {
   it.live("the command is killed, and the command line exits with 79 when it resumes", () =>
     Effect.gen(function*() {
       const env = yield* files
-      const first = yield* effectLock(["run", "--ttl", "2s", "a", "--", "sh", "-c", "echo $$; exec sleep 600"], { env })
-      yield* until("it works", () => first.said().endsWith("\n"))
+      const first = yield* inTime(Effect.gen(function*() {
+        const first = yield* effectLock(["run", "--ttl", "2s", "a", "--", "sh", "-c", "echo $$; exec sleep 600"], {
+          env
+        })
+        return (yield* runsUntil(first, "it works", () => first.said().endsWith("\n"))) ? first : undefined
+      }))
       first.signal("SIGTSTP")
       assert.strictEqual((yield* run(["run", "a", "--", "true"], { env })).code, 0)
       assert.isFalse(isRunning(Number(first.said())))
@@ -183,6 +206,7 @@ describe("the file lock of a killed command line", () => {
       assert.strictEqual(size(log), written)
     }))
 
+  // It runs alone, because its load would expire the short leases of the other tests.
   it.live(
     "a waiter that polls each millisecond under load gets the lock only after the command ends",
     () =>

@@ -2,8 +2,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { execFileSync, spawnSync } from "node:child_process"
-import { chmodSync, chownSync, copyFileSync, mkdirSync, readFileSync } from "node:fs"
-import { effectLock, files, folder, isRunning, program, run, start, until } from "./commandLine.ts"
+import { chmodSync, chownSync, copyFileSync, existsSync, mkdirSync, readFileSync, statSync } from "node:fs"
+import { effectLock, files, folder, inTime, isRunning, program, run, runsUntil, start, until } from "./commandLine.ts"
 
 const isRoot = process.getuid?.() === 0
 const nobody = 65_534
@@ -35,8 +35,12 @@ describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: tr
     Effect.gen(function*() {
       const { at, run: start } = yield* withSudo
       const script = `echo $$ > ${at}/pid; while ! test -f ${at}/end; do sleep 0.05; done`
-      const running = yield* start(["--at-most-for", "1s", "--grace", "100ms"], script)
-      yield* until("it can't be stopped", () => running.complained().includes("could not be stopped"))
+      const running = yield* inTime(Effect.gen(function*() {
+        const running = yield* start(["--at-most-for", "1s", "--grace", "100ms"], script)
+        const isReported = () => running.complained().includes("could not be stopped")
+        return (yield* runsUntil(running, "it can't be stopped", isReported)) ? running : undefined
+      }))
+      yield* until("it has written its pid", () => existsSync(`${at}/pid`) && statSync(`${at}/pid`).size > 0)
       assert.isTrue(isRunning(Number(readFileSync(`${at}/pid`, "utf8"))))
       const env = { EFFECT_LOCK_URL: `file://${at}/locks` }
       const other = yield* Effect.scoped(Effect.gen(function*() {

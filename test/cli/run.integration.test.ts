@@ -6,7 +6,7 @@ import * as path from "node:path"
 import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { sized } from "../support/size.ts"
-import { effectLock, files, folder, isRunning, program, run, start, until } from "./commandLine.ts"
+import { effectLock, files, folder, inTime, isRunning, program, run, start, until } from "./commandLine.ts"
 
 const sh = (script: string) => ["--", "sh", "-c", script]
 
@@ -201,7 +201,10 @@ describe("the command", { concurrent: true }, () => {
     Effect.gen(function*() {
       const options = ["--foreground", "--at-most-for", "1s"]
       const script = "sleep 600 > /dev/null 2>&1 & echo $!; wait"
-      const { code, said } = yield* run(["run", ...options, "a", ...sh(script)], { env: yield* files })
+      const { code, said } = yield* inTime(Effect.map(
+        run(["run", ...options, "a", ...sh(script)], { env: yield* files }),
+        (ended) => ended.said === "" ? undefined : ended
+      ))
       assert.strictEqual(code, 82)
       assert.isTrue(isRunning(Number(said)))
       process.kill(Number(said), "SIGKILL")

@@ -26,7 +26,7 @@ export const crew = Effect.fn(function*(kind: string, place: string, ttl: number
   const counter = yield* counterOf(kind, place)
   const children = yield* Effect.forEach(
     Array.from({ length: processes }),
-    () => start("./worker.ts", [kind, place, directory, String(ttl)]),
+    () => start(path.join(import.meta.dirname, "worker.ts"), [kind, place, directory, String(ttl)]),
     { concurrency: "unbounded" }
   )
   yield* Effect.forEach(children, (child) => child.expect("ready"))

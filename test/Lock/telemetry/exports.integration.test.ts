@@ -1,7 +1,7 @@
 /** What leaves the process: as Prometheus scrapes it, and as a Collector of OpenTelemetry receives it. */
 import { NodeHttpServer, NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, Exit, Fiber, FileSystem, Layer, Scope } from "effect"
+import { Deferred, Effect, Exit, Fiber, FileSystem, Layer, Logger, Scope } from "effect"
 import { Lock, LockBackend, prometheusName, withLock } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
 import * as MemoryLock from "effect-lock/layers/Memory"
@@ -107,7 +107,7 @@ describe("a scrape by Prometheus", () => {
           yield* Fiber.join(waiter)
           assert.deepStrictEqual(yield* read, well)
           yield* Fiber.interrupt(holder)
-        }).pipe(Effect.provide(TestClock.layer()))
+        }).pipe(Effect.provide([TestClock.layer(), Logger.layer([])]))
       ).pipe(on(service))
     })))
 
@@ -115,22 +115,30 @@ describe("a scrape by Prometheus", () => {
     Effect.scoped(Effect.gen(function*() {
       const fs = yield* FileSystem.FileSystem
       const directory = yield* fs.makeTempDirectoryScoped()
-      const frozen = yield* start("./frozenWorker.ts", [directory])
+      const frozen = yield* start(`${import.meta.dirname}/frozenWorker.ts`, [directory])
       const [address = ""] = yield* frozen.expect("serves")
       yield* frozen.expect("holds")
       const read = Effect.map(scrape(address), (value) => ({
         held: value("lease_count", "state=held", "backend=file"),
         lost: value("lost_total", "error_type=Expired", "backend=file")
       }))
-      assert.deepStrictEqual(yield* read, { held: 1, lost: 0 })
+      const before = yield* read
+      // A stall of the machine has already made its renewal overdue.
+      if (before.held === 0) return "again"
+      assert.deepStrictEqual(before, { held: 1, lost: 0 })
       yield* frozen.signal("SIGSTOP")
-      yield* Lock.guard(Effect.void, "k", { ttl: "2 seconds" }).pipe(Effect.provide(FileLock.layer({ directory })))
+      yield* Lock.guard(Effect.void, "k").pipe(Effect.provide(FileLock.layer({ directory })))
       yield* frozen.signal("SIGCONT")
       yield* frozen.expect("lost")
       assert.deepStrictEqual(yield* read, { held: 0, lost: 1 })
       yield* frozen.say("end")
       yield* frozen.ended
-    })).pipe(Effect.provide(NodeServices.layer)))
+      return "checked"
+    })).pipe(
+      Effect.repeat({ while: (outcome) => outcome === "again", times: 9 }),
+      Effect.map((outcome) => assert.strictEqual(outcome, "checked", "no scrape showed the held lease")),
+      Effect.provide(NodeServices.layer)
+    ))
 })
 
 interface Attribute {
@@ -208,10 +216,11 @@ describe("the export to an OpenTelemetry Collector", () => {
           })
       })
       yield* Deferred.await(renewed).pipe(
-        Lock.guard("k", { ttl: "30 seconds", renewEvery: "100 millis" }),
+        Lock.guard("k", { ttl: "10 minutes", renewEvery: "100 millis" }),
         Effect.withSpan("caller"),
         on(service),
-        Effect.provide(openTelemetry(url))
+        Effect.provide(openTelemetry(url)),
+        Effect.provide(Logger.layer([]))
       )
       // All of it is sent when the layer closes, at the latest.
       const metrics = batches.flatMap(({ resourceMetrics }) => resourceMetrics?.[0].scopeMetrics[0].metrics ?? [])

@@ -21,7 +21,10 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   yield* HttpServer.addressFormattedWith((address) => Console.log(`serves ${address}`)).pipe(
     Effect.andThen(
       Effect.catchTag(
-        Lock.guard(Effect.andThen(Console.log("holds"), Effect.never), "k", { ttl: "2 seconds" }),
+        Lock.guard(Effect.andThen(Console.log("holds"), Effect.never), "k", {
+          ttl: "2 seconds",
+          outageBudget: "5 minutes"
+        }),
         "LockLost",
         (error) => Console.log(`lost ${error.reason}`)
       )

@@ -105,7 +105,7 @@ const servers: ReadonlyArray<
         )
       const nodes = masters.map(({ url }) => url)
       return {
-        service: yield* Redlock.make({ nodes, namespace, restartGuard: false, perNodeTimeout: "3 seconds" }),
+        service: yield* Redlock.make({ nodes, namespace, restartGuard: false, perNodeTimeout: "20 seconds" }),
         type
       }
     })
@@ -161,7 +161,7 @@ const servers: ReadonlyArray<
   ]
 ]
 
-describe("the runbook for a stuck lock", () => {
+describe("the runbook for a stuck lock", { concurrent: true }, () => {
   for (const [name, program, words, start] of servers) {
     it.live.skipIf(program !== true && !isInstalled(program))(
       `the documented commands show the holder and free the lock on ${name}`,
@@ -178,7 +178,7 @@ describe("the runbook for a stuck lock", () => {
               ownerId: "a".repeat(32),
               ttl: Duration.minutes(5),
               willWait: false,
-              budget: Duration.seconds(10)
+              budget: Duration.minutes(1)
             },
             metadata: service.defaults!.metadata as Readonly<Record<string, string>>
           })

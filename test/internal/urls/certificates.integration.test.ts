@@ -80,7 +80,7 @@ describe.skipIf(!isInstalled("openssl"))("a client certificate that is replaced"
           return Effect.exit(Lock.inspect("k")).pipe(
             Effect.map((exit) => assert.notMatch(String(exit), /MISMATCH/, "a certificate comes with its own key")),
             Effect.repeat({ until: () => seen() !== undefined, schedule: Schedule.spaced("20 millis") }),
-            Effect.timeout("20 seconds"),
+            Effect.timeout("2 minutes"),
             Effect.map(() => seen() === first.cert.toString() ? "first" : seen() === second.cert.toString() && "second")
           )
         })

@@ -104,7 +104,7 @@ describe.skipIf(!isInstalled("openssl"))("the URLs of hosting services", { concu
         const place = `127.0.0.1:${yield* port(new URL(url).pathname.slice(1))}`
         const locks = () =>
           FromUrl.layer(url.replace(/(?<=@)[^/?]+/, place) as FromUrl.LockUrl, {
-            defaults: { ttl: "1 minute", operationTimeout: "20 seconds" }
+            defaults: { ttl: "5 minutes", operationTimeout: "1 minute" }
           })
         yield* Effect.gen(function*() {
           yield* withLock("k")

@@ -35,7 +35,7 @@ const clusterOf = (name: string, isAnnouncedByName: boolean) =>
 const asked = (host: string, { tlsPort }: { readonly tlsPort: number }, more = "") =>
   Lock.guard(Effect.succeed("the lock"), "k", { wait: 0, ttl: "5 minutes", operationTimeout: "1 minute" }).pipe(
     Effect.catchTag("LockBackendError", ({ reason }) => Effect.succeed(`${reason._tag}: ${reason.detail}`)),
-    Effect.provide(FromUrl.layer(`rediss+cluster://${host}:${tlsPort}${more}`))
+    Effect.provide(FromUrl.layer(`rediss+cluster://${host}:${tlsPort}?connectTimeout=1m${more}`))
   )
 
 const otherNames = /^Misconfigured: no TLS.*does not match this host name/
@@ -53,7 +53,7 @@ describe.skipIf(!isAble).concurrent("a Redis Cluster by URL", () => {
     it.live(`a certificate for ${name} is ${expected === otherNames ? "refused" : "accepted"} at ${host}, with nodes announced ${how}`, () =>
       Effect.gen(function*() {
         const server = yield* clusterOf(name, how === "by name")
-        assert.match(yield* asked(host, server, `?ca=${server.ca}`), expected)
+        assert.match(yield* asked(host, server, `&ca=${server.ca}`), expected)
       }))
   }
 

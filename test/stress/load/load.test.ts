@@ -83,13 +83,14 @@ const noGrowth = (count: number, most: number) =>
     assert.deepStrictEqual(yield* traces, [0, 0, 0])
   })
 
-const onMemory = <A, E>(self: Effect.Effect<A, E, LockBackend>) => Effect.provide(self, Memory.layer())
+const onMemory = <A, E>(self: Effect.Effect<A, E, LockBackend>) =>
+  Effect.provide(self, [Memory.layer(), Logger.layer([])])
 
 const onFiles = <A, E>(self: Effect.Effect<A, E, LockBackend>) =>
   Effect.scoped(Effect.flatMap(temporary, (directory) => {
     const layer: Layer.Layer<LockBackend, unknown, Layer.Success<typeof NodeServices.layer>> = File.layer({ directory })
     return Effect.provide(self, layer)
-  })).pipe(Effect.provide(NodeServices.layer))
+  })).pipe(Effect.provide([NodeServices.layer, Logger.layer([])]))
 
 const formatted = (count: number) => count.toLocaleString("en")
 
@@ -198,7 +199,7 @@ describe("many keys in one call", () => {
       assert.deepStrictEqual(yield* Lock.health, { held: 0, waiting: 0 })
       assert.deepStrictEqual(yield* traces, [0, 0, 0])
       return steps / count
-    }).pipe(onMemory, Effect.provide(Logger.layer([])))
+    }).pipe(onMemory)
 
   const many = sized({ whole: 50_000, sample: 1000 })
   for (const [name, way] of Object.entries(ways)) {
