@@ -34,7 +34,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   )
 })
 
-// Standard output is reserved for messages to the test.
-const logging = Layer.succeed(Logger.LogToStderr, true)
+// Standard output is reserved for messages to the test, and the loss is expected.
+const logging = Logger.layer([])
 
 obey(worker).pipe(Effect.provide(Layer.merge(NodeServices.layer, logging)), NodeRuntime.runMain)
