@@ -1,4 +1,4 @@
-/** Flights: one computation for all who ask at the same time, in a process and over all of them. */
+/** Flights: one computation for all simultaneous callers, in one process and across processes. */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Exit, Fiber, Option, Tracer } from "effect"
 import { Flight, Lock, LockBackend } from "effect-lock"
@@ -305,7 +305,7 @@ describe("invalidate", () => {
   it.effect("no read after invalidate returns the old value", () =>
     Effect.gen(function*() {
       assert.notInclude(yield* history((flight, remove) => flight.invalidate("k", remove)), "v1")
-      // What a bare delete does: the flight writes the old value behind it.
+      // Control: after a bare delete, the flight writes the old value back.
       assert.include(yield* history((_, remove) => remove), "v1")
     }))
 })

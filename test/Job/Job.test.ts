@@ -21,7 +21,7 @@ const machine = (
     return { on: Effect.provideService(LockBackend, service), close: Scope.close(scope, Exit.void) }
   })
 
-/** What is logged from here on, as `Level: message`. */
+/** A logger that collects its lines as `Level: message`. */
 const logs = () => {
   const lines: Array<string> = []
   const logger = Logger.make(({ logLevel, message }) => void lines.push(`${logLevel}: ${String(message)}`))

@@ -115,7 +115,7 @@ describe("a leader", () => {
       yield* pass(60)
       assert.strictEqual(leading, 0)
       isDown = false
-      // The longest pause between two tries, and the lease that could not be given back.
+      // The longest pause between two tries, plus the ttl of the lease that could not be released.
       yield* pass(45)
       assert.deepStrictEqual({ leading, most, terms }, { leading: 1, most: 1, terms: 2 })
     }))

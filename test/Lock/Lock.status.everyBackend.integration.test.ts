@@ -12,7 +12,7 @@ const budget = Duration.minutes(1)
 const ttl = Duration.minutes(5)
 const codec = Schema.fromJsonString(Schema.toCodecJson(Status.Status))
 
-// Such a server keeps a drain in an item of its own.
+// Such a server keeps a drain in a separate item.
 const withoutEviction: BackendUnderTest = {
   ...backendsAndStores.find(({ name }) => name === "memcached")!,
   name: "memcached that evicts nothing",

@@ -39,7 +39,7 @@ describe("the mark of a step", () => {
         const name = (yield* Once.markNames("seed"))[at]!
         const refused = folding()
         refused.refuses.set = (asked) => asked === name
-        // What can't be written under its own name fails the call, but not the next one.
+        // A refusal of the mark's own name fails this call, but not the next one.
         assert.propertyVal(yield* ask(refused, "seed"), "tag", at === 0 ? "Refused" : "Done")
         yield* expectOutcome(refused, "seed", "AlreadyDone")
       }

@@ -1,5 +1,5 @@
 /**
- * The command line as it is shipped, in processes of its own.
+ * Runs the command line, as it is shipped, in child processes.
  */
 import { Effect, type Scope } from "effect"
 import { type ChildProcess, execFileSync, spawn } from "node:child_process"

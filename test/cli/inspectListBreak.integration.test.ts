@@ -232,7 +232,7 @@ describe("the command line", { concurrent: true }, () => {
       ], { concurrency: 4 })
       assert.match(version.said, /^effect-lock v\d+\.\d+\.\d+\n$/)
       assert.include(help.said, "<KEY> -- COMMAND ARGS...")
-      // What the parser would add by itself.
+      // The parser adds these options by default.
       assert.notMatch(nothing.said, /wizard|log-level/)
       assert.include(completions.said, "--at-least-for")
       for (const command of ["run", "inspect", "list", "break"]) {

@@ -1,4 +1,4 @@
-/** What starts a command line: cron, a unit of systemd, a step of CI, npx, a terminal that is closed; as docs/cli.md has it. */
+/** The recipes of docs/cli.md: cron, a unit of systemd, a step of CI, npx, and a terminal that is closed. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs"
@@ -32,7 +32,7 @@ describe("a crontab's line", () => {
       const command = entry.split(" ").slice(5).join(" ")
         .replace("redis://locks", `file://${at}/locks`)
         .replace("/usr/local/bin/report", `${at}/report`)
-      // What cron(8) gives: no terminal, a session of its own, and hardly a variable.
+      // As under cron(8): no terminal, a new session, and few variables.
       const env = ["-i", `HOME=${at}`, "LOGNAME=root", "SHELL=/bin/sh", PATH.replace("=", `=${bin}:`)]
       for (let machine = 0; machine < 2; machine++) {
         const job = yield* start(["env", ...env, "setsid", "--wait", "/bin/sh", "-c", command], { stdin: "" })
@@ -198,7 +198,7 @@ describe("SIGKILL for all processes at once", { concurrent: true }, () => {
 })
 
 describe("the standard streams", () => {
-  // What is written to such a pipe fails when it is full.
+  // A write to a non-blocking pipe fails when the pipe is full.
   it.live("the standard streams stay blocking, for the command and for other processes that share them", () =>
     Effect.gen(function*() {
       const env = yield* files

@@ -118,7 +118,7 @@ describe.skipIf(!isInstalled("script") || !isInstalled("bash"))("signals at a te
         shell.write(`${quoted(program)} run ${option} a -- sh -c "${script.replaceAll("$$", "\\$\\$")}"\n`)
         yield* until("it runs", () => shell.said().includes("RUNS"))
         shell.write("\x1a")
-        // What is typed before it asks may be lost.
+        // Input that is typed before the prompt may be lost.
         yield* until("the shell is back", () => /Stopped[^]*\$ $/.test(shell.said()))
         const pid = Number(readFileSync(`${at}/pid`, "utf8"))
         yield* until("it is stopped", () => isStopped(pid))

@@ -1,4 +1,4 @@
-/** What leaves the process: as Prometheus scrapes it, and as a Collector of OpenTelemetry receives it. */
+/** The exported telemetry, as Prometheus scrapes it and as an OpenTelemetry Collector receives it. */
 import { NodeHttpServer, NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, FileSystem, Layer, Logger, Scope } from "effect"
@@ -167,7 +167,7 @@ interface Line {
   readonly attributes: ReadonlyArray<Attribute>
 }
 
-/** What is sent at one time. */
+/** The body of one export request. */
 interface Batch {
   readonly resourceMetrics?: readonly [
     { readonly scopeMetrics: readonly [{ readonly metrics: ReadonlyArray<Metric> }] }
@@ -235,7 +235,7 @@ describe("the export to an OpenTelemetry Collector", () => {
       const [[caller], [hold], [failed, , good]] = [of("caller"), of("Lock.hold"), of("Lock.renew")]
       assert.strictEqual(hold?.parentSpanId, caller?.spanId)
       assert.strictEqual(failed?.parentSpanId, hold?.spanId)
-      // What went well has the status 0 or 1, by the version of Effect.
+      // A successful span has the status 0 or 1, depending on the version of Effect.
       assert.deepStrictEqual([failed?.status.code === 2, good?.status.code === 2], [true, false])
       assert.strictEqual(attributesOf(failed!)["error.type"], "Unreachable")
       const lines = batches.flatMap(({ resourceLogs }) => resourceLogs?.[0].scopeLogs[0].logRecords ?? [])

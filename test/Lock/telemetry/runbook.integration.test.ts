@@ -116,7 +116,7 @@ const servers: ReadonlyArray<
     "etcdctl",
     Effect.gen(function*() {
       const { url } = yield* etcdServer()
-      // What `etcdctl` sends; it is a package of its own.
+      // `etcdctl` is a separate package, so the test sends its request.
       const type = (command: string) =>
         Effect.promise(async () => {
           const [, verb, key = ""] = command.split(" ")

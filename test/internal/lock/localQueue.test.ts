@@ -6,7 +6,7 @@ import { backend } from "../../support/stubBackend.ts"
 
 interface Caller {
   readonly place: Place
-  /** What its wake-up was called with. */
+  /** The values that it was woken with. */
   readonly wakes: Array<Wake>
 }
 

@@ -22,7 +22,7 @@ const makeSource = () => {
   return source
 }
 
-// What was scheduled by now, and by that in turn, has run.
+// Waits until the scheduled tasks, and those that they schedule, have run.
 const turns = Effect.promise(() => new Promise((resolve) => setImmediate(() => setImmediate(resolve))))
 
 describe("signalWithin", () => {

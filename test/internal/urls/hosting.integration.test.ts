@@ -16,7 +16,7 @@ import { hasPostgres, postgresServer } from "../../support/servers/PostgresServe
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
-/** The files of a certificate that nobody has signed, for servers that run as another user. */
+/** The files of a self-signed certificate, readable by servers that run as another user. */
 const files = oncePerFile(Effect.gen(function*() {
   const folder = yield* Effect.acquireRelease(
     Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-hosting-"))),

@@ -7,7 +7,7 @@ import { type Form, forms } from "../../../src/internal/urls/schemes.ts"
 
 const secret = "s3cr3t"
 
-/** What is compared of an address, in plain values. */
+/** An address as plain values, for comparison. */
 const plain = ({ hosts, options, password, path, scheme, user }: Address) => ({
   scheme,
   user,
