@@ -1,5 +1,17 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Config, ConfigProvider, Duration, Effect, Exit, Fiber, Layer, Option, Redacted, type Scope } from "effect"
+import {
+  Config,
+  ConfigProvider,
+  Duration,
+  Effect,
+  Exit,
+  Fiber,
+  Layer,
+  Logger,
+  Option,
+  Redacted,
+  type Scope
+} from "effect"
 import { LockBackend, type LockBackendError, withLock } from "effect-lock"
 import * as Memcached from "effect-lock/layers/Memcached"
 import { BackendLaws } from "effect-lock/testing"
@@ -19,7 +31,7 @@ import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 type Service = LockBackend["Service"]
 
 const host = "127.0.0.1"
-const ttl = Duration.seconds(30)
+const ttl = Duration.minutes(10)
 const budget = Duration.seconds(45)
 const patience = Duration.minutes(1)
 
@@ -49,7 +61,7 @@ const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Eff
 /** Polls until `check` returns true. */
 const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =>
   Effect.gen(function*() {
-    const deadline = performance.now() + 20_000
+    const deadline = performance.now() + 120_000
     while (!(yield* check)) {
       assert.isBelow(performance.now(), deadline, `it did not happen in time that ${what}`)
       yield* Effect.sleep("20 millis")
@@ -136,21 +148,21 @@ const withoutServer = !isInstalled("memcached")
 
 describe.skipIf(withoutServer)("a Memcached that loses items or runs out of room", { concurrent: true }, () => {
   /** Waits for the loss of a lease that was granted before `accident`. */
-  const lossOf = (port: number, accident: Effect.Effect<unknown>, ttl: Duration.Input = "12 seconds") =>
+  const lossOf = (port: number, accident: Effect.Effect<unknown>, renewEvery: Duration.Input = "1 second") =>
     Effect.gen(function*() {
       const backend = yield* Memcached.make({ host, port })
-      const lease = yield* Effect.provideService(withLock("key", { ttl }), LockBackend, backend)
+      const lease = yield* Effect.provideService(withLock("key", { ttl, renewEvery }), LockBackend, backend)
       const work = yield* Effect.forkChild(Effect.flip(lease.guard(Effect.never)), { startImmediately: true })
       yield* accident
       return (yield* Fiber.join(work)).reason
-    })
+    }).pipe(Effect.provide(Logger.layer([])))
 
   it.live("the lease is lost as Gone when memory pressure evicts the lock", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-m", "8")
       // `u` keeps this read from protecting the item. No renewal comes in between.
       const forgotten = Effect.map(tcpAnswer(port, "mg effect-lock::key u\r\n"), (said) => said === "EN\r\n")
-      assert.strictEqual(yield* lossOf(port, traffic(port, () => forgotten), "15 seconds"), "Gone")
+      assert.strictEqual(yield* lossOf(port, traffic(port, () => forgotten), "5 seconds"), "Gone")
       assert.isAbove(yield* stat(port, "evictions"), 0)
     }))
 
@@ -287,7 +299,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       yield* proxy.set({ loseReplies: true })
       const request = { key: "key", ownerId: "a", ttl, metadata: {}, willWait: true, ...short }
       assert.strictEqual((yield* reasonOf(backend.tryAcquire(request)))._tag, "TimedOut")
-      assert.strictEqual(yield* holderOf(direct, "key"), "a")
+      yield* until("the attempt has arrived", Effect.map(holderOf(direct, "key"), (owner) => owner === "a"))
       yield* proxy.heal
       const handle = yield* grant(backend, "key", "a")
       assert.strictEqual((yield* tryAcquire(direct, "key", "b"))._tag, "Held")
@@ -339,10 +351,11 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       const { backend, proxy } = yield* throughProxy
       const handle = yield* grant(backend, "key", "a")
       yield* proxy.set({ loseReplies: true })
+      const sent = proxy.sent()
       const renewing = yield* Effect.forkChild(Effect.exit(renew(backend, "key", "a", handle)), {
         startImmediately: true
       })
-      yield* Effect.sleep("50 millis")
+      yield* until("the renewal is sent", Effect.sync(() => proxy.sent() > sent))
       yield* proxy.reset
       const exit = yield* Fiber.join(renewing)
       const error = Option.getOrThrow(Exit.findErrorOption(exit))
@@ -602,7 +615,9 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
       const attack = "x\r\nflush_all\r\nset canary 0 0 1\r\n0\r\n"
       for (const text of [attack, " x 0 0\r\n", "x\n", "\0", "\u2028", "k 0 0 1 noreply", "語".repeat(170)]) {
         // The namespace is checked; keys and owner ids are taken as they are, though the core would refuse some.
-        const backend = yield* Memcached.make({ host, port, namespace: text.replaceAll(/\p{Cc}/gu, "?") })
+        const backend = yield* Memcached.make({ host, port, namespace: text.replaceAll(/\p{Cc}/gu, "?") }).pipe(
+          Effect.provide(Logger.layer([]))
+        )
         const metadata = { [text]: text }
         const request = { key: text, ownerId: text, ttl, metadata, willWait: true, budget }
         const reply = yield* backend.tryAcquire(request)
@@ -636,9 +651,13 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
       const backend = yield* Memcached.make({ host, port, namespace: "billing" })
-      yield* grant(backend, "invoices/2026-11", "a", { ttl: Duration.millis(9500) })
+      const since = performance.now()
+      yield* grant(backend, "invoices/2026-11", "a", { ttl: Duration.millis(599_500) })
       const said = yield* tcpAnswer(port, "mg effect-lock:billing:invoices%2F2026-11 t\r\n")
-      assert.match(said, /^HD t1[01]\r\n$/)
+      const left = Number(/^HD t(\d+)\r\n$/.exec(said)?.[1])
+      assert.isAtMost(left, 601)
+      // The server's clock ticks once a second, and catches up after a stall.
+      assert.isAtLeast(left, 600 - Math.ceil((performance.now() - since) / 1000))
     }))
 
   it.live("an uncontended lock costs two commands, and a refusal two", () =>

@@ -1,7 +1,7 @@
 /** Locks over a program's `Redis` service, on real servers. They don't rely on what that service does not promise. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
+import { Duration, Effect, Exit, Fiber, Layer, Logger, Option, Scope } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import { Redis } from "effect/persistence"
@@ -16,7 +16,9 @@ const short = { budget: Duration.millis(500) }
 
 type ServiceOptions = NonNullable<Parameters<typeof NodeRedis.layer>[0]> & { readonly url: string }
 
-const service = (options: ServiceOptions) => Effect.orDie(Layer.build(NodeRedis.layer(options)))
+const service = (options: ServiceOptions) =>
+  // The service logs each connection that it loses.
+  Effect.orDie(Layer.build(NodeRedis.layer(options))).pipe(Effect.provide(Logger.layer([])))
 
 const open = (options: ServiceOptions) =>
   Effect.gen(function*() {
@@ -42,7 +44,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       const increment = Effect.suspend(() => {
         const read = counter
         return Effect.delay(Effect.sync(() => void (counter = read + 1)), "1 millis")
-      }).pipe(Lock.guard("counter", { wait: "20 seconds" }), Effect.repeat({ times: 29 }))
+      }).pipe(Lock.guard("counter", { wait: "5 minutes" }), Effect.repeat({ times: 29 }))
       yield* Effect.forEach(
         [one, two, one, two],
         ({ backend }) => Effect.provideService(increment, LockBackend, backend),

@@ -1,4 +1,4 @@
-import { assert, describe, it } from "@effect/vitest"
+import { assert, describe, it, vi } from "@effect/vitest"
 import { Effect, Option, Stream } from "effect"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
@@ -140,6 +140,11 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
   for (const permission of needed) {
     it.live(`without ${permission}, an operation fails with Unauthorized`, () =>
       Effect.gen(function*() {
+        // Without INFO, ioredis prints that it skips its ready check.
+        yield* Effect.acquireRelease(
+          Effect.sync(() => vi.spyOn(console, "warn").mockImplementation(() => {})),
+          (spy) => Effect.sync(() => spy.mockRestore())
+        )
         const { open } = yield* prepare(rule.filter((word) => word !== permission))
         const error = yield* failureOf(everything(yield* open(), yield* open()))
         assert.strictEqual(error.reason._tag, "Unauthorized", error.message)

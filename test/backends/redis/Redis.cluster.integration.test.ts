@@ -1,41 +1,12 @@
-import { afterAll, assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Option, Scope } from "effect"
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Option } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
-import { BackendLaws } from "effect-lock/testing"
-import { testLaws } from "effect-lock/testing/vitest"
 import { Cluster } from "ioredis"
 import { reader } from "../../../src/internal/contract/parts.ts"
-import { redisCluster } from "../../support/servers/RedisCluster.ts"
-import { slots } from "../../support/servers/RedisServer.ts"
-import { sized } from "../../support/size.ts"
-import { failureOf, isInstalled, start, until, verbs, verbsWithin } from "./redisLocks.ts"
+import { failureOf, isInstalled, verbs, verbsWithin } from "./redisLocks.ts"
+import { startNode } from "./singleNodeCluster.ts"
 
-const installed = isInstalled("redis-server")
-
-const clientOf = (nodes: ReadonlyArray<{ readonly port: number }>, keyPrefix = "") =>
-  Effect.acquireRelease(
-    Effect.sync(() =>
-      new Cluster(nodes.map(({ port }) => ({ port, host: "127.0.0.1" })), { keyPrefix, slotsRefreshTimeout: 60_000 })
-        .on("error", () => {})
-    ),
-    (client) => Effect.sync(() => client.disconnect())
-  )
-
-/** One node that serves these slots. */
-const startNode = (from: number, to: number) =>
-  Effect.gen(function*() {
-    const started = yield* start(
-      ...["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no"],
-      ...["--cluster-announce-ip", "127.0.0.1"]
-    )
-    yield* started.visitor.call("CLUSTER", "ADDSLOTS", ...slots(from, to))
-    const state = Effect.map(started.visitor.call("CLUSTER", "INFO"), (info) => /cluster_state:ok/.test(String(info)))
-    yield* until("the cluster is up", state)
-    const cluster = (keyPrefix = "") => clientOf([started.server], keyPrefix)
-    return { ...started, cluster }
-  })
-
-describe.skipIf(!installed)("a Cluster", () => {
+describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true }, () => {
   it.live("all Redis keys of a lock are in one slot, however its key is spelled", () =>
     Effect.gen(function*() {
       const { cluster, visitor } = yield* startNode(0, 16_383)
@@ -89,34 +60,3 @@ describe.skipIf(!installed)("a Cluster", () => {
       assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
     }))
 })
-
-if (installed) {
-  const scope = Scope.makeUnsafe()
-  afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-  const started = sized<Effect.Effect<ReadonlyArray<{ readonly port: number }>, never, Scope.Scope>>({
-    whole: Effect.map(redisCluster, ({ nodes }) => nodes),
-    sample: Effect.map(startNode(0, 16_383), ({ server }) => [server])
-  })
-  const nodes = await Effect.runPromise(Scope.provide(started, scope))
-  // Some laws give a request less time than a busy machine needs to connect.
-  const connected = Effect.tap(
-    clientOf(nodes),
-    (client) =>
-      Effect.promise(() => client.ping().then(() => Promise.all(client.nodes("master").map((node) => node.ping()))))
-  )
-  const make = (namespace: string) => Effect.flatMap(connected, (client) => Redis.make({ client, namespace }))
-  await testLaws(
-    "Redis on a cluster keeps the laws",
-    Effect.gen(function*() {
-      return BackendLaws.LawEnvironment.make({
-        first: yield* make("laws"),
-        second: yield* make("laws"),
-        withNamespace: make,
-        contenders: 8,
-        acquisitions: 60,
-        positions: 20
-      })
-    }),
-    { concurrent: true }
-  )
-}

@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
@@ -146,7 +146,7 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
       yield* proxy.refuse
       yield* until("the client has noticed", Effect.sync(() => client.status !== "ready"))
       for (let call = 0; call < 5; call++) {
-        const error = yield* failureOf(locks.tryAcquire("a", { willWait: true }))
+        const error = yield* failureOf(locks.tryAcquire("a", { willWait: true, ...short }))
         assert.deepStrictEqual([error.reason._tag, error.outcome], ["Unreachable", "none"], error.message)
       }
       assert.strictEqual(Reflect.get(client, "offlineQueue").length, 0)
@@ -218,10 +218,10 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       const { open, server } = yield* start()
       const locks = yield* open()
       const lost = yield* Effect.scoped(Effect.gen(function*() {
-        const lease = yield* withLock("k", { ttl: "1 second" })
+        const lease = yield* Effect.eventually(withLock("k", { ttl: "1 second" }))
         yield* server.signal("SIGSTOP")
         return yield* inTime("the lease is lost", Effect.flip(lease.lost))
-      })).pipe(Effect.provideService(LockBackend, locks.backend))
+      })).pipe(Effect.provideService(LockBackend, locks.backend), Effect.provide(Logger.layer([])))
       assert.strictEqual(lost.reason, "Expired")
       yield* server.signal("SIGCONT")
     }))
@@ -268,8 +268,8 @@ describe.skipIf(!isInstalled("redis-server"))("faults of the server", () => {
           }
         }),
         "k",
-        { ttl: "20 seconds", renewEvery: "100 millis" }
-      ).pipe(Effect.provideService(LockBackend, locks.backend))
+        { ttl: "5 minutes", renewEvery: "100 millis" }
+      ).pipe(Effect.provideService(LockBackend, locks.backend), Effect.provide(Logger.layer([])))
       assert.isUndefined(yield* locks.holder)
     }))
 

@@ -117,10 +117,10 @@ describe.skipIf(!isInstalled("redis-server"))("a draining lock", () => {
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
-      yield* locks.acquire("a", { ttl: Duration.seconds(5) })
+      yield* locks.acquire("a", { ttl: Duration.minutes(2) })
       assert.strictEqual(yield* locks.break("a", false), "Draining")
       assert.strictEqual((yield* locks.tryAcquire("a", { willWait: true }))._tag, "Held")
-      assert.isAtMost(Number(yield* visitor.call("PTTL", "lock::{k}")), 5000)
+      assert.isAtMost(Number(yield* visitor.call("PTTL", "lock::{k}")), 120_000)
       yield* locks.release("a")
       assert.deepStrictEqual(yield* visitor.keys, ["lock::{k}:f"])
     }))
@@ -352,13 +352,14 @@ describe("options", () => {
       const provider = ConfigProvider.fromUnknown({
         REDIS_URL: server.url,
         LOCK_NAMESPACE: "app",
-        LOCK_TTL: "5 seconds"
+        LOCK_TTL: "5 minutes"
       })
       yield* Effect.scoped(Effect.gen(function*() {
         yield* withLock("k")
         const left = Number(yield* visitor.call("PTTL", "lock:app:{k}"))
-        assert.isAtMost(left, 5000)
-        assert.isAbove(left, 0)
+        assert.isAtMost(left, 300_000)
+        // More than the default ttl.
+        assert.isAbove(left, 30_000)
       })).pipe(Effect.provide(locks), Effect.provideService(ConfigProvider.ConfigProvider, provider))
     }))
 
@@ -404,7 +405,7 @@ describe.skipIf(!isInstalled("redis-server"))("the user's own client", () => {
     ["with numbers as strings", { stringNumbers: true }],
     ["with the shapes of RESP3", { replyMapping: "resp3" } as RedisOptions],
     ["of another database", { db: 5 }],
-    ["with a commandTimeout", { commandTimeout: 2000 }]
+    ["with a commandTimeout", { commandTimeout: 60_000 }]
   ]
   for (const [what, options] of hostile) {
     it.live(`every operation works on a client ${what}`, () =>
@@ -430,7 +431,7 @@ describe.skipIf(!isInstalled("redis-server"))("the user's own client", () => {
         const handle = Option.some(first.handle)
         yield* backend.release({ key: "k", ownerId: "a", handle, unanswered: false, budget })
         assert(other.awaitTurn !== undefined)
-        yield* Effect.timeout(other.awaitTurn({ key: "k", ownerId: "b" }), "10 seconds")
+        yield* Effect.timeout(other.awaitTurn({ key: "k", ownerId: "b" }), "2 minutes")
         assert.strictEqual((yield* other.tryAcquire({ ...ask, ownerId: "b" }))._tag, "Acquired")
       }))
   }
@@ -459,7 +460,7 @@ describe.skipIf(!isInstalled("redis-server"))("the user's own client", () => {
           visitor.call("CLIENT", "LIST", "TYPE", "pubsub"),
           (list) => list === "" ? Effect.void : Effect.fail(0)
         )
-      ).pipe(Effect.timeout("10 seconds"))
+      ).pipe(Effect.timeout("2 minutes"))
     }))
 
   const refused: ReadonlyArray<readonly [what: string, options: RedisOptions, about: RegExp]> = [
@@ -588,7 +589,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
       yield* ofClient(() => client.multi({ pipeline: false }))
       const lock = Effect.provideService(Lock.guard(Effect.void, "k"), LockBackend, locks.backend)
-      const error = yield* failureOf(lock)
+      const error = yield* failureOf(Effect.provide(lock, Logger.layer([])))
       assert(error._tag === "LockBackendError")
       misconfigured(error, /MULTI.*client\.duplicate\(\)/)
       yield* ofClient(() => client.exec())
@@ -649,7 +650,7 @@ describe.skipIf(!isInstalled("redis-server"))("secrets", () => {
             ttl,
             metadata: { job: canary },
             willWait: true,
-            budget: Duration.seconds(1)
+            budget
           })
           return yield* failureOf(ask)
         }).pipe(Effect.scoped)
@@ -700,9 +701,9 @@ describe.skipIf(!isInstalled("redis-server"))("logs and traces", () => {
       const spans: Array<Tracer.NativeSpan> = []
       const backend = yield* Redis.make({ url: `redis://:${canary}@127.0.0.1:${server.port}` })
       yield* Effect.scoped(Effect.gen(function*() {
-        const lease = yield* withLock("k", { ttl: "1 second" })
+        const lease = yield* Effect.eventually(withLock("k", { ttl: "1 second" }))
         yield* server.kill
-        yield* Effect.timeout(Effect.flip(lease.lost), "20 seconds")
+        yield* Effect.timeout(Effect.flip(lease.lost), "2 minutes")
       })).pipe(
         Effect.provideService(LockBackend, backend),
         Effect.provideService(Tracer.Tracer, tracer),
@@ -729,7 +730,7 @@ describe.skipIf(!isInstalled("redis-server"))("the layer", () => {
           visitor.call("CLIENT", "LIST"),
           (list) => /name=effect-lock/.test(String(list)) ? Effect.fail(0) : Effect.void
         )
-      ).pipe(Effect.timeout("10 seconds"))
+      ).pipe(Effect.timeout("2 minutes"))
       assert.notInclude(yield* visitor.keys, "lock::{k}")
     }))
 

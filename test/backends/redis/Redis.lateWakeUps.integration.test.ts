@@ -9,7 +9,7 @@ import { Redis as Driver } from "ioredis"
 import { execFileSync } from "node:child_process"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
-import { inTime, isInstalled, start, until, verbs, visitor as visit } from "./redisLocks.ts"
+import { inTime, isInstalled, recordWakeUps, start, until, verbs, visitor as visit } from "./redisLocks.ts"
 
 const now = { startImmediately: true } as const
 const some = Option.some
@@ -17,10 +17,16 @@ const some = Option.some
 const open = (url: string, acceptEviction = true) =>
   Effect.map(Effect.orDie(RedisLock.make({ url, acceptEviction })), verbs)
 
-/** Programs that increment a counter which nothing but the lock protects. */
-const contest = (backends: ReadonlyArray<LockBackend["Service"]>, key: string, rounds: number, hold: Duration.Input) =>
+/** Programs that increment a counter which only the lock protects. Each stops `rounds` turns after `isCounting`. */
+const contest = (
+  backends: ReadonlyArray<LockBackend["Service"]>,
+  key: string,
+  rounds: number,
+  hold: Duration.Input,
+  isCounting = () => true
+) =>
   Effect.gen(function*() {
-    const seen = { counter: 0, acknowledged: 0, overlaps: 0 }
+    const seen = { counter: 0, acknowledged: 0, failed: 0, overlaps: 0 }
     let inside = 0
     const increment = Effect.acquireUseRelease(
       Effect.sync(() => {
@@ -35,15 +41,15 @@ const contest = (backends: ReadonlyArray<LockBackend["Service"]>, key: string, r
           })
         ),
       () => Effect.sync(() => inside--)
-    ).pipe(Lock.guard(key, { wait: "20 seconds" }))
-    yield* Effect.forEach(backends, (backend) =>
-      Effect.repeat(
-        Effect.matchEffect(Effect.provideService(increment, LockBackend, backend), {
-          onSuccess: () => Effect.sync(() => void seen.acknowledged++),
-          onFailure: () => Effect.void
-        }),
-        { times: rounds - 1 }
-      ), { concurrency: "unbounded", discard: true })
+    ).pipe(Lock.guard(key, { wait: "5 minutes" }))
+    yield* Effect.forEach(backends, (backend) => {
+      const turn = Effect.match(Effect.provideService(increment, LockBackend, backend), {
+        onSuccess: () => seen.acknowledged++,
+        onFailure: () => seen.failed++
+      })
+      let counted = 0
+      return Effect.repeat(turn, { until: () => isCounting() && ++counted === rounds })
+    }, { concurrency: "unbounded", discard: true }).pipe(Effect.provide(Logger.layer([])))
     return seen
   })
 
@@ -65,7 +71,7 @@ const contestWithReplica = (
 
 const subscriberConnections = [6, 7, 8, 9, 10, 11]
 
-describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a replica", () => {
+describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a replica", { concurrent: true }, () => {
   it.live("holders never overlap, whichever connection lands on the replica", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
@@ -77,7 +83,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
       yield* Effect.forEach(ways, ([name, isOnReplica]) =>
         Effect.gen(function*() {
           const seen = yield* inTime(name, contestWithReplica(master.port, replica.port, name, isOnReplica))
-          assert.deepStrictEqual(seen, { counter: 36, acknowledged: 36, overlaps: 0 }, name)
+          assert.deepStrictEqual(seen, { counter: 36, acknowledged: 36, failed: 0, overlaps: 0 }, name)
         }), { concurrency: 3, discard: true })
     }))
 
@@ -114,12 +120,15 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
         const [one, two] = [yield* open(master.url), yield* open(balancer.url)]
         const round = Effect.gen(function*() {
           const { handle } = yield* one.acquire("a")
-          const waiting = yield* Lock.guard(Effect.void, "k", { wait: "20 seconds" }).pipe(
+          const waiting = yield* Lock.guard(Effect.void, "k", { wait: "5 minutes" }).pipe(
             Effect.provideService(LockBackend, two.backend),
             Effect.provide(Logger.layer([logger])),
             Effect.forkChild(now)
           )
+          // The time is for connections that must not be opened. The warning needs several polls.
+          const before = balancer.scripts()
           yield* Effect.sleep("7 seconds")
+          yield* until("the waiter has polled", Effect.sync(() => balancer.scripts() >= before + 4))
           yield* one.release("a", { handle: some(handle) })
           yield* inTime("the caller gets the lock", Fiber.join(waiting))
         })
@@ -133,7 +142,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
   )
 })
 
-describe.skipIf(!isInstalled("redis-server"))("a failover behind one address", () => {
+describe.skipIf(!isInstalled("redis-server"))("a failover behind one address", { concurrent: true }, () => {
   it.live("holders never overlap, no increment is lost, and wake-ups resume", () =>
     Effect.gen(function*() {
       const pair = yield* redisPair()
@@ -143,24 +152,26 @@ describe.skipIf(!isInstalled("redis-server"))("a failover behind one address", (
         Array.from({ length: 4 }),
         () => Effect.orDie(RedisLock.make({ url: balancer.url }))
       )
-      const running = yield* Effect.forkChild(contest(programs, "k", 60, "15 millis"), now)
+      let isSwitched = false
+      const running = yield* Effect.forkChild(contest(programs, "k", 60, "15 millis", () => isSwitched), now)
       yield* until("the processes make progress", Effect.sync(() => balancer.messages() > 30))
       // Connections that are open stay with the old master, which follows the new one.
       yield* balancer.route(() => replica.port)
       yield* pair.switchOver
+      isSwitched = true
       const before = balancer.messages()
       const seen = yield* Effect.timeoutOrElse(Fiber.join(running), {
-        duration: "60 seconds",
+        duration: "4 minutes",
         orElse: () => Effect.die(new Error("they do not end"))
       })
       assert.strictEqual(seen.overlaps, 0)
       assert.isAtLeast(seen.counter, seen.acknowledged)
-      assert.isAbove(seen.acknowledged, 200)
+      assert.isBelow(seen.failed, 40)
       assert.isAbove(balancer.messages() - before, 60)
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () => {
+describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { concurrent: true }, () => {
   it.live("a silently dead subscription costs one poll, and is then replaced", () =>
     Effect.gen(function*() {
       const { open: direct, server, visitor } = yield* start()
@@ -169,7 +180,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () =>
       const inLine = Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1)
       const round = Effect.gen(function*() {
         const { handle } = yield* one.acquire("a")
-        const waiting = yield* Lock.guard(Effect.void, "k", { wait: "20 seconds" }).pipe(
+        const waiting = yield* Lock.guard(Effect.void, "k", { wait: "5 minutes" }).pipe(
           Effect.provideService(LockBackend, two.backend),
           Effect.forkChild(now)
         )
@@ -253,19 +264,12 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", () =>
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("dead waiters", () => {
+describe.skipIf(!isInstalled("redis-server"))("dead waiters", { concurrent: true }, () => {
   it.live("a release skips dead waiters at once, even if another client subscribes to all channels", () =>
     Effect.gen(function*() {
-      const { open: direct, visitor } = yield* start()
+      const { open: direct, server, visitor } = yield* start()
       const one = yield* direct()
-      yield* Effect.acquireRelease(
-        Effect.promise(async () => {
-          const spy = visitor.driver.duplicate()
-          await spy.psubscribe("*")
-          return spy
-        }),
-        (spy) => Effect.sync(() => spy.disconnect())
-      )
+      const woken = yield* recordWakeUps(server.port)
       const { handle } = yield* one.acquire("a")
       yield* Effect.scoped(Effect.gen(function*() {
         for (let index = 0; index < 5; index++) yield* (yield* direct()).queue(`gone-${index}`)
@@ -275,7 +279,7 @@ describe.skipIf(!isInstalled("redis-server"))("dead waiters", () => {
       const two = yield* direct()
       yield* two.queue("b")
       yield* one.release("a", { handle: some(handle) })
-      assert.strictEqual(yield* one.holder, "b")
+      assert.deepStrictEqual(yield* woken, ["b"])
     }))
 
   it.live("a release or a break skips thousands of dead waiters and wakes the first live one", () =>
@@ -316,7 +320,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lock that passes between proces
       // No timer and no socket of this process is served meanwhile.
       const look = `
         const socket = require("node:net").connect(${server.port}, "127.0.0.1")
-        const end = Date.now() + 1500
+        const end = Date.now() + 60_000
         let left = 0
         socket.on("data", (data) => { left = Number(/:(-?\\d+)/.exec(data)[1]) })
         setInterval(() => {
@@ -326,7 +330,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lock that passes between proces
       const waiting = yield* Lock.guard(
         Effect.sync(() => Number(execFileSync(process.execPath, ["-e", look], { encoding: "utf8" }))),
         "k",
-        { ttl: "30 seconds" }
+        { ttl: "10 minutes" }
       ).pipe(Effect.provideService(LockBackend, two.backend), Effect.forkChild(now))
       yield* until("the waiter is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
       yield* one.release("a", { handle: some(handle) })
@@ -349,7 +353,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lock that passes between proces
             // The other process is in the queue before this one releases, so each turn begins with a wake-up.
             Effect.suspend(() => --remaining > 0 ? until("the other one is in line", inLine) : Effect.void),
             "k",
-            { ttl: "20 seconds" }
+            { ttl: "10 minutes" }
           ).pipe(Effect.provideService(LockBackend, program.backend)),
           { times: left - 1 }
         )

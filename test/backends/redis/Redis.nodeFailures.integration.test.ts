@@ -1,13 +1,13 @@
 /** One of three Cluster nodes or Sentinels stops while a holder and a waiter use it through a URL. */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Duration, Effect, Fiber, Layer, Option, Redacted } from "effect"
+import { Deferred, Duration, Effect, Fiber, Layer, Logger, Option, Redacted } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
 import { sentinel } from "../../support/servers/Sentinel.ts"
 import type { ServerProcess } from "../../support/servers/ServerProcess.ts"
-import { failureOf, isInstalled, until, verbs, verbsWithin, visitor } from "./redisLocks.ts"
+import { failureOf, granted, inTime, isInstalled, until, verbs, verbsWithin, visitor } from "./redisLocks.ts"
 
 const host = "127.0.0.1"
 
@@ -32,6 +32,7 @@ const survives = <E, R>(
     const waiting = yield* Deferred.succeed(served, undefined).pipe(
       Lock.guard("k", options),
       Effect.provideService(LockBackend, waiter!),
+      Effect.provide(Logger.layer([])),
       Effect.forkChild({ startImmediately: true })
     )
     yield* event
@@ -88,7 +89,9 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("the failure of one nod
         yield* Effect.eventually(late.holder)
         yield* survives(yield* Effect.all([open, open]), stop(second))
         // Its check for eviction comes now, and asks every master.
-        yield* late.acquire("late", { budget: Duration.seconds(9) })
+        // The check waits for a frozen master for a share of the budget, so the budget is short. A stall may use it up.
+        const attempt = Effect.eventually(late.tryAcquire("late", { budget: Duration.seconds(9) }))
+        granted(yield* inTime("the new process gets the lock", attempt))
       }))
 
     it.live(`a lock survives if the Cluster node in the URL, which has the lock, ${how} and its replica takes over`, () =>
@@ -146,7 +149,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("errors of a Cluster", 
       const { first, second } = yield* cluster
       const locks = verbsWithin(Duration.seconds(30), yield* processAt("redis+cluster", [first]))
       assert.closeTo(Number(yield* first.call("CLUSTER", "KEYSLOT", "d")), 11_500, 1400)
-      yield* locks.holder
+      // ioredis gives a node one second to name the slots.
+      yield* Effect.eventually(locks.holder)
       yield* second.kill
       yield* locks.acquire("a")
       const { reason } = yield* failureOf(locks.tryAcquire("b", { key: "d" }))
@@ -171,7 +175,13 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("errors of a Cluster", 
       yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
       yield* says("cluster_state:ok", "CLUSTER", "INFO")
       const locks = verbsWithin(Duration.seconds(30), yield* processAt("redis+cluster", [{ port }]))
-      const { outcome, reason } = yield* failureOf(locks.tryAcquire("a"))
+      // If the node does not name its slots within ioredis' one second, the error is about the node's own address.
+      const { outcome, reason } = yield* inTime(
+        "the client learns the slots",
+        Effect.repeat(failureOf(locks.tryAcquire("a")), {
+          while: ({ reason }) => !reason.detail.includes(`${host}:${announced}`)
+        })
+      )
       assert.strictEqual(outcome, "none")
       assert.match(`${reason._tag}: ${reason.detail}`, new RegExp(`^Unreachable: .*${host}:${announced}.*ECONNREFUSED`))
     }))

@@ -5,7 +5,7 @@ import { type Child, kill, start as startChild } from "../../stress/process/chil
 import { audit } from "../../support/audit.ts"
 import { isInstalled, start, until } from "./redisLocks.ts"
 
-const script = "./Redis.worker.ts"
+const script = import.meta.resolve("./Redis.worker.ts")
 
 const workers = (count: number, port: number, callers: number, rounds: number, ttl: number) =>
   Effect.gen(function*() {

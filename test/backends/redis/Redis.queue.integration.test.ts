@@ -1,14 +1,30 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Option, Scheduler } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
+import * as Scripts from "../../../src/backends/redis/scripts.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
-import { inTime, isInstalled, start, until, type visitor as visitorOf } from "./redisLocks.ts"
+import { inTime, isInstalled, recordWakeUps, start, until, type visitor as visitorOf } from "./redisLocks.ts"
 
 const now = { startImmediately: true } as const
 const some = Option.some
 
 const inLine = ({ call }: Effect.Success<ReturnType<typeof visitorOf>>, count: number) =>
   Effect.map(call("ZCARD", "lock::{k}:q"), (length) => length === count)
+
+/** Releases the lock of `a`, and runs commands on its record in the same transaction, before a reservation can expire. */
+const releaseThen = (
+  { driver }: Effect.Success<ReturnType<typeof visitorOf>>,
+  handle: string,
+  ...commands: ReadonlyArray<readonly [name: string, ...args: Array<string>]>
+) =>
+  Effect.promise(async () => {
+    const keys = ["", ":f", ":q", ":d:a"].map((suffix) => `lock::{k}${suffix}`)
+    const transaction = driver.multi().eval(Scripts.release.source, 4, ...keys, "a", handle, "", "", "lock::i:")
+    for (const [name, ...args] of commands) transaction.call(name, "lock::{k}", ...args)
+    const [released, ...replies] = (await transaction.exec())!
+    assert.deepStrictEqual(released, [null, 1])
+    return replies.map(([, reply]) => reply)
+  })
 
 describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
   it.live("waiters in different processes are served in order of arrival, for three requests each", () =>
@@ -89,10 +105,11 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
 
   it.live("a caller that does not wait can't pass the queue, even after the holder has died", () =>
     Effect.gen(function*() {
-      const { open } = yield* start()
+      const { open, visitor } = yield* start()
       const [one, two] = [yield* open(), yield* open()]
-      yield* one.acquire("dead", { ttl: Duration.millis(300) })
+      yield* one.acquire("dead")
       yield* two.queue("waiter")
+      yield* visitor.call("PEXPIRE", "lock::{k}", 1)
       yield* until("the lease has ended", Effect.map(one.holder, (holder) => holder === undefined))
       const reply = yield* one.tryAcquire("hasty")
       assert.strictEqual(reply._tag, "Held")
@@ -107,11 +124,10 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const { handle } = yield* one.acquire("a")
       yield* two.queue("sleeper")
       yield* three.queue("b")
-      yield* one.release("a", { handle: some(handle) })
-      assert.strictEqual(yield* one.holder, "sleeper")
-      const left = Number(yield* visitor.call("PTTL", "lock::{k}"))
-      assert.isAbove(left, 0)
-      assert.isAtMost(left, 2000)
+      const [record, left] = yield* releaseThen(visitor, handle, ["GET"], ["PTTL"])
+      assert.strictEqual(String(record).split("|")[1], "sleeper")
+      assert.isAbove(Number(left), 0)
+      assert.isAtMost(Number(left), 2000)
       yield* until("the reservation has expired", Effect.map(one.holder, (holder) => holder === undefined))
       yield* three.acquire("b")
       // The first waiter has missed its turn, and queues again.
@@ -134,12 +150,12 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const [one, two] = [yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b")
-      yield* one.release("a", { handle: some(handle) })
+      yield* releaseThen(visitor, handle, ["PEXPIRE", "120000"])
       const [, , token] = String(yield* visitor.call("GET", "lock::{k}")).split("|")
-      const claim = yield* two.acquire("b", { metadata: { job: "x" }, ttl: Duration.seconds(20) })
+      const claim = yield* two.acquire("b", { metadata: { job: "x" }, ttl: Duration.minutes(20) })
       assert.strictEqual(claim.handle, token)
-      assert.isAbove(Number(yield* visitor.call("PTTL", "lock::{k}")), 15_000)
-      const [holder] = yield* two.backend.inspect({ key: "k", budget: Duration.seconds(3) })
+      assert.isAbove(Number(yield* visitor.call("PTTL", "lock::{k}")), 900_000)
+      const [holder] = yield* two.backend.inspect({ key: "k", budget: Duration.minutes(1) })
       assert.deepStrictEqual(holder?.metadata, { job: "x" })
     }))
 
@@ -160,10 +176,12 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const { open, visitor } = yield* start()
       const processes = yield* Effect.forEach(Array.from({ length: 4 }), () => open())
       const [first, last] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
-      const bodies = [Deferred.await(first), Effect.void, Effect.void, Deferred.await(last)]
+      const isLastIn = yield* Deferred.make<void>()
+      const lastBody = Effect.andThen(Deferred.succeed(isLastIn, undefined), Deferred.await(last))
+      const bodies = [Deferred.await(first), Effect.void, Effect.void, lastBody]
       const fibers = yield* Effect.forEach(processes, (process, index) =>
         Effect.gen(function*() {
-          const fiber = yield* Lock.guard(bodies[index]!, "k", { ttl: "20 seconds" }).pipe(
+          const fiber = yield* Lock.guard(bodies[index]!, "k", { ttl: "10 minutes" }).pipe(
             Effect.provideService(LockBackend, process.backend),
             Effect.forkChild(now)
           )
@@ -173,7 +191,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
         }))
       const before = yield* visitor.scripts
       yield* Deferred.succeed(first, undefined)
-      yield* until("the last one has it", inLine(visitor, 0))
+      yield* inTime("the last one has it", Deferred.await(isLastIn))
       // Three releases and one attempt by each woken waiter. The first release is sent twice, to load its script.
       const requests = (yield* visitor.scripts) - before
       assert.isAtMost(requests, 3 + 3 + 1)
@@ -184,7 +202,8 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
 
   it.live("a release skips the waiters of closed processes at once", () =>
     Effect.gen(function*() {
-      const { open } = yield* start()
+      const { open, server, visitor } = yield* start()
+      const woken = yield* recordWakeUps(server.port)
       const one = yield* open()
       const last = yield* open()
       const { handle } = yield* one.acquire("a")
@@ -192,10 +211,10 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
         for (let index = 0; index < 5; index++) yield* (yield* open()).queue(`gone-${index}`)
       }))
       yield* last.queue("b")
-      // Their sockets are closed; the server sees that in its own time.
-      yield* Effect.sleep("200 millis")
+      const channels = Effect.map(visitor.call("PUBSUB", "CHANNELS", "*"), (list) => (list as Array<string>).length)
+      yield* until("the server has seen their sockets close", Effect.map(channels, (count) => count === 1))
       yield* one.release("a", { handle: some(handle) })
-      assert.strictEqual(yield* one.holder, "b")
+      assert.deepStrictEqual(yield* woken, ["b"])
     }))
 
   it.live("each subscribed waiter that never claims the lock delays the next by one reservation", () =>
@@ -206,7 +225,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const silent = ["silent-1", "silent-2", "silent-3"]
       for (const ownerId of silent) yield* (yield* open()).queue(ownerId, { ttl: Duration.millis(400) })
       const alive = yield* open()
-      const waiting = yield* withLock("k", { wait: "20 seconds" }).pipe(
+      const waiting = yield* withLock("k", { wait: "5 minutes" }).pipe(
         Effect.scoped,
         Effect.provideService(LockBackend, alive.backend),
         Effect.forkChild(now)
@@ -254,26 +273,29 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
 
   it.live("a waiter that leaves after the holder has died wakes the next one", () =>
     Effect.gen(function*() {
-      const { open } = yield* start()
+      const { open, server, visitor } = yield* start()
+      const woken = yield* recordWakeUps(server.port)
       const [one, two, three] = [yield* open(), yield* open(), yield* open()]
-      yield* one.acquire("dead", { ttl: Duration.millis(300) })
+      yield* one.acquire("dead")
       yield* two.queue("b")
       yield* three.queue("c")
+      yield* visitor.call("PEXPIRE", "lock::{k}", 1)
       yield* until("the lease has ended", Effect.map(one.holder, (holder) => holder === undefined))
       assert.strictEqual(yield* two.release("b"), "NotHeld")
-      assert.strictEqual(yield* one.holder, "c")
+      assert.deepStrictEqual(yield* woken, ["c"])
     }))
 
   it.live("a waiter that tries again keeps its place", () =>
     Effect.gen(function*() {
-      const { open } = yield* start()
+      const { open, server } = yield* start()
+      const woken = yield* recordWakeUps(server.port)
       const [one, two, three] = [yield* open(), yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b")
       yield* three.queue("c")
       yield* two.queue("b")
       yield* one.release("a", { handle: some(handle) })
-      assert.strictEqual(yield* one.holder, "b")
+      assert.deepStrictEqual(yield* woken, ["b"])
     }))
 
   it.live("a lost wake-up costs one poll", () =>
@@ -286,7 +308,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* two.queue("b", { key: "warm" })
       yield* two.release("b", { key: "warm" })
       const { handle } = yield* one.acquire("a")
-      const waiting = yield* withLock("k", { wait: "20 seconds" }).pipe(
+      const waiting = yield* withLock("k", { wait: "5 minutes" }).pipe(
         Effect.scoped,
         Effect.provideService(LockBackend, two.backend),
         Effect.forkChild(now)

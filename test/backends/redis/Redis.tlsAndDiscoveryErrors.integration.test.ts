@@ -25,7 +25,7 @@ const errorOf = (options: Redis.Options) =>
     const locks = verbs(yield* Effect.orDie(Redis.make(options)))
     const { outcome, reason } = yield* inTime(
       "the call fails",
-      failureOf(locks.tryAcquire("a", { budget: Duration.seconds(20) }))
+      failureOf(locks.tryAcquire("a", { budget: Duration.minutes(1) }))
     )
     assert.strictEqual(outcome, "none", reason.detail)
     return `${reason._tag}: ${reason.detail}`

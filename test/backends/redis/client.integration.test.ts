@@ -8,7 +8,7 @@ import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { failureOf, inTime, isInstalled, start, until } from "./redisLocks.ts"
 
 const now = { startImmediately: true } as const
-const timeout = Duration.seconds(5)
+const timeout = Duration.minutes(1)
 const echo = script("return {KEYS[1], ARGV[1]}")
 
 /** Returns a function that counts this process's writes to `port` since its last call. */

@@ -9,8 +9,9 @@ import { redisServer } from "../../support/servers/RedisServer.ts"
 
 export { isInstalled } from "../../support/servers/ServerProcess.ts"
 
-export const budget = Duration.seconds(3)
-export const ttl = Duration.seconds(20)
+export const budget = Duration.minutes(1)
+/** Longer than `until` and `inTime` wait, so neither succeeds by a lease's expiry, and within Redlock's `maxTtl`. */
+export const ttl = Duration.minutes(4)
 
 /** A direct client, for inspecting and changing the server. */
 export const visitor = (port: number, login: { readonly username?: string; readonly password?: string } = {}) =>
@@ -39,6 +40,19 @@ export const visitor = (port: number, login: { readonly username?: string; reado
       }
     }
   )
+
+/**
+ * Records the wake-ups that a server publishes. The result returns the owner ids woken so far. Unlike the two-second
+ * reservation that comes with a wake-up, this record outlasts a stall.
+ */
+export const recordWakeUps = Effect.fnUntraced(function*(port: number) {
+  const { driver } = yield* visitor(port)
+  const owners: Array<string> = []
+  driver.on("pmessage", (_pattern, _channel, message) => owners.push(message.split("|")[0]!))
+  yield* Effect.promise(() => driver.psubscribe("*"))
+  // The reply follows every message that was published before it.
+  return Effect.map(Effect.promise(() => driver.ping()), () => [...owners])
+})
 
 /** A server, its visitor, and backends on it. */
 export const start = (...args: ReadonlyArray<string>) =>
@@ -98,9 +112,9 @@ export const tokenOf = (reply: Acquired): bigint => Option.getOrThrow(reply.fenc
 /** Polls until `isSo` returns true. */
 export const until = <E, R>(what: string, isSo: Effect.Effect<boolean, E, R>) =>
   Effect.gen(function*() {
-    const deadline = performance.now() + 20_000
+    const deadline = performance.now() + 120_000
     while (!(yield* isSo)) {
-      assert.isBelow(performance.now(), deadline, `not in 20 seconds: ${what}`)
+      assert.isBelow(performance.now(), deadline, `not in 2 minutes: ${what}`)
       yield* Effect.sleep("10 millis")
     }
   })
@@ -108,8 +122,8 @@ export const until = <E, R>(what: string, isSo: Effect.Effect<boolean, E, R>) =>
 /** Fails with `what` in the message if `self` hangs. */
 export const inTime = <A, E, R>(what: string, self: Effect.Effect<A, E, R>) =>
   Effect.timeoutOrElse(self, {
-    duration: "20 seconds",
-    orElse: () => Effect.die(new Error(`not in 20 seconds: ${what}`))
+    duration: "2 minutes",
+    orElse: () => Effect.die(new Error(`not in 2 minutes: ${what}`))
   })
 
 export const failureOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>

@@ -5,7 +5,8 @@ import { assert } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
 import type { Redis as Driver } from "ioredis"
 import * as Scripts from "../../../src/backends/redis/scripts.ts"
-import { until } from "./redisLocks.ts"
+import { redisServer } from "../../support/servers/RedisServer.ts"
+import { until, visitor } from "./redisLocks.ts"
 
 /** The source of each script. */
 export type Texts = Readonly<Record<"acquire" | "renew" | "release" | "close" | "callNext" | "breakLock", string>>
@@ -45,6 +46,19 @@ while true do
   if now() == before then return before + left end
 end`
 
+// These two run in one transaction with each script, and stop the record's time between scripts, so that no check depends
+// on the machine's speed. `pause` also notes when the record was to expire.
+const resume = `
+local left = redis.call("GET", KEYS[1] .. ":left")
+if left then redis.call("PEXPIRE", KEYS[1], left) end`
+const pause = `
+local function expiry() ${expiry} end
+if redis.call("EXISTS", KEYS[1]) == 1 then
+  redis.call("SET", KEYS[1] .. ":left", redis.call("PTTL", KEYS[1]))
+  redis.call("SET", KEYS[1] .. ":expiry", string.format("%.0f", expiry()))
+  redis.call("PEXPIRE", KEYS[1], 3600000)
+end`
+
 /** One lock on the master, with a unique name. */
 const lockOn = ({ master }: Servers, { acquire, breakLock, callNext, close, release, renew }: Texts, name: string) => {
   const record = `lock::{${name}}`
@@ -52,7 +66,13 @@ const lockOn = ({ master }: Servers, { acquire, breakLock, callNext, close, rele
   const call = (command: string, ...args: ReadonlyArray<string | number>) =>
     Effect.promise(() => master.call(command, ...args) as Promise<unknown>)
   const run = (text: string, keys: ReadonlyArray<string>, ...args: ReadonlyArray<string | number>) =>
-    Effect.promise(() => master.eval(text, keys.length, ...keys, ...args) as Promise<unknown>)
+    Effect.promise(async () => {
+      const replies =
+        (await master.multi().eval(resume, 1, record).eval(text, keys.length, ...keys, ...args).eval(pause, 1, record)
+          .exec())!
+      for (const [error] of replies) assert.ifError(error)
+      return replies[1]![1]
+    })
   const keysFor = (owner: string) => [record, fence, queue, `${record}:d:${owner}`]
   return {
     name,
@@ -75,7 +95,7 @@ const lockOn = ({ master }: Servers, { acquire, breakLock, callNext, close, rele
     callNext: run(callNext, [record, fence, queue], channels),
     look: Effect.gen(function*() {
       const [, owner = "", token = "", since, state] = String((yield* call("GET", record)) ?? "").split("|")
-      const end = Number(yield* call("EVAL", expiry, 1, record))
+      const end = Number(yield* call("GET", `${record}:expiry`))
       return { owner, token, state, lasts: end - Math.floor(Number(since) / 1000) }
     }),
     counter: Effect.map(call("GET", fence), String),
@@ -217,7 +237,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
     Effect.gen(function*() {
       const lock = on.lock("counter")
       const token = yield* hold(lock)
-      yield* lock.call("PEXPIRE", lock.fence, 60_000)
+      yield* lock.call("PEXPIRE", lock.fence, 600_000)
       yield* lock.renew("a", token)
       assert.isAbove(Number(yield* lock.call("PTTL", lock.fence)), 24 * 60 * 60 * 1000)
     }),
@@ -276,7 +296,7 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
   "an owner id with a tombstone gets no lock and no place in the queue": (on) =>
     Effect.gen(function*() {
       const lock = on.lock("dead")
-      yield* lock.release("dead", "", "60000")
+      yield* lock.release("dead", "", "600000")
       assert.strictEqual((yield* lock.acquire("dead", "here"))[0], 0)
       yield* hold(lock)
       yield* lock.acquire("dead", "here")
@@ -380,8 +400,14 @@ export const checks: Readonly<Record<string, (on: On) => Effect.Effect<void, nev
     })
 }
 
-/** The subscribers that the checks need. */
-export const listeners = ({ master, replica }: Servers) =>
-  Effect.all([listen(master, "subscribe", `${channels}here`), listen(replica, "subscribe", `${channels}there`)], {
-    discard: true
-  })
+/** A master and a replica, with the subscribers that the checks need. */
+export const startServers = Effect.gen(function*() {
+  const master = yield* redisServer("--repl-diskless-sync-delay", "0")
+  const replica = yield* redisServer("--replicaof", "127.0.0.1", String(master.port))
+  const [one, two] = [yield* visitor(master.port), yield* visitor(replica.port)]
+  const info = Effect.map(two.call("INFO", "replication"), String)
+  yield* until("the replica follows", Effect.map(info, (text) => text.includes("master_link_status:up")))
+  yield* listen(one.driver, "subscribe", `${channels}here`)
+  yield* listen(two.driver, "subscribe", `${channels}there`)
+  return { master: one.driver, replica: two.driver } satisfies Servers
+})

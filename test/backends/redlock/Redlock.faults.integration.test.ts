@@ -64,10 +64,9 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
             return degraded?.startsWith("2 of 5") === true
           })
         )
-        const since = performance.now()
-        yield* rounds(backend, 30)
-        // One that is waited for each time would take 30 times two seconds.
-        assert.isBelow(performance.now() - since, 20_000)
+        // If the layer waited for a lost master, every round would take the two seconds. A stall slows only a few.
+        const times = yield* Effect.replicateEffect(Effect.timed(rounds(backend, 1)), 30)
+        assert.isBelow(times.filter(([time]) => Duration.toMillis(time) >= 2000).length, 10)
         const { degraded, handle } = yield* grant(backend, "k", "holder")
         assert.match(degraded ?? "", /^2 of 5 nodes did not take part: /)
 

@@ -143,13 +143,13 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
-      const lease = yield* withLock("the key", { ttl: "10 seconds" }).pipe(
+      const lease = yield* withLock("the key", { ttl: "200 seconds" }).pipe(
         Effect.provideService(LockBackend, backend)
       )
       assert.strictEqual(lease.key, "the key")
       const remaining = Duration.toMillis(yield* lease.remaining)
-      assert.isAtMost(remaining, 9500)
-      assert.isAtLeast(remaining, 5000)
+      assert.isAtMost(remaining, 190_000)
+      assert.isAtLeast(remaining, 100_000)
       // A majority has granted it; the others are about to.
       yield* until(
         "all have it",
@@ -160,7 +160,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         const [key] = yield* Effect.promise(() => client.keys("*:l:*"))
         const left = yield* Effect.promise(() => client.pttl(key!))
         assert.isAbove(left, Duration.toMillis(yield* lease.remaining))
-        assert.isAtMost(left, 10_102)
+        assert.isAtMost(left, 202_002)
       }
     }))
 
@@ -186,7 +186,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* grant(backend, "k", "a")
       assert.strictEqual(yield* release(backend, "k", "b"), "NotHeld")
       assert.strictEqual(yield* holderOf(backend, "k"), "a")
-      const budget = Duration.seconds(6)
+      const budget = Duration.minutes(1)
       assert.strictEqual(yield* backend.break!({ key: "k", ownerId: "a", now: true, budget }), "Broken")
       yield* grant(backend, "k", "c")
       assert.strictEqual(yield* release(backend, "k", "a"), "NotHeld")
@@ -252,7 +252,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       const backend = yield* backendOn(all, { maxTtl: "20 seconds" })
       const reason = yield* reasonOf(tryAcquire(backend, "k", "a"))
       assert(reason._tag === "Misconfigured")
-      assert.match(reason.detail, /^a ttl of 30s is more than maxTtl \(20s\)/)
+      assert.match(reason.detail, /^a ttl of 4m is more than maxTtl \(20s\)/)
       yield* grant(backend, "k", "a", Duration.seconds(20))
     }))
 
@@ -420,7 +420,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(yield* renew(backend, "k", "a", handle), "Renewed")
       assert.strictEqual(yield* holderOf(backend, "k"), "a")
       assert.lengthOf(yield* Stream.runCollect(backend.list!("")), 1)
-      const budget = Duration.seconds(5)
+      const budget = Duration.minutes(1)
       assert.strictEqual(yield* backend.break!({ key: "k", ownerId: "a", now: false, budget }), "Draining")
       assert.strictEqual(yield* renew(backend, "k", "a", handle), "Gone")
       assert.strictEqual(yield* release(backend, "k", "a"), "Released")

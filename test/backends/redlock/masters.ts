@@ -52,7 +52,8 @@ export const patient = { restartGuard: false, perNodeTimeout: "3 seconds" } as c
 export const backendOn = (of: ReadonlyArray<Master>, options: Omit<Redlock.Options, "nodes"> = {}) =>
   Redlock.make({ nodes: of.map(({ proxied }) => proxied), ...patient, ...options })
 
-export const ttl = Duration.seconds(30)
+/** Longer than `until` waits, so `allFree` never succeeds because a lease has expired. */
+export const ttl = Duration.minutes(4)
 const budget = Duration.seconds(30)
 
 export const tryAcquire = (backend: Service, key: string, ownerId: string, lives = ttl) =>
@@ -91,7 +92,7 @@ export const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) =>
 /** Polls until `check` returns true. */
 export const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =>
   Effect.gen(function*() {
-    const deadline = performance.now() + 20_000
+    const deadline = performance.now() + 120_000
     while (!(yield* check)) {
       assert.isBelow(performance.now(), deadline, `it did not happen in time that ${what}`)
       yield* Effect.sleep("20 millis")

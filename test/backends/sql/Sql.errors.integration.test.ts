@@ -3,7 +3,7 @@
  */
 import type { PgClient } from "@effect/sql-pg"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber, Option, Predicate, Redacted, Scope, Stream } from "effect"
+import { Effect, Exit, Fiber, Logger, Option, Predicate, Redacted, Scope, Stream } from "effect"
 import { LockBackend, type LockBackendError, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as Sql from "effect-lock/layers/Sql"
@@ -74,7 +74,7 @@ const assertClosed = (open: Open, detail = /^the SqlClient was closed/) =>
     const { reason } = (yield* failureOf(lock)) as LockBackendError
     assert.strictEqual(reason._tag, "Unreachable", reason.detail)
     assert.match(reason.detail, detail)
-  })
+  }).pipe(Effect.provide(Logger.layer([])))
 
 it("mysql2's other errors for a lost connection become Unreachable", () => {
   const causes = [

@@ -2,7 +2,7 @@
  * Databases that are restarted, replaced by a replica, or whose clock is set, while locks are held in them.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Option } from "effect"
+import { Duration, Effect, Fiber, Logger, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../support/servers/PostgresServer.ts"
@@ -32,8 +32,8 @@ describe.skipIf(!hasPostgres)("restarts and failovers of PostgreSQL", () => {
         yield* process(server.port, { wakeUp: "listen" })
       ]
       const held = Effect.gen(function*() {
-        const lease = yield* withLock("k", { ttl: "1 minute", outageBudget: "1 minute" })
-        const waiting = yield* withLock("k", { outageBudget: "1 minute" }).pipe(
+        const lease = yield* withLock("k", { ttl: "10 minutes", outageBudget: "5 minutes" })
+        const waiting = yield* withLock("k", { outageBudget: "5 minutes" }).pipe(
           Effect.scoped,
           Effect.provideService(LockBackend, two.backend),
           Effect.forkDetach({ startImmediately: true })
@@ -47,7 +47,10 @@ describe.skipIf(!hasPostgres)("restarts and failovers of PostgreSQL", () => {
         }
         return { lease, waiting }
       })
-      const { lease, waiting } = yield* Effect.scoped(held).pipe(Effect.provideService(LockBackend, one.backend))
+      const { lease, waiting } = yield* Effect.scoped(held).pipe(
+        Effect.provideService(LockBackend, one.backend),
+        Effect.provide(Logger.layer([]))
+      )
       const next = yield* inTime("the waiter is served", Fiber.join(waiting))
       assert.isTrue(Option.getOrThrow(next.fencingToken) > Option.getOrThrow(lease.fencingToken))
     }))

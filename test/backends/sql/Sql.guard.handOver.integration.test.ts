@@ -4,7 +4,7 @@
  * Most tests count the tokens up themselves, as a hand-over does. An operation that must not wait for a transaction
  * runs inside it, where waiting would hang.
  */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Latch, Option, type Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
@@ -29,6 +29,7 @@ import {
   postgresDatabase,
   sqliteDatabase
 } from "./databases.ts"
+import { describeDatabase } from "./describeDatabase.ts"
 import { outcome } from "./transactionOutcome.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
@@ -295,19 +296,19 @@ const withMinimalRights = (database: Database, restricted: (root: SqlClient) => 
       assert.strictEqual(yield* assertedFirst(worker, later, during), "committed")
     }))
 
-describe("after a hand-over on SQLite", () => {
+describeDatabase("after a hand-over on SQLite", true, () => {
   onEveryDatabase(sqliteDatabase)
   besideReleased(sqliteDatabase)
 })
 
-describe("after a hand-over on PGlite", () => {
+describeDatabase("after a hand-over on PGlite", true, () => {
   // It takes seconds to start.
   const client = oncePerFile(Effect.flatten(pgliteDatabase))
   onEveryDatabase(Effect.as(Effect.flatMap(client, (sql) => sql`DROP TABLE IF EXISTS effect_lock, ledger`), client))
 })
 
 if (sized({ whole: true, sample: false })) {
-  describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))("after a hand-over behind PgBouncer", () => {
+  describeDatabase("after a hand-over behind PgBouncer", hasPostgres && isInstalled("pgbouncer"), () => {
     const database = pgbouncerDatabase({ prepare: false })
     onEveryDatabase(database)
     withOpenTransactions(database, guards)
@@ -315,7 +316,7 @@ if (sized({ whole: true, sample: false })) {
 }
 
 for (const mysql of mysqls) {
-  describe.skipIf(!mysql.isThere)(`after a hand-over on ${mysql.name}`, () => {
+  describeDatabase(`after a hand-over on ${mysql.name}`, mysql.isThere, () => {
     const database = mysqlDatabase(mysql)
     onEveryDatabase(database)
     besideReleased(database)
@@ -375,7 +376,7 @@ for (const mysql of mysqls) {
   })
 }
 
-describe.skipIf(!hasPostgres)("after a hand-over on PostgreSQL", () => {
+describeDatabase("after a hand-over on PostgreSQL", hasPostgres, () => {
   const database = postgresDatabase()
   const placeOf = (sql: SqlClient) =>
     Effect.map(

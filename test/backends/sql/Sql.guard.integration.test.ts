@@ -4,7 +4,7 @@
  * These tests wait for real time only to let a lease expire. An operation that must not wait for a transaction runs
  * inside it, where waiting would hang.
  */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Fiber, Latch, Metric, Option, type Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
@@ -16,6 +16,8 @@ import { sized } from "../../support/size.ts"
 import { inTime, refused, until, verbs } from "../redis/redisLocks.ts"
 import { locksOn, on, onEveryConnection, type Open, rewriting } from "./clients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "./databases.ts"
+import { describeDatabase } from "./describeDatabase.ts"
+import { ahead } from "./parts.ts"
 import { outcome } from "./transactionOutcome.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
@@ -35,9 +37,11 @@ const setUp = (database: Database) =>
       user,
       mine,
       others: verbs(yield* locksOn(yield* open)),
+      /** A process for which the database's clock is two hours ahead, so the others' leases have expired. */
+      later: verbs(yield* locksOn(ahead(yield* open))),
       note: (text: string) => user`INSERT INTO notes (note) VALUES (${text})`,
       notes: Effect.map(user<{ note: string }>`SELECT note FROM notes`, (rows) => rows.map(({ note }) => note)),
-      take: (ownerId: string, ttl = Duration.seconds(20)) =>
+      take: (ownerId: string, ttl = Duration.minutes(10)) =>
         Effect.map(mine.acquire(ownerId, { ttl }), (grant) => ({ ...grant, key: "k", ownerId })),
       isOver: until("the lease is over", Effect.map(mine.holder, (holder) => holder === undefined)),
       fenced:
@@ -110,27 +114,25 @@ const onEveryDatabase = (database: Database) => {
 const endsWithItsSavepoint = (database: Database) =>
   it.live("a guard ends with its savepoint, and lasts until the commit if it is outermost", () =>
     Effect.gen(function*() {
-      const { assertHeld, isOver, others, take, user } = yield* setUp(database)
-      const lease = yield* take("a", brief)
+      const { assertHeld, later, take, user } = yield* setUp(database)
+      const lease = yield* take("a")
       const inner = user.withTransaction(Effect.gen(function*() {
         yield* assertHeld(lease)
-        yield* isOver
-        refused(yield* others.tryAcquire("b"))
+        refused(yield* later.tryAcquire("b"))
         return yield* Effect.fail("of the inner one")
       }))
       yield* user.withTransaction(Effect.gen(function*() {
         yield* Effect.ignore(inner)
-        yield* others.acquire("b")
+        yield* later.acquire("b")
       }))
-      yield* others.release("b")
-      const next = yield* take("c", brief)
+      yield* later.release("b")
+      const next = yield* take("c")
       yield* user.withTransaction(Effect.gen(function*() {
         yield* assertHeld(next)
-        yield* isOver
         yield* Effect.ignore(user.withTransaction(Effect.fail("of the inner one")))
-        refused(yield* others.tryAcquire("d"))
+        refused(yield* later.tryAcquire("d"))
       }))
-      yield* others.acquire("d")
+      yield* later.acquire("d")
     }))
 
 /** The transaction's client does not have the lock table on its search path. */
@@ -206,7 +208,7 @@ const checksTheCurrentRow = (database: Database, level: string, setting?: string
       assert.deepStrictEqual(yield* notes, ["renewed", "almost taken"])
     }))
 
-describe("a guard on SQLite", () => {
+describeDatabase("a guard on SQLite", true, () => {
   onEveryDatabase(sqliteDatabase)
 
   it.live("a lease of another backend fails with Misconfigured", () =>
@@ -239,13 +241,12 @@ describe("a guard on SQLite", () => {
 
   it.live("after the guard's savepoint is rolled back another caller can take the lock, and the late write does not commit", () =>
     Effect.gen(function*() {
-      const { assertHeld, isOver, note, notes, others, take, user } = yield* setUp(sqliteDatabase)
-      const lease = yield* take("a", brief)
+      const { assertHeld, note, notes, later, take, user } = yield* setUp(sqliteDatabase)
+      const lease = yield* take("a")
       const inner = user.withTransaction(Effect.andThen(assertHeld(lease), Effect.fail("of the inner one")))
       const outer = user.withTransaction(Effect.gen(function*() {
         yield* Effect.ignore(inner)
-        yield* isOver
-        yield* others.acquire("b")
+        yield* later.acquire("b")
         yield* note("late")
       }))
       assert.notStrictEqual(yield* outcome(outer), "committed")
@@ -254,21 +255,20 @@ describe("a guard on SQLite", () => {
 
   it.live("no caller gets an expired lock while its guarded transaction is open", () =>
     Effect.gen(function*() {
-      const { fenced, isOver, note, others, take } = yield* setUp(sqliteDatabase)
-      const lease = yield* take("a", brief)
+      const { fenced, note, later, take } = yield* setUp(sqliteDatabase)
+      const lease = yield* take("a")
       const written = yield* fenced(lease)(Effect.gen(function*() {
-        yield* isOver
-        const failure = yield* Effect.flip(others.tryAcquire("b"))
+        const failure = yield* Effect.flip(later.tryAcquire("b"))
         assert.strictEqual(failure.reason._tag, "Throttled")
         yield* note("late, and in order")
       }))
       assert.strictEqual(written, "committed")
-      assert.isTrue((yield* others.acquire("b")).handle > lease.handle)
+      assert.isTrue((yield* later.acquire("b")).handle > lease.handle)
     }))
 })
 
 for (const server of mysqls) {
-  describe.skipIf(!server.isThere)(`a guard on ${server.name}`, () => {
+  describeDatabase(`a guard on ${server.name}`, server.isThere, () => {
     const database = mysqlDatabase(server)
     onEveryDatabase(database)
     endsWithItsSavepoint(database)
@@ -310,16 +310,15 @@ for (const server of mysqls) {
 
     it.live("no caller gets an expired lock while its guarded transaction is open, and the refusal names the holder", () =>
       Effect.gen(function*() {
-        const { assertHeld, isOver, others, take, user } = yield* setUp(database)
-        const lease = yield* take("a", brief)
+        const { assertHeld, later, take, user } = yield* setUp(database)
+        const lease = yield* take("a")
         yield* user.withTransaction(Effect.gen(function*() {
           yield* assertHeld(lease)
-          yield* isOver
-          const { holders } = refused(yield* inTime("the refusal", others.tryAcquire("b")))
+          const { holders } = refused(yield* inTime("the refusal", later.tryAcquire("b")))
           assert.strictEqual(holders[0]?.ownerId, "a")
           assert.match(holders[0]?.metadata["note"] ?? "", /a transaction that it guards is still open/)
         }))
-        assert.isTrue((yield* others.acquire("b")).handle > lease.handle)
+        assert.isTrue((yield* later.acquire("b")).handle > lease.handle)
       }))
   })
 }
@@ -330,7 +329,7 @@ const locksWaitedFor = (client: SqlClient.SqlClient) =>
     ({ length }) => length
   )
 
-describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
+describeDatabase("a guard on PostgreSQL", hasPostgres, () => {
   const database = postgresDatabase()
   onEveryDatabase(database)
   findsItsTable(database)
@@ -345,17 +344,16 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
 
   it.live("no caller gets an expired lock while its guarded transaction is open, and the refusal names the holder", () =>
     Effect.gen(function*() {
-      const { fenced, isOver, note, others, take } = yield* setUp(database)
-      const lease = yield* take("a", brief)
+      const { fenced, note, later, take } = yield* setUp(database)
+      const lease = yield* take("a")
       const written = yield* fenced(lease)(Effect.gen(function*() {
-        yield* isOver
-        const { holders } = refused(yield* others.tryAcquire("b"))
+        const { holders } = refused(yield* later.tryAcquire("b"))
         assert.strictEqual(holders[0]?.ownerId, "a")
         assert.match(holders[0]?.metadata["note"] ?? "", /a transaction that it guards is still open/)
         yield* note("late, and in order")
       }))
       assert.strictEqual(written, "committed")
-      assert.isTrue((yield* others.acquire("b")).handle > lease.handle)
+      assert.isTrue((yield* later.acquire("b")).handle > lease.handle)
     }))
 
   it.live("a release and a break are done at once, but the next holder comes after the transaction", () =>
@@ -460,9 +458,9 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
 
   it.live("an idle transaction does not keep the lock forever", () =>
     Effect.gen(function*() {
-      const { fenced, note, notes, others, take } = yield* setUp(database)
-      const lease = yield* take("a", brief)
-      const free = until("the lock is free", Effect.map(others.tryAcquire("b"), ({ _tag }) => _tag === "Acquired"))
+      const { fenced, note, notes, later, take } = yield* setUp(database)
+      const lease = yield* take("a")
+      const free = until("the lock is free", Effect.map(later.tryAcquire("b"), ({ _tag }) => _tag === "Acquired"))
       const written = yield* fenced(lease, { idleLimit: "1500 millis" })(Effect.andThen(free, note("too late")))
       assert.notStrictEqual(written, "committed")
       assert.deepStrictEqual(yield* notes, [])
@@ -471,7 +469,8 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
   it.live("idleLimit applies to one transaction, and never raises the session's limit", () =>
     Effect.gen(function*() {
       const { take, user } = yield* setUp(database)
-      const lease = yield* take("a", Duration.seconds(90))
+      const since = performance.now()
+      const lease = yield* take("a", Duration.minutes(15))
       const limit = Effect.map(
         user<{ readonly limit: string }>`SELECT current_setting('idle_in_transaction_session_timeout') AS "limit"`,
         ([row]) => row?.limit
@@ -482,7 +481,11 @@ describe.skipIf(!hasPostgres)("a guard on PostgreSQL", () => {
           yield* Sql.assertHeld(lease, options)
           return yield* limit
         })))
-      assert.match((yield* limitIn()) ?? "", /^(89|90)\d*(ms|s)$/)
+      // By default the limit is what is left of the lease.
+      const [, number = "", unit = ""] = /^(\d+)(ms|s|min)$/.exec((yield* limitIn()) ?? "") ?? []
+      const millis = Number(number) * (unit === "ms" ? 1 : unit === "s" ? 1000 : 60_000)
+      assert.isAtMost(millis, 900_000)
+      assert.isAtLeast(millis, 900_000 - (performance.now() - since) - 1000)
       assert.strictEqual(yield* limitIn({ idleLimit: "5 seconds" }), "5s")
       assert.strictEqual(yield* limitIn({ idleLimit: false }), "0")
       assert.strictEqual(yield* limitIn({}, "7s"), "7s")

@@ -33,13 +33,13 @@ const listeners = (root: SqlClient) =>
   )
 
 /** Whether a release wakes `waiter`. It does not poll, because the test makes each attempt. */
-const isWoken = (holder: Verbs, waiter: Verbs) =>
+const isWoken = (holder: Verbs, waiter: Verbs, within: Duration.Input = "2 seconds") =>
   Effect.gen(function*() {
     const { handle } = yield* holder.acquire("holder")
     yield* waiter.queue("waiter")
     const turn = yield* Effect.forkChild(Effect.option(waiter.awaitTurn("waiter")), { startImmediately: true })
     yield* holder.release("holder", { handle: some(handle) })
-    const wakeUp = Option.flatten(yield* Effect.timeoutOption(Fiber.join(turn), "2 seconds"))
+    const wakeUp = Option.flatten(yield* Effect.timeoutOption(Fiber.join(turn), within))
     const taken = yield* waiter.acquire("waiter", { willWait: true })
     yield* waiter.release("waiter", { handle: some(taken.handle) })
     return Option.isSome(wakeUp)
@@ -51,7 +51,7 @@ it.live("wakeUp listen refuses a client with one connection, which would leave n
     assert.match((yield* Effect.flip(locksOn(client, listen))).message, /Misconfigured: .*needs two or more/)
   }))
 
-describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
+describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () => {
   const database = postgresDatabase()
 
   it.live("waiters are served in order of arrival, with one wake-up each", () =>
@@ -230,11 +230,11 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
       const waiter = yield* process(postgresClient(proxy.port))
       const said: Array<string> = []
       yield* Effect.gen(function*() {
-        assert.isTrue(yield* isWoken(holder, waiter))
+        assert.isTrue(yield* isWoken(holder, waiter, "2 minutes"))
         yield* proxy.silenceMarked
         assert.isFalse(yield* isWoken(holder, waiter))
         yield* until("the layer subscribes again", Effect.map(isWoken(holder, waiter), () => said.length === 2))
-        assert.isTrue(yield* isWoken(holder, waiter))
+        assert.isTrue(yield* isWoken(holder, waiter, "2 minutes"))
       }).pipe(Effect.provide(listener(said)))
       assert.match(said[0]!, /fall back to polling/)
       assert.match(said[1]!, /get wake-ups again/)
@@ -243,6 +243,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", () => {
 
 describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
   "waiters behind a pooler, where LISTEN receives nothing",
+  { concurrent: true },
   () => {
     const database = pgbouncerDatabase()
 

@@ -40,10 +40,11 @@ for (const server of mysqls) {
         yield* others.release("a")
         yield* root`DROP TABLE stale`
         yield* root`CREATE TABLE stale AS SELECT * FROM effect_lock`
-        const mine = yield* locks.acquire("mine", { ttl: brief })
+        const mine = yield* locks.acquire("mine")
         yield* root`DROP TABLE stale`
         yield* root`CREATE TABLE stale AS SELECT * FROM effect_lock`
         yield* root`UPDATE stale SET expires_at = expires_at + INTERVAL 1 HOUR`
+        yield* root`UPDATE effect_lock SET expires_at = expires_at - INTERVAL 1 HOUR`
         yield* until("the lease is over", Effect.map(others.holder, (holder) => holder === undefined))
         assert.isTrue(tokenOf(yield* others.acquire("next")) > tokenOf(mine))
         assert.strictEqual((yield* locks.renew("mine", mine.handle))._tag, "Lost")

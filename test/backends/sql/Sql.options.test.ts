@@ -2,7 +2,7 @@
  * The SQL layer's options, its table, and its use inside transactions, on SQLite.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Option, Result, Stream } from "effect"
+import { Duration, Effect, Exit, Logger, Option, Result, Stream } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { readFileSync } from "node:fs"
@@ -96,7 +96,7 @@ describe("the lock table", () => {
         Stream.runCollect(Lock.list()).pipe(Effect.provideService(LockBackend, others))
       ))
       assert.deepStrictEqual(held.map(({ key }) => key), ["k"])
-    }))
+    }).pipe(Effect.provide(Logger.layer([]))))
 })
 
 describe("a transaction on the layer's only connection", () => {
@@ -105,7 +105,7 @@ describe("a transaction on the layer's only connection", () => {
       const [client] = yield* two
       yield* on(client)(Sql.migrate())
       const locks = yield* locksOn(client)
-      const budget = Duration.seconds(5)
+      const budget = Duration.minutes(1)
       const request = { key: "k", ownerId: "a", budget }
       const taking = locks.tryAcquire({ ...request, ttl: budget, metadata: {}, willWait: false })
       const releasing = locks.release({ ...request, handle: Option.none(), unanswered: false })

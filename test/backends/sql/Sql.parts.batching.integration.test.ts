@@ -2,7 +2,7 @@
  * Requests for parts of one lock that arrive together share statements, and each keeps its own outcome.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Duration, Effect, Fiber, Option } from "effect"
+import { Deferred, Duration, Effect, Fiber, Logger, Option } from "effect"
 import { notUnderstood } from "../../../src/backends/sql/record.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
 import { sized } from "../../support/size.ts"
@@ -109,7 +109,10 @@ const attempts = (database: Database) => {
       const gets = (parts: ReadonlyArray<Part>) => Effect.forEach(parts, (part, n) => locks.gets(`r${n}`, part), all)
       assert.deepStrictEqual(yield* gets([of(1, 2), reader, reader]), [true, true, false])
       yield* locks.release("r0", { part: reader })
-      assert.lengthOf((yield* gets(names(510).map(() => reader))).filter(Boolean), 500)
+      assert.lengthOf(
+        (yield* Effect.provide(gets(names(510).map(() => reader)), Logger.layer([]))).filter(Boolean),
+        500
+      )
     }))
 
   it.live("a waiter goes before callers that do not wait and can't pass its reservation", () =>

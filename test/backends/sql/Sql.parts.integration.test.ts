@@ -2,7 +2,7 @@
  * Permits and readers in a lock table, on every database: the races and faults that could admit too many holders.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber, identity, Stream } from "effect"
+import { Deferred, Effect, Fiber, identity, Logger, Stream } from "effect"
 import { Fence, Lock, LockBackend } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
@@ -237,7 +237,8 @@ const contents = (database: Database) => {
       const { lines } = yield* logged(Effect.repeat(Effect.map(locks.attempt("more", reader), refused), { times: 1 }))
       assert.lengthOf(lines, 1)
       assert.match(lines[0]!, /lock "k" has 500 holders, the most that a row of the lock table can store/)
-      assert.match(refused(yield* locks.attempt("more", reader)).holders[0]?.metadata["full"] ?? "", /at most 500/)
+      const again = yield* Effect.provide(locks.attempt("more", reader), Logger.layer([]))
+      assert.match(refused(again).holders[0]?.metadata["full"] ?? "", /at most 500/)
       assert.lengthOf(yield* locks.holders, maxHolders)
       yield* locks.gives(last)
       yield* locks.take("more", reader)

@@ -72,7 +72,7 @@ for (const [name, { isThere, kind, place }] of Object.entries(targets).filter(([
         )
           .unprepared
         const worker = (callers: number, rounds: number) =>
-          start("./Sql.worker.ts", [kind, at, ...[callers, rounds, 1500].map(String)])
+          start(import.meta.resolve("./Sql.worker.ts"), [kind, at, ...[callers, rounds, 1500].map(String)])
         const survivors = yield* Effect.all(Array.from({ length: 3 }, () => worker(2, rounds)), {
           concurrency: "unbounded"
         })
@@ -111,7 +111,7 @@ describe.skipIf(!hasPostgres)("a holder that is killed in the middle of a statem
         root`SELECT 1 FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%the long one%' AND pid <> pg_backend_pid()`,
         (rows) => rows.length > 0
       )
-      const worker = yield* start("./SqlStatement.worker.ts", [place, kind, String(seconds)])
+      const worker = yield* start(import.meta.resolve("./SqlStatement.worker.ts"), [place, kind, String(seconds)])
       yield* worker.expect("held")
       yield* until("it is at its statement", isRunning)
       yield* kill([worker])
@@ -134,7 +134,7 @@ describe.skipIf(!hasPostgres)("a holder whose process is stopped for longer than
       const root = yield* clientOf("postgres", place, 10_000)
       yield* on(root)(Sql.migrate())
       yield* root`CREATE TABLE notes (note text NOT NULL)`
-      const worker = yield* start("./SqlPause.worker.ts", [place, kind])
+      const worker = yield* start(import.meta.resolve("./SqlPause.worker.ts"), [place, kind])
       yield* worker.expect("stands")
       yield* worker.signal("SIGSTOP")
       const backend = yield* locksOn(yield* clientOf("postgres", place, 0))

@@ -1,7 +1,7 @@
 /**
  * The lock table on every database: creating it concurrently, migrating, finding, pruning and damaging it.
  */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { type Lease, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
@@ -18,6 +18,7 @@ import { failureOf, inTime, refused, tokenOf, until, verbs } from "../redis/redi
 import { backgroundLoad } from "./backgroundLoad.ts"
 import { locksOn, on, onEveryConnection, type Open } from "./clients.ts"
 import { mysqlDatabase, mysqls, pgbouncerDatabase, postgresDatabase, sqliteDatabase } from "./databases.ts"
+import { describeDatabase } from "./describeDatabase.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
 
@@ -143,7 +144,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       const locks = yield* process(open)
       const first = yield* locks.acquire("a", { metadata: { job: "x" } })
       yield* root`UPDATE effect_lock SET metadata = 'no JSON'`
-      const [holder] = yield* locks.backend.inspect({ key: "k", budget: Duration.seconds(5) })
+      const [holder] = yield* locks.backend.inspect({ key: "k", budget: Duration.minutes(1) })
       assert.deepStrictEqual([holder?.ownerId, holder?.metadata], ["a", {}])
       yield* root`DELETE FROM effect_lock`
       assert.deepStrictEqual(yield* locks.renew("a", first.handle), { _tag: "Lost", reason: "Gone" })
@@ -152,7 +153,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
     }))
 }
 
-describe("a lock table in SQLite", () => onEveryDatabase(sqliteDatabase))
+describeDatabase("a lock table in SQLite", true, () => onEveryDatabase(sqliteDatabase))
 
 /** A client that runs `change` before each statement that locks the rows that it found. */
 const late = (client: SqlClient, change: Effect.Effect<unknown, SqlError>): SqlClient => {
@@ -168,7 +169,7 @@ const late = (client: SqlClient, change: Effect.Effect<unknown, SqlError>): SqlC
 }
 
 for (const each of mysqls) {
-  describe.skipIf(!each.isThere)(`a lock table in ${each.name}`, () => {
+  describeDatabase(`a lock table in ${each.name}`, each.isThere, () => {
     const database = mysqlDatabase(each)
     onEveryDatabase(database)
 
@@ -189,13 +190,14 @@ for (const each of mysqls) {
       }))
   })
 }
-describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
+describeDatabase(
   "a lock table behind pgbouncer",
+  hasPostgres && isInstalled("pgbouncer"),
   // Transactions don't find what was prepared on another connection.
   () => onEveryDatabase(pgbouncerDatabase({ prepare: false }))
 )
 
-describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
+describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
   const database = postgresDatabase()
   onEveryDatabase(database, { wakeUp: "listen" })
 
@@ -349,7 +351,7 @@ describe.skipIf(!hasPostgres)("a lock table in PostgreSQL", () => {
       const others = verbs(yield* locksOn(yield* open))
       const row = (client: SqlClient) => client`UPDATE accounts SET id = 1`
       yield* Effect.gen(function*() {
-        yield* Effect.scoped(withLock("outside", { wait: "2 seconds" }))
+        yield* Effect.scoped(withLock("outside", { wait: "2 minutes" }))
         yield* client.withTransaction(Effect.scoped(withLock("only looks", { wait: 0 })))
         assert.deepStrictEqual(said, [])
         yield* others.acquire("other", { key: "account" })

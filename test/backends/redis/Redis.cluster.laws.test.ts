@@ -1,0 +1,40 @@
+import { afterAll, describe, it } from "@effect/vitest"
+import { Effect, Exit, Scope } from "effect"
+import * as Redis from "effect-lock/layers/Redis"
+import { BackendLaws } from "effect-lock/testing"
+import { testLaws } from "effect-lock/testing/vitest"
+import { redisCluster } from "../../support/servers/RedisCluster.ts"
+import { sized } from "../../support/size.ts"
+import { isInstalled } from "./redisLocks.ts"
+import { clientOf, startNode } from "./singleNodeCluster.ts"
+
+if (isInstalled("redis-server")) {
+  const scope = Scope.makeUnsafe()
+  afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
+  const started = sized<Effect.Effect<ReadonlyArray<{ readonly port: number }>, never, Scope.Scope>>({
+    whole: Effect.map(redisCluster, ({ nodes }) => nodes),
+    sample: Effect.map(startNode(0, 16_383), ({ server }) => [server])
+  })
+  const nodes = await Effect.runPromise(Scope.provide(started, scope))
+  // Some laws give a request less time than a busy machine needs to connect.
+  const connected = Effect.tap(
+    clientOf(nodes),
+    (client) =>
+      Effect.promise(() => client.ping().then(() => Promise.all(client.nodes("master").map((node) => node.ping()))))
+  )
+  const make = (namespace: string) => Effect.flatMap(connected, (client) => Redis.make({ client, namespace }))
+  await testLaws(
+    "Redis on a cluster keeps the laws",
+    Effect.gen(function*() {
+      return BackendLaws.LawEnvironment.make({
+        first: yield* make("laws"),
+        second: yield* make("laws"),
+        withNamespace: make,
+        contenders: 8,
+        acquisitions: 60,
+        positions: 20
+      })
+    }),
+    { concurrent: true }
+  )
+} else describe.skip("Redis on a cluster keeps the laws", () => it("redis-server is not installed", () => {}))
