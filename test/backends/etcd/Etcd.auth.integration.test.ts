@@ -1,21 +1,9 @@
 /**
- * Users, roles and TLS, on a real etcd with authentication enabled.
+ * Users, roles and TLS, on a real etcd with authentication enabled. Tests that count requests run on the test clock,
+ * so that a slow request is not sent again.
  */
 import { assert, describe, it } from "@effect/vitest"
-import {
-  Cause,
-  Duration,
-  Effect,
-  Exit,
-  Fiber,
-  Layer,
-  Logger,
-  Redacted,
-  References,
-  Scope,
-  Stream,
-  Tracer
-} from "effect"
+import { Cause, Effect, Exit, Fiber, Layer, Logger, Redacted, References, Scope, Stream, Tracer } from "effect"
 import { Lock, LockBackend, type LockBackendError, withLock } from "effect-lock"
 import * as Etcd from "effect-lock/layers/Etcd"
 import { HttpBody, HttpClientRequest } from "effect/http"
@@ -27,9 +15,10 @@ import { inspect } from "node:util"
 import { afterAll } from "vitest"
 import { exchange } from "../../../src/backends/support/http/httpExchange.ts"
 import * as NodeClient from "../../../src/backends/support/http/nodeClient.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { type EtcdServer, etcdServer, etcdServerWithTls, type TlsFiles } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { answer, ask, backend, base64, eventually, grantOf, type Intercept, keysUnder } from "./etcdLocks.ts"
+import { answer, ask, backend, base64, budget, eventually, grantOf, type Intercept, keysUnder } from "./etcdLocks.ts"
 
 const installed = isInstalled("etcd")
 const scope = Scope.makeUnsafe()
@@ -83,13 +72,13 @@ let names = 0
 const fresh = () => `k${++names}`
 
 describe.skipIf(!installed)("a user of etcd", () => {
-  it.live("a user with readwrite on the namespace's prefix can run every operation", () =>
+  it.effect("a user with readwrite on the namespace's prefix can run every operation", () =>
     Effect.gen(function*() {
       const { inspect, paths, release, renew, service, tryAcquire } = yield* as("locks")
       const key = fresh()
       const { handle } = grantOf(yield* tryAcquire("a", { key }))
       yield* renew("a", handle, { key })
-      assert.strictEqual((yield* renew("a", handle, { key, ttl: 90_000 }))._tag, "Renewed")
+      assert.strictEqual((yield* renew("a", handle, { key, ttl: 900_000 }))._tag, "Renewed")
       assert.strictEqual((yield* inspect(key))[0]?.ownerId, "a")
       assert.lengthOf(yield* Stream.runCollect(service.list!(key)), 1)
       yield* tryAcquire("b", { key, willWait: true })
@@ -97,7 +86,7 @@ describe.skipIf(!installed)("a user of etcd", () => {
       assert.strictEqual(yield* release("a", handle, { key }), "Released")
       yield* Fiber.join(turn)
       grantOf(yield* tryAcquire("b", { key, willWait: true }))
-      const request = { key, ownerId: "b", now: true, budget: Duration.seconds(5) }
+      const request = { key, ownerId: "b", now: true, budget }
       assert.strictEqual(yield* service.break!(request), "Broken")
       yield* release("b", undefined, { key, unanswered: true })
       assert.strictEqual((yield* tryAcquire("b", { key }))._tag, "Held")
@@ -122,12 +111,12 @@ describe.skipIf(!installed)("a user of etcd", () => {
       const reader = yield* as("reader")
       const { handle } = grantOf(yield* tryAcquire("a", { key }))
       assert.strictEqual((yield* reader.inspect(key))[0]?.ownerId, "a")
-      yield* unauthorized(reader.service.break!({ key, ownerId: "a", now: true, budget: Duration.seconds(5) }))
+      yield* unauthorized(reader.service.break!({ key, ownerId: "a", now: true, budget }))
       yield* unauthorized(reader.release("a", handle, { key }))
       assert.strictEqual(yield* release("a", handle, { key }), "Released")
     }))
 
-  it.live("a user without read access gets Unauthorized from inspect, list and awaitTurn", () =>
+  it.effect("a user without read access gets Unauthorized from inspect, list and awaitTurn", () =>
     Effect.gen(function*() {
       const { inspect, service } = yield* as("other")
       yield* unauthorized(inspect())
@@ -162,7 +151,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
   const endLogins = (user: string) =>
     Effect.flatMap(rootToken, (token) => ask(url, "auth/user/changepw", { name: user, password }, token))
 
-  it.live("the layer logs in again within the request that finds its login expired", () =>
+  it.effect("the layer logs in again within the request that finds its login expired", () =>
     Effect.gen(function*() {
       const key = fresh()
       const { release, renew, sent, tryAcquire } = yield* as("locks")
@@ -203,7 +192,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       assert.isTrue(yield* isRetried)
     }))
 
-  it.live("concurrent requests share one login, also when it is repeated", () =>
+  it.effect("concurrent requests share one login, also when it is repeated", () =>
     Effect.gen(function*() {
       const keys = Array.from({ length: 8 }, fresh)
       const { sent, tryAcquire } = yield* as("locks")
@@ -216,7 +205,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       assert.lengthOf(sent().filter((path) => path === "auth/authenticate"), 1)
     }))
 
-  it.live("a waiter whose login has expired is still woken", () =>
+  it.effect("a waiter whose login has expired is still woken", () =>
     Effect.gen(function*() {
       const key = fresh()
       const a = yield* as("locks")
@@ -229,7 +218,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.live("a waiter whose login expires between its read and its watch logs in and watches again", () =>
+  it.effect("a waiter whose login expires between its read and its watch logs in and watches again", () =>
     Effect.gen(function*() {
       const key = fresh()
       const a = yield* as("locks")
@@ -292,9 +281,9 @@ describe.skipIf(!installed)("a login to etcd", () => {
               }))
             : send
       )
-      const use = Effect.scoped(withLock(fresh(), { ttl: "5 seconds", outageBudget: 0 }))
+      const use = Effect.scoped(withLock(fresh(), { ttl: "10 minutes", outageBudget: 0 }))
       const others = [
-        backend({ endpoints: ["http://127.0.0.1:1"], auth: authOf("locks") }),
+        backend({ endpoints: [`http://127.0.0.1:${yield* closedPort}`], auth: authOf("locks") }),
         backend({ endpoints, auth: authOf("locks", "canary-wrong") }),
         backend({ endpoints, auth: authOf("nobody") })
       ]
@@ -394,7 +383,7 @@ describe.skipIf(!installed || !openssl)(`etcd behind TLS${openssl ? "" : " (open
         ] as const
       ) {
         const request = HttpClientRequest.post(`${url}/v3/${path}`, { body: HttpBody.text(JSON.stringify(body)) })
-        assert.strictEqual((yield* exchange(client, request, Duration.seconds(5))).status, 200, path)
+        assert.strictEqual((yield* exchange(client, request, budget)).status, 200, path)
       }
       const auth = { user: name, password: Redacted.make(password) }
       const named = Exit.findErrorOption(yield* held(all, auth))

@@ -2,13 +2,13 @@
  * Locks in a cluster of three, of which one member dies or is stopped while a lease is held.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber, Scope } from "effect"
+import { Effect, Exit, Fiber, Logger, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import { afterAll } from "vitest"
 import { etcdCluster, type EtcdServer } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
-import { answer, ask, backend, eventually, grantOf, holderOf, keysUnder } from "./etcdLocks.ts"
+import { answer, ask, backend, eventually, grantOf, holderOf, type Intercept, keysUnder } from "./etcdLocks.ts"
 
 const installed = isInstalled("etcd")
 const scope = Scope.makeUnsafe()
@@ -45,12 +45,11 @@ const allHealthy = eventually(
         )
       )
   ),
-  (healthy) => healthy.every((well) => well),
-  60_000
+  (healthy) => healthy.every((well) => well)
 )
 
-// Long enough for a busy machine to elect a leader.
-const ttl = "8 seconds"
+// The lease outlasts an election on any machine. `gateway.test.ts` checks how soon a request moves on.
+const options = { ttl: "10 minutes", renewEvery: 200, operationTimeout: "1 minute" } as const
 
 const faults: ReadonlyArray<
   readonly [
@@ -74,24 +73,31 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
           const victim = role === "leader" ? leader : follower
           // The member that fails comes first, so the holder uses it.
           const endpoints = [victim, ...members.filter((each) => each !== victim)].map(({ url }) => url)
-          const holder = yield* backend({ endpoints, namespace: `${what}-${role}` })
+          let renewals = 0
+          // A renewal reads the key after its keep-alive has succeeded.
+          const counting: Intercept = (path, _body, send) =>
+            Effect.tap(
+              send,
+              ({ status }) => Effect.sync(() => renewals += Number(path === "kv/range" && status === 200))
+            )
+          const holder = yield* backend({ endpoints, namespace: `${what}-${role}` }, counting)
           const next = yield* backend({ endpoints: [...endpoints].reverse(), namespace: `${what}-${role}` })
           const released = yield* Scope.make()
-          const lease = yield* withLock("k", { ttl }).pipe(
+          const lease = yield* withLock("k", options).pipe(
             Effect.provideService(LockBackend, holder.service),
             Scope.provide(released)
           )
           const waiter = yield* Effect.forkChild(
-            withLock("k", { ttl, outageBudget: "60 seconds" }).pipe(Effect.provideService(LockBackend, next.service)),
+            withLock("k", { ...options, outageBudget: "5 minutes" }).pipe(
+              Effect.provideService(LockBackend, next.service)
+            ),
             { startImmediately: true }
           )
           yield* injectFault(victim)
           yield* Effect.gen(function*() {
-            // Longer than the ttl.
-            for (let half = 0; half < 20; half++) {
-              yield* Effect.sleep(500)
-              yield* lease.check
-            }
+            const before = renewals
+            const renewed = Effect.map(Effect.orDie(lease.check), () => renewals - before)
+            yield* eventually("five renewals without the member", renewed, (count) => count >= 5)
             assert.strictEqual((yield* holder.inspect())[0]?.ownerId, lease.ownerId)
             assert.strictEqual(waiter.pollUnsafe(), undefined)
             yield* Scope.close(released, Exit.void)
@@ -100,7 +106,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
             yield* nextLease.guard(Effect.void)
           }).pipe(Effect.ensuring(recover(victim)))
           yield* allHealthy
-        }))
+        }).pipe(Effect.provide(Logger.layer([]))))
     }
   }
 
@@ -116,7 +122,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
         stale = undefined
         return Effect.map(answered, (text) => answer(text))
       })
-      const { handle } = grantOf(yield* holder.tryAcquire("a", { ttl: 30_000 }))
+      const { handle } = grantOf(yield* holder.tryAcquire("a", { ttl: 600_000 }))
       const [key] = yield* keysUnder(follower.url, "effect-lock/stale/locks/")
       yield* leader.signal("SIGSTOP")
       const asked = fetch(`${leader.url}/v3/lease/keepalive`, {
@@ -126,14 +132,18 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
         .then((response) => response.text(), (error) => JSON.stringify({ code: 14, message: String(error) }))
       yield* Effect.gen(function*() {
         yield* eventually("a new leader", Effect.findFirst([follower, other], isLeader), ({ _tag }) => _tag === "Some")
-        // The new leader's time for the lease is running by now.
-        yield* Effect.sleep(6000)
+        const remaining = Effect.map(
+          ask(follower.url, "lease/timetolive", { ID: key?.lease }),
+          ({ TTL }) => Number(TTL)
+        )
+        // From here on, only a keep-alive at the new leader can lift the remaining time above the bound below.
+        yield* eventually("an aged lease", remaining, (seconds) => seconds <= 596)
+        const sentAt = performance.now()
         stale = Effect.andThen(leader.signal("SIGCONT"), Effect.promise(() => asked))
-        const renewal = yield* holder.renew("a", handle, { ttl: 30_000 })
+        const renewal = yield* holder.renew("a", handle, { ttl: 600_000 })
         assert.strictEqual(renewal._tag, "Renewed")
-        assert.isUndefined(stale, "it was not asked")
-        const { TTL } = yield* ask(follower.url, "lease/timetolive", { ID: key?.lease })
-        assert.isAbove(Number(TTL), 26)
+        assert.isUndefined(stale, "no keep-alive was sent")
+        assert.isAbove(yield* remaining, 598 - (performance.now() - sentAt) / 1000)
       }).pipe(Effect.ensuring(leader.signal("SIGCONT")))
       yield* allHealthy
       yield* holder.release("a", handle)
@@ -146,7 +156,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
       const endpoints = members.map(({ url }) => url)
       const a = yield* backend({ endpoints, namespace: "minority" })
       const b = yield* backend({ endpoints, namespace: "minority" })
-      const { handle } = grantOf(yield* a.tryAcquire("a", { ttl: 60_000 }))
+      const { handle } = grantOf(yield* a.tryAcquire("a", { ttl: 600_000 }))
       const brief = { budget: 1500 }
       yield* follower.kill
       yield* other.signal("SIGSTOP")

@@ -1,3 +1,7 @@
+/**
+ * One real etcd. Most tests run on the test clock: on the real one, a request that takes a second is sent again, which
+ * changes the requests and tombstones that they expect.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import {
   Config,
@@ -7,6 +11,7 @@ import {
   Exit,
   Fiber,
   Layer,
+  Logger,
   Option,
   Redacted,
   Schema,
@@ -16,8 +21,10 @@ import {
 import { Lock, LockBackend, type LockBackendError, withLock } from "effect-lock"
 import * as Etcd from "effect-lock/layers/Etcd"
 import { FetchHttpClient, type HttpClient } from "effect/http"
+import { TestClock } from "effect/testing"
 import { createServer } from "node:http"
 import { afterAll } from "vitest"
+import { longestAttempt } from "../../../src/backends/etcd/gateway.ts"
 import { leaseId, namesOf } from "../../../src/backends/etcd/record.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
@@ -29,6 +36,7 @@ import {
   ask,
   backend,
   base64,
+  budget,
   eventually,
   grantOf,
   holderOf,
@@ -47,6 +55,9 @@ const endpoints = [url]
 let names = 0
 const fresh = () => `t${++names}`
 const now = { startImmediately: true } as const
+
+/** A request that is never answered. The test clock moves on to its timeout. */
+const unanswered = Effect.andThen(Effect.forkDetach(TestClock.adjust(longestAttempt)), Effect.never)
 
 const reasonOf = (error: LockBackendError) => error.reason._tag
 
@@ -141,7 +152,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(held.map(({ key }) => key), ["effect-lock/from-config/locks/k"])
     }))
 
-  it.live("an acquisition and a renewal take two requests, a release and a repeated refusal take one", () =>
+  it.effect("an acquisition and a renewal take two requests, a release and a repeated refusal take one", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -165,7 +176,7 @@ describe.skipIf(!installed)("etcd", () => {
       yield* b.release("b", second.handle)
     }))
 
-  it.live("a waiter whose etcd lease has expired gets a lease with a new id", () =>
+  it.effect("a waiter whose etcd lease has expired gets a lease with a new id", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -184,20 +195,20 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(b.sent(), ["lease/keepalive", "kv/range", "lease/revoke"])
     }))
 
-  it.live("a grant lasts the requested ttl even if a shorter etcd lease with its id exists", () =>
+  it.effect("a grant lasts the requested ttl even if a shorter etcd lease with its id exists", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const lease = leaseId(namesOf(namespace), "k", "a")
-      yield* ask(url, "lease/grant", { ID: lease, TTL: "5" })
+      yield* ask(url, "lease/grant", { ID: lease, TTL: "300" })
       const a = yield* backend({ endpoints, namespace })
-      const { grantedTtl, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 60_000 }))
-      assert.deepStrictEqual(grantedTtl, Duration.minutes(1))
+      const { grantedTtl, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 600_000 }))
+      assert.deepStrictEqual(grantedTtl, Duration.minutes(10))
       const [key] = yield* keysUnder(url, `effect-lock/${namespace}/locks/`)
-      assert.isAbove(Number((yield* ask(url, "lease/timetolive", { ID: key?.lease })).TTL), 50)
+      assert.isAbove(Number((yield* ask(url, "lease/timetolive", { ID: key?.lease })).TTL), 300)
       assert.strictEqual(yield* a.release("a", handle), "Released")
     }))
 
-  it.live("an acquisition fails and takes nothing if etcd refuses the lease", () =>
+  it.effect("an acquisition fails and takes nothing if etcd refuses the lease", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const busy = JSON.stringify({ code: 8, message: "etcdserver: too many requests" })
@@ -210,7 +221,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(yield* keysUnder(url, `effect-lock/${namespace}/`), [])
     }))
 
-  it.live("a refused caller that does not wait leaves no etcd lease, and a waiter keeps one until it gives up", () =>
+  it.effect("a refused caller that does not wait leaves no etcd lease, and a waiter keeps one until it gives up", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -229,42 +240,42 @@ describe.skipIf(!installed)("etcd", () => {
       yield* a.release("a", handle)
     }))
 
-  it.live("the fencing token comes from the key's create revision, and the key is attached to the holder's lease", () =>
+  it.effect("the fencing token comes from the key's create revision, and the key is attached to the holder's lease", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
-      const grant = grantOf(yield* a.tryAcquire("a", { ttl: 61_234.5 }))
+      const grant = grantOf(yield* a.tryAcquire("a", { ttl: 601_234.5 }))
       const [key] = yield* keysUnder(url, `effect-lock/${namespace}/`)
       assert.deepStrictEqual(grant.fencingToken, Option.some(BigInt(key?.revision ?? 0) * 1024n))
-      assert.deepStrictEqual(grant.grantedTtl, Duration.seconds(62))
+      assert.deepStrictEqual(grant.grantedTtl, Duration.seconds(602))
       const { grantedTTL, keys } = yield* ask(url, "lease/timetolive", { ID: key?.lease, keys: true })
-      assert.strictEqual(grantedTTL, "62")
+      assert.strictEqual(grantedTTL, "602")
       assert.deepStrictEqual(keys, [base64(`effect-lock/${namespace}/locks/k`)])
       yield* a.release("a", grant.handle)
     }))
 
-  it.live("a renewal with a longer ttl moves the lock to a longer lease, and the release still frees it", () =>
+  it.effect("a renewal with a longer ttl moves the lock to a longer lease, and the release still frees it", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
-      const { fencingToken, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 5000 }))
-      const renewal = yield* a.renew("a", handle, { ttl: 90_000 })
+      const { fencingToken, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 300_000 }))
+      const renewal = yield* a.renew("a", handle, { ttl: 900_000 })
       assert(renewal._tag === "Renewed")
-      assert.deepStrictEqual(renewal.grantedTtl, Duration.seconds(90))
-      assert.isAbove(Duration.toSeconds(Option.getOrThrow((yield* a.inspect())[0]!.remaining)), 80)
+      assert.deepStrictEqual(renewal.grantedTtl, Duration.seconds(900))
+      assert.isAbove(Duration.toSeconds(Option.getOrThrow((yield* a.inspect())[0]!.remaining)), 600)
       assert.deepStrictEqual((yield* a.inspect())[0]?.fencingToken, fencingToken)
-      assert.strictEqual((yield* a.renew("a", handle, { ttl: 5000 }))._tag, "Renewed")
+      assert.strictEqual((yield* a.renew("a", handle, { ttl: 300_000 }))._tag, "Renewed")
       assert.strictEqual(yield* a.release("a", handle), "Released")
       assert.deepStrictEqual(yield* keysUnder(url, `effect-lock/${namespace}/`), [])
     }))
 
-  it.live("a lock in its cooldown names its last holder, and has a lease that nobody renews", () =>
+  it.effect("a lock in its cooldown names its last holder, and has a lease that nobody renews", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
       // The lock was moved to a longer lease meanwhile.
-      const { fencingToken, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 5000 }))
-      yield* a.renew("a", handle, { ttl: 90_000 })
+      const { fencingToken, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 300_000 }))
+      yield* a.renew("a", handle, { ttl: 900_000 })
       const close = a.release("a", handle, { closedFor: 600_000 })
       assert.strictEqual(yield* close, "Released")
       const [key, ...more] = yield* keysUnder(url, `effect-lock/${namespace}/`)
@@ -284,7 +295,9 @@ describe.skipIf(!installed)("etcd", () => {
     Effect.gen(function*() {
       const { service } = yield* backend({ endpoints, namespace: fresh() })
       const other = yield* backend({ endpoints, namespace: `t${names}` })
-      const lease = yield* withLock("k", { ttl: "6 seconds" }).pipe(Effect.provideService(LockBackend, service))
+      const lease = yield* withLock("k", { ttl: "10 minutes", renewEvery: 100 }).pipe(
+        Effect.provideService(LockBackend, service)
+      )
       const work = yield* Effect.forkChild(Effect.flip(lease.guard(Effect.never)), now)
       const broken = yield* Lock.break("k", lease.ownerId, { now: true }).pipe(
         Effect.provideService(LockBackend, other.service)
@@ -293,12 +306,12 @@ describe.skipIf(!installed)("etcd", () => {
       grantOf(yield* other.tryAcquire("next", { key: "other" }))
       assert.strictEqual((yield* Fiber.join(work)).reason, "Gone")
       const draining = yield* Effect.flip(
-        other.service.break!({ key: "k", ownerId: "x", now: false, budget: Duration.seconds(5) })
+        other.service.break!({ key: "k", ownerId: "x", now: false, budget })
       )
       assert.strictEqual(reasonOf(draining), "Misconfigured")
-    }))
+    }).pipe(Effect.provide(Logger.layer([]))))
 
-  it.live("list returns each lock once when there are more than fit on a page", () =>
+  it.effect("list returns each lock once when there are more than fit on a page", () =>
     Effect.gen(function*() {
       const { service, tryAcquire } = yield* backend({ endpoints, namespace: fresh() })
       // A page ends between a key and a longer key that starts with it.
@@ -318,7 +331,7 @@ describe.skipIf(!installed)("foreign values at a lock's key", () => {
       value: base64(value),
       ...(lease === undefined ? {} : { lease })
     })
-  const grant = Effect.suspend(() => Effect.map(ask(url, "lease/grant", { TTL: "60" }), ({ ID }) => ID))
+  const grant = Effect.suspend(() => Effect.map(ask(url, "lease/grant", { TTL: "600" }), ({ ID }) => ID))
 
   for (
     const [name, value, leased] of [
@@ -342,7 +355,7 @@ describe.skipIf(!installed)("foreign values at a lock's key", () => {
       }))
   }
 
-  it.live("list omits a value that is not a lock", () =>
+  it.effect("list omits a value that is not a lock", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const { service, tryAcquire } = yield* backend({ endpoints, namespace })
@@ -352,15 +365,15 @@ describe.skipIf(!installed)("foreign values at a lock's key", () => {
       assert.deepStrictEqual(listed.map(({ key }) => key), ["a", "z"])
     }))
 
-  it.live("a record of another version is held until its lease expires, and an operator can break it", () =>
+  it.effect("a record of another version is held until its lease expires, and an operator can break it", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const { inspect, service, tryAcquire } = yield* backend({ endpoints, namespace })
       yield* put(namespace, "{\"v\":2,\"holder\":\"x\"}", yield* grant)
       const ownerId = holderOf(yield* tryAcquire("a")) ?? ""
       assert.match(ownerId, /^other-version:\d+$/)
-      assert.isAbove(Duration.toSeconds(Option.getOrThrow((yield* inspect())[0]!.remaining)), 50)
-      const request = { key: "k", now: true, budget: Duration.seconds(5) }
+      assert.isAbove(Duration.toSeconds(Option.getOrThrow((yield* inspect())[0]!.remaining)), 300)
+      const request = { key: "k", now: true, budget }
       assert.strictEqual(yield* service.break!({ ...request, ownerId: "x" }), "NotHeld")
       assert.strictEqual(yield* service.break!({ ...request, ownerId }), "Broken")
       grantOf(yield* tryAcquire("b"))
@@ -383,20 +396,23 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.deepStrictEqual([key?.revision, more.length], [grant.handle, 0])
     }))
 
-  it.live("an unanswered request moves to the next endpoint within the call, and later ones stay there", () =>
+  it.effect("an unanswered request moves to the next endpoint within the call, and later ones stay there", () =>
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const members = [`http://127.0.0.1:${proxy.port}`, url]
       const a = yield* backend({ endpoints: members, namespace: fresh() })
       yield* proxy.blackHole
-      const { handle } = grantOf(yield* a.tryAcquire("a", { budget: 1200 }))
+      const asking = yield* Effect.forkChild(a.tryAcquire("a"))
+      yield* eventually("the first request", Effect.sync(proxy.sent), (bytes) => bytes > 0)
+      yield* TestClock.adjust(longestAttempt)
+      const { handle } = grantOf(yield* Fiber.join(asking))
       assert.deepStrictEqual(a.sent(), ["lease/grant", "lease/grant", "kv/txn"])
       const sent = proxy.sent()
       assert.strictEqual((yield* a.renew("a", handle))._tag, "Renewed")
       assert.strictEqual(proxy.sent(), sent)
     }))
 
-  it.live("a request on a broken connection is sent again, and fails at once if every endpoint refuses", () =>
+  it.effect("a request on a broken connection is sent again, and fails at once if every endpoint refuses", () =>
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const a = yield* backend({ endpoints: [`http://127.0.0.1:${proxy.port}`], namespace: fresh() })
@@ -413,7 +429,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.lengthOf(a.sent(), 2)
     }))
 
-  it.live("the release leaves a tombstone after an unanswered attempt, so that it can't take the lock later", () =>
+  it.effect("the release leaves a tombstone after an unanswered attempt, so that it can't take the lock later", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       let lost: Effect.Effect<unknown> = Effect.void
@@ -423,11 +439,11 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
         if (seen.has(path)) return send
         seen.add(path)
         lost = Effect.andThen(lost, ask(url, path, body))
-        return Effect.never
+        return unanswered
       }
       const seen = new Set<string>()
       const a = yield* backend({ endpoints, namespace }, holdBack)
-      const { handle } = grantOf(yield* a.tryAcquire("a", { budget: 1500 }))
+      const { handle } = grantOf(yield* a.tryAcquire("a"))
       assert.strictEqual(yield* a.release("a", handle), "Released")
       yield* lost
       const left = yield* keysUnder(url, `effect-lock/${namespace}/`)
@@ -436,7 +452,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.isAbove(Number(TTL), 60)
     }))
 
-  it.live("the release leaves no tombstone if every attempt was answered", () =>
+  it.effect("the release leaves no tombstone if every attempt was answered", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -445,17 +461,17 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       assert.deepStrictEqual(yield* keysUnder(url, `effect-lock/${namespace}/`), [])
     }))
 
-  it.live("a refused caller that does not wait leaves a tombstone after an unanswered attempt", () =>
+  it.effect("a refused caller that does not wait leaves a tombstone after an unanswered attempt", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
       let lost = 0
       const b = yield* backend(
         { endpoints, namespace },
-        (path, _body, send) => path === "kv/txn" && lost++ === 0 ? Effect.never : send
+        (path, _body, send) => path === "kv/txn" && lost++ === 0 ? unanswered : send
       )
       const { handle } = grantOf(yield* a.tryAcquire("a"))
-      assert.strictEqual(holderOf(yield* b.tryAcquire("b", { budget: 1500 })), "a")
+      assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
       yield* a.release("a", handle)
       const left = yield* keysUnder(url, `effect-lock/${namespace}/`)
       assert.deepStrictEqual(
@@ -464,47 +480,44 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       )
     }))
 
-  it.live("a release or a break is reported as done if its first answer was lost", () =>
+  it.effect("a release or a break is reported as done if its first answer was lost", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       let revocations = 0
       const a = yield* backend(
         { endpoints, namespace },
-        (path, _body, send) =>
-          path === "lease/revoke" && revocations-- === 1 ? Effect.andThen(send, Effect.never) : send
+        (path, _body, send) => path === "lease/revoke" && revocations-- === 1 ? Effect.andThen(send, unanswered) : send
       )
       const other = yield* backend({ endpoints, namespace })
-      const ask = { ttl: 600_000, budget: 120_000 }
-      const budget = Duration.millis(ask.budget)
 
-      const own = grantOf(yield* a.tryAcquire("own", ask))
+      const own = grantOf(yield* a.tryAcquire("own"))
       revocations = 1
-      assert.strictEqual(yield* a.release("own", own.handle, ask), "Released")
+      assert.strictEqual(yield* a.release("own", own.handle), "Released")
 
-      const inherited = grantOf(yield* other.tryAcquire("inherited", ask))
+      const inherited = grantOf(yield* other.tryAcquire("inherited"))
       revocations = 1
-      assert.strictEqual(yield* a.release("inherited", inherited.handle, ask), "Released")
+      assert.strictEqual(yield* a.release("inherited", inherited.handle), "Released")
 
-      grantOf(yield* other.tryAcquire("broken", ask))
+      grantOf(yield* other.tryAcquire("broken"))
       revocations = 1
       assert.strictEqual(yield* a.service.break!({ key: "k", ownerId: "broken", now: true, budget }), "Broken")
     }))
 
-  it.live("a refusal stays a refusal if only the clean-up gets no answer", () =>
+  it.effect("a refusal stays a refusal if only the clean-up gets no answer", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
       const b = yield* backend(
         { endpoints, namespace },
-        (path, _body, send) => path === "lease/revoke" ? Effect.never : send
+        (path, _body, send) => path === "lease/revoke" ? unanswered : send
       )
       grantOf(yield* a.tryAcquire("a"))
-      assert.strictEqual(holderOf(yield* b.tryAcquire("b", { budget: 900 })), "a")
+      assert.strictEqual(holderOf(yield* b.tryAcquire("b", { budget: 3000 })), "a")
     }))
 })
 
 describe.skipIf(!installed)("a renewal in etcd", () => {
-  it.live("a renewal is repeated if the keep-alive and the read of the key come from different leaders", () =>
+  it.effect("a renewal is repeated if the keep-alive and the read of the key come from different leaders", () =>
     Effect.gen(function*() {
       let stale = 1
       const a = yield* backend(
@@ -526,7 +539,7 @@ describe.skipIf(!installed)("a renewal in etcd", () => {
       assert.strictEqual(reasonOf(yield* Effect.flip(a.renew("a", handle))), "Unreachable")
     }))
 
-  it.live("a renewal returns Lost if the key is gone, although the etcd lease is alive", () =>
+  it.effect("a renewal returns Lost if the key is gone, although the etcd lease is alive", () =>
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
@@ -562,7 +575,7 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       }
     })
 
-  it.live("a waiter is woken although the revisions that it watches from were compacted", () =>
+  it.effect("a waiter is woken although the revisions that it watches from were compacted", () =>
     Effect.gen(function*() {
       const compact = Effect.gen(function*() {
         for (let round = 0; round < 3; round++) yield* ask(url, "kv/put", { key: base64("noise"), value: "" })
@@ -575,7 +588,7 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       yield* Fiber.join(turn)
     }))
 
-  it.live("a waiter is woken by a release between its read and its watch", () =>
+  it.effect("a waiter is woken by a release between its read and its watch", () =>
     Effect.gen(function*() {
       let release: Effect.Effect<unknown> = Effect.void
       const ready = Effect.suspend(() => release)
@@ -590,7 +603,7 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       yield* b.service.awaitTurn!({ key: "k", ownerId: "b" })
     }))
 
-  it.live("awaitTurn fails when its watch breaks, and leaves no connection when it is interrupted or woken", () =>
+  it.effect("awaitTurn fails when its watch breaks, and leaves no connection when it is interrupted or woken", () =>
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const namespace = fresh()
@@ -636,7 +649,7 @@ describe.skipIf(!installed)("callers of etcd that are interrupted", () => {
       yield* Effect.forEach(positions, (position) =>
         Effect.gen(function*() {
           const caller = yield* Effect.forkChild(
-            Effect.scoped(withLock(`k${position % 20}`, { ttl: "60 seconds" })).pipe(
+            Effect.scoped(withLock(`k${position % 20}`, { ttl: "10 minutes", operationTimeout: "1 minute" })).pipe(
               Effect.provideService(LockBackend, service)
             ),
             now
@@ -661,7 +674,7 @@ describe.skipIf(!installed)("callers of etcd that are interrupted", () => {
 })
 
 describe("a server that is not the expected etcd", () => {
-  it.live("a server without a gateway is Misconfigured, one that is down Unreachable, and unknown answers Protocol", () =>
+  it.effect("a server without a gateway is Misconfigured, one that is down Unreachable, and unknown answers Protocol", () =>
     Effect.gen(function*() {
       const cases = [
         [404, "404 page not found", "Misconfigured"],

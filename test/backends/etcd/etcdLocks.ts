@@ -59,23 +59,28 @@ export const backend = (
     return { service, paths, sent: () => paths.splice(0), ...verbsOf(service) }
   })
 
+/** The milliseconds after which a step counts as hanging. */
+const patience = 120_000
+
+export const budget = Duration.millis(patience)
+
 const verbsOf = (service: Service) => ({
   tryAcquire: (ownerId: string, ask: Ask = {}) =>
     service.tryAcquire({
       key: ask.key ?? "k",
       ownerId,
-      ttl: Duration.millis(ask.ttl ?? 60_000),
+      ttl: Duration.millis(ask.ttl ?? 600_000),
       metadata: {},
       willWait: ask.willWait ?? false,
-      budget: Duration.millis(ask.budget ?? 5000)
+      budget: Duration.millis(ask.budget ?? patience)
     }),
   renew: (ownerId: string, handle: string, ask: Ask = {}) =>
     service.renew({
       key: ask.key ?? "k",
       ownerId,
       handle,
-      ttl: Duration.millis(ask.ttl ?? 60_000),
-      budget: Duration.millis(ask.budget ?? 5000)
+      ttl: Duration.millis(ask.ttl ?? 600_000),
+      budget: Duration.millis(ask.budget ?? patience)
     }),
   release: (
     ownerId: string,
@@ -88,9 +93,9 @@ const verbsOf = (service: Service) => ({
       handle: Option.fromUndefinedOr(handle),
       unanswered: ask.unanswered ?? false,
       closedFor: ask.closedFor === undefined ? undefined : Duration.millis(ask.closedFor),
-      budget: Duration.millis(ask.budget ?? 5000)
+      budget: Duration.millis(ask.budget ?? patience)
     }),
-  inspect: (key = "k") => service.inspect({ key, budget: Duration.seconds(5) })
+  inspect: (key = "k") => service.inspect({ key, budget })
 })
 
 export interface Ask {
@@ -142,19 +147,18 @@ export const keysUnder = (url: string, prefix: string, token?: string) =>
 export const leases = (url: string): Effect.Effect<ReadonlyArray<string>> =>
   Effect.map(ask(url, "lease/leases", {}), (answer) => (answer.leases ?? []).map(({ ID }) => ID))
 
-/** Repeats `self` until `isSo` accepts its result, for at most `millis`. */
+/** Repeats `self` until `isSo` accepts its result. It waits in real time, also under the test clock. */
 export const eventually = <A>(
   what: string,
   self: Effect.Effect<A>,
-  isSo: (value: A) => boolean,
-  millis = 15_000
+  isSo: (value: A) => boolean
 ): Effect.Effect<A> =>
   Effect.gen(function*() {
-    const deadline = performance.now() + millis
+    const deadline = performance.now() + patience
     while (true) {
       const value = yield* self
       if (isSo(value)) return value
-      assert(performance.now() < deadline, `${what}: not within ${millis} ms, but ${JSON.stringify(value)}`)
-      yield* Effect.sleep(20)
+      assert(performance.now() < deadline, `${what}: not within ${patience} ms, but ${JSON.stringify(value)}`)
+      yield* Effect.promise(() => new Promise((resolve) => setTimeout(resolve, 20)))
     }
   })

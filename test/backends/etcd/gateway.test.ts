@@ -166,12 +166,10 @@ describe("a watch", () => {
 
   // Answers arrive through the event loop, not the test clock.
   const watching = (sent: ReadonlyArray<readonly [number, string, string]>, times: number) =>
-    TestClock.withLive(
-      eventually(
-        `${times} watches`,
-        Effect.sync(() => sent.filter(([, , path]) => path === "/v3/watch").length),
-        (count) => count === times
-      )
+    eventually(
+      `${times} watches`,
+      Effect.sync(() => sent.filter(([, , path]) => path === "/v3/watch").length),
+      (count) => count === times
     )
 
   it.effect("a watch that is silent for a minute ends, and the waiter reads the key again", () =>

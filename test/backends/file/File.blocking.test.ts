@@ -102,7 +102,7 @@ describe("a blocking layer", () => {
       for (const ownerId of ["a", "b", "c", "d"]) {
         const reply = yield* tryAcquire(ownerId, { ttl: 600_000 })
         assert(reply._tag === "Acquired")
-        assert.strictEqual((yield* renew(ownerId, reply.handle))._tag, "Renewed")
+        assert.strictEqual((yield* renew(ownerId, reply.handle, 600_000))._tag, "Renewed")
         assert.strictEqual(yield* release(ownerId, reply.handle), "Released")
       }
       assert.deepStrictEqual(used, [])

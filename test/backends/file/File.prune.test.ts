@@ -25,7 +25,7 @@ describe("prune", () => {
       const { inspect, release, tryAcquire } = yield* open(directory)
       const tokens = new Map<string, bigint>()
       for (const key of ["free", longKey, "recent", "dead", "held"]) {
-        tokens.set(key, tokenOf(yield* tryAcquire(`owner of ${key}`, { key, ttl: 60_000 })))
+        tokens.set(key, tokenOf(yield* tryAcquire(`owner of ${key}`, { key, ttl: 600_000 })))
         if (key !== "dead" && key !== "held") yield* release(`owner of ${key}`, undefined, key)
       }
       const [record] = yield* fs.readDirectory(`${locks}/l-dead`)

@@ -37,6 +37,7 @@ import {
 
 const now = { startImmediately: true } as const
 const hour = 3_600_000
+const patient = { ttl: "10 minutes", operationTimeout: "2 minutes" } as const
 
 /** The paths of the files that this process has open. */
 const openFiles = (): ReadonlyArray<string> =>
@@ -702,7 +703,7 @@ describe("the layer", () => {
     Effect.gen(function*() {
       const directory = yield* freshDirectory
       const program = Effect.gen(function*() {
-        const lease = yield* withLock("invoices/2026-11")
+        const lease = yield* withLock("invoices/2026-11", patient)
         const fs = yield* FileSystem.FileSystem
         const names = yield* fs.readDirectory(`${directory}/n-/l-invoices%2F2026-11`)
         const generation = Option.getOrThrow(lease.fencingToken) / 1024n
@@ -718,7 +719,7 @@ describe("the layer", () => {
       yield* Effect.scoped(Effect.gen(function*() {
         const { release, tryAcquire } = yield* open(directory, { fs: late })
         for (const ownerId of ["a", "b", "c", "d"]) {
-          yield* release(ownerId, grantOf(yield* tryAcquire(ownerId)).handle)
+          yield* release(ownerId, grantOf(yield* tryAcquire(ownerId, { ttl: hour })).handle)
         }
       }))
       const fs = yield* disk
@@ -765,9 +766,9 @@ describe("the layer", () => {
       assert.deepStrictEqual(yield* (yield* disk).readDirectory(`${directory}/tmp`), [])
     }))
 
-  it.live("the layer skips the first listing for a lock that only it has taken recently", () =>
+  it.effect("the layer skips the first listing for a lock that only it has taken recently", () =>
     Effect.gen(function*() {
-      const directory = yield* freshDirectory
+      const directory = yield* start
       const steps: Array<string> = []
       const noted = intercepted((method, path) => {
         if (path.startsWith(`${directory}/n-/`)) steps.push(method)
@@ -806,7 +807,7 @@ describe("the layer", () => {
         namespace: Config.String("LOCK_NAMESPACE"),
         durable: Config.Boolean("LOCK_DURABLE")
       })
-      yield* withLock("k").pipe(
+      yield* withLock("k", patient).pipe(
         Effect.scoped,
         Effect.provide(layer),
         Effect.provideService(

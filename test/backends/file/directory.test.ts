@@ -168,8 +168,11 @@ describe("the directory's file system", () => {
       yield* present
       yield* TestClock.adjust("55 seconds")
       yield* open(directory)
-      yield* TestClock.adjust("10 seconds")
-      assert.match(yield* refused(directory), /differs from Effect's clock/)
+      // Real time that passes brings a clock that is ahead closer, so the narrow case is a clock that is behind.
+      for (const offset of [-65_000, 600_000]) {
+        yield* TestClock.setTime(Date.now() + offset)
+        assert.match(yield* refused(directory), /differs from Effect's clock/)
+      }
     }))
 
   it.live("the layer refuses a file system without hard links, or whose links are not exclusive", () =>

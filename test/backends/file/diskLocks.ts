@@ -9,7 +9,7 @@ import * as File from "../../../src/layers/File.ts"
 import type { Acquired, Held, LockBackend } from "../../../src/LockBackend.ts"
 import type { LockOptions } from "../../../src/LockOptions.ts"
 
-export const budget = Duration.seconds(5)
+export const budget = Duration.minutes(2)
 
 /** Virtual time starts at the present: the layer refuses a clock that differs from the file system's. */
 export const present = Effect.suspend(() => TestClock.setTime(Date.now()))

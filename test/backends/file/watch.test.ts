@@ -29,7 +29,7 @@ const counting = () => {
 const poll = (what: string, condition: () => boolean) =>
   Effect.gen(function*() {
     for (let round = 0; !condition(); round++) {
-      if (round === 4000) return yield* Effect.die(new Error(`it never came to this: ${what}`))
+      if (round === 24_000) return yield* Effect.die(new Error(`timed out waiting for ${what}`))
       yield* Effect.sleep("5 millis")
     }
   })
@@ -69,7 +69,7 @@ describe("awaitTurn", () => {
         if (how === "release") yield* holder.release("a", grant.handle)
         else if (how === "break now") yield* holder.breakLock("a", true)
         else yield* fs.remove(`${directory}/n-/l-k`, { recursive: true })
-        yield* Effect.timeout(Fiber.join(waiting), "20 seconds")
+        yield* Fiber.join(waiting)
         assert.strictEqual(watchers.open, 0)
         assert.strictEqual((yield* waiter.tryAcquire("b"))._tag, "Acquired")
       }))
@@ -107,7 +107,7 @@ describe("awaitTurn", () => {
             )
         })
       })
-      yield* Effect.timeout(waiter.awaitTurn("b"), "20 seconds")
+      yield* waiter.awaitTurn("b")
     }))
 
   it.live("an interrupted awaitTurn leaves no watcher", () =>

@@ -10,6 +10,7 @@ import { FetchHttpClient, type HttpClient } from "effect/http"
 import { createServer } from "node:tls"
 import * as Gcs from "../../../src/layers/Gcs.ts"
 import { tcpServer } from "../../stress/fuzz/respServer.ts"
+import { inEventLoopTime } from "../../support/eventLoopTime.ts"
 import { certificate } from "../../support/servers/certificate.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.ts"
@@ -130,9 +131,10 @@ describe.each(clients)("failed connections over %s", (_, client) => {
 
   // Nothing was sent, so nothing may be waited for: a part of this hour would make the test time out.
   it.live.each(stages)("the error and the log are right if the server %s", (stage) => failing(stage, "1 hour"))
-  it.live.each(hanging)("the error and the log are right if the server %s", (stage) => failing(stage, "600 millis"))
-  // A busy machine must see the end of the connection before the operation times out.
-  it.live.each(cutting)("the error and the log are right if the server %s", (stage) => failing(stage, "2 seconds"))
+  it.effect.each([...hanging, ...cutting])(
+    "the error and the log are right if the server %s",
+    (stage) => inEventLoopTime(failing(stage, "30 seconds"))
+  )
 })
 
 describe("an operation of several requests", () => {

@@ -28,7 +28,10 @@ const server = Effect.gen(function*() {
 /** Takes, renews and releases a lock. */
 const cycle = (options: Gcs.Options) =>
   Effect.gen(function*() {
-    const { release, renew, tryAcquire } = verbs(yield* Gcs.make({ expiry: "serverDate", ...options }))
+    const { release, renew, tryAcquire } = verbs(
+      yield* Gcs.make({ expiry: "serverDate", ...options }),
+      Duration.minutes(2)
+    )
     const { handle } = grantOf(yield* tryAcquire("a"))
     const renewed = yield* renew("a", handle)
     assert(renewed._tag === "Renewed")
@@ -214,9 +217,11 @@ describe("a secret", () => {
         for (const fault of faults) {
           service.fault = () => fault
           // Short timeouts for the requests that must fail.
-          const patience = fault === undefined ? undefined : { operationTimeout: 300, outageBudget: 400 }
+          const patience = fault === undefined
+            ? { operationTimeout: 60_000 }
+            : { operationTimeout: 300, outageBudget: 400 }
           const exit = yield* Effect.exit(
-            Effect.scoped(withLock("k", { ttl: "10 seconds", ...patience })).pipe(
+            Effect.scoped(withLock("k", { ttl: "10 minutes", ...patience })).pipe(
               Effect.provide(
                 Gcs.layer({ bucket: "locks", storage: storageWith(endpoint, () => `Bearer ${canary}`) }).pipe(
                   Layer.provide(client),
@@ -398,10 +403,10 @@ describe("a request", () => {
           backend.inspect({ key: "k", budget: Duration.hours(1) }),
           { startImmediately: true }
         )
-        yield* Effect.repeat(Effect.sleep(5), { until: () => service.asked.length > 0, times: 1000 })
+        yield* Effect.repeat(Effect.sleep(5), { until: () => service.asked.length > 0, times: 24_000 })
         assert.lengthOf(service.asked, 1)
         yield* Fiber.interrupt(asking)
-        yield* Effect.repeat(Effect.sleep(5), { until: () => service.connections === 0, times: 1000 })
+        yield* Effect.repeat(Effect.sleep(5), { until: () => service.connections === 0, times: 24_000 })
         assert.strictEqual(service.connections, 0)
       }).pipe(Effect.provide(client)))
   }

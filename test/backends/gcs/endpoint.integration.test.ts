@@ -6,6 +6,7 @@ import { createServer } from "node:http"
 import type { AddressInfo } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
+import { beforeAll, vi } from "vitest"
 import * as Credentials from "../../../src/backends/gcs/credentials.ts"
 import {
   authClientOf,
@@ -15,6 +16,12 @@ import {
 } from "../../../src/backends/gcs/endpoint.ts"
 
 const access = (storage: StorageClient | StorageClient9) => Effect.runSync(Effect.scoped(fromStorage(storage)))
+
+// Google's library prints deprecation warnings about key files.
+beforeAll(() => {
+  const spy = vi.spyOn(console, "warn").mockImplementation(() => {})
+  return () => spy.mockRestore()
+})
 
 describe("Google's own service", () => {
   const endpoints: ReadonlyArray<readonly [string | undefined, boolean]> = [
@@ -99,7 +106,7 @@ describe("a key file that can't be used", () => {
         )
         for (const options of [{}, { keyFilename: file }]) {
           const { credentials } = yield* fromStorage(new Storage(options))
-          const { detail } = yield* Effect.flip(Credentials.current(credentials, 10_000))
+          const { detail } = yield* Effect.flip(Credentials.current(credentials, 120_000))
           assert.notInclude(detail, "canary")
           // Before version 9, the library reports less about the file.
           if (!("storageTransport" in new Storage())) continue
@@ -154,8 +161,8 @@ describe("a token that is refused before it expires", () => {
         const { storage, write } = yield* tokens
         if (isUsed) yield* Effect.promise(() => authClientOf(storage)!.getRequestHeaders())
         const { credentials } = yield* fromStorage(storage)
-        const first = yield* Credentials.current(credentials, 10_000)
-        assert.deepStrictEqual(yield* Credentials.current(credentials, 10_000), first)
+        const first = yield* Credentials.current(credentials, 120_000)
+        assert.deepStrictEqual(yield* Credentials.current(credentials, 120_000), first)
         write("v2")
         assert.deepStrictEqual(
           [first, yield* Credentials.successorOf(credentials, first)],
@@ -177,11 +184,11 @@ describe("a token that is refused before it expires", () => {
         const { make, write } = yield* tokens
         const another = Effect.sync(() => documented(make()))
         const { credentials } = yield* fromStorage(yield* another, isOurs ? another : undefined)
-        const first = yield* Credentials.current(credentials, 10_000)
+        const first = yield* Credentials.current(credentials, 120_000)
         write("v2")
         const next = { authorization: `Bearer 2/${isOurs ? "v2" : "v1"}/token` }
         assert.deepStrictEqual(yield* Credentials.successorOf(credentials, first), next)
-        assert.deepStrictEqual(yield* Credentials.current(credentials, 10_000), next)
+        assert.deepStrictEqual(yield* Credentials.current(credentials, 120_000), next)
       }))
   }
 
@@ -193,7 +200,7 @@ describe("a token that is refused before it expires", () => {
         getClient: async () => ({ refreshAccessToken: async () => token++ })
       }
       const { credentials } = yield* fromStorage({ apiEndpoint: "http://127.0.0.1:1", authClient })
-      const first = yield* Credentials.current(credentials, 10_000)
+      const first = yield* Credentials.current(credentials, 120_000)
       assert.deepStrictEqual(yield* Credentials.successorOf(credentials, first), { authorization: "Bearer 2" })
     }))
 })

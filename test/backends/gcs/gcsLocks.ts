@@ -24,7 +24,8 @@ export const open = (server: GcsServer, options: Partial<Gcs.Options> = {}) =>
     (service) => ({ service, ...verbs(service) })
   )
 
-export const verbs = (service: LockBackend["Service"]) => ({
+/** `within` is the budget of each operation. On the real clock, pass minutes. */
+export const verbs = (service: LockBackend["Service"], within = budget) => ({
   tryAcquire: (ownerId: string, options: {
     readonly key?: string
     readonly ttl?: number
@@ -36,10 +37,10 @@ export const verbs = (service: LockBackend["Service"]) => ({
       ttl: Duration.millis(options.ttl ?? ttl),
       metadata: options.metadata ?? {},
       willWait: true,
-      budget
+      budget: within
     }),
   renew: (ownerId: string, handle: string, renewTtl = ttl) =>
-    service.renew({ key: "k", ownerId, handle, ttl: Duration.millis(renewTtl), budget }),
+    service.renew({ key: "k", ownerId, handle, ttl: Duration.millis(renewTtl), budget: within }),
   release: (ownerId: string, handle?: string, closedFor?: Duration.Duration) =>
     service.release({
       key: "k",
@@ -47,10 +48,10 @@ export const verbs = (service: LockBackend["Service"]) => ({
       handle: Option.fromUndefinedOr(handle),
       unanswered: handle === undefined,
       closedFor,
-      budget
+      budget: within
     }),
-  inspect: (key = "k") => service.inspect({ key, budget }),
-  breakLock: (ownerId: string, now: boolean) => service.break!({ key: "k", ownerId, now, budget })
+  inspect: (key = "k") => service.inspect({ key, budget: within }),
+  breakLock: (ownerId: string, now: boolean) => service.break!({ key: "k", ownerId, now, budget: within })
 })
 
 export const grantOf = (reply: Acquired | Held): Acquired => {

@@ -3,7 +3,7 @@
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { type Duration, Effect, type Layer, Logger, Redacted, type Scope } from "effect"
+import { Duration, Effect, type Layer, Logger, Redacted, type Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import { FetchHttpClient, type HttpClient } from "effect/http"
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
@@ -12,11 +12,14 @@ import type { Socket } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
+import { inEventLoopTime } from "../../support/eventLoopTime.ts"
 import { certificate } from "../../support/servers/certificate.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { kubernetesServer, type ServerOptions } from "../../support/servers/KubernetesServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { tryAcquire } from "./kubernetesLocks.ts"
+import { hashOnThisThread, tryAcquire } from "./kubernetesLocks.ts"
+
+hashOnThisThread()
 
 /** A server that offers HTTP/2 with a self-signed certificate, and the protocols that its connections negotiated. */
 const secureServer = Effect.gen(function*() {
@@ -126,9 +129,9 @@ describe.each(clients)("failed connections over %s", (_, client) => {
 
   // Nothing was sent, so nothing may be waited for: a part of these 15 minutes would make the test time out.
   it.live.each(stages)("the error and the log are right if the connection %s", (stage) => failing(stage, "15 minutes"))
-  it.live.each(unanswered)(
+  it.effect.each(unanswered)(
     "the error and the log are right if the connection %s",
-    (stage) => failing(stage, "600 millis")
+    (stage) => inEventLoopTime(failing(stage, "30 seconds"))
   )
 })
 
@@ -144,7 +147,7 @@ describe.skipIf(!isInstalled("openssl"))("the layer's own client", () => {
         writeFileSync(path.join(directory, name), text)
       }
       const backend = yield* Kubernetes.makeInCluster({ directory, endpoint: url })
-      yield* Effect.flip(tryAcquire({ backend }, "owner"))
+      yield* Effect.flip(tryAcquire({ backend }, "owner", { budget: Duration.minutes(2) }))
       assert.deepStrictEqual(spoken, ["http/1.1"])
     }))
 })

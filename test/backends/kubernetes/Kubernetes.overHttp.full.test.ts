@@ -439,7 +439,7 @@ describe("the token", () => {
 
 const until = (done: () => boolean, what: string) =>
   Effect.gen(function*() {
-    const deadline = performance.now() + 10_000
+    const deadline = performance.now() + 120_000
     while (!done()) {
       if (performance.now() > deadline) assert.fail(`never: ${what}`)
       yield* Effect.sleep("5 millis")

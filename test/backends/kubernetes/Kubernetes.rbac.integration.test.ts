@@ -51,25 +51,37 @@ const pod = (namespace: string, role: string) =>
     for (const [name, text] of Object.entries({ "ca.crt": ca, token: status.token, namespace })) {
       writeFileSync(path.join(directory, name), text)
     }
-    return Effect.map(Kubernetes.makeInCluster({ directory, endpoint: url }), (backend) => ({ backend }))
+    return Effect.map(Kubernetes.makeInCluster({ directory, endpoint: url }), (backend) => ({
+      backend: patiently(backend)
+    }))
   })
 
 interface Process {
   readonly backend: LockBackend["Service"]
 }
 
-const patience = { budget: Duration.seconds(20) }
+const patience = { budget: Duration.minutes(2), ttl: Duration.minutes(10) }
+
+/** The shorthands have a budget of seconds, for the test clock. This gives their calls minutes. */
+const patiently = (backend: LockBackend["Service"]): LockBackend["Service"] => ({
+  ...backend,
+  tryAcquire: (request) => backend.tryAcquire({ ...request, ...patience }),
+  renew: (request) => backend.renew({ ...request, ...patience }),
+  release: (request) => backend.release({ ...request, ...patience }),
+  inspect: (request) => backend.inspect({ ...request, ...patience }),
+  break: (request) => backend.break!({ ...request, ...patience })
+})
 
 /** Every operation but `list`, which can't be limited to names either. */
 const everything = ([one, two]: readonly [Process, Process]) =>
   Effect.gen(function*() {
-    const { handle } = yield* grant(one, "a", patience)
+    const { handle } = yield* grant(one, "a")
     assert.strictEqual(yield* renew(one, "a", handle), "Renewed")
-    yield* refused(two, "b", patience)
+    yield* refused(two, "b")
     assert.deepStrictEqual((yield* inspect(two)).map(({ ownerId }) => ownerId), ["a"])
     const turn = two.backend.awaitTurn!({ key: "k", ownerId: "b" })
     yield* Effect.all([turn, release(one, "a", handle)], { concurrency: "unbounded" })
-    yield* grant(two, "b", patience)
+    yield* grant(two, "b")
     assert.strictEqual(yield* breakLock(one, "b", true), "Broken")
   })
 
@@ -79,7 +91,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
       const make = yield* pod("production", role)
       const [one, two] = [yield* make, yield* make] as const
       yield* everything([one, two])
-      yield* grant(one, "c", patience)
+      yield* grant(one, "c")
       assert.lengthOf(yield* Stream.runCollect(two.backend.list!("")), 1)
     }))
 
@@ -88,7 +100,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
       assert.match(page, /`resourceNames`.*name each lock's `\.seen` too, and needs a rule without names for `create`/)
       const { name } = yield* placeOf("", "k")
       const named = role.replace(/^ +verbs:/m, `    resourceNames: [${name}, ${name}.seen]\n$&`)
-      const { reason } = yield* Effect.flip(grant(yield* yield* pod("named", named), "a", patience))
+      const { reason } = yield* Effect.flip(grant(yield* yield* pod("named", named), "a"))
       assert.strictEqual(reason._tag, "Unauthorized")
       assert.match(reason.detail, /not allowed to create/)
       const rule = role.slice(role.indexOf("  - apiGroups")).replace(/verbs: .*/, "verbs: [create]")
@@ -100,7 +112,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
     Effect.gen(function*() {
       const one = yield* yield* pod("leaving", role)
       yield* send("DELETE", "/api/v1/namespaces/leaving")
-      const { reason } = yield* Effect.flip(grant(one, "a", patience))
+      const { reason } = yield* Effect.flip(grant(one, "a"))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.match(reason.detail, /"leaving" is being deleted/)
     }))

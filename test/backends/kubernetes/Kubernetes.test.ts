@@ -26,6 +26,7 @@ import {
   fakeApi,
   grant,
   granted,
+  hashOnThisThread,
   inspect,
   only,
   processOn,
@@ -40,6 +41,8 @@ import {
   twoProcesses
 } from "./kubernetesLocks.ts"
 
+hashOnThisThread()
+
 const now = { startImmediately: true } as const
 
 const failure = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
@@ -48,7 +51,7 @@ const failure = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Effe
 const driven = <A, E>(self: Effect.Effect<A, E> | Fiber.Fiber<A, E>) =>
   Effect.gen(function*() {
     const fiber = Effect.isEffect(self) ? yield* Effect.forkChild(self, now) : self
-    const deadline = performance.now() + 20_000
+    const deadline = performance.now() + 120_000
     while (fiber.pollUnsafe() === undefined) {
       if (performance.now() > deadline) assert.fail("it never ends")
       yield* TestClock.adjust("100 millis")

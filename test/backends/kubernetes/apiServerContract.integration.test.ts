@@ -104,7 +104,7 @@ class Client {
       fieldSelector: `metadata.name=${this.name}`,
       resourceVersion: from,
       allowWatchBookmarks: "true",
-      timeoutSeconds: "20",
+      timeoutSeconds: "120",
       ...query
     })
     const headers = { authorization: `Bearer ${this.server.token}` }
@@ -370,7 +370,7 @@ const contract = (server: Effect.Effect<Server, never, Scope.Scope>) => {
   }
 }
 
-describe("the double of an API server", () => contract(double))
+describe("the double of an API server", { concurrent: true }, () => contract(double))
 
 // Absent rather than skipped without the server, because no machine is required to have it.
-if (hasKubeApiserver) describe("a real API server", () => contract(oncePerFile(kubeApiserver)))
+if (hasKubeApiserver) describe("a real API server", { concurrent: true }, () => contract(oncePerFile(kubeApiserver)))

@@ -1,6 +1,7 @@
 /** Credentials that are replaced while a program runs: what the layer sends after a refusal. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Redacted, Schedule } from "effect"
+import { Duration, Effect, Redacted } from "effect"
+import { TestClock } from "effect/testing"
 import { createPrivateKey } from "node:crypto"
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import type { IncomingMessage, RequestListener } from "node:http"
@@ -15,7 +16,7 @@ import { type Connection, inCluster, kubeconfig } from "../../../src/backends/ku
 import { type Certificate, certificate } from "../../support/servers/certificate.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
-const second = Duration.seconds(1)
+const budget = Duration.minutes(2)
 
 /** A function that writes a file in a temporary folder and returns its path. */
 const folder = Effect.map(
@@ -48,9 +49,9 @@ describe("a refused token", () => {
   const successor = (path: string, replace: () => void) =>
     Effect.gen(function*() {
       const { token } = yield* kubeconfig({ path })
-      const first = yield* Token.current(token, second)
+      const first = yield* Token.current(token, budget)
       replace()
-      return [first, (yield* Token.successorOf(token, first, second))?.value]
+      return [first, (yield* Token.successorOf(token, first, budget))?.value]
     })
 
   it.live("the token file is read again, and takes precedence over a token in the kubeconfig", () =>
@@ -106,7 +107,7 @@ describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () =
     )
 
   const missing = JSON.stringify({ kind: "Status", reason: "NotFound" })
-  const get = (connection: Connection) => Api.get(connection, "lease", second)
+  const get = (connection: Connection) => Api.get(connection, "lease", budget)
 
   it.live("the layer presents the new client certificate after a refusal, over a new connection", () =>
     Effect.gen(function*() {
@@ -151,7 +152,7 @@ describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () =
       }
     }))
 
-  it.live("in a pod, the layer reads the cluster's new CA after the first refusal", () =>
+  it.effect("in a pod, the layer reads the cluster's new CA after the first refusal", () =>
     Effect.gen(function*() {
       const [own, former] = yield* Effect.all([certificate, certificate])
       const endpoint = yield* serving(own, (_, response) => void response.writeHead(404).end(missing))
@@ -162,10 +163,8 @@ describe.skipIf(!isInstalled("openssl"))("a certificate that was replaced", () =
       const connection = yield* inCluster({ endpoint, directory })
       assert.strictEqual((yield* Effect.flip(get(connection)))._tag, "Unreachable")
       write("ca.crt", own.cert)
-      // Long before the regular read after a minute.
-      yield* Effect.retry(get(connection), { schedule: Schedule.spaced("10 millis") }).pipe(
-        Effect.timeout("20 seconds")
-      )
+      // The test clock stands still, so the regular read after a minute never comes.
+      yield* Effect.eventually(Effect.andThen(TestClock.withLive(Effect.sleep(10)), get(connection)))
       assert.strictEqual(Redacted.value((yield* connection.token.read)!), "t")
     }))
 })

@@ -121,7 +121,7 @@ describe.skipIf(!isInstalled("openssl"))("the kubeconfigs of common tools", () =
       for (const [name, user, expected] of users) {
         const config = path.join(directory, "config")
         writeFileSync(config, file(name, url, data(own.cert), user))
-        yield* Api.get(yield* kubeconfig({ path: config }), "lease", Duration.seconds(10))
+        yield* Api.get(yield* kubeconfig({ path: config }), "lease", Duration.minutes(2))
         assert.strictEqual(shown, expected, name)
       }
     }))

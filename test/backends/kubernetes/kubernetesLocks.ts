@@ -4,6 +4,8 @@ import { Duration, Effect, Option, type Scope } from "effect"
 import type { LockBackend, LockBackendError } from "effect-lock"
 import { HttpClient } from "effect/http"
 import { TestClock } from "effect/testing"
+import { createHash } from "node:crypto"
+import { beforeAll, vi } from "vitest"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import type { Acquired, Held } from "../../../src/LockBackend.ts"
 import { type ApiOptions, FakeApi } from "../../support/servers/kubernetesApi.ts"
@@ -20,6 +22,18 @@ export interface Process extends FakeClient {
   /** The methods of the requests since the last call. */
   readonly methods: () => ReadonlyArray<string>
 }
+
+/**
+ * Hashes the names of Leases synchronously in this test file. Node's `digest` runs on another thread, and a test that
+ * keeps advancing the clock would use up a caller's budget meanwhile.
+ */
+export const hashOnThisThread = (): void =>
+  beforeAll(() => {
+    const spy = vi.spyOn(crypto.subtle, "digest").mockImplementation(async (_, data) =>
+      new Uint8Array(createHash("sha256").update(data as Uint8Array).digest()).buffer
+    )
+    return () => spy.mockRestore()
+  })
 
 export const fakeApi = (options?: ApiOptions): Effect.Effect<FakeApi> =>
   Effect.clockWith((clock) =>
@@ -118,7 +132,7 @@ export const only = (api: FakeApi): Json => {
 /** Lets pending work run until `done`, without advancing the clock. */
 export const until = (done: () => boolean, what: string) =>
   Effect.gen(function*() {
-    const deadline = performance.now() + 20_000
+    const deadline = performance.now() + 120_000
     while (!done()) {
       if (performance.now() > deadline) assert.fail(`never: ${what}`)
       yield* TestClock.adjust(0)

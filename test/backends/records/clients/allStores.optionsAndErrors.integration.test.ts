@@ -3,7 +3,7 @@
  * gives.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Duration, Effect, Fiber } from "effect"
+import { Deferred, Duration, Effect, Fiber, Logger } from "effect"
 import * as AzureBlob from "effect-lock/layers/AzureBlob"
 import * as DynamoDb from "effect-lock/layers/DynamoDb"
 import * as MongoDb from "effect-lock/layers/MongoDb"
@@ -61,7 +61,7 @@ describe("the stores", () => {
         ])
       ])
       assert.deepStrictEqual(wrong.flat(), [])
-    }))
+    }).pipe(Effect.provide(Logger.layer([]))))
 
   it.effect("callers share one attempt to connect, which outlives them and is repeated after a failure", () =>
     Effect.gen(function*() {
