@@ -3,7 +3,7 @@
  * checks every law; `npm test` checks a sample on the servers that the machine has.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Stream } from "effect"
+import { Duration, Effect, Logger, Stream } from "effect"
 import { BackendLaws } from "effect-lock/testing"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { nats, presentStores, seaweedfs } from "../../../support/servers/stores.ts"
@@ -33,7 +33,7 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         const kept = findings.filter(({ _tag }) => _tag === "Kept").length
         assert.deepStrictEqual(findings.flatMap((found) => found._tag === "Broken" ? found.violation.message : []), [])
         assert.isAbove(kept, 0.8 * laws.length, "laws that apply")
-      }), 900_000)
+      }).pipe(Effect.provide(Logger.layer([]))), 900_000)
   })
 }
 
