@@ -20,7 +20,7 @@ const alone = [
 ]
 const all = ["test/**/*.test.ts"]
 
-// These files also run on ioredis 5. That version does not report why a server refused it, which the stages test needs.
+// These files also run on ioredis 5. That version does not report why a server refused it, which the excluded test needs.
 const driver5 = process.env.EFFECT_LOCK_FULL === "1"
   ? {
     include: ["test/backends/redis/*.test.ts"],

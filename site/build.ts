@@ -3,7 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "nod
 import * as path from "node:path"
 import { build } from "vitepress"
 import { examplePages, isAttachment, oldAddresses, placeOf, plan, read, relinked, root, sources } from "./pages.ts"
-import { writeApi } from "./subpaths.ts"
+import { writeApi } from "./api.ts"
 
 const folder = path.join(import.meta.dirname, "build")
 const base = process.env["SITE_BASE"] ?? "/"

@@ -36,7 +36,7 @@ const testsOf: Readonly<Record<string, RegExp>> = {
 const ofPackage = /^test\/repo\/package\./
 
 /** The oldest ioredis does not report why a server refused it, which this file needs. */
-const needsNewerIoredis = /\/Redis\.stages\./
+const needsNewerIoredis = /\/Redis\.connectionErrors\./
 
 const read = (file: string) => JSON.parse(readFileSync(path.join(root, file), "utf8"))
 

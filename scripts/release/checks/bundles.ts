@@ -138,7 +138,7 @@ const vite = (hasPackages: boolean): Bundler => async (project, attempts) => {
 }
 
 const route = `
-import { attempt } from "../../../program.js"
+import { attempt } from "../../program.js"
 export const POST = async (request) => Response.json(await attempt(await request.json()))
 `
 
