@@ -11,14 +11,15 @@ const nobody = 65_534
 const hasNamespaces = spawnSync("unshare", ["--pid", "--fork", "--mount-proc", "true"]).status === 0
 
 describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: true }, () => {
-  // As sudo does: a program of root's that anybody may start.
+  // Like sudo, this program makes its caller root. So only the test's user may enter its folder.
   const withSudo = Effect.map(folder, (at) => {
     const sudo = `${at}/sudo`
     copyFileSync(execFileSync("sh", ["-c", "command -v setpriv"], { encoding: "utf8" }).trim(), sudo)
     chmodSync(sudo, 0o4755)
     mkdirSync(`${at}/locks`)
     chownSync(`${at}/locks`, nobody, nobody)
-    chmodSync(at, 0o777)
+    chmodSync(at, 0o700)
+    chownSync(at, nobody, nobody)
     chmodSync(`${at}/locks`, 0o700)
     const asNobody = ["setpriv", `--reuid=${nobody}`, `--regid=${nobody}`, "--clear-groups"] as const
     const command = (script: string) => ["--", sudo, "--reuid=0", "--regid=0", "--clear-groups", "sh", "-c", script]
