@@ -27,8 +27,17 @@ describe("the judge of ticks", () => {
   it("the judge reports a tick that no machine finishes, unless a machine logs it as missed", () => {
     const lost = [begins(0, "a"), note(9, "a", { tag: "done", tick: 2 * tick, trustedUntil: 900 })]
     assert.match(wrong(lost.slice(0, 1), hit(50, "a")).join(), /no machine finished it/)
-    const logged = outcomeOf(tick, [...lost.slice(0, 1), note(3000, "b", { tag: "misses", tick, why: "late" })], [])
+    const logged = outcomeOf(
+      tick,
+      [...lost.slice(0, 1), note(3000, "b", { tag: "misses", tick, upTo: tick, why: "late" })],
+      []
+    )
     assert.deepStrictEqual([logged.wrong, logged.missed, logged.done], [[], ["b: late"], 0])
+  })
+
+  it("the judge accepts one log line for several ticks only if they were all due by then", () => {
+    const late = [note(0, "a", { tag: "misses", tick, upTo: 2 * tick, why: "late" })]
+    assert.deepStrictEqual([0, 1, 2, 3].map((n) => outcomeOf(n * tick, late, []).wrong.length), [1, 0, 0, 1])
   })
 
   it("the judge reports a run that begins after the end of another was recorded", () => {

@@ -71,10 +71,10 @@ export const outcomeOf = (tick: number, notes: ReadonlyArray<Note>, hits: Readon
   const runs: Array<Run> = []
   const missed: Array<string> = []
   for (const note of notes) {
-    if (!("tick" in note) || note.tick !== tick) continue
+    if (note.tag === "misses" && note.tick <= tick && tick <= note.upTo) missed.push(`${note.life}: ${note.why}`)
+    if (note.tag === "misses" || !("tick" in note) || note.tick !== tick) continue
     const run = runs.findLast(({ life }) => life === note.life)
     if (note.tag === "begins") runs.push({ life: note.life, begunAt: note.at })
-    else if (note.tag === "misses") missed.push(`${note.life}: ${note.why}`)
     else if (note.tag === "ended") run!.endedAt = note.at
     else Object.assign(run!, { doneAt: note.at, trustedUntil: note.trustedUntil })
   }

@@ -35,8 +35,11 @@ export type Event =
   | { readonly tag: "done"; readonly tick: number; readonly trustedUntil: number }
   /** The record that the run has ended was made, and that was answered. */
   | { readonly tag: "ended"; readonly tick: number }
-  /** The log: it misses a tick, or gives it up. */
-  | { readonly tag: "misses"; readonly tick: number; readonly why: string }
+  /**
+   * The log: it misses a tick, or gives it up. A machine that has fallen behind logs one line, and skips all ticks that
+   * are due by then. So the line covers the ticks from `tick` to `upTo`.
+   */
+  | { readonly tag: "misses"; readonly tick: number; readonly upTo: number; readonly why: string }
   /** The log: anything else. */
   | { readonly tag: "says"; readonly what: string }
 

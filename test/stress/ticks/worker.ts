@@ -49,16 +49,18 @@ const run = Effect.gen(function*() {
   if (linger > 0) yield* Effect.sleep(linger)
 })
 
-const requests = { sent: 0, open: 0, hasFailed: false }
+const requests = { sent: 0, open: 0, hasFailed: false, lastFailedFrom: Infinity }
 
 const counted = <Request, A, E>(send: (request: Request) => Effect.Effect<A, E>) => (request: Request) =>
   Effect.suspend(() => {
     requests.sent++
     requests.open++
+    const sentAt = Date.now()
     return Effect.onExit(send(request), (exit) =>
       Effect.sync(() => {
         requests.open--
         requests.hasFailed ||= Exit.isFailure(exit)
+        if (Exit.isFailure(exit)) requests.lastFailedFrom = sentAt
       }))
   })
 
@@ -93,21 +95,24 @@ const reporting = (backend: LockBackend["Service"]) =>
     })
   })
 
-const lastDue = () => Date.now() - Date.now() % (1000 * every)
+const lastDue = (wall = Date.now()) => wall - wall % (1000 * every)
 
 const logger = Logger.make(({ cause, logLevel, message }) => {
   const what = [message].flat().map(String).join(" ")
   const missed = /(?:misses|gives up) its tick of (\S+Z): (.*)/.exec(what)
   const error = Option.getOrUndefined(Cause.findErrorOption(cause))
-  if (missed !== null) return report({ tag: "misses", tick: Date.parse(missed[1]!), why: missed[2]! })
+  if (missed !== null) {
+    const [tick, why] = [Date.parse(missed[1]!), missed[2]!]
+    const isBehind = /reached it|still going|got an answer only/.test(why)
+    return report({ tag: "misses", tick, upTo: isBehind ? lastDue() : tick, why })
+  }
   // A busy machine's server may not answer in time: then there is no run at all.
   if (logLevel !== "Error" || !(error instanceof LockBackendError)) {
     return report({ tag: "says", what: `${logLevel}: ${what}${error === undefined ? "" : ` (${error})`}` })
   }
-  // The line names no tick. With `catchUp`, a machine tries until the next one has come.
-  for (const tick of catchesUp ? [lastDue() - 1000 * every, lastDue()] : [lastDue()]) {
-    report({ tag: "misses", tick, why: error.message })
-  }
+  // The line names no tick, and may come ticks after the request. With `catchUp`, a machine tries until the next tick.
+  const from = Math.min(requests.lastFailedFrom, Date.now() - (catchesUp ? 1000 * every : 0))
+  report({ tag: "misses", tick: lastDue(from), upTo: lastDue(), why: error.message })
 })
 
 const machine = Effect.gen(function*() {
