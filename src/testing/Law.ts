@@ -62,7 +62,8 @@ export interface Law {
  * - `expirySlack`: how long after its ttl a lease may expire, because of rounding or a grace period.
  * - `rewind`: saves the server's state, and returns an effect that restores it, as from a backup. Set it only if no
  *   other law runs on that server at the same time.
- * - `budget`: the time limit of each request.
+ * - `budget`: the time limit of each request. If a slow machine makes a law inconclusive, the law runs again, up to four
+ *   times, each time with twice the `ttl`, `expirySlack` and `budget`.
  * - `contenders`: how many callers compete. `acquisitions`: how often one key is granted. `positions`: the largest
  *   number of points at which a call is interrupted. Lower these for a slow or rate-limited server.
  * - `races`: how often callers race for a lock. Default: a fiftieth of `acquisitions`, and at least 3. A server that
@@ -133,7 +134,11 @@ export class LawEnvironment extends Context.Service<LawEnvironment, {
  *
  * @internal
  */
-export class Inconclusive extends Data.TaggedError("Inconclusive")<{ readonly expected: string }> {}
+export class Inconclusive extends Data.TaggedError("Inconclusive")<{
+  readonly expected: string
+  /** The lease was one that should outlast the whole law. */
+  readonly isLongLease?: boolean
+}> {}
 
 /** @internal */
 export type Problem = LawViolation | Inconclusive

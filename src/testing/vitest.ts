@@ -33,7 +33,8 @@ export const virtualTime = {
  *
  * - `environment` is built once at registration, to find out which laws apply, and once for each test.
  * - `laws`: default all of them.
- * - `timeout`: for each test, in milliseconds. Default two minutes.
+ * - `timeout`: for each test, in milliseconds. Default ten minutes, because a slow machine makes a law run again with
+ *   longer leases.
  * - `clock`: `"live"` (default) for servers, or `"virtual"` for `TestClock`, together with `virtualTime`.
  * - `concurrent`: runs up to vitest's `maxConcurrency` laws at once. They share only the server and mostly wait.
  *   Default `false`.
@@ -50,7 +51,7 @@ export const testLaws = <E>(
     readonly laws?: ReadonlyArray<Law> | undefined
     /** `"live"` (default) for servers, or `"virtual"` for `TestClock`, together with `virtualTime`. */
     readonly clock?: "live" | "virtual" | undefined
-    /** The timeout of each test, in milliseconds. Default two minutes. */
+    /** The timeout of each test, in milliseconds. Default ten minutes. */
     readonly timeout?: number | undefined
     /** Runs up to vitest's `maxConcurrency` laws at once. Default `false`. */
     readonly concurrent?: boolean | undefined
@@ -59,16 +60,20 @@ export const testLaws = <E>(
   Effect.runPromise(Effect.scoped(Effect.map(environment, (seen) => {
     describe(name, { concurrent: options?.concurrent ?? false }, () => {
       const test = options?.clock === "virtual" ? it.effect : it.live
-      for (const law of options?.laws ?? BackendLaws.all) {
+      const laws = options?.laws ?? BackendLaws.all
+      for (const law of options?.concurrent ? [...laws.filter(isLong), ...laws.filter((law) => !isLong(law))] : laws) {
         const reason = law.inapplicable(seen)
         if (reason !== undefined) it(`${law.id} (not applicable: ${reason})`, () => {})
         else {
           test(
             `${law.id}: ${law.claim}`,
             () => Effect.provideServiceEffect(law.check, BackendLaws.LawEnvironment, environment),
-            options?.timeout ?? 120_000
+            options?.timeout ?? 600_000
           )
         }
       }
     })
   })))
+
+// These laws wait the longest. They start first, so that the others run meanwhile.
+const isLong = ({ id }: Law): boolean => id === "lease/renewed" || id === "renewal/extends"

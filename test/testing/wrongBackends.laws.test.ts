@@ -1109,7 +1109,7 @@ describe("BackendLaws", () => {
       })
       const violation = yield* Effect.flip(Effect.provideService(law.check, LawEnvironment, slow))
       assert.include(violation.message, "too slow")
-      assert.deepStrictEqual(stalls, [570, 870, 1470, 2670])
+      assert.deepStrictEqual(stalls, [570, 870, 1470, 2670, 5070])
     }))
 
   it("the id of a law is its own", () => {

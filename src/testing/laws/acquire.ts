@@ -1,13 +1,14 @@
 /**
  * Helpers for the laws about leases: acquiring one, and checking how it was lost.
  */
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import { type Lease, LockBackend, type LockLost, type LockOptions, withLock } from "../../index.ts"
 import { Inconclusive } from "../Law.ts"
-import { mustSucceed } from "./drive.ts"
+import { drive, mustSucceed, soon } from "./drive.ts"
 import type { Check, Probe } from "./probe.ts"
 
 type Service = LockBackend["Service"]
@@ -24,6 +25,26 @@ export const acquire = (
   scope: Scope.Scope,
   options: LockOptions = { ttl: probe.longTtl }
 ): Check<Lease> => mustSucceed(probe, lockOn(service, key, options, scope))
+
+/** Acquires a lease with the short ttl. Time passes meanwhile, because a grant that comes late is requested again. */
+export const acquireShort = (probe: Probe, key: string, options?: LockOptions): Check<Lease> =>
+  drive(probe, acquire(probe, probe.first, key, probe.scope, { ...options, ttl: probe.ttl }), soon, "a lease")
+
+/** Expects the lease to stay valid for that many times the short ttl, and the backend to show its holder then. */
+export const staysHeld = (probe: Probe, lease: Lease, times: number): Check =>
+  Effect.gen(function*() {
+    const quarter = Effect.andThen(probe.pass(Duration.times(probe.ttl, 0.25)), mustSucceed(probe, lease.check))
+    for (let round = 0; round < 4 * times; round++) yield* whileTrusted(probe, lease, quarter)
+    const why = `it was renewed for ${times} times its ttl`
+    yield* whileTrusted(probe, lease, probe.heldBy(probe.second, lease.key, lease.ownerId, why))
+  })
+
+/** Makes a violation inconclusive if `check` took so long that the lease may have expired meanwhile. */
+export const whileTrusted = <A>(probe: Probe, lease: Lease, check: Check<A>): Check<A> =>
+  Effect.flatMap(
+    Effect.all({ sentAt: probe.elapsed, ttl: lease.remaining }),
+    (period) => probe.inTime(period, "a lease that is renewed in time", check)
+  )
 
 /** Whether the exit is a `LockLost` with this reason. */
 export const hasLost = (exit: Exit.Exit<unknown, unknown>, reason: LockLost["reason"]): boolean => {

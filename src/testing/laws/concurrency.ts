@@ -74,10 +74,9 @@ export const concurrency: ReadonlyArray<Law> = [
           { concurrency: "unbounded" }
         )
         const refused = replies.find(({ reply }) => reply._tag !== "Acquired")
-        if (refused !== undefined) yield* probe.fail("Acquired (it is its own holder)", describe(refused.reply))
+        if (refused !== undefined) yield* probe.fail("Acquired (the same owner id holds it)", describe(refused.reply))
         yield* probe.heldBy(probe.second, key, ownerId, "it was granted")
-        const reply = yield* probe.release(probe.first, key, ownerId, Option.none())
-        yield* probe.expect(reply === "Released", "Released (the owner id holds it)", reply)
+        yield* probe.expectReleased(probe.release(probe.first, key, ownerId, Option.none()), "the owner id holds it")
         yield* probe.grant(probe.second, key, {}, "one release ends one grant")
       }
     }

@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import { closedBy } from "../../LockBackend.ts"
 import type { Law } from "../Law.ts"
 import { law } from "./law.ts"
-import type { Check, Grant, Probe } from "./probe.ts"
+import type { Check, Grant, Period, Probe } from "./probe.ts"
 import * as needs from "./requirements.ts"
 
 export const cooldown: ReadonlyArray<Law> = [
@@ -45,7 +45,7 @@ export const cooldown: ReadonlyArray<Law> = [
 
   law(
     "closed/after-unanswered-attempt",
-    "a lock is closed though an attempt arrived twice, and retiring its owner id neither opens it nor extends that",
+    "a cooldown holds if an attempt arrived twice, and a later release of its owner id neither ends nor extends it",
     function*(probe) {
       const key = yield* probe.freshKey
       const grant = yield* probe.grant(probe.first, key)
@@ -73,9 +73,9 @@ export const cooldown: ReadonlyArray<Law> = [
       const grant = yield* probe.grant(probe.first, key)
       const { ownerId } = grant
       yield* close(probe, grant, probe.ttl)
-      yield* probe.notHeld(probe.first, key, ownerId, Option.none(), "it was released")
+      const retired = yield* probe.retired(probe.notHeld(probe.first, key, ownerId, Option.none(), "it was released"))
       yield* probe.pass(Duration.sum(probe.ttl, probe.environment.expirySlack))
-      yield* probe.refusal(probe.second, key, { ownerId }, "the owner id was released")
+      yield* probe.refusedWithin(probe.second, key, retired, "the owner id was released", { ownerId })
       yield* probe.grantWithinSlack(probe.second, key, {}, "only a released owner id asked for it")
     },
     (environment) => needs.cooldown(environment) ?? needs.tombstones(environment)
@@ -133,11 +133,11 @@ export const close = (
   { handle, key, ownerId }: Grant,
   ttl: Duration.Duration,
   service = probe.first
-): Check<{ readonly sentAt: number; readonly ttl: Duration.Duration }> =>
+): Check<Period> =>
   Effect.gen(function*() {
     const sentAt = yield* probe.elapsed
-    const reply = yield* probe.release(service, key, ownerId, Option.some(handle), false, ttl)
-    yield* probe.expect(reply === "Released", "Released (the grant is held)", reply)
+    const release = probe.release(service, key, ownerId, Option.some(handle), false, ttl)
+    yield* probe.expectReleased(release, "the grant is held")
     return { sentAt, ttl }
   })
 

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { InvalidLockRequest, LockBackendError, LockContended, LockLost } from "../../LockError.ts"
 import { elapsed, Inconclusive, type LawViolation } from "../Law.ts"
-import type { Check, Probe } from "./probe.ts"
+import { type Check, isLate, type Probe } from "./probe.ts"
 
 /** Long enough for something that should happen at once, but may need a poll or a round trip. */
 export const soon = Duration.seconds(15)
@@ -23,7 +23,7 @@ export const drive = <A, E>(
     (fiber) => driveFiber(probe, fiber, limit, expected)
   )
 
-/** Lets time pass in small steps until `fiber` ends. Fails after `limit`. */
+/** Lets time pass in small steps until `fiber` ends. Fails after `limit`, in which stalls don't count. */
 export const driveFiber = <A, E>(
   probe: Probe,
   fiber: Fiber.Fiber<A, E>,
@@ -31,12 +31,14 @@ export const driveFiber = <A, E>(
   expected: string
 ): Effect.Effect<A, E | LawViolation> =>
   Effect.gen(function*() {
-    const from = yield* elapsed
+    let waited = 0
     while (fiber.pollUnsafe() === undefined) {
-      if ((yield* elapsed) - from > Duration.toMillis(limit)) {
+      if (waited > Duration.toMillis(limit)) {
         return yield* probe.fail(expected, `nothing within ${Duration.format(limit)}`)
       }
+      const before = yield* elapsed
       yield* probe.pass(step)
+      waited += Math.min((yield* elapsed) - before, longestStep)
     }
     return yield* Fiber.join(fiber)
   })
@@ -58,8 +60,11 @@ export const mustSucceed = <A>(
 ): Check<A> =>
   Effect.catch(self, (error): Check<never> =>
     (error._tag === "LockLost" && error.reason === "Expired") ||
-      (error._tag === "LockBackendError" && error.reason._tag === "TimedOut")
+      (error._tag === "LockBackendError" && isLate(error))
       ? Effect.fail(new Inconclusive({ expected: "a lease that is granted and renewed in time" }))
       : probe.fail("success", error.message, error))
 
 const step = Duration.millis(5)
+
+// If a step takes more milliseconds, the process has stalled, and the fiber could not run either.
+const longestStep = 100

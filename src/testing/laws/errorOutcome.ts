@@ -7,11 +7,11 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import { LockBackend } from "../../index.ts"
-import * as FaultyBackend from "../FaultyBackend.ts"
 import type { Law } from "../Law.ts"
 import { lockOn } from "./acquire.ts"
 import { drive, soon } from "./drive.ts"
 import { law } from "./law.ts"
+import { faultyNetwork } from "./network.ts"
 import * as needs from "./requirements.ts"
 
 export const errorOutcome: ReadonlyArray<Law> = [
@@ -37,7 +37,7 @@ export const errorOutcome: ReadonlyArray<Law> = [
     "if one attempt may have taken the lock, it is released, even though later attempts were never sent",
     function*(probe) {
       const key = yield* probe.freshKey
-      const faulty = yield* Scope.provide(FaultyBackend.make(probe.first), probe.scope)
+      const faulty = yield* faultyNetwork(probe)
       yield* faulty.inject({ _tag: "LostReply", as: "reset" }, { operation: "acquire", times: 1 })
       yield* faulty.inject({ _tag: "Outage" }, { operation: "acquire" })
       const acquisition = lockOn(faulty.service, key, { ttl: probe.longTtl, outageBudget: "1 second" }, probe.scope)

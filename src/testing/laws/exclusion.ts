@@ -104,12 +104,12 @@ export const exclusion: ReadonlyArray<Law> = [
     const key = yield* probe.freshKey
     const ttl = probe.oddTtl
     const first = yield* probe.grant(probe.first, key, { ttl })
-    yield* probe.pass(Duration.times(ttl, 0.7))
+    yield* probe.passUntil(first, 0.7)
     const why = "the owner id holds it"
     const again = probe.grant(probe.first, key, { ownerId: first.ownerId, ttl }, why)
     const replay = yield* probe.inTime(first, why, again)
-    for (const part of [0.7, 0.25]) {
-      yield* probe.pass(Duration.times(ttl, part))
+    for (const part of [0.7, 0.95]) {
+      yield* probe.passUntil(replay, part)
       yield* probe.refusedWithin(probe.second, key, replay, "a replay at 0.7 ttl makes the lease last 1.7 ttl")
     }
   }),

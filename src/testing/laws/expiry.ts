@@ -31,9 +31,7 @@ export const expiry: ReadonlyArray<Law> = [
       const ttl = probe.oddTtl
       const grant = yield* probe.grant(probe.first, key, { ttl })
       for (const part of [0.3, 0.6, 0.9, 0.95]) {
-        // Measured from the grant, so that the delays of a slow machine don't add up.
-        const left = Duration.toMillis(ttl) * part - ((yield* probe.elapsed) - grant.sentAt)
-        if (left > 0) yield* probe.pass(Duration.millis(left))
+        yield* probe.passUntil(grant, part)
         yield* probe.refusedWithin(probe.second, key, grant, "its ttl has not passed")
       }
     }
@@ -80,11 +78,11 @@ export const expiry: ReadonlyArray<Law> = [
     const ttl = probe.oddTtl
     let grant = yield* probe.grant(probe.first, key, { ttl })
     for (let round = 0; round < 4; round++) {
-      yield* probe.pass(Duration.times(ttl, 0.6))
+      yield* probe.passUntil(grant, 0.6)
       grant = yield* probe.renewedInTime(probe.first, grant, "its ttl has not passed")
     }
-    for (const part of [0.6, 0.35]) {
-      yield* probe.pass(Duration.times(ttl, part))
+    for (const part of [0.6, 0.95]) {
+      yield* probe.passUntil(grant, part)
       yield* probe.refusedWithin(probe.second, key, grant, "the ttl has not passed since its renewal")
     }
   }),

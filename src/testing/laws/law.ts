@@ -4,33 +4,37 @@
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import { type Law, LawEnvironment, LawViolation, type Problem } from "../Law.ts"
-import { Probe } from "./probe.ts"
+import { Probe, type Scale } from "./probe.ts"
 
-/** Makes a law. An inconclusive run is retried up to three times, each time with twice the ttl. */
+/** Makes a law. An inconclusive run is retried up to four times, each time with its time limits doubled. */
 export const law = (
   id: string,
   claim: string,
   body: (probe: Probe) => Generator<Effect.Effect<unknown, Problem>, void, never>,
   inapplicable: Law["inapplicable"] = () => undefined
 ): Law => {
-  const runs = (environment: LawEnvironment["Service"], scale: number): Effect.Effect<void, LawViolation> =>
+  const runs = (environment: LawEnvironment["Service"], scale: Scale): Effect.Effect<void, LawViolation> =>
     Effect.catchTag(
       Effect.scopedWith((scope) => {
         const probe = new Probe(id, environment, scope, scale)
         return Effect.andThen(
           Scope.addFinalizer(scope, Effect.suspend(() => probe.cleanUp)),
-          Effect.gen(() => body(probe))
+          probe.judge(Effect.gen(() => body(probe)))
         )
       }),
       "Inconclusive",
-      ({ expected }) =>
-        scale < 8 ? runs(environment, scale * 2) : Effect.fail(
+      ({ expected, isLongLease }) => {
+        // Long leases grow only if they must, because a backend may have a largest ttl.
+        const doubled = { short: scale.short * 2, long: isLongLease ? scale.long * 2 : scale.long }
+        return scale.short < 16 ? runs(environment, doubled) : Effect.fail(
           new LawViolation({
             law: id,
             expected,
             found: "no result, because the machine or the server is too slow: leases expire before the replies arrive"
           })
         )
+      }
     )
-  return { id, claim, inapplicable, check: Effect.flatMap(LawEnvironment, (environment) => runs(environment, 1)) }
+  const check = Effect.flatMap(LawEnvironment, (environment) => runs(environment, { short: 1, long: 1 }))
+  return { id, claim, inapplicable, check }
 }

@@ -15,13 +15,13 @@ import {
   type LockContended,
   withLockIfAvailable
 } from "../../index.ts"
-import type { Law } from "../Law.ts"
+import { Inconclusive, type Law } from "../Law.ts"
 import { acquire, expectLost, lockOn } from "./acquire.ts"
 import { drive, driveContenders, driveFiber, mustSucceed, soon } from "./drive.ts"
 import { describeExit, describeHolders } from "./format.ts"
 import { allFree, interruptEverywhere } from "./interruption.ts"
 import { law } from "./law.ts"
-import type { Check, Probe } from "./probe.ts"
+import { type Check, isLate, type Probe } from "./probe.ts"
 
 type Service = LockBackend["Service"]
 type LockError = LockContended | LockBackendError | InvalidLockRequest
@@ -247,8 +247,11 @@ const through = <A>(
 const refused = <A>(probe: Probe, self: Effect.Effect<A, LockError>): Check<LockContended> =>
   Effect.flatMap(
     drive(probe, Effect.exit(self), soon, "the acquisition to be refused"),
-    (exit) => {
+    (exit): Check<LockContended> => {
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+      if (error?._tag === "LockBackendError" && isLate(error)) {
+        return Effect.fail(new Inconclusive({ expected: error.message }))
+      }
       return error !== undefined && error._tag === "LockContended"
         ? Effect.succeed(error)
         : probe.fail("LockContended (somebody else holds it)", describeExit(exit))

@@ -7,8 +7,8 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import { Inconclusive, type Law } from "../Law.ts"
-import { acquire, expectLost, hasLost } from "./acquire.ts"
-import { drive, driveFiber, mustSucceed, soon } from "./drive.ts"
+import { acquire, acquireShort, expectLost, hasLost, staysHeld, whileTrusted } from "./acquire.ts"
+import { drive, driveFiber, soon } from "./drive.ts"
 import { law } from "./law.ts"
 import type { Probe } from "./probe.ts"
 import * as needs from "./requirements.ts"
@@ -16,14 +16,9 @@ import * as needs from "./requirements.ts"
 export const lostLeases: ReadonlyArray<Law> = [
   law("lease/renewed", "a lease is kept by renewal for many times its ttl", function*(probe) {
     const key = yield* probe.freshKey
-    const lease = yield* acquire(probe, probe.first, key, probe.scope, { ttl: probe.ttl })
-    const times = Duration.toMillis(probe.ttl) > 5000 ? 2 : 10
-    for (let quarter = 0; quarter < 4 * times; quarter++) {
-      yield* probe.pass(Duration.times(probe.ttl, 0.25))
-      yield* mustSucceed(probe, lease.check)
-    }
-    yield* probe.heldBy(probe.second, key, lease.ownerId, `it was renewed for ${times} times its ttl`)
-    yield* probe.refusal(probe.second, key)
+    const lease = yield* acquireShort(probe, key)
+    yield* staysHeld(probe, lease, Duration.toMillis(probe.ttl) > 5000 ? 2 : 10)
+    yield* whileTrusted(probe, lease, probe.refusal(probe.second, key))
   }),
 
   law(
@@ -31,7 +26,7 @@ export const lostLeases: ReadonlyArray<Law> = [
     "the work of a holder whose lock was removed is interrupted with LockLost(Gone)",
     function*(probe) {
       const key = yield* probe.freshKey
-      const lease = yield* acquire(probe, probe.first, key, probe.scope, { ttl: probe.ttl })
+      const lease = yield* acquireShort(probe, key)
       let interrupted = false
       const work = yield* Effect.forkIn(
         Effect.exit(lease.guard(Effect.onInterrupt(Effect.never, () =>
@@ -52,7 +47,7 @@ export const lostLeases: ReadonlyArray<Law> = [
     "a holder whose lock was taken by another fails with LockLost(Taken)",
     function*(probe) {
       const key = yield* probe.freshKey
-      const lease = yield* acquire(probe, probe.first, key, probe.scope, { ttl: probe.ttl })
+      const lease = yield* acquireShort(probe, key)
       yield* probe.release(probe.second, key, lease.ownerId, Option.none())
       const thief = yield* probe.grant(probe.second, key, {}, "its lock was removed")
       const work = yield* Effect.forkIn(Effect.exit(lease.lost), probe.scope, { startImmediately: true })
@@ -69,7 +64,7 @@ export const lostLeases: ReadonlyArray<Law> = [
     "a lease without renewal is lost before the backend can grant the lock to another caller",
     function*(probe) {
       const key = yield* probe.freshKey
-      const lease = yield* acquire(probe, probe.first, key, probe.scope, { ttl: probe.ttl, renewEvery: false })
+      const lease = yield* acquireShort(probe, key, { renewEvery: false })
       const next = yield* Effect.forkIn(
         Effect.flatMap(acquire(probe, probe.second, key, probe.scope), () => Effect.exit(lease.check)),
         probe.scope,

@@ -64,8 +64,8 @@ export const release: ReadonlyArray<Law> = [
     function*(probe) {
       const key = yield* probe.freshKey
       const grant = yield* probe.grant(probe.first, key)
-      const reply = yield* probe.release(probe.second, key, grant.ownerId, Option.none())
-      yield* probe.expect(reply === "Released", "Released (the owner id holds it)", reply)
+      const release = probe.release(probe.second, key, grant.ownerId, Option.none())
+      yield* probe.expectReleased(release, "the owner id holds it")
       yield* probe.grant(probe.second, key, {}, "it was released")
     }
   ),
@@ -132,9 +132,9 @@ export const release: ReadonlyArray<Law> = [
     function*(probe) {
       const key = yield* probe.freshKey
       const { ownerId } = yield* probe.grant(probe.first, key, { ttl: probe.ttl })
-      yield* probe.release(probe.first, key, ownerId, Option.none())
+      const retired = yield* probe.retired(probe.release(probe.first, key, ownerId, Option.none()))
       yield* probe.pass(Duration.times(probe.ttl, 2))
-      yield* probe.refusal(probe.second, key, { ownerId }, "the owner id was released")
+      yield* probe.refusedWithin(probe.second, key, retired, "the owner id was released", { ownerId })
       yield* probe.grant(probe.second, key, {}, "only a released owner id asked for it")
     },
     needs.tombstones
@@ -145,10 +145,10 @@ export const release: ReadonlyArray<Law> = [
     "if one of an owner id's attempts got no reply, that id is refused after its release, even if it was granted",
     function*(probe) {
       const key = yield* probe.freshKey
-      const grant = yield* probe.grant(probe.first, key, { ttl: probe.ttl })
-      yield* probe.release(probe.first, key, grant.ownerId, Option.some(grant.handle), true)
+      const { handle, ownerId } = yield* probe.grant(probe.first, key, { ttl: probe.ttl })
+      const retired = yield* probe.retired(probe.release(probe.first, key, ownerId, Option.some(handle), true))
       yield* probe.pass(Duration.times(probe.ttl, 2))
-      yield* probe.refusal(probe.second, key, { ownerId: grant.ownerId }, "the owner id was released")
+      yield* probe.refusedWithin(probe.second, key, retired, "the owner id was released", { ownerId })
       yield* probe.grant(probe.second, key, {}, "only a released owner id asked for it")
     },
     needs.tombstones
