@@ -1,4 +1,4 @@
-/** A layer that closes under a holder still has what its last release needs. The stores' test is in test/backends/records/clients. */
+/** A layer that closes while a lock is held can still release it. For the stores, see records/clients. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Layer, Logger, Scope } from "effect"
@@ -15,7 +15,7 @@ const isFreeAfterClosing = Effect.fnUntraced(
   function*<E>(made: Effect.Effect<LockBackend["Service"], E, Scope.Scope>, meanwhile: Effect.Effect<void>) {
     const layer = yield* Scope.make()
     const locks = yield* Scope.provide(made, layer)
-    yield* Effect.provideService(withLock("k", { ttl: "5 minutes" }), LockBackend, locks)
+    yield* Effect.provideService(withLock("k", { ttl: "10 minutes", operationTimeout: "1 minute" }), LockBackend, locks)
     yield* meanwhile
     yield* Scope.close(layer, Exit.void)
     assert.isEmpty(yield* (yield* made).inspect({ key: "k", budget: Duration.minutes(1) }))
@@ -25,7 +25,7 @@ const isFreeAfterClosing = Effect.fnUntraced(
 )
 
 describe("a layer that closes", () => {
-  it.live("fetches new credentials for Cloud Storage", () =>
+  it.live("the Cloud Storage layer fetches new credentials for its last release", () =>
     Effect.gen(function*() {
       let authorization = "Bearer old"
       const authClient = { getRequestHeaders: async () => ({ authorization }) }
@@ -40,7 +40,7 @@ describe("a layer that closes", () => {
     }))
 
   it.live.skipIf(!isInstalled("redis-server"))(
-    "reserves another connection of Effect's Redis",
+    "the layer on Effect's Redis takes a new connection for its last release",
     () =>
       Effect.gen(function*() {
         const proxy = yield* faultProxy((yield* redisServer()).port)

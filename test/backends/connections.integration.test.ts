@@ -30,10 +30,11 @@ const kubernetesUrl = (port: number) =>
 
 const gcsUrl = (port: number) => `gs://locks/app/?endpoint=http://127.0.0.1:${port}`
 
-const having = (url: string, connections: number) => `${url}${url.includes("?") ? "&" : "?"}connections=${connections}`
+const withConnections = (url: string, connections: number) =>
+  `${url}${url.includes("?") ? "&" : "?"}connections=${connections}`
 
 const assertAt = (url: string, gate: Gate) =>
-  Effect.provideServiceEffect(assertInFlight(gate, 5), LockBackend, backendAt(having(url, 5)))
+  Effect.provideServiceEffect(assertInFlight(gate, 5), LockBackend, backendAt(withConnections(url, 5)))
 
 /** A gate inside this process. */
 const localGate = () => {
@@ -48,7 +49,7 @@ const localGate = () => {
 }
 
 describe("the number of operations at once", () => {
-  it.live("is the one on the backend's page, or the one in its URL", () =>
+  it.live("a backend has the number of connections that its page states, unless its URL sets one", () =>
     Effect.gen(function*() {
       const port = yield* closedPort
       const urls = {
@@ -64,12 +65,12 @@ describe("the number of operations at once", () => {
       for (const [page, url] of Object.entries(urls)) {
         const stated = /(\d+)(?= operations \[at once)|(?<=`maxPoolSize`, by default )\d+/.exec(pageOf(page))?.[0]
         assert.strictEqual((yield* backendAt(url)).connections, Number(stated), page)
-        assert.strictEqual((yield* backendAt(having(url, 700))).connections, 700, page)
-        assert.match(yield* tried(backendAt(having(url, 0))), /connections.*1 to 9999/, page)
+        assert.strictEqual((yield* backendAt(withConnections(url, 700))).connections, 700, page)
+        assert.match(yield* tried(backendAt(withConnections(url, 0))), /connections.*1 to 9999/, page)
       }
     }))
 
-  it.live("is kept by the backends that wrap another", () =>
+  it.live("a backend that wraps another keeps its number of connections", () =>
     Effect.gen(function*() {
       const inner = Records.layer(new MemoryRecords().store(), { connections: 3 })
       for (const wrapped of [FaultyBackend.layer(inner), Doubles.loseAfter(inner, "1 second")]) {
@@ -77,39 +78,42 @@ describe("the number of operations at once", () => {
       }
     }))
 
-  it.live("is not taken from a store's own field of that name", () =>
+  it.live("Records ignores a store's field that is named connections", () =>
     Effect.gen(function*() {
       const store = { ...new MemoryRecords().store(), connections: 1 }
       assert.isUndefined((yield* Records.make(store)).connections)
     }))
 })
 
-describe("a burst of keys waits in the core", () => {
-  it.live("on Cloud Storage", () =>
+describe("a burst of keys", () => {
+  it.live("the Cloud Storage layer limits its operations in flight", () =>
     Effect.gen(function*() {
       const gate = yield* gateTo(Number(new URL(yield* new GcsServer().listen).port))
       yield* assertAt(gcsUrl(gate.port), gate)
     }))
 
-  it.live("on Kubernetes", () =>
+  it.live("the Kubernetes layer limits its operations in flight", () =>
     Effect.gen(function*() {
       const gate = yield* gateTo((yield* kubernetesServer()).port)
       yield* assertAt(yield* kubernetesUrl(gate.port), gate)
     }))
 
-  it.live.skipIf(!isInstalled("etcd"))("on etcd", () =>
+  it.live.skipIf(!isInstalled("etcd"))("the etcd layer limits its operations in flight", () =>
     Effect.gen(function*() {
       const gate = yield* gateTo((yield* etcdServer()).port)
       yield* assertAt(`etcd://127.0.0.1:${gate.port}`, gate)
     }))
 
-  it.live.skipIf(!isInstalled("memcached"))("on Memcached", () =>
-    Effect.gen(function*() {
-      const gate = yield* gateTo((yield* memcachedServer()).port, /^m[gs] /gm)
-      yield* assertAt(`memcached://127.0.0.1:${gate.port}`, gate)
-    }))
+  it.live.skipIf(!isInstalled("memcached"))(
+    "the Memcached layer limits its operations in flight",
+    () =>
+      Effect.gen(function*() {
+        const gate = yield* gateTo((yield* memcachedServer()).port, /^m[gs] /gm)
+        yield* assertAt(`memcached://127.0.0.1:${gate.port}`, gate)
+      })
+  )
 
-  it.live("on files", () =>
+  it.live("the file layer limits its operations in flight", () =>
     Effect.gen(function*() {
       const { gate, pass } = localGate()
       const fs = yield* FileSystem.FileSystem
@@ -121,7 +125,7 @@ describe("a burst of keys waits in the core", () => {
       yield* Effect.provideServiceEffect(assertInFlight(gate, 5), LockBackend, made)
     }).pipe(Effect.provide(NodeServices.layer)))
 
-  it.live("on a store of one's own", () =>
+  it.live("the layer on a custom store limits its operations in flight", () =>
     Effect.gen(function*() {
       const { gate, pass } = localGate()
       const made = Records.make(new MemoryRecords().store({ ready: () => pass }), { connections: 5 })

@@ -1,4 +1,4 @@
-/** The longest cooldown to its end, which no law can wait for: on backends whose time a test can move. */
+/** The end of the longest cooldown, which no law can wait for. It is tested on backends whose time a test can move. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, FileSystem, Option, type Scope } from "effect"
@@ -22,8 +22,8 @@ interface Server {
 
 const endpoint = "http://127.0.0.1:1"
 const expiry = "serverDate"
-const budget = Duration.seconds(5)
-const attempt = { key: "k", ttl: Duration.minutes(1), metadata: {}, willWait: false, budget }
+const budget = Duration.minutes(1)
+const attempt = { key: "k", ttl: Duration.minutes(5), metadata: {}, willWait: false, budget }
 
 const staysClosed = Effect.fnUntraced(
   function*({ open, prune }: Server, pass: (time: Duration.Duration) => Effect.Effect<void, unknown>) {
@@ -47,7 +47,7 @@ const staysClosed = Effect.fnUntraced(
   }
 )
 
-describe("a lock that is closed for 29 days opens then and not before, whoever asks or prunes", () => {
+describe("a cooldown of 29 days", () => {
   const servers: Record<string, (clock: Clock.Clock) => Server> = {
     memory: () => {
       const store = Memory.makeStoreUnsafe()
@@ -70,10 +70,11 @@ describe("a lock that is closed for 29 days opens then and not before, whoever a
     }
   }
   for (const [name, server] of Object.entries(servers)) {
-    it.effect(`on ${name}`, () => Clock.clockWith((clock) => staysClosed(server(clock), TestClock.adjust)))
+    it.effect(`the ${name} layer keeps the lock closed for 29 days, and then grants it`, () =>
+      Clock.clockWith((clock) => staysClosed(server(clock), TestClock.adjust)))
   }
 
-  it.live("on files", () =>
+  it.live("the file layer keeps the lock closed for 29 days, and then grants it", () =>
     Effect.gen(function*() {
       const fs = yield* FileSystem.FileSystem
       const directory = yield* fs.makeTempDirectoryScoped()

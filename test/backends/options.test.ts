@@ -1,7 +1,7 @@
 /**
- * Options as a program without types passes them. Of the wrong kind, each is Misconfigured when the layer is built, and not
- * something else at the first lock; Etcd, Memcached, Redis and Redlock have the same among their own tests. One that there is
- * not has no effect, so that one object can be for several layers.
+ * Options as plain JavaScript may pass them. One of the wrong type fails with Misconfigured when the layer is built.
+ * Etcd, Memcached, Redis and Redlock test that in their own folders. An unknown option has no effect, so that one object
+ * can serve several layers.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -27,11 +27,11 @@ const folder = Effect.acquireRelease(
   (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
 )
 
-// As nanoseconds.
+// A bigint is a duration in nanoseconds.
 const takes = { maxSkew: ["bigint"] } as const
 
-describe("an option of the wrong kind is Misconfigured, whichever it is", () => {
-  it.live("of locks in memory, whose layer can't fail, at the first use", () =>
+describe("an option of the wrong type", () => {
+  it.live("the memory layer fails with Misconfigured at its first use, because building it can't fail", () =>
     Effect.gen(function*() {
       const first = (options: Memory.Options) =>
         Effect.flatMap(
@@ -43,7 +43,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
       assert.deepStrictEqual(yield* wrongTypesAccepted({}, first, ["namespace", "defaults", "store"]), [])
     }))
 
-  it.live("of locks in files", () =>
+  it.live("the file layer fails with Misconfigured", () =>
     Effect.gen(function*() {
       const names = ["directory", "namespace", "durable", "blocking", "connections", "defaults"]
       const right = { directory: path.join(yield* folder, "locks") }
@@ -51,7 +51,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
       assert.deepStrictEqual(yield* wrongTypesAccepted(right, File.make, names, mayBe), [])
     }).pipe(Effect.provide(NodeServices.layer)))
 
-  it.live("of locks in a bucket", () =>
+  it.live("the Cloud Storage layer fails with Misconfigured", () =>
     Effect.gen(function*() {
       const right = { bucket: "locks", endpoint: "http://127.0.0.1:1" }
       const names = [
@@ -64,7 +64,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
       )
     }).pipe(Effect.provide(FetchHttpClient.layer)))
 
-  it.live("of locks in Kubernetes", () =>
+  it.live("the Kubernetes layer fails with Misconfigured", () =>
     Effect.gen(function*() {
       const right = { endpoint: "https://127.0.0.1:1", kubernetesNamespace: "default" }
       const names = [
@@ -84,7 +84,7 @@ describe("an option of the wrong kind is Misconfigured, whichever it is", () => 
     }).pipe(Effect.provide(FetchHttpClient.layer)))
 })
 
-describe("an option that there is not has no effect, and is told once", () => {
+describe("an unknown option", () => {
   type Make = (options: never) => Effect.Effect<LockBackend["Service"], unknown, Scope.Scope | HttpClient.HttpClient>
   const cluster = { endpoint: "https://127.0.0.1:1", kubernetesNamespace: "default" }
   const endpoints = ["http://127.0.0.1:1"]
@@ -118,7 +118,7 @@ describe("an option that there is not has no effect, and is told once", () => {
     ]
   ]
   for (const [name, make, right, allowed] of layers) {
-    it.live(`by the ${name} layer`, () =>
+    it.live(`the ${name} layer ignores an unknown option, and logs one warning`, () =>
       Effect.gen(function*() {
         const options = { ...right, namespace: "app", namspace: "b", colour: "s3cret", defaults: { [`${name}Ttl`]: 5 } }
         const made = make(options as never)
@@ -133,7 +133,7 @@ describe("an option that there is not has no effect, and is told once", () => {
       }).pipe(Effect.provide(FetchHttpClient.layer)))
   }
 
-  it.live("by the file layer", () =>
+  it.live("the file layer ignores an unknown option, and logs a warning", () =>
     Effect.gen(function*() {
       const options = { directory: path.join(yield* folder, "locks"), directroy: "s3cret" }
       const { lines, result } = yield* logged(Effect.scoped(File.make(options)))

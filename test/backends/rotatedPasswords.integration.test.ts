@@ -60,7 +60,7 @@ const usersClient = (port: number, password: () => string): Opened =>
     (client) => Redis.make({ client })
   )
 
-const effectsService = (port: number, password: () => string): Opened => {
+const effectRedis = (port: number, password: () => string): Opened => {
   const credentials = () => Promise.resolve({ username: "app", password: password() })
   const service = NodeRedis.layer({
     url: `redis://${host}:${port}`,
@@ -115,7 +115,7 @@ const hasRedis = isInstalled("redis-server")
 const accounts: ReadonlyArray<readonly [string, isThere: boolean, Effect.Effect<Account, unknown, Scope.Scope>]> = [
   ["Redis", hasRedis, redis((port) => Redis.make({ options: own(port) }), true)],
   ["Redis with the user's client", hasRedis, redis(usersClient)],
-  ["Effect's Redis service", hasRedis, redis(effectsService)],
+  ["Effect's Redis service", hasRedis, redis(effectRedis)],
   [
     "Redlock",
     hasRedis,
@@ -125,40 +125,43 @@ const accounts: ReadonlyArray<readonly [string, isThere: boolean, Effect.Effect<
   ["MariaDB", isInstalled("mariadbd"), mariadb]
 ]
 
-const toldBy = (backend: LockBackend["Service"], key: string) =>
+const replyOf = (backend: LockBackend["Service"], key: string) =>
   Effect.match(verbs(backend).tryAcquire("probe", { key }), {
     onSuccess: ({ _tag }) => _tag,
     onFailure: ({ reason }) => `${reason._tag}: ${reason.detail}`
   })
 
-describe.concurrent("a password that has worked is retried, but no other, and no missing right:", () => {
+describe.concurrent("a rotated password", () => {
   for (const [name, isThere, account] of accounts) {
-    it.live.skipIf(!isThere)(name, () =>
-      Effect.gen(function*() {
-        const { expire, forbid, open, renew } = yield* account
-        const [backend, unused] = [yield* open, yield* open]
-        const comesTo = (backend: LockBackend["Service"], key: string, expected: RegExp) =>
-          until(String(expected), Effect.map(toldBy(backend, key), (said) => expected.test(said)))
-        yield* comesTo(backend, "first", /^Acquired/)
-        yield* expire
-        yield* comesTo(
-          backend,
-          "first",
-          /^(Unauthorized: |Unreachable: .* is not connected: )the credentials have worked, but fail now/
-        )
-        yield* comesTo(unused, "first", /^Unauthorized: (?!the credentials have worked)/)
-        const waiter = yield* Lock.guard(Effect.succeed("served"), "k", { outageBudget: "5 minutes" }).pipe(
-          Effect.provideService(LockBackend, backend),
-          Effect.forkChild({ startImmediately: true })
-        )
-        // A caller with a short budget gives up meanwhile.
-        const hasty = Lock.guard(Effect.void, "other", { outageBudget: "300 millis" })
-        const error = yield* Effect.flip(Effect.provideService(hasty, LockBackend, backend))
-        assert.isTrue(error._tag === "LockBackendError" && error.isRetryable, error.message)
-        yield* renew
-        assert.strictEqual(yield* Fiber.join(waiter), "served")
-        yield* forbid
-        yield* comesTo(backend, "last", /^Unauthorized: (?!the credentials have worked)/)
-      }))
+    it.live.skipIf(!isThere)(
+      `${name} retries a password that has worked before, but not another password or a missing permission`,
+      () =>
+        Effect.gen(function*() {
+          const { expire, forbid, open, renew } = yield* account
+          const [backend, unused] = [yield* open, yield* open]
+          const eventually = (backend: LockBackend["Service"], key: string, expected: RegExp) =>
+            until(String(expected), Effect.map(replyOf(backend, key), (reply) => expected.test(reply)))
+          yield* eventually(backend, "first", /^Acquired/)
+          yield* expire
+          yield* eventually(
+            backend,
+            "first",
+            /^(Unauthorized: |Unreachable: .* is not connected: )the credentials have worked, but fail now/
+          )
+          yield* eventually(unused, "first", /^Unauthorized: (?!the credentials have worked)/)
+          const waiter = yield* Lock.guard(Effect.succeed("served"), "k", { outageBudget: "5 minutes" }).pipe(
+            Effect.provideService(LockBackend, backend),
+            Effect.forkChild({ startImmediately: true })
+          )
+          // A caller with a short budget gives up meanwhile.
+          const hasty = Lock.guard(Effect.void, "other", { outageBudget: "300 millis" })
+          const error = yield* Effect.flip(Effect.provideService(hasty, LockBackend, backend))
+          assert.isTrue(error._tag === "LockBackendError" && error.isRetryable, error.message)
+          yield* renew
+          assert.strictEqual(yield* Fiber.join(waiter), "served")
+          yield* forbid
+          yield* eventually(backend, "last", /^Unauthorized: (?!the credentials have worked)/)
+        })
+    )
   }
 })

@@ -1,19 +1,20 @@
 /**
- * What the tests of sherlock (Python) assert of its locks, and what its locks get wrong, asked of ours on each backend
- * that it has. The numbers are those of a list of its test-suite's claims.
+ * The claims in the tests of sherlock, a Python lock library, and its known defects. They are checked against our locks
+ * on each backend that both libraries have.
  */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Exit, Fiber, Option, Schedule, Scope, Stream } from "effect"
 import { Lock, LockBackend, LockBackendError, LockDefaults, LockLost, Unreachable, withLock } from "effect-lock"
 import { backends, isMissing, type Make, type Service } from "../support/everyBackend.ts"
 
-const its = new Set(["file", "redis", "etcd", "memcached", "kubernetes"])
+const inSherlock = new Set(["file", "redis", "etcd", "memcached", "kubernetes"])
 const start = { startImmediately: true } as const
 
-const budget = Duration.seconds(5)
+const budget = Duration.minutes(1)
+const patient = { ttl: "10 minutes", operationTimeout: "1 minute" } as const
 
-/** A try by hand, as a process that will not renew. */
-const attempt = (service: Service, key: string, ownerId: string, ttl: Duration.Input = "60 seconds") =>
+/** One direct attempt, whose lease is not renewed. */
+const attempt = (service: Service, key: string, ownerId: string, ttl: Duration.Input = "10 minutes") =>
   service.tryAcquire({ key, ownerId, ttl: Duration.fromInputUnsafe(ttl), metadata: {}, willWait: false, budget })
 
 const take = (service: Service, key: string, ownerId: string, ttl?: Duration.Input) =>
@@ -25,32 +26,32 @@ const take = (service: Service, key: string, ownerId: string, ttl?: Duration.Inp
 const owners = (service: Service, key: string) =>
   Effect.map(service.inspect({ key, budget }), (holders) => holders.map(({ ownerId }) => ownerId))
 
-const give = (service: Service, key: string, ownerId: string, handle: Option.Option<string>) =>
+const release = (service: Service, key: string, ownerId: string, handle: Option.Option<string>) =>
   service.release({ key, ownerId, handle, unanswered: false, budget })
 
 const on = <A, E, R>(service: Service, effect: Effect.Effect<A, E, R>) =>
   Effect.provideService(effect, LockBackend, service)
 
-/** Asks until the key is granted. How soon it must be is a matter of the laws. */
+/** Retries until the key is granted. The laws check how soon that happens. */
 const takeOnceFree = (service: Service, key: string, ownerId: string) =>
   Effect.repeat(attempt(service, key, ownerId), {
     schedule: Schedule.spaced("50 millis"),
     until: (reply) => reply._tag === "Acquired"
   })
 
-/** The refusal that `withLock` must end with. Any other error stays one. */
+/** Returns the `LockContended` that `withLock` must fail with. Other errors pass through. */
 const refusal = (service: Service, key: string, options?: Parameters<typeof withLock>[1]) =>
   on(service, withLock(key, options)).pipe(
     Effect.andThen(Effect.die(new Error(`${key} was granted`))),
     Effect.catchTag("LockContended", Effect.succeed)
   )
 
-/** The machine or the server stood still, which says nothing of the claim. */
+/** The machine or the server stalled, so the test must run again. */
 const isTooSlow = (error: unknown): boolean =>
   error instanceof LockBackendError && error.reason._tag === "TimedOut" ||
   error instanceof LockLost && error.reason === "Expired"
 
-describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock on $name", (backend) => {
+describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("sherlock on $name", (backend) => {
   const missing = isMissing(backend)
   const scope = Scope.makeUnsafe()
   let make: Make
@@ -59,7 +60,7 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
   })
   afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
 
-  // One server for all; each claim has namespaces of its own, and they run side by side.
+  // The tests run side by side on one server, in separate namespaces.
   let claims = 0
   const claim = (
     name: string,
@@ -74,31 +75,31 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
     it.live.skipIf(missing)(name, () => Effect.retry(Effect.scoped(once), again))
   }
 
-  describe("its tests", () => {
+  describe("the claims of sherlock's tests", () => {
     claim(
-      "1, 3, 16: what is stored is the holder's own id; another is refused, and so is the holder",
+      "the backend stores the holder's owner id, and refuses both another caller and the holder",
       (a, b) =>
         Effect.gen(function*() {
-          const lease = yield* on(a, withLock("k"))
+          const lease = yield* on(a, withLock("k", patient))
           assert.deepStrictEqual(yield* owners(b, "k"), [lease.ownerId])
           assert.strictEqual((yield* attempt(b, "k", "another"))._tag, "Held")
           assert.strictEqual((yield* refusal(a, "k")).reason, "Self")
         })
     )
 
-    claim("2, 7: a namespace keeps locks apart, also when they are released", (a, _, make) =>
+    claim("namespaces keep locks apart, also at their release", (a, _, make) =>
       Effect.gen(function*() {
         const other = yield* make("other")
         const mine = yield* take(a, "k", "mine")
         const theirs = yield* take(other, "k", "theirs")
-        assert.strictEqual(yield* give(a, "k", "mine", Option.some(mine.handle)), "Released")
+        assert.strictEqual(yield* release(a, "k", "mine", Option.some(mine.handle)), "Released")
         assert.deepStrictEqual(yield* owners(other, "k"), ["theirs"])
         assert.strictEqual(yield* give(other, "k", "theirs", Option.some(theirs.handle)), "Released")
         assert.deepStrictEqual([yield* owners(a, "k"), yield* owners(other, "k")], [[], []])
       }))
 
     claim(
-      "4, 5, 12: an expired lock can be taken by another, and is not renewed by who had it",
+      "another caller can take an expired lock, and the old holder can't renew or release it",
       (a, b) =>
         Effect.gen(function*() {
           const { handle } = yield* take(a, "k", "dead", backend.ttl)
@@ -106,39 +107,40 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
           assert.deepStrictEqual(yield* owners(b, "k"), ["heir"])
           const renewed = yield* a.renew({ key: "k", ownerId: "dead", handle, ttl: backend.ttl, budget })
           assert.deepStrictEqual(renewed, { _tag: "Lost", reason: "Taken" })
-          // 15: nor does its late release do any harm.
-          assert.strictEqual(yield* give(a, "k", "dead", Option.some(handle)), "NotHeld")
+          assert.strictEqual(yield* release(a, "k", "dead", Option.some(handle)), "NotHeld")
           assert.deepStrictEqual(yield* owners(b, "k"), ["heir"])
         })
     )
 
-    claim("6: a lock that is to be kept is kept, without an expiry of never", (a, b) =>
+    claim("renewals keep a lock beyond its ttl", (a, b) =>
       Effect.gen(function*() {
-        // Renewed twice at least before it would end, also where the machine stands still for a second.
+        // Long enough for two renewals, even if the machine stalls for a second.
         const ttl = Duration.max(backend.ttl, Duration.seconds(4))
         const lease = yield* on(a, withLock("k", { ttl }))
         const until = performance.now() + 1.5 * Duration.toMillis(ttl)
         while (performance.now() < until) {
+          const reply = yield* attempt(b, "k", "another")
+          // After the attempt, so that a lease that expired during a stall makes the test run again.
           yield* lease.check
-          assert.strictEqual((yield* attempt(b, "k", "another"))._tag, "Held")
+          assert.strictEqual(reply._tag, "Held")
           yield* Effect.sleep("200 millis")
         }
       }))
 
-    claim("8: a release by who does not hold it is told, and frees nothing", (a, b) =>
+    claim("a release by another owner id returns NotHeld, and frees nothing", (a, b) =>
       Effect.gen(function*() {
         yield* take(a, "k", "holder")
-        assert.strictEqual(yield* give(b, "k", "another", Option.none()), "NotHeld")
-        assert.strictEqual(yield* give(b, "free", "another", Option.none()), "NotHeld")
+        assert.strictEqual(yield* release(b, "k", "another", Option.none()), "NotHeld")
+        assert.strictEqual(yield* release(b, "free", "another", Option.none()), "NotHeld")
         assert.deepStrictEqual(yield* owners(b, "k"), ["holder"])
       }))
 
-    claim("9, 10: the lock is held until its scope closes, however that ends", (a, b) =>
+    claim("the lock is held until its scope closes, however that ends", (a, b) =>
       Effect.gen(function*() {
         for (const end of [Effect.void, Effect.fail("error"), Effect.die("defect"), Effect.interrupt]) {
           const seen = yield* Deferred.make<ReadonlyArray<string>>()
           const work = Effect.gen(function*() {
-            const lease = yield* withLock("k")
+            const lease = yield* withLock("k", patient)
             yield* Deferred.succeed(seen, [lease.ownerId])
             assert.deepStrictEqual(yield* owners(b, "k"), [lease.ownerId])
             return yield* end
@@ -149,10 +151,10 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
         }
       }))
 
-    claim("11: a renewal puts off the expiry", (a, b) =>
+    claim("a renewal moves the expiry later", (a, b) =>
       Effect.gen(function*() {
-        const lease = yield* on(a, withLock("k", { ttl: "20 seconds", renewEvery: false }))
-        // The clock is read at once with what remains, so that a busy machine changes neither.
+        const lease = yield* on(a, withLock("k", { ...patient, renewEvery: false }))
+        // The clock and the remaining time are read together, so that a busy machine does not change their sum.
         const expiry = Effect.map(lease.remaining, (left) => performance.now() + Duration.toMillis(left))
         const before = yield* expiry
         yield* Effect.sleep("200 millis")
@@ -162,17 +164,17 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
         assert.isAbove(yield* expiry, before + 100)
       }))
 
-    claim("13: after another took over, a renewal tells so", (a, b) =>
+    claim("a renewal returns Taken after another caller has acquired the lock", (a, b) =>
       Effect.gen(function*() {
         const { handle } = yield* take(a, "k", "old")
-        assert.strictEqual(yield* give(a, "k", "old", Option.some(handle)), "Released")
+        assert.strictEqual(yield* release(a, "k", "old", Option.some(handle)), "Released")
         yield* take(b, "k", "new")
         const renewed = yield* a.renew({ key: "k", ownerId: "old", handle, ttl: Duration.minutes(1), budget })
         assert.deepStrictEqual(renewed, { _tag: "Lost", reason: "Taken" })
         assert.deepStrictEqual(yield* owners(b, "k"), ["new"])
       }))
 
-    claim("14: what was never acquired is not renewed", (a, b) =>
+    claim("a renewal of a lock that was never acquired returns Gone", (a, b) =>
       Effect.gen(function*() {
         const { handle } = yield* take(a, "other", "somebody")
         const renewed = yield* a.renew({ key: "k", ownerId: "nobody", handle, ttl: Duration.minutes(1), budget })
@@ -180,20 +182,23 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
         assert.deepStrictEqual(yield* owners(b, "k"), [])
       }))
 
-    claim("17: waiting ends when it should, after so many tries and no more", (a, b) =>
-      Effect.gen(function*() {
-        yield* take(b, "k", "holder")
-        const schedule = Schedule.spaced("100 millis")
-        const error = yield* refusal(a, "k", { wait: "500 millis", schedule })
-        assert.strictEqual(error.reason, "WaitOver")
-        assert.isAtLeast(Duration.toMillis(error.waited), 499)
-        // One at once, then at most one each 100 ms, and one when the wait is over.
-        assert.isAtMost(error.attempts, 7)
-        assert.deepStrictEqual(error.holders.map(({ ownerId }) => ownerId), ["holder"])
-      }))
+    claim(
+      "a waiter gives up when its wait is over, with no more attempts than its schedule allows",
+      (a, b) =>
+        Effect.gen(function*() {
+          yield* take(b, "k", "holder")
+          const schedule = Schedule.spaced("100 millis")
+          const error = yield* refusal(a, "k", { wait: "500 millis", schedule })
+          assert.strictEqual(error.reason, "WaitOver")
+          assert.isAtLeast(Duration.toMillis(error.waited), 499)
+          // One at once, then at most one each 100 ms, and one when the wait is over.
+          assert.isAtMost(error.attempts, 7)
+          assert.deepStrictEqual(error.holders.map(({ ownerId }) => ownerId), ["holder"])
+        })
+    )
 
     claim(
-      "18: a call's options win over the defaults of the program, unset is not none, and no wait is allowed",
+      "a call's wait overrides the default, even if it is 0, but not if it is undefined",
       (a, b) =>
         Effect.gen(function*() {
           yield* take(b, "k", "holder")
@@ -208,18 +213,21 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
         })
     )
 
-    claim("21: a lock goes by the caller's own name, however the backend spells it", (a, b) =>
-      Effect.gen(function*() {
-        yield* take(b, "Invoices/2026-11", "somebody")
-        const error = yield* refusal(a, "Invoices/2026-11", { wait: 0 })
-        assert.include(error.message, "\"Invoices/2026-11\"")
-        if (a.list === undefined) return
-        const listed = yield* on(a, Stream.runCollect(Lock.list("Invoices/")))
-        assert.deepStrictEqual([...listed].map(({ key }) => key), ["Invoices/2026-11"])
-      }))
+    claim(
+      "errors and listings show the caller's key, however the backend encodes it",
+      (a, b) =>
+        Effect.gen(function*() {
+          yield* take(b, "Invoices/2026-11", "somebody")
+          const error = yield* refusal(a, "Invoices/2026-11", { wait: 0 })
+          assert.include(error.message, "\"Invoices/2026-11\"")
+          if (a.list === undefined) return
+          const listed = yield* on(a, Stream.runCollect(Lock.list("Invoices/")))
+          assert.deepStrictEqual([...listed].map(({ key }) => key), ["Invoices/2026-11"])
+        })
+    )
 
     claim(
-      "22: a name that can't be one is refused before anything is sent, and the error says which",
+      "an invalid key fails with InvalidLockRequest, and an unusual key works",
       (a) =>
         Effect.gen(function*() {
           for (const key of ["", "a\nb", "x".repeat(513), "\ud800"]) {
@@ -227,7 +235,7 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
             assert(error._tag === "InvalidLockRequest")
             assert.strictEqual(error.field, "key")
           }
-          // What its Kubernetes locks can't be called, ours can.
+          // sherlock refuses these names on Kubernetes.
           for (const key of ["Upper Case", "under_score", "1digit", "x".repeat(300), "a/b", "ünïcode", "..", "{a}b"]) {
             const lease = yield* Effect.scoped(on(a, withLock(key)))
             assert.strictEqual(lease.key, key)
@@ -236,9 +244,9 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
     )
   })
 
-  describe("its defects", () => {
+  describe("sherlock's defects", () => {
     claim(
-      "job.1 and job.2 are two locks; so are Job and job, and a-b with c and a with b-c",
+      "keys that differ in a suffix, in case, or in where the namespace ends are separate locks",
       (a, _, make) =>
         Effect.gen(function*() {
           for (const key of ["job.1", "job.2", "job", "Job", "job.", "job.lock"]) yield* take(a, key, `of ${key}`)
@@ -248,23 +256,23 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
     )
 
     claim(
-      "a release never frees another's lock, not even with a handle that was right once",
+      "a release never frees another holder's lock, even with a handle that was once valid",
       (a, b) =>
         Effect.gen(function*() {
           const { handle } = yield* take(a, "k", "old")
-          yield* give(a, "k", "old", Option.some(handle))
+          yield* release(a, "k", "old", Option.some(handle))
           yield* take(b, "k", "new")
           for (const which of [Option.some(handle), Option.none()]) {
-            assert.strictEqual(yield* give(a, "k", "old", which), "NotHeld")
+            assert.strictEqual(yield* release(a, "k", "old", which), "NotHeld")
           }
           assert.deepStrictEqual(yield* owners(a, "k"), ["new"])
         })
     )
 
-    claim("waiting counts the time of the requests", (a, b) =>
+    claim("the time of the requests counts towards the wait", (a, b) =>
       Effect.gen(function*() {
         yield* take(b, "k", "holder")
-        // Each request takes 200 ms, and sixteen of them were sent in a second of "timeout" there.
+        // Each request takes 200 ms. sherlock sends sixteen of them within a timeout of one second.
         const slow = yield* LockBackend.make({
           ...a,
           tryAcquire: (request) => Effect.delay(a.tryAcquire(request), "200 millis")
@@ -275,7 +283,7 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
       }))
 
     claim(
-      "a lost reply orphans nothing: the next try knows its own, and giving up gives back",
+      "after a lost reply, the next attempt recognises its grant, and a caller that gives up releases it",
       (a, b) =>
         Effect.gen(function*() {
           let sent = 0
@@ -287,14 +295,13 @@ describe.concurrent.each(backends.filter(({ name }) => its.has(name)))("sherlock
                 (reply) => sent++ === 0 ? Effect.fail(noAnswer(request.key)) : Effect.succeed(reply)
               )
           })
-          const key = yield* Effect.scoped(Effect.map(on(lossy, withLock("k", { wait: "20 seconds" })), (l) => l.key))
+          const key = yield* Effect.scoped(Effect.map(on(lossy, withLock("k", patient)), (l) => l.key))
           assert.deepStrictEqual([key, sent, yield* owners(b, "k")], ["k", 2, []])
           // This one gives up right after the lost reply.
           sent = 0
-          const caller = yield* Effect.forkChild(Effect.scoped(on(lossy, withLock("gone"))), start)
+          const caller = yield* Effect.forkChild(Effect.scoped(on(lossy, withLock("gone", patient))), start)
           yield* Effect.suspend(() => sent > 0 ? Effect.void : Effect.fail("not yet")).pipe(
-            Effect.retry(Schedule.spaced("5 millis")),
-            Effect.timeout("20 seconds")
+            Effect.retry(Schedule.spaced("5 millis"))
           )
           yield* Fiber.interrupt(caller)
           assert.deepStrictEqual(yield* owners(b, "gone"), [])

@@ -1,6 +1,6 @@
 /**
  * Two spellings of one place, on every layer. An odd spelling gets a warning and keeps the place that released versions
- * give it. A variable behind a mark is refused.
+ * give it. A variable with stray characters before its name is refused.
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -36,7 +36,7 @@ const folder = Effect.acquireRelease(
 const at = (url: string, options?: FromUrl.Options): Locks => FromUrl.layer(Redacted.make(url), options)
 
 /** The first sentence of each warning of a layer that is built twice, and then its error. */
-const saidBy = (layer: Locks): Effect.Effect<ReadonlyArray<string>> =>
+const messagesOf = (layer: Locks): Effect.Effect<ReadonlyArray<string>> =>
   Effect.map(
     logged(Effect.repeat(Effect.scoped(Layer.build(layer)), { times: 1 })),
     ({ lines, result }) => [
@@ -63,17 +63,17 @@ const everyUrl: Effect.Effect<ReadonlyArray<string>, never, Scope.Scope> = Effec
   ]
 })
 
-describe("an odd spelling gets one warning", () => {
-  it.live("in the namespace of every backend", () =>
+describe("the warning about an odd spelling", () => {
+  it.live("every backend logs one warning about a quoted namespace", () =>
     Effect.gen(function*() {
       for (const url of yield* everyUrl) {
-        assert.deepStrictEqual(yield* saidBy(at(url, { namespace: "app" })), [], url)
+        assert.deepStrictEqual(yield* messagesOf(at(url, { namespace: "app" })), [], url)
         const quoted = at(`${url}${url.includes("?") ? "&" : "?"}namespace='app'`)
-        assert.deepStrictEqual(yield* saidBy(quoted), ["namespace \"'app'\" has quotes"], url)
+        assert.deepStrictEqual(yield* messagesOf(quoted), ["namespace \"'app'\" has quotes"], url)
       }
     }))
 
-  it.live("in the other options that name a place", () =>
+  it.live("each other option that names a place causes one warning if its spelling is odd", () =>
     Effect.gen(function*() {
       const [port, home] = [yield* closedPort, yield* folder]
       const endpoint = `http://127.0.0.1:${port}`
@@ -95,13 +95,13 @@ describe("an odd spelling gets one warning", () => {
           "namespace \"app/\" has a slash at its start or end"
         ]
       ]
-      for (const [layer, line] of odd) assert.deepStrictEqual(yield* saidBy(layer), [line])
+      for (const [layer, line] of odd) assert.deepStrictEqual(yield* messagesOf(layer), [line])
     }))
 })
 
 // These names are those of the released versions. They never change.
-describe("an odd spelling keeps its place", () => {
-  it.live("in files", () =>
+describe("the place of a lock with an odd spelling", () => {
+  it.live("the file layer uses the directory and the namespace as written", () =>
     Effect.gen(function*() {
       const places = [
         ["locks", "\"app\"", "locks/n-%22app%22"],
@@ -123,14 +123,17 @@ describe("an odd spelling keeps its place", () => {
       }
     }))
 
-  it.live.skipIf(!isInstalled("redis-server"))("on Redis", () =>
-    Effect.gen(function*() {
-      const { port } = yield* redisServer()
-      const layer = Redis.layer({ options: { host: "127.0.0.1", port, keyPrefix: "'a:' " }, namespace: "'app' " })
-      assert.include(yield* whileHeld(layer, ask(port, "KEYS *}")), "\r\n'a:' lock:'app' :{k}\r\n")
-    }))
+  it.live.skipIf(!isInstalled("redis-server"))(
+    "the Redis layer uses the key prefix and the namespace as written",
+    () =>
+      Effect.gen(function*() {
+        const { port } = yield* redisServer()
+        const layer = Redis.layer({ options: { host: "127.0.0.1", port, keyPrefix: "'a:' " }, namespace: "'app' " })
+        assert.include(yield* whileHeld(layer, ask(port, "KEYS *}")), "\r\n'a:' lock:'app' :{k}\r\n")
+      })
+  )
 
-  it.live("in SQL", () =>
+  it.live("the SQL layer uses the table name as written", () =>
     Effect.gen(function*() {
       const file = path.join(yield* folder, "locks.db")
       const sql = yield* sqliteClient(file)
@@ -139,7 +142,7 @@ describe("an odd spelling keeps its place", () => {
       assert.deepEqual(yield* whileHeld(at(`sqlite://${file}?table='locks'`), rows), [{ held: 1 }])
     }))
 
-  it.live("on Cloud Storage", () =>
+  it.live("the Cloud Storage layer uses the object prefix as written", () =>
     Effect.gen(function*() {
       for (const prefix of ["app", "app//", "./app/", "\"app/\"", "my%20app/"]) {
         const server = new GcsServer()
@@ -151,7 +154,7 @@ describe("an odd spelling keeps its place", () => {
       }
     }))
 
-  it.live("on S3 and Azure Blob Storage", () =>
+  it.live("the S3 and Azure Blob Storage layers use the object prefix as written", () =>
     Effect.gen(function*() {
       const asked = new Set<string | undefined>()
       const port = yield* answering((response, { url }) => {
@@ -166,8 +169,8 @@ describe("an odd spelling keeps its place", () => {
     }))
 })
 
-/** What a layer says in a process with these variables. `undefined` unsets one. */
-const saidWith = (
+/** The messages of a layer in a process with these variables. `undefined` unsets one. */
+const messagesWith = (
   variables: Readonly<Record<string, string | undefined>>,
   layer: Locks,
   provider = ConfigProvider.fromEnv()
@@ -181,17 +184,17 @@ const saidWith = (
       }
       return before
     })
-  const said = Effect.provideService(saidBy(layer), ConfigProvider.ConfigProvider, provider)
-  return Effect.acquireUseRelease(set(variables), () => Effect.map(said, (lines) => lines.join("\n")), set)
+  const messages = Effect.provideService(messagesOf(layer), ConfigProvider.ConfigProvider, provider)
+  return Effect.acquireUseRelease(set(variables), () => Effect.map(messages, (lines) => lines.join("\n")), set)
 }
 
-describe("a variable behind a mark", () => {
+describe("a variable with stray characters before its name", () => {
   const configured = Memory.layerConfig({
     namespace: Config.withDefault(Config.String("APP_SPACE"), "app"),
     defaults: { ttl: Config.withDefault(Config.Duration("APP_TTL"), undefined) }
   })
 
-  it.live("is refused by layerConfig, which names the mark and not the value", () =>
+  it.live("layerConfig refuses the variable, and shows the stray characters but not the value", () =>
     Effect.gen(function*() {
       const marks = [
         ...["\ufeff", "\ufeff\ufeff", "\ufeffexport ", "ï»¿"].map((mark) => [mark, "a byte order mark"]),
@@ -199,21 +202,24 @@ describe("a variable behind a mark", () => {
         ["\u200b", "\"\\u200b\""]
       ]
       for (const [mark, name] of marks) {
-        const said = yield* saidWith({ [`${mark}APP_SPACE`]: "s3cr3t" }, configured)
-        assert.include(said, `the variable APP_SPACE has ${name} before its name`)
-        assert.notInclude(said, "s3cr3t")
+        const messages = yield* messagesWith({ [`${mark}APP_SPACE`]: "s3cr3t" }, configured)
+        assert.include(messages, `the variable APP_SPACE has ${name} before its name`)
+        assert.notInclude(messages, "s3cr3t")
       }
-      assert.include(yield* saidWith({ "\ufffd\ufffdA": "" }, configured), "the byte order mark of UTF-16")
+      assert.include(yield* messagesWith({ "\ufffd\ufffdA": "" }, configured), "the byte order mark of UTF-16")
     }))
 
-  it.live("is found under a nested name, and in constant case", () =>
+  it.live("layerConfig finds the variable under a nested name in constant case", () =>
     Effect.gen(function*() {
       const nested = Memory.layerConfig({ namespace: Config.String("space").pipe(Config.nested("app")) })
       const provider = ConfigProvider.constantCase(ConfigProvider.fromEnv())
-      assert.include(yield* saidWith({ "\ufeffAPP_SPACE": "a" }, nested, provider), "APP_SPACE has a byte order mark")
+      assert.include(
+        yield* messagesWith({ "\ufeffAPP_SPACE": "a" }, nested, provider),
+        "APP_SPACE has a byte order mark"
+      )
     }))
 
-  it.live("is ignored where it makes no difference", () =>
+  it.live("layerConfig ignores the variable if it would not change the place of the locks", () =>
     Effect.gen(function*() {
       const harmless = [
         { "\ufeffAPP_SPACE": "other", APP_SPACE: "billing" },
@@ -222,12 +228,12 @@ describe("a variable behind a mark", () => {
         { "\ufeffAPP_TTL": "1 minute" },
         { "\ufeffAPP_COLOUR": "red" }
       ]
-      for (const variables of harmless) assert.strictEqual(yield* saidWith(variables, configured), "")
+      for (const variables of harmless) assert.strictEqual(yield* messagesWith(variables, configured), "")
       const elsewhere = ConfigProvider.fromUnknown({ APP_SPACE: "billing" })
-      assert.strictEqual(yield* saidWith({ "\ufeffAPP_SPACE": "other" }, configured, elsewhere), "")
+      assert.strictEqual(yield* messagesWith({ "\ufeffAPP_SPACE": "other" }, configured, elsewhere), "")
     }))
 
-  it.live("is refused by each layer whose client reads it, unless an option takes its place", () =>
+  it.live("a layer whose client reads the variable refuses it, unless an option replaces it", () =>
     Effect.gen(function*() {
       const [port, home] = [yield* closedPort, yield* folder]
       const endpoint = `http://127.0.0.1:${port}`
@@ -246,28 +252,30 @@ describe("a variable behind a mark", () => {
       ]
       for (const [name, reads, doesNot] of read) {
         const variables = { [`\ufeff${name}`]: endpoint, [name]: undefined, HOME: home }
-        assert.include(yield* saidWith(variables, reads), `the variable ${name} has a byte order mark`)
-        assert.strictEqual(yield* saidWith(variables, doesNot), "", name)
+        assert.include(yield* messagesWith(variables, reads), `the variable ${name} has a byte order mark`)
+        assert.strictEqual(yield* messagesWith(variables, doesNot), "", name)
       }
     }))
 })
 
 describe("a namespace", () => {
-  it.live("that only the command line reads gets a warning from FromUrl.layerConfig", () =>
+  it.live("FromUrl.layerConfig warns that only the command line reads EFFECT_LOCK_NAMESPACE", () =>
     Effect.gen(function*() {
-      const said = (url: string, options?: FromUrl.ConfigOptions) =>
-        saidWith({ EFFECT_LOCK_URL: url, OTHER: url, EFFECT_LOCK_NAMESPACE: "app" }, FromUrl.layerConfig(options))
-      assert.match(yield* said("memory:"), /^only the command line reads EFFECT_LOCK_NAMESPACE: .* no namespace.*$/)
-      assert.include(yield* said("memory:?namespace=other"), "uses the URL's namespace")
-      assert.strictEqual(yield* said("memory:?namespace=app"), "")
-      assert.strictEqual(yield* said("memory:", { namespace: "" }), "")
-      assert.strictEqual(yield* said("memory:", { variable: "OTHER" }), "")
+      const messages = (url: string, options?: FromUrl.ConfigOptions) =>
+        messagesWith({ EFFECT_LOCK_URL: url, OTHER: url, EFFECT_LOCK_NAMESPACE: "app" }, FromUrl.layerConfig(options))
+      assert.match(yield* messages("memory:"), /^only the command line reads EFFECT_LOCK_NAMESPACE: .* no namespace.*$/)
+      assert.include(yield* messages("memory:?namespace=other"), "uses the URL's namespace")
+      assert.strictEqual(yield* messages("memory:?namespace=app"), "")
+      assert.strictEqual(yield* messages("memory:", { namespace: "" }), "")
+      assert.strictEqual(yield* messages("memory:", { variable: "OTHER" }), "")
     }))
 
-  it.live("that has taken in the next line of its env file is refused without showing it", () =>
+  it.live("a namespace that includes the next line of its env file is refused, and the error does not show it", () =>
     Effect.gen(function*() {
-      const [said = ""] = yield* saidBy(at(`file://${yield* folder}/locks`, { namespace: "app\rPASSWORD=s3cr3t" }))
-      assert.include(said, "control character")
-      assert.notInclude(said, "s3cr3t")
+      const [messages = ""] = yield* messagesOf(
+        at(`file://${yield* folder}/locks`, { namespace: "app\rPASSWORD=s3cr3t" })
+      )
+      assert.include(messages, "control character")
+      assert.notInclude(messages, "s3cr3t")
     }))
 })

@@ -6,7 +6,7 @@ import { Doubles } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
 
 describe("Doubles", () => {
-  it.effect("alwaysContended: every lock is somebody else's", () =>
+  it.effect("alwaysContended refuses every lock and names the given holder", () =>
     Effect.gen(function*() {
       assert.isTrue(Option.isNone(yield* withLockIfAvailable("key")))
       assert.isTrue(Option.isNone(yield* Lock.withReadLockIfAvailable("key")))
@@ -17,7 +17,7 @@ describe("Doubles", () => {
     }).pipe(Effect.provide(Doubles.alwaysContended({ ownerId: "batch-7" }))))
 
   for (const reason of ["Gone", "Taken"] as const) {
-    it.effect(`loseAfter: guarded work is interrupted with ${reason} at the renewal after that time`, () =>
+    it.effect(`loseAfter interrupts guarded work with ${reason} at the first renewal after the given time`, () =>
       Effect.gen(function*() {
         const work = yield* Effect.forkChild(
           Effect.flip(Effect.never.pipe(Lock.guard("key", { ttl: "30 seconds", renewEvery: "10 seconds" }))),

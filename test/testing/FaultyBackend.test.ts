@@ -31,7 +31,7 @@ const outcome = (fiber: Fiber.Fiber<unknown, unknown>): string => {
 }
 
 describe("FaultyBackend", () => {
-  it.effect("LostReply: the effect happens and the caller hangs", () =>
+  it.effect("LostReply applies the request, and the caller hangs", () =>
     Effect.gen(function*() {
       const { service, inject, holder } = yield* faultyMemory
       yield* inject({ _tag: "LostReply" }, { operation: "acquire" })
@@ -43,7 +43,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(outcome(call), "interrupted")
     }))
 
-  it.effect("LostReply with reset: the effect happens and the caller is told Unreachable", () =>
+  it.effect("LostReply with reset applies the request, and the call fails with Unreachable", () =>
     Effect.gen(function*() {
       const { service, inject, holder } = yield* faultyMemory
       yield* inject({ _tag: "LostReply", as: "reset" }, { operation: "acquire" })
@@ -54,7 +54,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(yield* holder, ownerId)
     }))
 
-  it.effect("LostRequest: nothing happens; the caller hangs, or is told Unreachable", () =>
+  it.effect("LostRequest drops the request, and the call hangs or fails with Unreachable", () =>
     Effect.gen(function*() {
       const { service, inject, holder } = yield* faultyMemory
       yield* inject({ _tag: "LostRequest" }, { times: 1 })
@@ -67,7 +67,7 @@ describe("FaultyBackend", () => {
       assert.isUndefined(yield* holder)
     }))
 
-  it.effect("Delay: the effect happens later, and the reply comes then", () =>
+  it.effect("Delay applies the request and replies after the delay", () =>
     Effect.gen(function*() {
       const { service, inject, holder } = yield* faultyMemory
       yield* inject({ _tag: "Delay", by: "3 seconds" }, { operation: "acquire" })
@@ -79,7 +79,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(outcome(call), "success")
     }))
 
-  it.effect("Delay: the effect happens also if the caller has given up", () =>
+  it.effect("Delay applies the request even if the caller was interrupted", () =>
     Effect.gen(function*() {
       const { service, inject, holder } = yield* faultyMemory
       yield* inject({ _tag: "Delay", by: "3 seconds" }, { operation: "acquire" })
@@ -90,7 +90,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(yield* holder, ownerId)
     }))
 
-  it.effect("Duplicate: the effect happens again, after the reply", () =>
+  it.effect("Duplicate applies the request again after the reply", () =>
     Effect.gen(function*() {
       const { service, inject, inner, holder } = yield* faultyMemory
       yield* inject({ _tag: "Duplicate", after: "3 seconds" }, { operation: "acquire" })
@@ -102,7 +102,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(yield* holder, ownerId)
     }))
 
-  it.effect("Outage: Unreachable, after the latency, and nothing happens", () =>
+  it.effect("Outage drops the request, and the call fails with Unreachable after the latency", () =>
     Effect.gen(function*() {
       const { service, inject, holder } = yield* faultyMemory
       yield* inject({ _tag: "Outage", latency: "1 second" })
@@ -114,7 +114,7 @@ describe("FaultyBackend", () => {
       assert.isUndefined(yield* holder)
     }))
 
-  it.effect("Hang: ends by interruption", () =>
+  it.effect("a call under Hang ends when it is interrupted", () =>
     Effect.gen(function*() {
       const { service, inject } = yield* faultyMemory
       yield* inject({ _tag: "Hang" }, { operation: "inspect" })
@@ -125,7 +125,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(outcome(call), "interrupted")
     }))
 
-  it.effect("HangUninterruptible: ignores interruption until it is healed", () =>
+  it.effect("a call under HangUninterruptible ignores interruption until heal", () =>
     Effect.gen(function*() {
       const { service, inject, heal, holder } = yield* faultyMemory
       yield* inject({ _tag: "HangUninterruptible" })
@@ -139,7 +139,7 @@ describe("FaultyBackend", () => {
       assert.isUndefined(yield* holder)
     }))
 
-  it.effect("HangUninterruptible: ends with the scope", () =>
+  it.effect("a call under HangUninterruptible fails with Unreachable when the scope closes", () =>
     Effect.gen(function*() {
       const call = yield* Effect.scoped(Effect.gen(function*() {
         const { service, inject } = yield* faultyMemory
@@ -150,7 +150,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(outcome(call), "Unreachable")
     }))
 
-  it.effect("a fault meets the calls it is aimed at, as often as it says; the first injected wins", () =>
+  it.effect("a fault applies to matching calls for the given number of times, and the first injected fault wins", () =>
     Effect.gen(function*() {
       const { service, inject } = yield* faultyMemory
       yield* inject(
@@ -166,7 +166,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(yield* inspect(key), "success")
     }))
 
-  it.effect("heal ends all faults, but not what they delayed", () =>
+  it.effect("heal removes all faults, and delayed requests still arrive", () =>
     Effect.gen(function*() {
       const { service, inject, heal, holder } = yield* faultyMemory
       yield* inject({ _tag: "Delay", by: "1 second" }, { operation: "acquire", times: 1 })
@@ -178,7 +178,7 @@ describe("FaultyBackend", () => {
       assert.strictEqual(yield* holder, ownerId)
     }))
 
-  it.effect("calls tells what was asked, when, under which fault, and how it ended", () =>
+  it.effect("calls lists each request with its time, its fault and its outcome", () =>
     Effect.gen(function*() {
       const { service, inject, calls } = yield* faultyMemory
       yield* start(service.inspect({ key, budget }))
@@ -211,7 +211,7 @@ describe("FaultyBackend", () => {
       )
     }))
 
-  it.effect("delivers the delayed release of a layer that closes", () =>
+  it.effect("the delayed release of a closing layer still arrives", () =>
     Effect.gen(function*() {
       const inner = yield* Memory.make()
       const holding = Effect.gen(function*() {
@@ -227,7 +227,7 @@ describe("FaultyBackend", () => {
       assert.isEmpty(yield* inner.inspect({ key, budget }))
     }))
 
-  it.effect("layer gives the backend and its controls", () =>
+  it.effect("layer provides the backend and its controls", () =>
     Effect.gen(function*() {
       const faulty = yield* FaultyBackend.FaultyBackend
       assert.strictEqual(yield* LockBackend, faulty.service)

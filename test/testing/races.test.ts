@@ -1,4 +1,4 @@
-/** The laws about races, on stores that check a condition and write later, and on correct ones in trouble. */
+/** The laws about races, on stores that check a condition and write later, and on correct ones under load. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Stream } from "effect"
 import { type LockBackend, Throttled } from "effect-lock"
@@ -12,7 +12,7 @@ type Environment = BackendLaws.LawEnvironment["Service"]
 
 const laws = BackendLaws.all.filter(({ id }) => id.startsWith("concurrency/race-"))
 
-/** What each law finds. Afterwards no lock may be held. */
+/** Returns each law's finding, and asserts that no lock is held afterwards. */
 const found = Effect.fnUntraced(function*(store: Store, change?: (environment: Environment) => Environment) {
   const environment = yield* RecordLaws.environment(store, { ...virtualTime, races: 8 })
   const findings = yield* Stream.runCollect(BackendLaws.verify(laws)).pipe(
@@ -28,7 +28,7 @@ const writesLater = (isLate: (version: string | undefined, writes: number) => bo
   const real = memory.store()
   let writes = 0
   return memory.store({
-    // The backend's own trial sends one write after the other, and passes.
+    // The backend's own check sends its writes one after the other, so this store passes it.
     isConditional: false,
     write: (name, text, version, timeout) =>
       isLate(version, ++writes)
@@ -40,14 +40,14 @@ const writesLater = (isLate: (version: string | undefined, writes: number) => bo
   })
 }
 
-describe("the races", () => {
-  it.effect("find a store that creates late, as MinIO with several pools", () =>
+describe("the laws about races", () => {
+  it.effect("the race for a new key catches a store that checks and creates in two steps, as MinIO with several pools does", () =>
     Effect.gen(function*() {
       const findings = yield* found(writesLater((version) => version === undefined))
       assert.match(findings.join(), /^\d of 4 Acquired, in race 1 of 8,Kept$/)
     }))
 
-  it.effect("find a store that replaces late, as an old NATS cluster, also if it does so only after a while", () =>
+  it.effect("the race for a used key catches a store that begins to check and replace in two steps, as an old NATS cluster does", () =>
     Effect.gen(function*() {
       let from = Infinity
       const store = writesLater((version, writes) => {
@@ -57,7 +57,7 @@ describe("the races", () => {
       assert.match((yield* found(store)).join(), /^Kept,\d of 4 Acquired, in race [2-8] of 8$/)
     }))
 
-  it.effect("do not blame a store that throttles writers", () =>
+  it.effect("a store that throttles writers passes both races", () =>
     Effect.gen(function*() {
       const real = new MemoryRecords().store()
       const busy = new Throttled({ detail: "one write at a time", retryAfter: Option.none() })
@@ -77,7 +77,7 @@ describe("the races", () => {
       assert.isAbove(throttled, 0)
     }))
 
-  it.effect("do not blame a store because the machine stood still until the winner's lease had ended", () =>
+  it.effect("a correct store passes if the machine stalls until the winner's lease has expired", () =>
     Effect.gen(function*() {
       let [attempts, hasStalled] = [0, false]
       const stalling = (service: LockBackend["Service"]): LockBackend["Service"] => ({

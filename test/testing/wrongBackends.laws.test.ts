@@ -1,3 +1,4 @@
+/** Backends that are wrong in one way each, and the laws that must catch them. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Option, Stream } from "effect"
 import type { Holder } from "../../src/Holder.ts"
@@ -34,7 +35,7 @@ interface Mutant {
   readonly mutate?: (inner: Service, shared: Shared, namespace: string) => Partial<Implementation>
   readonly namespaced?: (namespace: string) => string
   readonly ownStores?: boolean
-  /** Of both instances, from the start; or, of one that sets the server back, from then on. */
+  /** Applies to both instances from the start. A `Rewind` applies only after the law has restored the server. */
   readonly fault?: readonly [fault: FaultyBackend.Fault, target?: FaultyBackend.Target]
 }
 
@@ -43,7 +44,7 @@ const now = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
 
 const holderOf = (inner: Service, key: string) => Effect.map(inner.inspect({ key, budget }), (holders) => holders[0])
 
-// Frees the key, whoever holds it.
+// Frees the key, whichever owner id holds it.
 const free = (inner: Service, key: string) =>
   Effect.flatMap(holderOf(inner, key), (holder) =>
     holder === undefined || inner.break === undefined
@@ -100,7 +101,7 @@ const mapCooldowns = (inner: Service, change: (millis: number) => number): Parti
 
 const mutants: ReadonlyArray<Mutant> = [
   {
-    name: "release deletes whatever is there",
+    name: "release deletes any holder's lock",
     caughtBy: ["release/never-frees-anothers", "release/late", "release/not-held", "break/now"],
     mutate: (inner) => ({
       release: (request) =>
@@ -111,7 +112,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "release frees any holder and says NotHeld",
+    name: "release frees any holder's lock and returns NotHeld",
     caughtBy: ["release/never-frees-anothers", "release/late", "lease/lost-when-taken"],
     mutate: (inner) => ({
       release: (request) =>
@@ -119,7 +120,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "release does nothing and says Released",
+    name: "release does nothing and returns Released",
     caughtBy: [
       "exclusion/released-is-free",
       "release/idempotent",
@@ -140,7 +141,7 @@ const mutants: ReadonlyArray<Mutant> = [
     mutate: () => ({ release: () => Effect.succeed("Released") })
   },
   {
-    name: "releasing what is not held is an answer of its own kind: Released",
+    name: "release returns Released for a lock that is not held",
     caughtBy: ["release/idempotent", "release/not-held", "release/leaves-the-queue"],
     mutate: (inner) => ({ release: (request) => Effect.as(inner.release(request), "Released") })
   },
@@ -152,7 +153,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "renew re-creates what is gone",
+    name: "renew re-creates a lock that is gone",
     caughtBy: ["renewal/gone-stays-gone", "break/now-is-gone"],
     mutate: (inner) => ({
       renew: (request) =>
@@ -166,7 +167,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "renew says Renewed, whatever is there",
+    name: "renew always returns Renewed",
     caughtBy: [
       "renewal/extends",
       "renewal/after-expiry",
@@ -210,7 +211,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "renew can't tell who has it: always Gone",
+    name: "renew reports Gone instead of Taken",
     caughtBy: ["renewal/taken", "expiry/one-takes-over", "lease/lost-when-taken"],
     mutate: (inner) => ({
       renew: (request) =>
@@ -233,7 +234,7 @@ const mutants: ReadonlyArray<Mutant> = [
     }
   },
   {
-    name: "renew shortens",
+    name: "renew shortens the lease",
     caughtBy: ["renewal/never-shortens"],
     mutate: (inner, shared) => ({
       renew: (request) =>
@@ -251,7 +252,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "renew grants less than asked",
+    name: "renew grants less than the requested ttl",
     caughtBy: ["renewal/granted-ttl"],
     mutate: (inner) => ({
       renew: (request) =>
@@ -284,7 +285,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a renewal makes the handle before it worthless",
+    name: "a renewal invalidates the previous handle",
     caughtBy: ["renewal/replay", "release/after-unanswered-renewal", "ambiguity/renewal-reply-lost"],
     mutate: (inner, shared) => {
       const handleOf = (ownerId: string, handle: string) => `${handle}#${shared.note(ownerId)}`
@@ -315,7 +316,7 @@ const mutants: ReadonlyArray<Mutant> = [
     }
   },
   {
-    name: "every attempt counts, and a release takes back one",
+    name: "each replay needs another release",
     caughtBy: ["ambiguity/acquire-duplicated", "ambiguity/acquire-reply-lost", "concurrency/duplicates"],
     mutate: (inner, shared) => ({
       tryAcquire: (request) =>
@@ -376,7 +377,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "tokens that nobody promised",
+    name: "a grant has a token although the capabilities declare none",
     caughtBy: ["fencing/none"],
     mutate: (inner) => ({
       capabilities: withCapabilities(inner, { fencing: { grade: "none", condition: "none are kept" } })
@@ -424,7 +425,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "everybody is granted",
+    name: "every attempt is granted",
     caughtBy: [
       "exclusion/second-is-refused",
       "exclusion/one-of-many",
@@ -441,7 +442,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "looks first and takes later",
+    name: "tryAcquire checks and writes in two steps",
     caughtBy: [
       "exclusion/one-of-many",
       "expiry/one-takes-over",
@@ -457,27 +458,27 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "one lock for all keys",
+    name: "all keys share one lock",
     caughtBy: ["exclusion/keys-are-independent", "names/hostile", "names/near", "names/listed", "names/list-prefix"],
     mutate: (inner) => mapKeys(inner, () => "the lock")
   },
   {
-    name: "keys without case",
+    name: "keys are converted to lower case",
     caughtBy: ["names/hostile", "names/near"],
     mutate: (inner) => mapKeys(inner, (key) => key.toLowerCase())
   },
   {
-    name: "keys in a normal form",
+    name: "keys are converted to a Unicode normal form",
     caughtBy: ["names/hostile", "names/near"],
     mutate: (inner) => mapKeys(inner, (key) => key.normalize("NFC"))
   },
   {
-    name: "keys cut short",
+    name: "long keys are cut off",
     caughtBy: ["names/hostile"],
     mutate: (inner) => mapKeys(inner, (key) => key.slice(0, 250))
   },
   {
-    name: "keys without a trailing space or dot",
+    name: "keys lose a trailing space or dot",
     caughtBy: ["names/near"],
     mutate: (inner) => mapKeys(inner, (key) => key.replace(/[ .]$/, ""))
   },
@@ -522,19 +523,19 @@ const mutants: ReadonlyArray<Mutant> = [
     mutate: () => ({})
   },
   {
-    name: "namespaces without case",
+    name: "namespaces are converted to lower case",
     caughtBy: ["namespace/no-collision"],
     namespaced: (namespace) => namespace.toLowerCase(),
     mutate: () => ({})
   },
   {
-    name: "every instance has locks of its own",
+    name: "instances do not share their locks",
     caughtBy: ["exclusion/second-is-refused", "lease/if-available", "lease/counter"],
     ownStores: true,
     mutate: () => ({})
   },
   {
-    name: "the refusal does not say who",
+    name: "a refusal does not name the holder",
     caughtBy: ["refusal/names-the-holder", "lease/contended"],
     mutate: (inner) => ({ tryAcquire: (request) => Effect.map(inner.tryAcquire(request), without("holders")) })
   },
@@ -555,7 +556,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "there is no handle",
+    name: "a grant has no handle",
     caughtBy: ["exclusion/free-is-granted"],
     mutate: (inner) => ({
       tryAcquire: (request) =>
@@ -563,7 +564,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "the lease is shorter than it says",
+    name: "the lease is shorter than its granted ttl",
     caughtBy: ["expiry/not-before-ttl", "lease/waiter-after-expiry"],
     mutate: (inner) => ({
       tryAcquire: (request) =>
@@ -574,14 +575,14 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "the lease is shorter than asked for",
+    name: "the granted ttl is shorter than the requested one",
     caughtBy: ["expiry/granted-ttl"],
     mutate: (inner) => ({
       tryAcquire: (request) => inner.tryAcquire({ ...request, ttl: Duration.times(request.ttl, 0.9) })
     })
   },
   {
-    name: "the lease ends long before it says, so that the next gets it first",
+    name: "the lease expires while its holder still trusts it",
     caughtBy: ["lease/unrenewed-ends-in-time"],
     mutate: (inner) => ({
       tryAcquire: (request) =>
@@ -592,14 +593,14 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "leases never end by themselves",
+    name: "leases never expire",
     caughtBy: ["expiry/after-ttl", "expiry/inspect", "lease/waiter-after-expiry"],
     mutate: (inner) => ({
       tryAcquire: (request) => inner.tryAcquire({ ...request, ttl: Duration.times(request.ttl, 100) })
     })
   },
   {
-    name: "a dead owner id lives again",
+    name: "a released owner id is granted again",
     caughtBy: [
       "release/dead-id-is-refused",
       "release/dead-id-stays-dead",
@@ -619,7 +620,7 @@ const mutants: ReadonlyArray<Mutant> = [
     }
   },
   {
-    name: "a dead owner id is forgotten after a second",
+    name: "a released owner id is forgotten after a second",
     caughtBy: ["release/dead-id-stays-dead", "release/dead-id-after-a-grant"],
     mutate: (inner, shared) => {
       const alive = (ownerId: string, at: number) =>
@@ -655,7 +656,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a waiter reserves the lock until it is released, and release does not say so",
+    name: "a waiter keeps its reservation after it gives up",
     caughtBy: ["release/leaves-the-queue", "lease/interrupted-waiter", "waiting/given-up-turn"],
     mutate: (inner, { reserved }) => ({
       tryAcquire: (request) => {
@@ -683,7 +684,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "awaitTurn never wakes",
+    name: "awaitTurn never returns",
     caughtBy: ["waiting/release-wakes", "waiting/interruptible", "waiting/serves-everybody", "interruption/await-turn"],
     mutate: () => ({ awaitTurn: () => Effect.never })
   },
@@ -695,12 +696,12 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "inspect shows nobody",
+    name: "inspect never shows a holder",
     caughtBy: ["inspect/holder", "names/hostile", "lease/renewed"],
     mutate: () => ({ inspect: () => Effect.succeed([]) })
   },
   {
-    name: "inspect shows who held last",
+    name: "inspect shows the previous holder",
     caughtBy: ["inspect/free", "expiry/inspect"],
     mutate: (inner, { seen }) => ({
       tryAcquire: (request) =>
@@ -751,7 +752,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a refused attempt that brings much takes the holder's record away",
+    name: "a refused attempt with large metadata deletes the holder's record",
     caughtBy: ["exclusion/refusal-destroys-nothing"],
     fault: [
       { _tag: "Destruction" },
@@ -759,7 +760,7 @@ const mutants: ReadonlyArray<Mutant> = [
     ]
   },
   {
-    name: "an attempt that is short of time says that it was never sent, and was",
+    name: "an attempt with a short budget takes the lock and reports the outcome none",
     caughtBy: ["outcome/none-is-true"],
     mutate: (inner) => ({
       tryAcquire: (request) =>
@@ -777,7 +778,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a verb that is said to keep its time waits for an answer for ever",
+    name: "an operation that is marked as bounded never ends",
     caughtBy: ["outcome/bounded"],
     mutate: () => ({ renew: LockBackend.bounded(() => Effect.never) })
   },
@@ -792,7 +793,7 @@ const mutants: ReadonlyArray<Mutant> = [
     fault: [{ _tag: "ShortTtl", to: "1 second" }, { operation: "renew" }]
   },
   {
-    name: "a server that was set back gives fencing tokens a second time",
+    name: "a restored server repeats fencing tokens",
     caughtBy: ["fencing/over-a-rewind"],
     fault: [{ _tag: "Rewind", by: 64n }, { operation: "acquire" }]
   },
@@ -800,7 +801,7 @@ const mutants: ReadonlyArray<Mutant> = [
     name: "an interrupted tryAcquire keeps what it took",
     caughtBy: ["interruption/acquire"],
     mutate: (inner, shared) => ({
-      // Takes the lock under a name of its own, and notes afterwards whose it is.
+      // Takes the lock under another owner id, and records the real one afterwards.
       tryAcquire: (request) =>
         inner.tryAcquire({ ...request, ownerId: `${request.ownerId}'`, ttl: Duration.times(request.ttl, 100) }).pipe(
           Effect.tap(() => Effect.yieldNow),
@@ -813,7 +814,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a release that is to leave the lock closed frees it",
+    name: "a release ignores closedFor",
     caughtBy: ["closed/nobody-before", "closed/stays-so", "closed/longer-than-the-ttl"],
     mutate: (inner) => ({ release: (request) => inner.release({ ...request, closedFor: undefined }) })
   },
@@ -841,7 +842,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a closed lock remembers no dead owner id",
+    name: "a closed lock forgets released owner ids",
     caughtBy: ["closed/dead-id-is-refused"],
     mutate: (inner, shared) => ({
       tryAcquire: (request) =>
@@ -863,7 +864,7 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "fencing tokens start anew when a lock was closed",
+    name: "fencing tokens start again after a cooldown",
     caughtBy: ["closed/tokens-grow"],
     mutate: (inner, shared) => ({
       tryAcquire: (request) =>
@@ -914,12 +915,12 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a cooldown is a number of 32 bits",
+    name: "a cooldown overflows at 32 bits",
     caughtBy: ["limits/longest-cooldown"],
     mutate: (inner) => mapCooldowns(inner, (millis) => Math.max(millis | 0, 1))
   },
   {
-    name: "a cooldown lasts as long as a timer can",
+    name: "a cooldown is limited to the longest timer",
     caughtBy: ["limits/longest-cooldown"],
     mutate: (inner) => mapCooldowns(inner, (millis) => Math.min(millis, 2 ** 31 - 1))
   },
@@ -939,7 +940,7 @@ const mutants: ReadonlyArray<Mutant> = [
   ...statusMutants
 ]
 
-// What the core alone keeps, whatever the backend does.
+// The core keeps these laws, whatever the backend does.
 const keptByTheCore = ["lease/first-come-first-served", "outcome/an-earlier-try-counts"]
 
 const environmentOf = (mutant: Mutant) =>
@@ -974,10 +975,10 @@ const environmentOf = (mutant: Mutant) =>
   })
 
 describe("BackendLaws", () => {
-  describe("a broken backend is caught", () => {
+  describe("a wrong backend", () => {
     for (const mutant of mutants) {
       for (const id of mutant.caughtBy) {
-        it.effect(`${id} catches: ${mutant.name}`, () =>
+        it.effect(`${id} fails if ${mutant.name}`, () =>
           Effect.gen(function*() {
             const law = BackendLaws.all.find((law) => law.id === id)
             assert(law !== undefined, `there is no law ${id}`)
@@ -992,12 +993,12 @@ describe("BackendLaws", () => {
     }
   })
 
-  it("every law catches a broken backend", () => {
+  it("every law catches at least one wrong backend", () => {
     const caught = new Set([...mutants.flatMap(({ caughtBy }) => caughtBy), ...keptByTheCore])
     assert.deepStrictEqual(BackendLaws.all.map(({ id }) => id).filter((id) => !caught.has(id)), [])
   })
 
-  for (const name of ["nothing is wrong", "a cooldown lasts as long as a timer can"]) {
+  for (const name of ["nothing is wrong", "a cooldown is limited to the longest timer"]) {
     it.effect(`the law of the longest cooldown leaves no lock closed if ${name}`, () =>
       Effect.gen(function*() {
         const environment = yield* environmentOf(mutants.find((each) => each.name === name) ?? { name, caughtBy: [] })
@@ -1008,7 +1009,7 @@ describe("BackendLaws", () => {
       }))
   }
 
-  it.effect("verify tells of every law whether it is kept, broken, or does not apply", () =>
+  it.effect("verify reports each law as kept, broken or inapplicable", () =>
     Effect.gen(function*() {
       const mutant = mutants.find(({ name }) => name === "metadata is dropped")
       assert(mutant !== undefined)
@@ -1030,12 +1031,12 @@ describe("BackendLaws", () => {
       )
     }))
 
-  it.effect("a backend that promises less is not asked for more", () =>
+  it.effect("a backend with the fewest capabilities passes all laws that apply to it", () =>
     Effect.gen(function*() {
       const { withNamespace: _, ...environment } = yield* environmentOf({
         name: "the least",
         caughtBy: [],
-        // Four verbs, no tokens, no tombstones: every life of an owner id is a new one.
+        // Four operations, no tokens and no tombstones: a released owner id counts as a new one.
         mutate: (inner, shared) => {
           const alive = (ownerId: string) => ownerId + "'".repeat(shared.note(ownerId))
           const shown = (holder: Holder): Holder => ({
@@ -1093,7 +1094,7 @@ describe("BackendLaws", () => {
       assert.notInclude(inapplicable, "fencing/none")
     }))
 
-  it.effect("a law that a slow machine can't tell is asked again with longer leases, then given up in words", () =>
+  it.effect("an inconclusive law runs again with longer leases, and then fails with \"too slow\"", () =>
     Effect.gen(function*() {
       const environment = yield* environmentOf({ name: "none", caughtBy: [], mutate: () => ({}) })
       const law = BackendLaws.all.find(({ id }) => id === "expiry/not-before-ttl")
@@ -1112,7 +1113,7 @@ describe("BackendLaws", () => {
       assert.deepStrictEqual(stalls, [570, 870, 1470, 2670, 5070])
     }))
 
-  it("the id of a law is its own", () => {
+  it("no two laws have the same id", () => {
     assert.strictEqual(new Set(BackendLaws.all.map(({ id }) => id)).size, BackendLaws.all.length)
   })
 })

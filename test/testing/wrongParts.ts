@@ -1,4 +1,4 @@
-/** Backends whose parts are broken in one way each, and the laws that notice. */
+/** Backends whose parts are broken in one way each, and the laws that must catch them. */
 import { Duration, Effect, Option, Stream } from "effect"
 import type { LockBackend, LockBackendImplementation, Part } from "effect-lock"
 
@@ -12,7 +12,7 @@ interface Mutant {
 
 const budget = Duration.seconds(1)
 
-/** Every request is for another part than was asked for. */
+/** Changes the part of every request. */
 const asking = (change: (part: Part) => Part | undefined): Mutant["mutate"] => (inner) => {
   const changed = <R extends { readonly part?: Part | undefined }>(request: R): R => ({
     ...request,
@@ -32,15 +32,19 @@ const breakAll = (inner: Service, key: string, now: boolean) =>
   )
 
 export const partMutants: ReadonlyArray<Mutant> = [
-  { name: "a part is all of the lock", caughtBy: ["parts/together"], mutate: asking(() => undefined) },
-  { name: "each part counts for one", caughtBy: ["parts/sum"], mutate: asking(({ limit }) => ({ permits: 1, limit })) },
+  { name: "a part takes the whole lock", caughtBy: ["parts/together"], mutate: asking(() => undefined) },
+  {
+    name: "each part counts as one permit",
+    caughtBy: ["parts/sum"],
+    mutate: asking(({ limit }) => ({ permits: 1, limit }))
+  },
   {
     name: "every caller is given the limit 5",
     caughtBy: ["parts/each-may-rely-on-its-limit"],
     mutate: asking(({ permits }) => ({ permits, limit: 5 }))
   },
   {
-    name: "parts have a record of their own",
+    name: "parts are stored apart from the whole lock",
     caughtBy: ["parts/plain-excludes"],
     mutate: (inner) => ({
       tryAcquire: (request) =>
@@ -48,7 +52,7 @@ export const partMutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a replay takes once more",
+    name: "a replay takes the part again",
     caughtBy: ["parts/replay-is-one"],
     mutate: (inner, notes) => ({
       tryAcquire: (request) =>
@@ -56,22 +60,22 @@ export const partMutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "a release gives back a part whatever its handle",
+    name: "the release of a part ignores its handle",
     caughtBy: ["parts/release-one"],
     mutate: (inner) => ({ release: (request) => inner.release({ ...request, handle: Option.none() }) })
   },
   {
-    name: "a part never ends",
+    name: "a part never expires",
     caughtBy: ["parts/expiry-frees-its-own"],
     mutate: (inner) => ({ tryAcquire: (request) => inner.tryAcquire({ ...request, ttl: Duration.days(1) }) })
   },
   {
-    name: "a renewal prolongs no part",
+    name: "a renewal does not extend a part",
     caughtBy: ["parts/renewal-keeps-its-own"],
     mutate: (inner) => ({ renew: (request) => inner.renew({ ...request, ttl: Duration.millis(1) }) })
   },
   {
-    name: "the dead get parts",
+    name: "a released owner id gets a part",
     caughtBy: ["parts/dead-id"],
     mutate: () => ({ release: () => Effect.succeed("NotHeld") })
   },
@@ -87,7 +91,7 @@ export const partMutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "break takes the parts of all holders",
+    name: "break removes the parts of all holders",
     caughtBy: ["parts/inspect-all", "parts/drain-one"],
     mutate: (inner) => ({
       break: (request) => Effect.tap(inner.break!(request), () => breakAll(inner, request.key, request.now))
@@ -95,7 +99,7 @@ export const partMutants: ReadonlyArray<Mutant> = [
   },
   { name: "parts are not listed", caughtBy: ["parts/listed"], mutate: () => ({ list: () => Stream.empty }) },
   {
-    name: "no room is kept for a waiting caller, though the backend says that it is fair",
+    name: "a backend that declares itself fair keeps no room for a waiter",
     caughtBy: ["parts/keeps-room", "parts/larger-limit", "parts/in-order", "parts/in-order-of-sizes"],
     mutate: (inner) => ({
       capabilities: { ...inner.capabilities, fair: true },
@@ -103,7 +107,7 @@ export const partMutants: ReadonlyArray<Mutant> = [
     })
   },
   {
-    name: "nobody is woken for a part",
+    name: "a waiter for a part is never woken",
     caughtBy: ["parts/wakes", "parts/batch"],
     mutate: (inner) => ({ awaitTurn: (request) => request.part ? Effect.never : inner.awaitTurn!(request) })
   }

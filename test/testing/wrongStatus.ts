@@ -1,4 +1,4 @@
-/** Backends whose status is wrong, and the laws that must notice. */
+/** Backends whose status is wrong, and the laws that must catch them. */
 import { Effect, Option } from "effect"
 import type { Implementation, LockBackend, StatusReply } from "../../src/LockBackend.ts"
 import { waiterOf } from "../../src/Status.ts"
@@ -18,7 +18,7 @@ export const statusMutants = [
     mutate: replying(({ holders }) => ({ waiters: holders.map(({ ownerId }) => waiterOf({ ownerId }, 0)) }))
   },
   {
-    name: "the status says that nobody waits where it can't know",
+    name: "the status reports an empty queue although it does not know the waiters",
     caughtBy: ["status/waiter"],
     mutate: replying(() => ({ waiters: [], waiting: 0 }))
   },
@@ -38,7 +38,7 @@ export const statusMutants = [
     }))
   },
   {
-    name: "the status hides a drain",
+    name: "the status hides that a holder is draining",
     caughtBy: ["status/draining"],
     mutate: replying(({ holders }) => ({ holders: holders.map((holder) => ({ ...holder, draining: false })) }))
   }

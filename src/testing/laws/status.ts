@@ -32,15 +32,15 @@ export const status: ReadonlyArray<Law> = [
     yield* expectHolders(probe, yield* statusOf(probe, key), [], "it was released")
   }),
 
-  statusLaw("waiter", "status shows a waiter as it asked, and not after it has given up", function*(probe) {
+  statusLaw("waiter", "status shows a waiter with the part that it asked for, until it gives up", function*(probe) {
     yield* waitsAndLeaves(probe, undefined, undefined)
   }),
 
-  statusLaw("parts", "status shows the holders of parts, and what a waiter wants beside them", function*(probe) {
+  statusLaw("parts", "status shows the holders of parts, and the part that a waiter asked for", function*(probe) {
     yield* waitsAndLeaves(probe, { permits: 2, limit: 3 }, { permits: 3, limit: 3 })
   }, needs.parts),
 
-  statusLaw("draining", "status and inspect show that a holder drains", function*(probe) {
+  statusLaw("draining", "status and inspect show that a holder is draining", function*(probe) {
     const key = yield* probe.freshKey
     const { ownerId } = yield* probe.grant(probe.first, key)
     for (const expected of [false, true]) {

@@ -34,7 +34,7 @@ const waitFor = (backend: Service, key: string, ownerId: string) =>
 const ended = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
   fibers.map((fiber) => fiber.pollUnsafe() !== undefined)
 
-// How much of everything a store keeps.
+// The number of entries of each kind in a store.
 const sizes = (store: Memory.Store) => {
   const spaces = [...store.spaces.values()]
   return {
@@ -54,7 +54,7 @@ const twoInstances = Effect.gen(function*() {
 })
 
 describe("Memory", () => {
-  describe("keeps nothing for ever", () => {
+  describe("the size of a store", () => {
     it.effect("100,000 grants of one key leave the last 1,024 owner ids and nothing else", () =>
       Effect.gen(function*() {
         const { store, first } = yield* twoInstances
@@ -75,7 +75,7 @@ describe("Memory", () => {
         assert.strictEqual(sizes(store).grants, 0)
       }))
 
-    it.effect("leases that expired unreleased are dropped as others are granted", () =>
+    it.effect("the store drops expired leases when it grants others", () =>
       Effect.gen(function*() {
         const { store, first } = yield* twoInstances
         for (let round = 0; round < 20; round++) {
@@ -85,7 +85,7 @@ describe("Memory", () => {
         assert.isAtMost(sizes(store).grants, 2048)
       }))
 
-    it.effect("an owner id of unknown outcome is dead for a minute, then forgotten", () =>
+    it.effect("an owner id that was released without a handle is refused for a minute, and then forgotten", () =>
       Effect.gen(function*() {
         const { store, first } = yield* twoInstances
         for (let index = 0; index < 2000; index++) yield* release(first, "key", `owner-${index}`)
@@ -98,7 +98,7 @@ describe("Memory", () => {
         assert.strictEqual(sizes(store).tombstones, 0)
       }))
 
-    it.effect("waiters that are interrupted leave the line", () =>
+    it.effect("waiters that are interrupted leave the queue", () =>
       Effect.gen(function*() {
         const { store, first, second } = yield* twoInstances
         yield* grant(first, "key", "holder")
@@ -109,8 +109,8 @@ describe("Memory", () => {
       }))
   })
 
-  describe("wakes waiters", () => {
-    it.effect("one at a release, in the order they came", () =>
+  describe("wake-ups", () => {
+    it.effect("each release wakes one waiter, in order of arrival", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* grant(first, "key", "holder")
@@ -127,7 +127,7 @@ describe("Memory", () => {
         }
       }))
 
-    it.effect("the next, if the one called does not come", () =>
+    it.effect("the next waiter is woken after 50 ms if the woken one makes no attempt", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* grant(first, "key", "holder")
@@ -141,7 +141,7 @@ describe("Memory", () => {
         assert.deepStrictEqual(ended(waiters), [true, true, true])
       }))
 
-    it.effect("the next, if the one called is interrupted before it runs", () =>
+    it.effect("the next waiter is woken if the woken one is interrupted before it runs", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* grant(first, "key", "holder")
@@ -151,7 +151,7 @@ describe("Memory", () => {
         assert.deepStrictEqual(ended(waiters), [true, true, false])
       }))
 
-    it.effect("the next, if the one called gives up", () =>
+    it.effect("the next waiter is woken if the woken one gives up", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* grant(first, "key", "holder")
@@ -162,7 +162,7 @@ describe("Memory", () => {
         assert.deepStrictEqual(ended(waiters), [true, true, false])
       }))
 
-    it.effect("the next watcher, if the one that watches is interrupted", () =>
+    it.effect("the third waiter is woken if the first makes no attempt and the second is interrupted", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* grant(first, "key", "holder")
@@ -174,7 +174,7 @@ describe("Memory", () => {
         assert.deepStrictEqual(ended(waiters), [true, true, true])
       }))
 
-    it.effect("at a break with now", () =>
+    it.effect("a break wakes a waiter only if it has now", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* grant(first, "key", "holder")
@@ -189,8 +189,8 @@ describe("Memory", () => {
       }))
   })
 
-  describe("is conditional on the grant", () => {
-    it.effect("a renewal after expiry is Gone, though nobody took the lock", () =>
+  describe("requests for an old or draining grant", () => {
+    it.effect("a renewal after expiry returns Gone, even if the lock is still free", () =>
       Effect.gen(function*() {
         const { first } = yield* twoInstances
         const { handle } = yield* grant(first, "key", "owner")
@@ -209,7 +209,7 @@ describe("Memory", () => {
         assert.strictEqual((yield* first.inspect({ key: "key", budget })).length, 1)
       }))
 
-    it.effect("a draining lock is not prolonged by a replay of its own holder", () =>
+    it.effect("a replay by the holder does not extend a draining lock", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* grant(first, "key", "owner")
@@ -221,8 +221,8 @@ describe("Memory", () => {
       }))
   })
 
-  describe("reads clocks", () => {
-    it.effect("a wall clock that is set does not move an expiry", () =>
+  describe("clocks", () => {
+    it.effect("setting the wall clock does not move an expiry", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* TestClock.setTime(1_000_000)
@@ -245,7 +245,7 @@ describe("Memory", () => {
         assert.deepStrictEqual((yield* grant(first, "c", "3")).fencingToken, Option.some(start + 32n))
       }))
 
-    it.effect("a store with a clock of its own decides by that one", () =>
+    it.effect("a store that is given a clock uses it instead of the fiber's", () =>
       Effect.gen(function*() {
         const store = yield* Memory.makeStore({ clock: yield* Clock.Clock })
         const backend = yield* Memory.make({ store })
@@ -257,8 +257,8 @@ describe("Memory", () => {
       }))
   })
 
-  describe("has one clock", () => {
-    it.effect("a fiber with another can't take or renew a lease while one is held", () =>
+  describe("fibers with different clocks", () => {
+    it.effect("a fiber with another clock can't acquire or renew while a lease is held", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         const { handle } = yield* grant(first, "key", "owner")
@@ -275,7 +275,7 @@ describe("Memory", () => {
         assert.isFalse(yield* isGranted(second, "key", "another"))
       }))
 
-    it.effect("a fiber with another can look at a lease and give it back, and then take one", () =>
+    it.effect("a fiber with another clock can inspect and release a lease, and then acquire one", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         const { handle } = yield* grant(first, "key", "owner")
@@ -288,7 +288,7 @@ describe("Memory", () => {
         assert.strictEqual((yield* Effect.flip(tryAcquire(first, "key", "third"))).reason._tag, "Misconfigured")
       }))
 
-    it.effect("a lease that is over by the clock it was taken on is in nobody's way", () =>
+    it.effect("a lease that has expired on its own clock does not block a fiber with another clock", () =>
       Effect.gen(function*() {
         const { first } = yield* twoInstances
         yield* grant(first, "key", "owner")
@@ -313,20 +313,20 @@ describe("Memory", () => {
         return Option.isSome(answer)
       })
 
-    it.live("excludes over all runs it is provided to", () =>
+    it.live("separate runs that use the same layer exclude each other", () =>
       Effect.gen(function*() {
         assert.isFalse(yield* whileHeld(constant, constant))
         const configured = Memory.layerConfig({ namespace: Config.succeed("app") }).pipe(Layer.orDie)
         assert.isFalse(yield* whileHeld(configured, configured))
       }))
 
-    it.live("called twice is two", () =>
+    it.live("two calls of layer create two stores", () =>
       Effect.gen(function*() {
         assert.isTrue(yield* whileHeld(constant, Memory.layer()))
       }))
 
     for (const test of ["one", "another"]) {
-      it.effect(`is new to each test on virtual time: to ${test}`, () =>
+      it.effect(`${test} test in virtual time finds the shared layer's store empty`, () =>
         Effect.gen(function*() {
           const backend = yield* Effect.provide(LockBackend, constant)
           yield* grant(backend, "left by a test", test)
@@ -335,7 +335,7 @@ describe("Memory", () => {
   })
 
   describe("options", () => {
-    it.effect("a bad namespace is Misconfigured, at every operation", () =>
+    it.effect("with an invalid namespace, every operation fails with Misconfigured", () =>
       Effect.gen(function*() {
         const backend = yield* Memory.make({ namespace: "line\nbreak" })
         const key = "key"
@@ -356,7 +356,7 @@ describe("Memory", () => {
         assert.include(failures[0].message, "namespace")
       }))
 
-    it.effect("one of the wrong kind is Misconfigured, at every operation", () =>
+    it.effect("with an option of the wrong type, tryAcquire fails with Misconfigured", () =>
       Effect.gen(function*() {
         // As plain JavaScript may pass them.
         const wrong: ReadonlyArray<readonly [unknown, RegExp]> = [
@@ -373,7 +373,7 @@ describe("Memory", () => {
         }
       }))
 
-    it.effect("layers have stores of their own unless they are given one", () =>
+    it.effect("layers have separate stores unless they are given the same one", () =>
       Effect.gen(function*() {
         const store = yield* Memory.makeStore()
         const free = (ownerId: string) => Effect.flatMap(LockBackend, (backend) => isGranted(backend, "key", ownerId))

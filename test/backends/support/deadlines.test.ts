@@ -15,7 +15,7 @@ const make = Effect.map(Clock.Clock, (clock) => {
 })
 
 describe("deadlines", () => {
-  it.effect("pass in their order, whichever was told first", () =>
+  it.effect("deadlines expire in order of time, not in the order in which they were added", () =>
     Effect.gen(function*() {
       const { add, expired } = yield* make
       add("late", 5000)
@@ -31,7 +31,7 @@ describe("deadlines", () => {
       assert.deepStrictEqual(expired, ["early", "middle", "late"])
     }))
 
-  it.effect("of what was answered never pass, and the next one is not missed", () =>
+  it.effect("a deleted deadline never expires, and the next one still does", () =>
     Effect.gen(function*() {
       const { add, deadlines, expired } = yield* make
       deadlines.delete(add("answered", 100))
@@ -40,7 +40,7 @@ describe("deadlines", () => {
       assert.deepStrictEqual(expired, ["next"])
     }))
 
-  it.effect("told while others pass are kept", () =>
+  it.effect("a deadline that is added while another expires is kept", () =>
     Effect.gen(function*() {
       const { add, deadlines, expired } = yield* make
       deadlines.add({ deadline: deadlines.now() + 10, slot: -1, expire: () => void add("second", 10) })
@@ -49,7 +49,7 @@ describe("deadlines", () => {
       assert.deepStrictEqual(expired, ["second"])
     }))
 
-  it.effect("do not pass any more after the end", () =>
+  it.effect("no deadline expires after stop", () =>
     Effect.gen(function*() {
       const { add, deadlines, expired } = yield* make
       add("one", 100)

@@ -16,35 +16,38 @@ import type { Capabilities } from "../../../src/LockBackend.ts"
 import { type Misconfigured, Protocol } from "../../../src/LockError.ts"
 
 const limits = { minTtl: 5000, granularity: 0 }
-const told = (self: Effect.Effect<unknown, Misconfigured>) => Effect.map(Effect.flip(self), ({ detail }) => detail)
+const detailOf = (self: Effect.Effect<unknown, Misconfigured>) => Effect.map(Effect.flip(self), ({ detail }) => detail)
 
 describe("options", () => {
-  it.effect("a namespace and defaults that are well are resolved, a default ttl below the least one raised", () =>
+  it.effect("check resolves valid defaults, and raises a default ttl to the backend's minimum", () =>
     Effect.gen(function*() {
       assert.strictEqual((yield* check({}, limits)).ttl, 30_000)
       assert.strictEqual((yield* check({ namespace: "app", defaults: { ttl: "1 second" } }, limits)).ttl, 5000)
     }))
 
-  it.effect("what is wrong with them is told, the namespace first", () =>
+  it.effect("check reports an invalid namespace before invalid defaults", () =>
     Effect.gen(function*() {
       const wrong = { ttl: "-1 second" } as const
-      assert.match(yield* told(check({ namespace: "a\nb", defaults: wrong }, limits)), /^namespace is /)
-      assert.match(yield* told(check({ namespace: "app", defaults: wrong }, limits)), /^the layer's defaults: ttl is /)
+      assert.match(yield* detailOf(check({ namespace: "a\nb", defaults: wrong }, limits)), /^namespace is /)
+      assert.match(
+        yield* detailOf(check({ namespace: "app", defaults: wrong }, limits)),
+        /^the layer's defaults: ttl is /
+      )
     }))
 
-  it.effect("a word is one of those that it may be", () =>
+  it.effect("a rule for words accepts only the allowed words, and lists them in its error", () =>
     Effect.gen(function*() {
       yield* Rules.checkOne("onRelease", "keep", Rules.word("delete", "keep"))
       const wrong: ReadonlyArray<readonly [unknown, string]> = [["Keep", "\"Keep\""], ["", "\"\""], [null, "null"]]
       for (const [value, shown] of wrong) {
         assert.strictEqual(
-          yield* told(Rules.checkOne("onRelease", value, Rules.word("delete", "keep"))),
+          yield* detailOf(Rules.checkOne("onRelease", value, Rules.word("delete", "keep"))),
           `onRelease is ${shown}; allowed: "delete" or "keep"`
         )
       }
     }))
 
-  it("an endpoint is a URL with http or https", () => {
+  it("httpUrlOf accepts only a string with an http or https URL", () => {
     assert.strictEqual(httpUrlOf("http://host:2379/path")?.href, "http://host:2379/path")
     assert.strictEqual(httpUrlOf("https://[::1]")?.hostname, "[::1]")
     for (const wrong of ["", "host:2379", "ftp://host", "//host", undefined, null, 7, new URL("http://host")]) {
@@ -52,14 +55,14 @@ describe("options", () => {
     }
   })
 
-  it("credentials in an endpoint are seen: a user, a password, or both", () => {
+  it("hasCredentials finds a user, a password, or both", () => {
     for (const authority of ["user@", ":secret@", "user:secret@"]) {
       assert.isTrue(hasCredentials(new URL(`http://${authority}host`)), authority)
     }
     assert.isFalse(hasCredentials(new URL("http://host/user@x")))
   })
 
-  it("the layer's defaults hide the backend's own, except where they are undefined", () => {
+  it("the layer's defaults override the backend's, except where they are undefined", () => {
     const own = { ttl: "60 seconds", wait: 0 } as const
     assert.deepStrictEqual(mergeDefaults(own, { ttl: "20 seconds", wait: undefined, maxHold: undefined }), {
       ttl: "20 seconds",
@@ -84,7 +87,7 @@ const capabilities: Capabilities = {
   drain: true
 }
 
-/** Numbers are what this backend's inner parts fail with. */
+/** A backend whose inner operations fail with numbers. */
 const backend: Backend<number> = {
   name: "abacus",
   reasonOf: (failure) => new Protocol({ detail: `bead ${failure}` })
@@ -101,7 +104,7 @@ const required = {
 } satisfies InnerOperations<number>
 
 describe("build", () => {
-  it.effect("what a verb fails with is told with the backend, the operation and the key", () =>
+  it.effect("an operation's error names the backend, the operation and the key", () =>
     Effect.gen(function*() {
       const made = yield* build(backend, Effect.succeed("open"), (opened): InnerOperations<number> => {
         assert.strictEqual(opened, "open")
@@ -121,8 +124,8 @@ describe("build", () => {
         [Stream.runDrain(made.list!("prefix")), "list", undefined],
         [made.break!({ key: "k", ownerId: "a", now: true, budget }), "break", "k"]
       ]
-      for (const [index, [verb, operation, key]] of errors.entries()) {
-        const error = yield* Effect.flip(verb)
+      for (const [index, [call, operation, key]] of errors.entries()) {
+        const error = yield* Effect.flip(call)
         assert.instanceOf(error, LockBackendError)
         assert.strictEqual(error.backend, "abacus")
         assert.strictEqual(error.operation, operation)
@@ -131,14 +134,14 @@ describe("build", () => {
       }
     }))
 
-  it.effect("what opening fails with has no key", () =>
+  it.effect("an error while opening the backend has no key", () =>
     Effect.gen(function*() {
       const error = yield* Effect.flip(build(backend, Effect.fail(8), () => required))
       assert.strictEqual(error.message, "abacus: build failed: Protocol: bead 8")
       assert.isFalse("key" in error)
     }))
 
-  it.effect("a verb that a backend lacks stays lacking, and what is no verb is as it was", () =>
+  it.effect("build adds no optional operation, and keeps the name, the capabilities and the defaults", () =>
     Effect.gen(function*() {
       const defaults = { ttl: "20 seconds" } as const
       const made = yield* build(backend, Effect.void, () => ({ ...required, defaults }))
@@ -150,7 +153,7 @@ describe("build", () => {
       assert.deepStrictEqual(made.defaults, { ...defaults, metadata: { host: hostname(), pid: String(process.pid) } })
     }))
 
-  it.effect("an answer is passed on as it is", () =>
+  it.effect("build passes replies on unchanged", () =>
     Effect.gen(function*() {
       const lost = { _tag: "Lost", reason: "Gone" } as const
       const made = yield* build(backend, Effect.void, () => ({ ...required, renew: () => Effect.succeed(lost) }))

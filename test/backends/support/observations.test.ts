@@ -4,7 +4,7 @@ import * as Observations from "../../../src/backends/support/observations.ts"
 const at = (monotonic: number, wall = monotonic) => ({ monotonic, wall })
 
 describe("observations", () => {
-  it("counts from the receipt of the first observation to the sending of the last", () => {
+  it("timeLeft counts from the reply of the first observation to the request of the last", () => {
     const observations = Observations.make()
     const look = (before: number, after: number, version = "1") =>
       Observations.timeLeft(observations, "lock", { version, before: at(before), after: at(after) }, 100)
@@ -14,7 +14,7 @@ describe("observations", () => {
     assert.strictEqual(look(110, 500), 0)
   })
 
-  it("counts what others know, if that is more", () => {
+  it("backdate counts another process's observation if it is longer", () => {
     const observations = Observations.make()
     const look = (moment: number) =>
       Observations.timeLeft(observations, "lock", { version: "1", before: at(moment), after: at(moment) }, 100)
@@ -28,7 +28,7 @@ describe("observations", () => {
     assert.strictEqual(look(90), -10)
   })
 
-  it("notes nothing for who only wants to know", () => {
+  it("peek does not start an observation", () => {
     const observations = Observations.make()
     const peek = (moment: number) =>
       Observations.peek(observations, "lock", { version: "1", before: at(moment), after: at(moment) }, 100)
@@ -38,7 +38,7 @@ describe("observations", () => {
     assert.strictEqual(peek(80), 70)
   })
 
-  it("starts anew when what is seen has changed", () => {
+  it("an observation starts again when the version changes", () => {
     const observations = Observations.make()
     const look = (moment: number, version: string) =>
       Observations.timeLeft(observations, "lock", { version, before: at(moment), after: at(moment) }, 100)
@@ -48,7 +48,7 @@ describe("observations", () => {
     assert.strictEqual(look(160, "1"), 100)
   })
 
-  it("trusts the clock that moved less", () => {
+  it("timeLeft uses the clock that advanced less", () => {
     const observations = Observations.make()
     const look = (monotonic: number, wall: number) =>
       Observations.timeLeft(
@@ -62,7 +62,7 @@ describe("observations", () => {
     assert.strictEqual(look(5000, -5000), 100)
   })
 
-  it("starts anew when the wall clock is before the first observation: it would count nothing until it is there again", () => {
+  it("an observation starts again when the wall clock is set back before its start", () => {
     const observations = Observations.make()
     const look = (monotonic: number, wall: number) =>
       Observations.timeLeft(
@@ -78,12 +78,12 @@ describe("observations", () => {
   })
 })
 
-describe("more things than there is room for", () => {
+describe("more locks than the capacity", () => {
   const needed = 5000
-  const look = (observations: Observations.Observations, thing: string, moment: number, version = "1") =>
-    Observations.timeLeft(observations, thing, { version, before: at(moment), after: at(moment) }, needed)
+  const look = (observations: Observations.Observations, key: string, moment: number, version = "1") =>
+    Observations.timeLeft(observations, key, { version, before: at(moment), after: at(moment) }, needed)
 
-  /** Looks at each dead holder's lock once a round, and takes those that are over. */
+  /** Observes each dead holder's lock once a round, and removes those that have expired. */
   const roundsUntilAll = (
     observations: Observations.Observations,
     dead: Set<string>,
@@ -94,53 +94,53 @@ describe("more things than there is room for", () => {
     for (let moment = 0; dead.size > 0; rounds++, moment += pause) {
       assert.isBelow(rounds, 100, `${dead.size} are left`)
       others()
-      for (const thing of dead) if (look(observations, thing, moment) <= 0) dead.delete(thing)
+      for (const key of dead) if (look(observations, key, moment) <= 0) dead.delete(key)
       assert.isAtMost(observations.known.size, Observations.capacity)
     }
     return rounds
   }
-  const things = (from: number, to: number) => new Set(Array.from({ length: to - from }, (_, at) => `${from + at}`))
+  const keys = (from: number, to: number) => new Set(Array.from({ length: to - from }, (_, at) => `${from + at}`))
 
-  it("all are over in the end, whether looked at seldom or often", () => {
-    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, Observations.capacity), 7500), 2)
-    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, Observations.capacity + 1), 7500), 3)
-    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, 10_000), 7500), 4)
-    assert.isBelow(roundsUntilAll(Observations.make(), things(0, 10_000), 500), 36)
-    // Much longer than anybody is waited for.
-    assert.strictEqual(roundsUntilAll(Observations.make(), things(0, 10_000), 3_600_000), 4)
+  it("all dead holders' locks expire in the end, at short and at long intervals", () => {
+    assert.strictEqual(roundsUntilAll(Observations.make(), keys(0, Observations.capacity), 7500), 2)
+    assert.strictEqual(roundsUntilAll(Observations.make(), keys(0, Observations.capacity + 1), 7500), 3)
+    assert.strictEqual(roundsUntilAll(Observations.make(), keys(0, 10_000), 7500), 4)
+    assert.isBelow(roundsUntilAll(Observations.make(), keys(0, 10_000), 500), 36)
+    // Much longer than any ttl.
+    assert.strictEqual(roundsUntilAll(Observations.make(), keys(0, 10_000), 3_600_000), 4)
   })
 
-  it("looked at one by one, at long intervals: some are over in each round", () => {
+  it("locks that are observed one by one at long intervals all expire within ten rounds", () => {
     const observations = Observations.make()
-    const dead = things(0, 6000)
+    const dead = keys(0, 6000)
     let moment = 0
     for (let round = 0; dead.size > 0; round++) {
       assert.isBelow(round, 10, `${dead.size} are left`)
-      for (const thing of dead) if (look(observations, thing, moment += 1000) <= 0) dead.delete(thing)
+      for (const key of dead) if (look(observations, key, moment += 1000) <= 0) dead.delete(key)
     }
   })
 
-  it("those that change give way to those that don't", () => {
+  it("locks that are renewed make room for locks that stay unchanged", () => {
     const observations = Observations.make()
-    const live = things(0, Observations.capacity)
+    const live = keys(0, Observations.capacity)
     let version = 0
     const renewed = () => {
       version++
-      for (const thing of live) look(observations, thing, version * 1000, `${version}`)
+      for (const key of live) look(observations, key, version * 1000, `${version}`)
     }
     renewed()
-    assert.isBelow(roundsUntilAll(observations, things(10_000, 10_010), 1000, renewed), 30)
+    assert.isBelow(roundsUntilAll(observations, keys(10_000, 10_010), 1000, renewed), 30)
   })
 
-  it("those that nobody looks at any more give way", () => {
+  it("locks that are no longer observed make room for others", () => {
     const observations = Observations.make()
-    for (const thing of things(0, Observations.capacity)) look(observations, thing, 0)
-    assert.isBelow(roundsUntilAll(observations, things(10_000, 10_010), 5000), 20)
+    for (const key of keys(0, Observations.capacity)) look(observations, key, 0)
+    assert.isBelow(roundsUntilAll(observations, keys(10_000, 10_010), 5000), 20)
   })
 
-  it("what others have known for longer has a place at once, before whatever was seen last", () => {
+  it("a backdated observation replaces the newest one at once", () => {
     const observations = Observations.make()
-    for (const thing of things(0, Observations.capacity)) look(observations, thing, Number(thing))
+    for (const key of keys(0, Observations.capacity)) look(observations, key, Number(key))
     const now = Observations.capacity
     for (const dead of ["dead", "dead too"]) {
       assert.strictEqual(look(observations, dead, now), needed)

@@ -1,8 +1,7 @@
-/** Which spellings of a place are odd, and what is said of them. */
+/** Which spellings of a place are odd, and the warnings about them. */
 import { assert, describe, it } from "@effect/vitest"
 import { ConfigProvider, Effect } from "effect"
-import { examine, type PlaceOption, warnOfSpelling } from "../../../src/backends/support/spelling.ts"
-import { count, Draw, sampleLabel, text } from "../../stress/fuzz/corpus.ts"
+import { type PlaceOption, warnOfSpelling } from "../../../src/backends/support/spelling.ts"
 import { logged } from "../../support/logged.ts"
 
 const options: ReadonlyArray<PlaceOption> = ["namespace", "objectPrefix", "keyPrefix", "directory", "table", "database"]
@@ -10,7 +9,7 @@ const options: ReadonlyArray<PlaceOption> = ["namespace", "objectPrefix", "keyPr
 const linesOf = (...given: Parameters<typeof warnOfSpelling>) =>
   Effect.map(logged(warnOfSpelling(...given)), ({ lines }) => lines)
 
-describe("an odd spelling is named, with what to write", () => {
+describe("an odd spelling", () => {
   const odd: ReadonlyArray<readonly [PlaceOption, value: string, oddity: string, remedy: string]> = [
     ["namespace", "\"billing\"", "quotes", "Write billing"],
     ["namespace", "'billing", "quotes", "Write billing"],
@@ -47,7 +46,7 @@ describe("an odd spelling is named, with what to write", () => {
     ["directory", "$HOME/locks", "a variable that was not expanded", "Write the variable's value"]
   ]
   for (const [option, value, oddity, remedy] of odd) {
-    it.effect(`${option} ${JSON.stringify(value)}`, () =>
+    it.effect(`the warning about ${option} ${JSON.stringify(value)} names the mistake and its remedy`, () =>
       Effect.gen(function*() {
         const lines = yield* linesOf(option, value)
         assert.lengthOf(lines, 1)
@@ -58,7 +57,7 @@ describe("an odd spelling is named, with what to write", () => {
 })
 
 describe("a warning", () => {
-  it.effect("is not given for what is plainly meant", () =>
+  it.effect("an ordinary spelling causes no warning", () =>
     Effect.gen(function*() {
       const meant: Readonly<Record<PlaceOption, ReadonlyArray<string>>> = {
         namespace: [
@@ -85,7 +84,7 @@ describe("a warning", () => {
       }
     }))
 
-  it.effect("shows the place, and what can't be seen", () =>
+  it.effect("a warning shows the resulting place, and escapes invisible characters", () =>
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* linesOf("objectPrefix", "locks"), [
         "objectPrefix \"locks\" has no slash at its end. It is used as written: the objects' names begin with "
@@ -96,7 +95,7 @@ describe("a warning", () => {
       assert.include((yield* linesOf("namespace", "a\u200bb\u00a0"))[0], "\"a\\u{200b}b\\u{a0}\"")
     }))
 
-  it.effect("shows no secret", () =>
+  it.effect("a warning shows no secret", () =>
     Effect.gen(function*() {
       const values = [
         ...["\"redis://:s3cr3t@host\"", "app # s3cr3t", "appDB_PASSWORD=s3cr3t", "AccountKey=s3cr3t;"],
@@ -111,7 +110,7 @@ describe("a warning", () => {
       }
     }))
 
-  it.effect("is left out for the options in EFFECT_LOCK_ACCEPT_SPELLING, and only for those", () =>
+  it.effect("EFFECT_LOCK_ACCEPT_SPELLING silences only the options that it lists", () =>
     Effect.gen(function*() {
       assert.isEmpty(yield* linesOf("objectPrefix", "locks"))
       assert.isEmpty(yield* linesOf("directory", "locks"))
@@ -120,42 +119,4 @@ describe("a warning", () => {
       ConfigProvider.ConfigProvider,
       ConfigProvider.fromUnknown({ EFFECT_LOCK_ACCEPT_SPELLING: "objectPrefix, directory" })
     )))
-})
-
-describe(`any text (${sampleLabel})`, () => {
-  it("that is suggested gets no warning itself", () => {
-    const draw = new Draw(901)
-    let suggested = 0
-    for (let round = 0; round < count; round++) {
-      const [option, value] = [draw.of(options), text(draw)]
-      const odd = examine(option, value)
-      if (odd === undefined || !("meant" in odd)) continue
-      suggested++
-      assert.notStrictEqual(odd.meant, value)
-      assert.isUndefined(examine(option, odd.meant), JSON.stringify(value))
-    }
-    assert.isAbove(suggested, count / 20)
-  })
-
-  it("that an env file has wrapped is traced back to itself", () => {
-    const draw = new Draw(902)
-    const around = [["\"", "\""], ["'", "'"], [" ", ""], ["", " "], ["", "\r"], ["\ufeff", ""], ["", ";"]] as const
-    for (let round = 0; round < count; round++) {
-      const name = Array.from({ length: 1 + draw.below(8) }, () => draw.of([..."abZ09-_.é語"])).join("")
-      const option = draw.of(options)
-      const plain = option === "directory" ? `/${name}` : option === "objectPrefix" ? `x${name}x/` : name
-      const wrap = (inner: string): string => draw.of(around).join(inner)
-      const value = wrap(wrap(plain)) + draw.of(["", " # a \"comment\""])
-      assert.deepInclude(examine(option, value), { meant: plain }, JSON.stringify(value))
-    }
-  })
-
-  // In quadratic time, one of these would take longer than any test may.
-  it("is examined to its end, however long its runs are", () => {
-    for (const run of [" ", "\"", ";", "/", "./", "_A", "A", "%A", "%25", "$", "\u200d", "\u0301\u0323"]) {
-      for (const option of ["objectPrefix", "directory"] as const) {
-        assert.isDefined(examine(option, `/_%${run.repeat(500_000 / run.length)}x `))
-      }
-    }
-  })
 })

@@ -8,7 +8,7 @@ const refused = (error: unknown) => Effect.flip(load("ioredis", [], () => Promis
 const absent = "the package ioredis is not installed: npm install ioredis@6"
 
 describe("loading a driver", () => {
-  it.effect("finds its exports by name, or under default", () =>
+  it.effect("load finds the driver's exports by name, or under default", () =>
     Effect.gen(function*() {
       const onClass = Object.assign(() => {}, { Redis })
       for (const module of [{ Redis }, { Redis, default: {} }, { default: { Redis } }, { default: onClass }]) {
@@ -16,7 +16,7 @@ describe("loading a driver", () => {
       }
     }))
 
-  it.effect("says that it is not installed, in the words of each runtime and bundler", () =>
+  it.effect("load reports a missing driver, given the error of any runtime or bundler", () =>
     Effect.gen(function*() {
       for (
         const message of [
@@ -34,7 +34,7 @@ describe("loading a driver", () => {
       for (const empty of [{}, { default: {} }]) assert.strictEqual((yield* Effect.flip(loaded(empty))).detail, absent)
     }))
 
-  it.effect("keeps what it throws, also if that is about another package", () =>
+  it.effect("load keeps any other error of the driver as the cause, even one about another missing package", () =>
     Effect.gen(function*() {
       for (
         const error of [
@@ -51,7 +51,7 @@ describe("loading a driver", () => {
       }
     }))
 
-  it.effect("refuses a package for Effect 3, whose layers are marked with a symbol", () =>
+  it.effect("ofThisEffect refuses a package for Effect 3, whose layers are marked with a symbol", () =>
     Effect.gen(function*() {
       const checked = ofThisEffect<{ layer: unknown }>("@effect/platform-node", ({ layer }) => layer)
       assert.strictEqual((yield* checked(Effect.succeed({ layer: Layer.empty }))).layer, Layer.empty)
@@ -59,7 +59,7 @@ describe("loading a driver", () => {
       assert.match(detail, /is made for another major version of Effect; .* npm install @effect\/platform-node@4/)
     }))
 
-  it.effect("names the export that a version lacks, and the versions that have it", () =>
+  it.effect("load names a missing export, and the supported versions", () =>
     Effect.map(Effect.flip(loaded({ default: class {} })), ({ detail }) => {
       assert.match(detail, /^this version of ioredis does not export Redis; supported: ioredis 5\.\S+ to 6\.x\. Run/)
     }))

@@ -1,4 +1,4 @@
-/** A server that offers HTTP/2, as Google's do: one connection for each request all the same. */
+/** Each request in flight has a separate connection, even if the server offers HTTP/2, as Google's do. */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Layer, Logger } from "effect"
@@ -10,7 +10,7 @@ import { Warned } from "../../../../src/internal/contract/optionWarnings.ts"
 import { certificate } from "../../../support/servers/certificate.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 
-/** A server whose connections can fall silent: whatever is asked over one while `dying`, it answers nothing any more. */
+/** A server that never answers again on a connection that receives a request while `dying` is set. */
 const fragile = Effect.gen(function*() {
   const { cert, key } = yield* certificate
   const state = { dying: false }
@@ -47,26 +47,26 @@ const ask = (url: string, timeout: Duration.Input) =>
     (client) => exchange(client, HttpClientRequest.get(url), Duration.fromInputUnsafe(timeout))
   )
 
-describe.skipIf(!isInstalled("openssl"))("a connection that dies without saying so", () => {
-  it.live("costs the request that was sent over it, and no other", () =>
+describe.skipIf(!isInstalled("openssl"))("a connection that dies silently", () => {
+  it.live("only the request on the dead connection times out", () =>
     Effect.gen(function*() {
       const { cert, state, url } = yield* fragile
       yield* Effect.gen(function*() {
-        assert.strictEqual((yield* ask(url, "30 seconds")).body, "alive")
+        assert.strictEqual((yield* ask(url, "10 minutes")).body, "alive")
         state.dying = true
         assert.strictEqual((yield* Effect.flip(ask(url, "200 millis")))._tag, "TimedOut")
         state.dying = false
-        assert.strictEqual((yield* ask(url, "30 seconds")).body, "alive")
+        assert.strictEqual((yield* ask(url, "10 minutes")).body, "alive")
       }).pipe(Effect.provide(NodeHttpClient.layerUndiciOptions({ connect: { ca: cert } })))
     }))
 
-  it.live("may cost more where the client insists on HTTP/2, which is said once", () =>
+  it.live("a client that insists on HTTP/2 causes one warning", () =>
     Effect.gen(function*() {
       const { cert, url } = yield* fragile
-      const said = (options: object) =>
+      const warnings = (options: object) =>
         Effect.gen(function*() {
           const lines: Array<unknown> = []
-          yield* Effect.andThen(ask(url, "30 seconds"), ask(url, "30 seconds")).pipe(
+          yield* Effect.andThen(ask(url, "10 minutes"), ask(url, "10 minutes")).pipe(
             Effect.provide([
               Layer.fresh(NodeHttpClient.layerUndiciOptions({ connect: { ca: cert } })),
               Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
@@ -76,8 +76,8 @@ describe.skipIf(!isInstalled("openssl"))("a connection that dies without saying 
           )
           return lines
         })
-      assert.deepStrictEqual(yield* said({}), [])
-      const lines = yield* said({ allowH2: true })
+      assert.deepStrictEqual(yield* warnings({}), [])
+      const lines = yield* warnings({ allowH2: true })
       assert.lengthOf(lines, 1)
       assert.match(String(lines[0]), /uses HTTP\/2.*layerUndici/)
     }))

@@ -1,5 +1,5 @@
 /**
- * Bodies of every kind, through the clients that users have: what has a length is read at once, the rest is counted.
+ * Replies and failures of every kind, through each HTTP client that users may provide.
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
@@ -16,7 +16,7 @@ import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 
 const now = { startImmediately: true } as const
 
-/** A server that answers so; `open` are its connections. */
+/** Starts a server. `open` counts its connections. */
 const serving = (listener: RequestListener, tls?: { readonly key: Buffer; readonly cert: Buffer }) =>
   Effect.acquireRelease(
     Effect.callback<{ readonly url: string; readonly open: Effect.Effect<number>; readonly close: () => void }>(
@@ -39,11 +39,15 @@ const serving = (listener: RequestListener, tls?: { readonly key: Buffer; readon
     ({ close }) => Effect.sync(close)
   )
 
-/** Of a server that is gone. */
+/** The URL of a server that has stopped. */
+
 const closedUrl = Effect.scoped(Effect.map(serving(() => {}), ({ url }) => url))
 
+// Longer than any test, so that no request ends by its timeout.
+const timeout = Duration.minutes(10)
+
 const ask = (url: string) =>
-  Effect.flatMap(HttpClient.HttpClient, (client) => exchange(client, HttpClientRequest.get(url), Duration.seconds(5)))
+  Effect.flatMap(HttpClient.HttpClient, (client) => exchange(client, HttpClientRequest.get(url), timeout))
 
 const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient>]> = [
   ["undici", NodeHttpClient.layerUndici],
@@ -54,7 +58,7 @@ const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient
 const long = "ä".repeat(longestBody / 2)
 
 describe.each(clients)("an exchange over %s", (_, client) => {
-  it.live("gives the whole answer, with a length or without, of any status", () =>
+  it.live("exchange returns the whole body for any status, with or without a content-length", () =>
     Effect.gen(function*() {
       const { url } = yield* serving((request, response) => {
         if (request.url === "/length") response.writeHead(200, { "content-length": "5" }).end("är a")
@@ -63,30 +67,30 @@ describe.each(clients)("an exchange over %s", (_, client) => {
         else if (request.url === "/limit") response.end(long)
         else response.writeHead(204).end()
       })
-      const told = (path: string) => Effect.map(ask(`${url}${path}`), ({ body, status }) => [status, body])
-      assert.deepStrictEqual(yield* told("/length"), [200, "är a"])
-      assert.deepStrictEqual(yield* told("/chunks"), [409, "är a"])
-      assert.deepStrictEqual(yield* told("/empty"), [200, ""])
-      assert.deepStrictEqual(yield* told("/nothing"), [204, ""])
+      const replyTo = (path: string) => Effect.map(ask(`${url}${path}`), ({ body, status }) => [status, body])
+      assert.deepStrictEqual(yield* replyTo("/length"), [200, "är a"])
+      assert.deepStrictEqual(yield* replyTo("/chunks"), [409, "är a"])
+      assert.deepStrictEqual(yield* replyTo("/empty"), [200, ""])
+      assert.deepStrictEqual(yield* replyTo("/nothing"), [204, ""])
       assert.isTrue((yield* ask(`${url}/limit`)).body === long)
     }).pipe(Effect.provide(client)))
 
-  it.live("is a Protocol error beyond the limit: as told, as counted, and as unpacked", () =>
+  it.live("a body over the limit fails with Protocol, and a compressed one is never returned whole", () =>
     Effect.gen(function*() {
       const { url } = yield* serving((request, response) => {
-        if (request.url === "/told") response.end(`${long}.`)
+        if (request.url === "/declared") response.end(`${long}.`)
         else if (request.url === "/counted") response.write(long, () => response.end("."))
         else response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync(`${long}.`))
       })
-      for (const path of ["/told", "/counted"]) {
+      for (const path of ["/declared", "/counted"]) {
         assert.strictEqual((yield* Effect.flip(ask(`${url}${path}`)))._tag, "Protocol", path)
       }
-      // Not every client unpacks; none gives a text that is too long.
+      // Not every client decompresses, but none may return a text that is too long.
       const unpacked = yield* Effect.exit(ask(`${url}/unpacked`))
       if (unpacked._tag === "Success") assert.isBelow(unpacked.value.body.length, longestBody)
     }).pipe(Effect.provide(client)))
 
-  it.live("is Unreachable if the connection breaks within the body", () =>
+  it.live("exchange fails with Unreachable if the connection breaks within the body", () =>
     Effect.gen(function*() {
       const { url } = yield* serving((request, response) => {
         response.writeHead(200, request.url === "/length" ? { "content-length": "10" } : {})
@@ -97,7 +101,7 @@ describe.each(clients)("an exchange over %s", (_, client) => {
       }
     }).pipe(Effect.provide(client)))
 
-  it.live("closes its connection if it is interrupted within the body", () =>
+  it.live("exchange closes its connection if it is interrupted within the body", () =>
     Effect.gen(function*() {
       for (const headers of [{ "content-length": "10" }, {}]) {
         let begun = false
@@ -108,21 +112,20 @@ describe.each(clients)("an exchange over %s", (_, client) => {
           })
         })
         const asking = yield* Effect.forkChild(ask(url), now)
-        const until = performance.now() + 10_000
-        while (!begun && performance.now() < until) yield* Effect.sleep(5)
-        // For the head to arrive; where it has not, the connection is closed all the same.
+        while (!begun) yield* Effect.sleep(5)
+        // Lets the headers arrive. The connection must also close if they have not.
         yield* Effect.sleep(20)
         yield* Fiber.interrupt(asking)
-        while ((yield* open) > 0 && performance.now() < until) yield* Effect.sleep(5)
-        assert.strictEqual(yield* open, 0)
+        // A connection that stays open makes the test time out.
+        while ((yield* open) > 0) yield* Effect.sleep(5)
       }
     }).pipe(Effect.provide(client)))
 })
 
-describe.each(clients)("over %s", (_, client) => {
+describe.each(clients)("failures over %s", (_, client) => {
   const outcomeOf = (url: string) => Effect.map(Effect.flip(ask(url)), ({ _tag, outcome }) => [_tag, outcome])
 
-  it.live("what was never sent is known: no server, no such name, no handshake, another's certificate", () =>
+  it.live("the outcome is none after a failed handshake, a refused connection, an unknown host or an untrusted certificate", () =>
     Effect.gen(function*() {
       const { url } = yield* serving((_, response) => response.end())
       yield* ask(url)
@@ -143,7 +146,7 @@ describe.each(clients)("over %s", (_, client) => {
       assert.strictEqual(requests, 0)
     }).pipe(Effect.provide(client)))
 
-  it.live("what is no HTTP/1.1 is told as that", () =>
+  it.live("the error explains that a reply is not HTTP/1.1", () =>
     Effect.gen(function*() {
       const { port } = yield* tcpServer((bytes, peer) => {
         peer.say("-ERR unknown command\r\n")
@@ -153,22 +156,22 @@ describe.each(clients)("over %s", (_, client) => {
       assert.match(detail, /HPE_INVALID_CONSTANT \(the reply is not HTTP\/1\.1/)
     }).pipe(Effect.provide(client)))
 
-  it.live("the outcome of what was cut off is not", () =>
+  it.live("the outcome is unknown if the connection breaks after the request", () =>
     Effect.gen(function*() {
       const { url } = yield* serving((request) => void request.socket.destroy())
       assert.deepStrictEqual(yield* outcomeOf(url), ["Unreachable", undefined])
     }).pipe(Effect.provide(client)))
 
-  it.live("a status is an answer, whatever the program's client makes of it", () =>
+  it.live("exchange returns an error status as a reply, even if the user's client fails on it", () =>
     Effect.gen(function*() {
       const { url } = yield* serving((_, response) => response.writeHead(409).end("no"))
       const strict = HttpClient.filterStatusOk(yield* HttpClient.HttpClient)
-      const { body, status } = yield* exchange(strict, HttpClientRequest.get(url), Duration.seconds(5))
+      const { body, status } = yield* exchange(strict, HttpClientRequest.get(url), timeout)
       assert.deepStrictEqual([status, body], [409, "no"])
     }).pipe(Effect.provide(client)))
 })
 
-describe("an answer that says how long it is", () => {
+describe("the content-length of a reply", () => {
   const reading = (headers: Record<string, string>) => {
     const response = HttpClientResponse.fromWeb(
       HttpClientRequest.get("http://fake"),
@@ -183,12 +186,12 @@ describe("an answer that says how long it is", () => {
     })
     const client = HttpClient.make(() => Effect.succeed(seen))
     return Effect.map(
-      exchange(client, HttpClientRequest.get("http://fake"), Duration.seconds(5)),
+      exchange(client, HttpClientRequest.get("http://fake"), timeout),
       ({ body }) => [body, ...read]
     )
   }
 
-  it.effect("is read at once; one that does not, says too much, or is packed, is counted", () =>
+  it.effect("a body with a valid length is read at once, and any other or compressed body is streamed", () =>
     Effect.gen(function*() {
       assert.deepStrictEqual(yield* reading({ "content-length": "4" }), ["body", "text"])
       assert.deepStrictEqual(yield* reading({}), ["body", "stream"])
@@ -199,32 +202,32 @@ describe("an answer that says how long it is", () => {
     }))
 })
 
-describe("whoever is asked with TLS and has none, or the other way round", () => {
-  const complaint = (url: string) => Effect.map(Effect.flip(ask(url)), ({ _tag, detail }) => `${_tag}: ${detail}`)
+describe("a mismatch of TLS", () => {
+  const errorOf = (url: string) => Effect.map(Effect.flip(ask(url)), ({ _tag, detail }) => `${_tag}: ${detail}`)
 
-  it.live("is told from one that is gone, as long as it has not answered", () =>
+  it.live("the error suggests the other scheme until the server has answered once", () =>
     Effect.gen(function*() {
       const { url } = yield* serving(({ socket, url }, response) => {
         if (url === "/hangs-up") socket.destroy()
         else response.writeHead(400).end("Client sent an HTTP request to an HTTPS server.\n")
       })
-      assert.match(yield* complaint(`${url}/hangs-up`), /^Unreachable: .*does it expect https\?/)
-      assert.match(yield* complaint(url), /^Misconfigured: 127\.0\.0\.1:\d+ requires TLS: .* https:/)
-      assert.match(yield* complaint(`${url}/hangs-up`), /^Unreachable: .*\(the connection broke\)/)
-      assert.match(yield* complaint(url.replace("http:", "https:")), /^Unreachable: .*does this port use TLS\?/)
+      assert.match(yield* errorOf(`${url}/hangs-up`), /^Unreachable: .*does it expect https\?/)
+      assert.match(yield* errorOf(url), /^Misconfigured: 127\.0\.0\.1:\d+ requires TLS: .* https:/)
+      assert.match(yield* errorOf(`${url}/hangs-up`), /^Unreachable: .*\(the connection broke\)/)
+      assert.match(yield* errorOf(url.replace("http:", "https:")), /^Unreachable: .*does this port use TLS\?/)
     }).pipe(Effect.provide(NodeHttpClient.layerUndici)))
 
   it.live.skipIf(!isInstalled("openssl"))(
-    "nor is a certificate for another name one that is not trusted",
+    "the error distinguishes a certificate for another host from an untrusted one",
     () =>
       Effect.gen(function*() {
         const own = yield* certificate
         const { url } = yield* serving((_, response) => void response.end(), own)
         const { client } = yield* NodeClient.make(() => ({ ca: own.cert }))
         const other = url.replace("127.0.0.1", "localhost")
-        const named = complaint(other).pipe(Effect.provideService(HttpClient.HttpClient, client))
+        const named = errorOf(other).pipe(Effect.provideService(HttpClient.HttpClient, client))
         assert.match(yield* named, /ALTNAME_INVALID \(its certificate does not match this host name/)
-        assert.match(yield* complaint(url), /not trusted here: pass the certificate of the authority/)
+        assert.match(yield* errorOf(url), /not trusted here: pass the certificate of the authority/)
       }).pipe(Effect.provide(NodeHttpClient.layerUndici))
   )
 })

@@ -1,4 +1,4 @@
-/** Which way requests take: the rules of the environment, and what goes through a proxy. */
+/** Which proxy the environment selects, and requests through a proxy. */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Logger, type Scope } from "effect"
@@ -15,7 +15,7 @@ import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 
 const names = ["HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "NODE_USE_ENV_PROXY"]
 
-/** The environment for as long as the test runs, with nothing else in it about proxies. */
+/** Sets these variables until the test ends, and unsets all other proxy variables. */
 const environment = (values: Readonly<Record<string, string>>): Effect.Effect<void, never, Scope.Scope> =>
   Effect.asVoid(Effect.acquireRelease(
     Effect.sync(() => {
@@ -34,39 +34,48 @@ const environment = (values: Readonly<Record<string, string>>): Effect.Effect<vo
       })
   ))
 
-const ways = (proxies: Proxies.Proxies, origins: ReadonlyArray<string>) =>
+const proxiesFor = (proxies: Proxies.Proxies, origins: ReadonlyArray<string>) =>
   origins.map((origin) => proxies(new URL(origin)))
 
 describe("the proxy that the environment names", () => {
   const secure = "http://secure:3128"
   const open = "http://open:3128"
 
-  it.live("counts for fetch if its owner has said so, and for kubectl always", () =>
+  it.live("asFetch uses the proxy only with NODE_USE_ENV_PROXY, and asKubectl uses it without", () =>
     Effect.gen(function*() {
       const origins = ["https://a", "http://a", "http://127.0.0.1:8001", "https://localhost"]
       yield* environment({ https_proxy: secure, HTTP_PROXY: "open:3128" })
-      assert.deepStrictEqual(ways(yield* Proxies.asFetch, origins), [undefined, undefined, undefined, undefined])
-      assert.deepStrictEqual(ways(yield* Proxies.asKubectl, origins), [secure, open, undefined, undefined])
+      assert.deepStrictEqual(proxiesFor(yield* Proxies.asFetch, origins), [undefined, undefined, undefined, undefined])
+      assert.deepStrictEqual(proxiesFor(yield* Proxies.asKubectl, origins), [secure, open, undefined, undefined])
       yield* environment({ HTTPS_PROXY: secure, HTTP_PROXY: open, NODE_USE_ENV_PROXY: "1" })
-      assert.deepStrictEqual(ways(yield* Proxies.asFetch, origins), [secure, open, open, secure])
+      assert.deepStrictEqual(proxiesFor(yield* Proxies.asFetch, origins), [secure, open, open, secure])
     }))
 
-  it.live("does not count for what NO_PROXY names: names, ports, addresses, networks", () =>
+  it.live("the names, ports, addresses and networks in NO_PROXY bypass the proxy", () =>
     Effect.gen(function*() {
       yield* environment({
         HTTPS_PROXY: secure,
         NO_PROXY: "Intern, .svc,*.sub.org other:8443 10.0.0.0/8,192.168.1.1,fd00::/8"
       })
       const proxies = yield* Proxies.asKubectl
-      const past = ["intern", "a.intern", "api.svc", "a.sub.org", "other:8443", "10.96.0.1", "192.168.1.1", "[fd00::1]"]
+      const direct = [
+        "intern",
+        "a.intern",
+        "api.svc",
+        "a.sub.org",
+        "other:8443",
+        "10.96.0.1",
+        "192.168.1.1",
+        "[fd00::1]"
+      ]
       const through = ["notintern", "other", "11.0.0.1", "192.168.1.2", "[fe00::1]"]
-      for (const host of past) assert.isUndefined(proxies(new URL(`https://${host}`)), host)
+      for (const host of direct) assert.isUndefined(proxies(new URL(`https://${host}`)), host)
       for (const host of through) assert.strictEqual(proxies(new URL(`https://${host}`)), secure, host)
       yield* environment({ HTTPS_PROXY: secure, NO_PROXY: "*" })
-      assert.deepStrictEqual(ways(yield* Proxies.asKubectl, ["https://a"]), [undefined])
+      assert.deepStrictEqual(proxiesFor(yield* Proxies.asKubectl, ["https://a"]), [undefined])
     }))
 
-  it.live("is refused if it is none, without showing it", () =>
+  it.live("a proxy URL with another scheme is refused", () =>
     Effect.gen(function*() {
       yield* environment({ HTTPS_PROXY: "ftp://user:canary@x" })
       const { detail } = yield* Effect.flip(Proxies.asKubectl)
@@ -87,7 +96,7 @@ const listening = (server: Server): Effect.Effect<number, never, Scope.Scope> =>
     () => (server.address() as AddressInfo).port
   )
 
-/** A proxy for both kinds of requests that wants a password, and what it was asked for. */
+/** A proxy for plain requests and tunnels. It requires a password, and records its requests in `asked`. */
 const proxy = (asked: Array<string>) => {
   const isKnown = (authorization: string | undefined) =>
     authorization === `Basic ${Buffer.from("user:canary").toString("base64")}`
@@ -110,15 +119,15 @@ const proxy = (asked: Array<string>) => {
 }
 
 const ask = ({ client }: NodeClient.NodeClient, url: string) =>
-  exchange(client, HttpClientRequest.get(url), Duration.seconds(10))
+  exchange(client, HttpClientRequest.get(url), Duration.minutes(10))
 
-it.live("who gives a client that goes past it is warned", () =>
+it.live("a warning is logged if the user's client bypasses the proxy and gets no answer", () =>
   Effect.gen(function*() {
     yield* environment({ HTTP_PROXY: "http://127.0.0.1:1", NODE_USE_ENV_PROXY: "1" })
     const lines: Array<string> = []
     const logger = Logger.make(({ message }) => void lines.push(String(message)))
     const asking = (client: HttpClient.HttpClient) =>
-      Effect.ignore(exchange(client, HttpClientRequest.get("http://127.0.0.1:1"), Duration.seconds(10))).pipe(
+      Effect.ignore(exchange(client, HttpClientRequest.get("http://127.0.0.1:1"), Duration.minutes(10))).pipe(
         Effect.provide(Logger.layer([logger]))
       )
     yield* asking((yield* NodeClient.make(() => ({}))).client)
@@ -128,7 +137,7 @@ it.live("who gives a client that goes past it is warned", () =>
   }).pipe(Effect.provide(NodeHttpClient.layerUndici)))
 
 describe.skipIf(!isInstalled("openssl"))("a client behind a proxy", () => {
-  it.live("goes through it, with certificates as they are then, and says what the proxy refuses", () =>
+  it.live("the client uses the proxy with its current certificates, and reports the proxy's refusal without the password", () =>
     Effect.gen(function*() {
       const [own, first, next] = yield* Effect.all([certificate, certificate, certificate])
       const shown: RequestListener = ({ socket }, response) =>
@@ -143,7 +152,7 @@ describe.skipIf(!isInstalled("openssl"))("a client behind a proxy", () => {
       assert.strictEqual((yield* ask(client, url)).body, first.cert.toString())
       tls = { ca: own.cert, ...next }
       assert.strictEqual((yield* ask(client, url)).body, next.cert.toString())
-      // What is just being replaced is passed over.
+      // An empty certificate is ignored, because its file may be in the middle of being replaced.
       tls = { ca: "", ...next }
       assert.strictEqual((yield* ask(client, url)).body, next.cert.toString())
       assert.strictEqual((yield* ask(client, "http://nowhere.invalid/x")).body, "by the proxy")
