@@ -94,7 +94,7 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
         const theirs = yield* take(other, "k", "theirs")
         assert.strictEqual(yield* release(a, "k", "mine", Option.some(mine.handle)), "Released")
         assert.deepStrictEqual(yield* owners(other, "k"), ["theirs"])
-        assert.strictEqual(yield* give(other, "k", "theirs", Option.some(theirs.handle)), "Released")
+        assert.strictEqual(yield* release(other, "k", "theirs", Option.some(theirs.handle)), "Released")
         assert.deepStrictEqual([yield* owners(a, "k"), yield* owners(other, "k")], [[], []])
       }))
 
