@@ -4,7 +4,7 @@ import { Clock, Duration, Effect, Option, Stream } from "effect"
 import type { Holder } from "../../src/Holder.ts"
 import * as Memory from "../../src/layers/Memory.ts"
 import { type Acquired, type Capabilities, type Held, type Implementation, LockBackend } from "../../src/LockBackend.ts"
-import { LockBackendError, Unreachable } from "../../src/LockError.ts"
+import { LockBackendError, TimedOut, Unreachable } from "../../src/LockError.ts"
 import * as BackendLaws from "../../src/testing/BackendLaws.ts"
 import { LawEnvironment } from "../../src/testing/BackendLaws.ts"
 import * as FaultyBackend from "../../src/testing/FaultyBackend.ts"
@@ -1111,6 +1111,25 @@ describe("BackendLaws", () => {
       const violation = yield* Effect.flip(Effect.provideService(law.check, LawEnvironment, slow))
       assert.include(violation.message, "too slow")
       assert.deepStrictEqual(stalls, [570, 870, 1470, 2670, 5070])
+    }))
+
+  it.effect("names/hostile passes if an attempt takes the lock but times out, and its release times out too", () =>
+    Effect.gen(function*() {
+      const reason = new TimedOut({ detail: "no answer", after: budget })
+      const timeout = Effect.fail(new LockBackendError({ backend: "slow", operation: "acquire", reason }))
+      const environment = yield* environmentOf({
+        name: "slow at first",
+        caughtBy: [],
+        mutate: (inner, shared) => ({
+          tryAcquire: (request) =>
+            shared.count("attempts") === 1
+              ? Effect.andThen(inner.tryAcquire(request), timeout)
+              : inner.tryAcquire(request),
+          release: (request) => shared.count("releases") === 1 ? timeout : inner.release(request)
+        })
+      })
+      const { check } = BackendLaws.all.find(({ id }) => id === "names/hostile")!
+      yield* Effect.provideService(check, LawEnvironment, environment)
     }))
 
   it("no two laws have the same id", () => {

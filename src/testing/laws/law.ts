@@ -13,10 +13,14 @@ export const law = (
   body: (probe: Probe) => Generator<Effect.Effect<unknown, Problem>, void, never>,
   inapplicable: Law["inapplicable"] = () => undefined
 ): Law => {
-  const runs = (environment: LawEnvironment["Service"], scale: Scale): Effect.Effect<void, LawViolation> =>
+  const runs = (
+    environment: LawEnvironment["Service"],
+    scale: Scale,
+    leftOver: Set<string>
+  ): Effect.Effect<void, LawViolation> =>
     Effect.catchTag(
       Effect.scopedWith((scope) => {
-        const probe = new Probe(id, environment, scope, scale)
+        const probe = new Probe(id, environment, scope, scale, leftOver)
         return Effect.andThen(
           Scope.addFinalizer(scope, Effect.suspend(() => probe.cleanUp)),
           probe.judge(Effect.gen(() => body(probe)))
@@ -26,7 +30,7 @@ export const law = (
       ({ expected, isLongLease }) => {
         // Long leases grow only if they must, because a backend may have a largest ttl.
         const doubled = { short: scale.short * 2, long: isLongLease ? scale.long * 2 : scale.long }
-        return scale.short < 16 ? runs(environment, doubled) : Effect.fail(
+        return scale.short < 16 ? runs(environment, doubled, leftOver) : Effect.fail(
           new LawViolation({
             law: id,
             expected,
@@ -35,6 +39,6 @@ export const law = (
         )
       }
     )
-  const check = Effect.flatMap(LawEnvironment, (environment) => runs(environment, { short: 1, long: 1 }))
+  const check = Effect.flatMap(LawEnvironment, (environment) => runs(environment, { short: 1, long: 1 }, new Set()))
   return { id, claim, inapplicable, check }
 }
