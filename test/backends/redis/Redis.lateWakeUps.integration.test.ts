@@ -13,6 +13,8 @@ import { inTime, isInstalled, recordWakeUps, start, until, verbs, visitor as vis
 
 const now = { startImmediately: true } as const
 const some = Option.some
+/** A request that timed out would make the layer reconnect, and these tests route and count connections. */
+const unhurried = { wait: "5 minutes", ttl: "1 hour", operationTimeout: "5 minutes" } as const
 
 const open = (url: string, acceptEviction = true) =>
   Effect.map(Effect.orDie(RedisLock.make({ url, acceptEviction })), verbs)
@@ -120,7 +122,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
         const [one, two] = [yield* open(master.url), yield* open(balancer.url)]
         const round = Effect.gen(function*() {
           const { handle } = yield* one.acquire("a")
-          const waiting = yield* Lock.guard(Effect.void, "k", { wait: "5 minutes" }).pipe(
+          const waiting = yield* Lock.guard(Effect.void, "k", unhurried).pipe(
             Effect.provideService(LockBackend, two.backend),
             Effect.provide(Logger.layer([logger])),
             Effect.forkChild(now)
@@ -180,8 +182,9 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       const inLine = Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1)
       const round = Effect.gen(function*() {
         const { handle } = yield* one.acquire("a")
-        const waiting = yield* Lock.guard(Effect.void, "k", { wait: "5 minutes" }).pipe(
+        const waiting = yield* Lock.guard(Effect.void, "k", unhurried).pipe(
           Effect.provideService(LockBackend, two.backend),
+          Effect.provide(Logger.layer([])),
           Effect.forkChild(now)
         )
         yield* until("the waiter is queued", inLine)
