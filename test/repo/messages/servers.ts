@@ -1,6 +1,6 @@
 /** Each backend's messages for a lock that another process holds, and for a missing server. */
 import { NodeHttpClient } from "@effect/platform-node"
-import { Effect, Layer, type Scope } from "effect"
+import { Effect, Layer, Logger, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Etcd from "effect-lock/layers/Etcd"
 import * as Gcs from "effect-lock/layers/Gcs"
@@ -72,4 +72,4 @@ export const unreachable = (name: string): Effect.Effect<Section, unknown, Scope
       Effect.repeat({ while: (said) => isCutOff(said) || isUnasked(said), times: 20 })
     )
     return [["no server listens", yield* asked(yield* closedPort)], ["the server does not answer", yield* silent]]
-  })
+  }).pipe(Effect.provide(Logger.layer([])))

@@ -33,9 +33,12 @@ const section = (store: Store, cases: (closed: number) => Readonly<Record<string
     const absent = yield* asked(backendAt(store.url(closed)), store === mongodb ? 1500 : 60_000).pipe(
       Effect.repeat({ until: (said) => said.includes("ECONNREFUSED"), times: 20 })
     )
+    // On a slow machine NATS' driver gives up connecting before the stub server has answered.
+    const retried = (made: Made) =>
+      Effect.repeat(asked(made), { while: (said) => said.includes("TimeoutError"), times: 20 })
     const said = yield* Effect.forEach(
       Object.entries(cases(closed)),
-      ([situation, made]) => Effect.map(asked(made), (said) => [situation, said] as const)
+      ([situation, made]) => Effect.map(retried(made), (said) => [situation, said] as const)
     )
     return [["no server listens", absent] as const, ...said]
   })
