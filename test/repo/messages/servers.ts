@@ -71,5 +71,8 @@ export const unreachable = (name: string): Effect.Effect<Section, unknown, Scope
     const silent = asked((yield* saysNothing).port, 4000).pipe(
       Effect.repeat({ while: (said) => isCutOff(said) || isUnasked(said), times: 20 })
     )
-    return [["no server listens", yield* asked(yield* closedPort)], ["the server does not answer", yield* silent]]
+    return [
+      ["no server listens", yield* asked(yield* closedPort)],
+      ["the server does not answer", yield* silent]
+    ] as const
   }).pipe(Effect.provide(Logger.layer([])))
