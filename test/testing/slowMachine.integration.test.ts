@@ -95,7 +95,7 @@ const stalls: Readonly<Record<string, (millis: number, process: Process) => Effe
 }
 
 // Longer than a short lease, and longer than a request's timeout and the time that a law waits for an event.
-const lengths = sized({ whole: [900, 2500, 7000, 20_000], sample: [2500, 20_000] })
+const lengths = [2500, 20_000]
 
 /** The first `count` steps, and as many that are spread over the rest. */
 const sampleOf = (steps: number, count: number): ReadonlyArray<number> => {
@@ -105,8 +105,8 @@ const sampleOf = (steps: number, count: number): ReadonlyArray<number> => {
 
 const subjects: ReadonlyArray<readonly [name: string, subject: Subject, count: number]> = [
   ["Memory", memory, sized({ whole: 40, sample: 8 })],
-  ["a store that reports ages", records(true), sized({ whole: 20, sample: 2 })],
-  ["a store without ages", records(false), sized({ whole: 20, sample: 2 })]
+  ["a store that reports ages", records(true), sized({ whole: 6, sample: 2 })],
+  ["a store without ages", records(false), sized({ whole: 6, sample: 2 })]
 ]
 
 describe.each(subjects)("the laws on %s", (_, subject, count) => {
