@@ -28,10 +28,12 @@ describe("the tables of requests per month", () => {
     const { client } = new GcsServer()
     const counting = (sent: Sent) =>
       HttpClient.tapRequest(client, ({ method }) => Effect.sync(() => sent[method === "GET" ? "reads" : "writes"]++))
-    const made = Gcs.make({ bucket: "locks", endpoint: "http://127.0.0.1:1", expiry: "serverDate" })
+    const options = { bucket: "locks", endpoint: "http://127.0.0.1:1", expiry: "serverDate" } as const
     assertRates(
       "docs/backends/gcs.md",
-      await monthly((sent) => Effect.provideService(made, HttpClient.HttpClient, counting(sent)))
+      await monthly((sent, defaults) =>
+        Effect.provideService(Gcs.make({ ...options, defaults }), HttpClient.HttpClient, counting(sent))
+      )
     )
   })
 })

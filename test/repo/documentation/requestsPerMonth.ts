@@ -3,7 +3,7 @@
  * passes in virtual time.
  */
 import { assert } from "@effect/vitest"
-import { Effect, Fiber, type Scope, Stream } from "effect"
+import { Effect, Fiber, Schedule, type Scope, Stream } from "effect"
 import { Leader, LockBackend } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { setImmediate } from "node:timers/promises"
@@ -18,19 +18,27 @@ export interface Sent {
   writes: number
 }
 
-export type Rates = Readonly<Record<"holder" | "standby" | "watch", Sent>>
+export type Rates = Readonly<Record<"holder" | "standby" | "slowStandby" | "watch", Sent>>
 
 /** Makes the backend of one more process on the same server. It adds each of its requests to `sent`. */
-export type Counted = (sent: Sent) => Effect.Effect<LockBackend["Service"], unknown, Scope.Scope>
+export type Counted = (
+  sent: Sent,
+  defaults: Records.Options["defaults"]
+) => Effect.Effect<LockBackend["Service"], unknown, Scope.Scope>
 
 /** The requests of each role in 30 days. What a role sends only in its first minutes is left out. */
 export const monthly = async (backend: Counted): Promise<Rates> => {
   const world = new World(1, { disorder: 0, keepHistory: false })
-  const counted = (program: Effect.Effect<unknown, unknown, LockBackend>, startsAfter: number) => {
+  const counted = (
+    program: Effect.Effect<unknown, unknown, LockBackend>,
+    startsAfter: number,
+    defaults?: Records.Options["defaults"]
+  ) => {
     const sent = { reads: 0, writes: 0 }
     const measured = Effect.gen(function*() {
       yield* Effect.sleep(startsAfter)
-      const running = yield* Effect.forkChild(Effect.provideService(program, LockBackend, yield* backend(sent)))
+      const service = yield* backend(sent, defaults)
+      const running = yield* Effect.forkChild(Effect.provideService(program, LockBackend, service))
       yield* Effect.sleep(120_000 - startsAfter)
       Object.assign(sent, { reads: 0, writes: 0 })
       yield* Effect.sleep("30 minutes")
@@ -42,11 +50,16 @@ export const monthly = async (backend: Counted): Promise<Rates> => {
     return Effect.runForkWith(new Process(world, world.runners.length, 1, 1).context)(Effect.scoped(measured))
   }
   const lead = Leader.run("key", () => Effect.never)
-  const roles = [counted(lead, 0), counted(lead, 1000), counted(Stream.runDrain(Leader.watch("key")), 1000)] as const
+  const roles = [
+    counted(lead, 0),
+    counted(lead, 1000),
+    counted(lead, 1000, { schedule: Schedule.spaced("15 seconds") }),
+    counted(Stream.runDrain(Leader.watch("key")), 1000)
+  ] as const
   // Promises settle between two steps, so they take no virtual time.
   for (; roles.some((role) => role.pollUnsafe() === undefined); await setImmediate()) world.run(1)
-  const [holder, standby, watch] = Effect.runSync(Effect.all(roles.map(Fiber.join)))
-  return { holder: holder!, standby: standby!, watch: watch! }
+  const [holder, standby, slowStandby, watch] = Effect.runSync(Effect.all(roles.map(Fiber.join)))
+  return { holder: holder!, standby: standby!, slowStandby: slowStandby!, watch: watch! }
 }
 
 /** On a store of records without `watch`. `changes` gets that store, which counts, and the one below, which does not. */
@@ -54,20 +67,21 @@ export const onRecords = (
   changes: (counting: Records.Store, below: Records.Store) => Partial<Records.Store> = () => ({})
 ): Counted => {
   const below = Object.assign(new MemoryRecords(), { tellsTime: true }).store()
-  return (sent) => {
+  return (sent, defaults) => {
     const counting: Records.Store = {
       ...below,
       watch: undefined,
       read: (...args) => Effect.tap(below.read(...args), () => Effect.sync(() => sent.reads++)),
       write: (...args) => Effect.tap(below.write(...args), () => Effect.sync(() => sent.writes++))
     }
-    return Records.make({ ...counting, ...changes(counting, below) })
+    return Records.make({ ...counting, ...changes(counting, below) }, { defaults })
   }
 }
 
 const rows: Readonly<Record<keyof Rates, string>> = {
   holder: "a holder",
-  standby: "a waiter or standby",
+  standby: "a waiter, or a leader's standby",
+  slowStandby: "the same, with a `schedule` of 15 seconds",
   watch: "`Leader.watch`"
 }
 
