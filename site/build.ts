@@ -2,8 +2,8 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { build } from "vitepress"
-import { examplePages, isAttachment, oldAddresses, placeOf, plan, read, relinked, root, sources } from "./pages.ts"
 import { writeApi } from "./api.ts"
+import { examplePages, isAttachment, oldAddresses, placeOf, plan, read, relinked, root, sources } from "./pages.ts"
 
 const folder = path.join(import.meta.dirname, "build")
 const base = process.env["SITE_BASE"] ?? "/"

@@ -88,7 +88,8 @@ export type Status =
  * **Details**
  *
  * - `StillRunning`: its term has ended, and its work continues beyond `stopWithin`. Another process may lead.
- * - `CannotCampaign`: the backend has failed for longer than `outageBudget`. `cause` is the last error.
+ * - `CannotCampaign`: the backend keeps failing. A standby reports that after twice the `outageBudget`. `cause` is the
+ *   last error.
  *
  * @category errors
  */

@@ -3,7 +3,7 @@
 //
 //   --backend redis,nats    only these; also redis-cluster, postgresql, minio
 //   --scenario keys,busy    only these; also permits, flood, jobs
-//   --released ec0fc1f      runs this released version instead of the present one
+//   --released NAME         runs the version in this folder of test/released instead
 //   --distance 20           milliseconds of a round trip
 import { Cause, Effect, Exit } from "effect"
 import { isEarly, released } from "../../test/released/versions.ts"

@@ -6,7 +6,7 @@
 //   --seed S                   repeats the same faults at the same times
 //   --workers 3 --keys 4
 //   --permits 4                permits, readers and writers on one key, on each backend that has parts, one at a time
-//     --beside ec0fc1f         adds a process of this released version
+//     --beside NAME            adds a process of the version in this folder of test/released
 //     --flaw generous|lasting  a control that must fail: one permit too many, or parts that end late
 import { Effect } from "effect"
 import { isEarly, released } from "../../test/released/versions.ts"

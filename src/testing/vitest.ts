@@ -33,8 +33,8 @@ export const virtualTime = {
  *
  * - `environment` is built once at registration, to find out which laws apply, and once for each test.
  * - `laws`: default all of them.
- * - `timeout`: for each test, in milliseconds. Default ten minutes, because a slow machine makes a law run again with
- *   longer leases.
+ * - `timeout`: for each test, in milliseconds. Default two minutes. Raise it on a slow machine, where a law runs again
+ *   with longer leases.
  * - `clock`: `"live"` (default) for servers, or `"virtual"` for `TestClock`, together with `virtualTime`.
  * - `concurrent`: runs up to vitest's `maxConcurrency` laws at once. They share only the server and mostly wait.
  *   Default `false`.
@@ -51,7 +51,7 @@ export const testLaws = <E>(
     readonly laws?: ReadonlyArray<Law> | undefined
     /** `"live"` (default) for servers, or `"virtual"` for `TestClock`, together with `virtualTime`. */
     readonly clock?: "live" | "virtual" | undefined
-    /** The timeout of each test, in milliseconds. Default ten minutes. */
+    /** The timeout of each test, in milliseconds. Default two minutes. */
     readonly timeout?: number | undefined
     /** Runs up to vitest's `maxConcurrency` laws at once. Default `false`. */
     readonly concurrent?: boolean | undefined
@@ -68,7 +68,7 @@ export const testLaws = <E>(
           test(
             `${law.id}: ${law.claim}`,
             () => Effect.provideServiceEffect(law.check, BackendLaws.LawEnvironment, environment),
-            options?.timeout ?? 600_000
+            options?.timeout ?? 120_000
           )
         }
       }

@@ -219,8 +219,7 @@ describe("the export to an OpenTelemetry Collector", () => {
         Lock.guard("k", { ttl: "10 minutes", renewEvery: "100 millis" }),
         Effect.withSpan("caller"),
         on(service),
-        Effect.provide(openTelemetry(url)),
-        Effect.provide(Logger.layer([]))
+        Effect.provide(Layer.provideMerge(openTelemetry(url), Logger.layer([])))
       )
       // All of it is sent when the layer closes, at the latest.
       const metrics = batches.flatMap(({ resourceMetrics }) => resourceMetrics?.[0].scopeMetrics[0].metrics ?? [])

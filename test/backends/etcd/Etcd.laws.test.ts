@@ -51,5 +51,5 @@ if (installed) {
     })
   })
   // A law that a slow machine spoils is tried again with longer leases, and these are long already.
-  await testLaws("etcd", environment, { concurrent: true, timeout: 600_000 })
+  await testLaws("etcd", environment, { concurrent: true })
 } else describe.skip("etcd: the program is not installed", () => void it("laws", () => {}))

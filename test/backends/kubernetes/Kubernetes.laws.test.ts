@@ -1,10 +1,11 @@
 import { Duration, Effect } from "effect"
 import { BackendLaws } from "effect-lock/testing"
-import { testLaws, virtualTime } from "effect-lock/testing/vitest"
+import { virtualTime } from "effect-lock/testing/vitest"
 import { HttpClient } from "effect/http"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import { FakeApi } from "../../support/servers/kubernetesApi.ts"
 import { makeClient } from "../../support/servers/kubernetesClient.ts"
+import { testLaws } from "../../support/testLaws.ts"
 
 const endpoint = "http://127.0.0.1:8001"
 

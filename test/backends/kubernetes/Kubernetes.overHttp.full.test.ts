@@ -16,7 +16,6 @@ import {
 } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import { BackendLaws } from "effect-lock/testing"
-import { testLaws } from "effect-lock/testing/vitest"
 import { FetchHttpClient, type HttpClient } from "effect/http"
 import { randomBytes } from "node:crypto"
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
@@ -30,6 +29,7 @@ import { hasKubeApiserver, kubeApiserver } from "../../support/servers/KubeApise
 import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { sized } from "../../support/size.ts"
+import { testLaws } from "../../support/testLaws.ts"
 import { grant, inspect, refused, release, renew, tryAcquire } from "./kubernetesLocks.ts"
 
 const now = { startImmediately: true } as const

@@ -2,9 +2,9 @@ import { afterAll, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Scope } from "effect"
 import * as Memcached from "effect-lock/layers/Memcached"
 import { BackendLaws } from "effect-lock/testing"
-import { testLaws } from "effect-lock/testing/vitest"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { testLaws } from "../../support/testLaws.ts"
 
 const environment = (port: number) => {
   const backend = (namespace: string) => Memcached.make({ host: "127.0.0.1", port, namespace })

@@ -1,7 +1,8 @@
 import { Effect } from "effect"
 import * as Memory from "effect-lock/layers/Memory"
 import { BackendLaws } from "effect-lock/testing"
-import { testLaws, virtualTime } from "effect-lock/testing/vitest"
+import { virtualTime } from "effect-lock/testing/vitest"
+import { testLaws } from "../../support/testLaws.ts"
 
 await testLaws(
   "Memory keeps the laws",

@@ -4,10 +4,10 @@ import { Effect, Exit, Layer, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import { BackendLaws } from "effect-lock/testing"
-import { testLaws } from "effect-lock/testing/vitest"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { testLaws } from "../../support/testLaws.ts"
 
 if (isInstalled("redis-server")) {
   const scope = Scope.makeUnsafe()

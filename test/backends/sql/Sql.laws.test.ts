@@ -6,12 +6,12 @@ import { describe, it } from "@effect/vitest"
 import { Duration, Effect, type Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { BackendLaws } from "effect-lock/testing"
-import { testLaws } from "effect-lock/testing/vitest"
 import type { SqlError } from "effect/sql/SqlError"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
+import { testLaws } from "../../support/testLaws.ts"
 import { locksOn, on, type Open, warmLocksOn } from "./clients.ts"
 import {
   allMysqls,
