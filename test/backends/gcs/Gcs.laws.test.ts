@@ -2,8 +2,8 @@ import { Duration, Effect } from "effect"
 import { HttpClient } from "effect/http"
 import * as Gcs from "../../../src/layers/Gcs.ts"
 import { LawEnvironment } from "../../../src/testing/BackendLaws.ts"
-import { testLaws } from "../../../src/testing/vitest.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
+import { testLaws } from "../../support/testLaws.ts"
 import { pass } from "./gcsLocks.ts"
 
 const environment = (onRelease: "delete" | "keep") =>

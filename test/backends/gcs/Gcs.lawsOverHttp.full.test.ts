@@ -9,8 +9,8 @@ import { LockBackend, type LockBackendError } from "effect-lock"
 import { FetchHttpClient, type HttpClient } from "effect/http"
 import * as Gcs from "../../../src/layers/Gcs.ts"
 import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
-import { testLaws } from "../../../src/testing/vitest.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
+import { testLaws } from "../../support/testLaws.ts"
 import { verbs } from "./gcsLocks.ts"
 
 type Service = LockBackend["Service"]

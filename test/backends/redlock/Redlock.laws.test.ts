@@ -2,9 +2,9 @@ import { afterAll, describe } from "@effect/vitest"
 import { Duration, Effect, Exit, Scope } from "effect"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { LawEnvironment } from "../../../src/testing/BackendLaws.ts"
-import { testLaws } from "../../../src/testing/vitest.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { testLaws } from "../../support/testLaws.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("five masters", async () => {
   if (!isInstalled("redis-server")) return
