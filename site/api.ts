@@ -1,18 +1,49 @@
 /**
  * The API reference. TypeDoc writes one page for each public module, from the sources and their doc comments.
  */
+import { globSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import {
   Application,
   Comment,
+  CommentTag,
   Converter,
+  type DeclarationReflection,
+  type ProjectReflection,
+  ReferenceReflection,
   type Reflection,
   ReflectionKind,
   Renderer,
   type TypeDocOptions
 } from "typedoc"
 import { load, type MarkdownPageEvent, MarkdownTheme, ModuleRouter, type PluginOptions } from "typedoc-plugin-markdown"
+import type { DefaultTheme } from "vitepress"
 import { read, root } from "./pages.ts"
+
+/** The groups of the side bar and of the first page, with their modules in `src`. */
+const groups = {
+  "Locks": "Lock Lease LockOptions Permits Job Leader Once Flight Fence Holder Status index",
+  "Errors": "LockError",
+  "Backends": "fromUrl layers/* LockBackend",
+  "Fences": "fences/*",
+  "Testing": "testing/{BackendLaws,Doubles,FaultyBackend,RecordLaws,simulation/Simulation,vitest}"
+}
+
+const modulesOf = (patterns: string): Array<string> =>
+  patterns.split(" ").flatMap((pattern) => globSync(`${pattern}.ts`, { cwd: path.join(root, "src") }).sort())
+    .map((file) => file.replaceAll(path.sep, "/").replace(/\.ts$/, ""))
+
+/** Users can't import these modules. Each page shows what `effect-lock` exports of one, after this introduction. */
+const partlyPublic: Readonly<Record<string, string>> = {
+  Lease: "What `withLock` returns: the lock's fencing token, its state, and ways to renew or release it.",
+  LockOptions: "The options of every lock function, such as `ttl` and `wait`, and their defaults.\n\n"
+    + "A call's own options win over `LockDefaults`, and those win over the layer's `defaults`.",
+  LockError: "The errors of a lock, and the reasons why a backend fails.\n\n"
+    + "An outage is never reported as contention, and contention never as an outage.",
+  LockBackend: "The service that every layer provides, and what you implement for a backend of your own."
+}
+
+const titleOf = (module: string): string => ({ index: "effect-lock", LockError: "Errors" })[module] ?? module
 
 /** Shows a signature, its comment and links to its types, without the sections that repeat it piece by piece. */
 class Brief extends MarkdownTheme {
@@ -30,13 +61,18 @@ class Brief extends MarkdownTheme {
     partials.member = (model, options) => {
       const text = member(model, options)
       const types = [...new Set(/^```ts[^]*?```/.exec(text)?.[0].match(/\b[A-Z]\w+/g))].flatMap((name) => {
-        const type = page.model.getChildByName([name]) ?? page.project.getChildByName(["effect-lock", name])
+        const type = page.model.getChildByName([name]) ?? exportOf(page.project, name)
         return type === undefined || type === model ? [] : [`[\`${name}\`](${context.urlTo(type)})`]
       })
       return types.length === 0 ? text : `${text}\n\nTypes: ${types.join(" · ")}`
     }
     return context
   }
+}
+
+const exportOf = (project: ProjectReflection, name: string): Reflection | undefined => {
+  const found = project.getChildByName(["effect-lock", name])
+  return found instanceof ReferenceReflection ? found.getTargetReflectionDeep() : found
 }
 
 /** Anchors are names: `#withLock`, `#LockOptions-ttl`. TypeDoc's own have numbers, which change with the source. */
@@ -51,27 +87,90 @@ class ByName extends ModuleRouter {
   }
 }
 
+// TypeDoc takes the comment at the top of a file only if it has the tag @module.
+const aboutOf = (module: string): string =>
+  module === "index"
+    ? "Everything that you can import from `effect-lock` itself."
+    : partlyPublic[module] ?? /^\/\*\*\n([^]*?) \*\//.exec(read(`src/${module}.ts`))?.[1]?.replace(/^ \* ?/gm, "") ?? ""
+
 const importOf = (module: string): string => {
   const [folder = "", ...rest] = module.split("/")
   const name = path.posix.basename(module)
   if (folder === "layers" || folder === "fences") {
     return `import * as ${name}${folder === "layers" ? "Lock" : "Fence"} from "effect-lock/${module}"`
   }
+  if (module === "Lease") return `import type { Lease, LeaseState } from "effect-lock"`
+  if (module in partlyPublic) return `import { … } from "effect-lock"`
   if (/^[a-z]/.test(name)) return `import { … } from "effect-lock${name === "index" ? "" : `/${module}`}"`
   return `import { ${name} } from "effect-lock${rest.length === 0 ? "" : `/${folder}`}"`
 }
 
-/** Writes the pages, and a list of them for the side bar, to `api` in the folder `pages`. */
+/** The exports of `effect-lock` that are documented on another page. */
+const referencesOf = (project: ProjectReflection): Array<ReferenceReflection> =>
+  project.children?.find(({ name }) => name === "index")?.children
+    ?.filter((child) => child instanceof ReferenceReflection) ?? []
+
+/** Removes what `effect-lock` does not export from the partly public modules, and gives the rest its public name. */
+const keepPublic = (project: ProjectReflection) => {
+  const names = new Map(referencesOf(project).map((link) => [link.getTargetReflectionDeep(), link.name]))
+  for (const module of project.children?.filter(({ name }) => name in partlyPublic) ?? []) {
+    for (const child of [...module.children ?? []]) {
+      const name = names.get(child)
+      if (name === undefined) project.removeReflection(child)
+      else child.name = name
+    }
+  }
+}
+
+const firstIfNamed = (name: string) => (a: Reflection, b: Reflection) =>
+  Number(b.name === name) - Number(a.name === name)
+
+/** The names in one category of a module. */
+const namesIn = (module: DeclarationReflection, category: string): Array<string> =>
+  module.categories?.find(({ title }) => title === category)?.children.map(({ name }) => name) ?? []
+
+/** Links to all errors by name: those of a lock first, with the reasons under `LockBackendError`. */
+const errorItems = (project: ProjectReflection): Array<DefaultTheme.SidebarItem> => {
+  return (project.children ?? []).toSorted(firstIfNamed("LockError")).flatMap((module) => {
+    const item = (text: string) => ({ text, link: `/api/${module.name}#${text}` })
+    return namesIn(module, "errors").map((name) =>
+      name === "LockBackendError"
+        ? { ...item(name), collapsed: true, items: namesIn(module, "reasons").map(item) }
+        : item(name)
+    )
+  })
+}
+
+/** Writes the side bar, and a first page that says in a sentence what each module is for. */
+const writeContents = (project: ProjectReflection, folder: string) => {
+  const contents = Object.entries(groups).map(([group, patterns]) => ({
+    group,
+    modules: modulesOf(patterns).map((module) => ({
+      text: titleOf(module).replace(/^.*\//, ""),
+      link: `/api/${module === "index" ? titleOf(module) : module}`,
+      summary: /^[^]*?\.(?=\s|$)/.exec(aboutOf(module))?.[0].replaceAll("\n", " ")
+    }))
+  }))
+  const sidebar = contents.map(({ group, modules }) => ({
+    text: group,
+    items: group === "Errors" ? errorItems(project) : modules.map(({ link, text }) => ({ link, text }))
+  }))
+  const sections = contents.map(({ group, modules }) =>
+    `## ${group}\n\n${modules.map(({ link, summary, text }) => `- [${text}](${link}.md): ${summary}\n`).join("")}`
+  )
+  writeFileSync(path.join(folder, "sidebar.json"), JSON.stringify(sidebar))
+  writeFileSync(path.join(folder, "index.md"), ["# API reference\n", ...sections].join("\n"))
+}
+
+/** Writes the pages and their side bar to `api` in the folder `pages`. */
 export const writeApi = async (pages: string): Promise<void> => {
   const options: TypeDocOptions & PluginOptions = {
     plugin: [load],
     tsconfig: path.join(root, "tsconfig.build.json"),
-    entryPoints: [
-      ..."Lock Permits Job Leader Once Flight Fence Holder index fromUrl layers/* fences/*".split(" "),
-      "testing/{BackendLaws,Doubles,FaultyBackend,RecordLaws,simulation/Simulation,vitest}"
-    ].map((module) => `${root.replaceAll(path.sep, "/")}/src/${module}.ts`),
+    entryPoints: Object.values(groups).flatMap(modulesOf).map((name) =>
+      `${root.replaceAll(path.sep, "/")}/src/${name}.ts`
+    ),
     out: path.join(pages, "api"),
-    navigationJson: path.join(pages, "api/navigation.json"),
     entryFileName: "index.md",
     name: "API reference",
     readme: "none",
@@ -86,7 +185,9 @@ export const writeApi = async (pages: string): Promise<void> => {
     disableSources: true,
     sort: ["source-order"],
     sortEntryPoints: false,
-    categoryOrder: ["acquiring", "running", "leading", "layers", "constructors", "*", "errors", "models", "Other"],
+    categoryOrder:
+      "exports services acquiring running leading layers constructors * errors reasons models references schedules"
+        .split(" "),
     hidePageHeader: true,
     hideBreadcrumbs: true,
     useCodeBlocks: true,
@@ -105,11 +206,13 @@ export const writeApi = async (pages: string): Promise<void> => {
     reflection.type = app.converter.convertType(context.withScope(reflection), type)
   })
   app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => {
+    keepPublic(project)
+    for (const reference of referencesOf(project)) {
+      reference.comment = new Comment([], [new CommentTag("@category", [{ kind: "text", text: "exports" }])])
+    }
     for (const module of project.children ?? []) {
-      // TypeDoc takes the comment at the top of a file only if it has the tag @module.
-      const about = /^\/\*\*\n([^]*?) \*\//.exec(read(`src/${module.name}.ts`))?.[1]?.replace(/^ \* ?/gm, "") ?? ""
       const code = `\`\`\`ts\n${importOf(module.name)}\n\`\`\``
-      module.comment = new Comment([{ kind: "code", text: `${about}\n${code}` }])
+      module.comment = new Comment([{ kind: "code", text: `${aboutOf(module.name)}\n\n${code}` }])
       if (module.name === "index") module.name = "effect-lock"
     }
     // The members that every error class of Effect has.
@@ -120,12 +223,23 @@ export const writeApi = async (pages: string): Promise<void> => {
   })
   app.renderer.on(Renderer.EVENT_END_PAGE, (page) => {
     page.contents = (page.contents ?? "")
+      .replace(/^# (\w+)$/m, (_, module) => `# ${titleOf(module)}`)
       // TypeDoc drops the namespace of a type, and `Input` alone is unclear.
       .replace(/(?<=[:|=] |<)Input\b/g, "Duration.Input")
       // A category may have the name of an export, so it needs a separate anchor.
       .replace(/^## (\w)(\w+)$/gm, (_, first, rest) => `## ${first.toUpperCase()}${rest} {#category-${first}${rest}}`)
+    // These pages are about one type, so their outline lists its members.
+    if (/^(Lease|LockOptions)\.md$/.test(page.url)) page.contents = `---\noutline: [3, 5]\n---\n\n${page.contents}`
   })
   const project = await app.convert()
-  if (project !== undefined) await app.generateOutputs(project)
-  if (project === undefined || app.logger.hasErrors()) throw new Error("TypeDoc failed, see above")
+  if (project === undefined) throw new Error("TypeDoc failed, see above")
+  for (const module of project.children ?? []) {
+    const [lost] = namesIn(module, "Other")
+    if (lost !== undefined) throw new Error(`${lost} of ${module.name} needs a @category`)
+    // The type that a page is named after comes first.
+    for (const category of module.categories ?? []) category.children.sort(firstIfNamed(module.name))
+  }
+  await app.generateOutputs(project)
+  if (app.logger.hasErrors()) throw new Error("TypeDoc failed, see above")
+  writeContents(project, path.join(pages, "api"))
 }

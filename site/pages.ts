@@ -11,7 +11,7 @@ export const read = (file: string): string => readFileSync(path.join(root, file)
 /** The side bar: groups, and the title of each file in it. */
 export const plan: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   "Guides": {
-    "README.md": "Install and run",
+    "README.md": "Introduction",
     "docs/locks.md": "Locks",
     "docs/permits.md": "At most n at once",
     "docs/job.md": "Scheduled jobs",

@@ -29,12 +29,13 @@ export const shown = (error: Error): unknown => {
  * **Details**
  *
  * `reason` says why the waiting ended:
- * - `WaitOver`: the `wait` budget ran out, or the call was not willing to wait.
+ *
+ * - `WaitOver`: `wait` has passed, or was 0.
  * - `ScheduleOver`: the `schedule` ended.
  * - `QueueFull`: `maxWaiters` callers in this process are already waiting for this key.
  * - `Self`: this fiber, or the guarded region it runs in, already holds the key and would wait for itself forever.
  *
- * `attempts` counts this call's refusals. `waited` is the time since the call. `holders` is the last observation.
+ * `attempts` counts this call's refusals. `waited` is the time since the call. `holders` had the lock at the last attempt.
  * `detail` says how the caller came to hold the key itself, if that is known.
  *
  * @category errors

@@ -30,6 +30,19 @@ export interface Permits<R> {
   /**
    * Waits for this many permits, runs the effect, and releases them. If their lease is lost, the effect is interrupted
    * and the result is `LockLost`.
+   *
+   * **Example** (Three of five permits)
+   *
+   * ```ts
+   * import { Effect } from "effect"
+   * import { Permits } from "effect-lock"
+   * import * as MemoryLock from "effect-lock/layers/Memory"
+   *
+   * const program = Effect.succeed("exported").pipe(Permits.make("exports", 5).withPermits(3))
+   *
+   * console.log(await Effect.runPromise(program.pipe(Effect.provide(MemoryLock.layer()))))
+   * // prints: exported
+   * ```
    */
   readonly withPermits: (permits: number) => <A, E, R2>(
     self: Effect.Effect<A, E, R2>
@@ -92,16 +105,32 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): PermitsOn<I>
 })
 
 /**
- * A named semaphore with `limit` permits, at most 1,000,000: `const exports = Permits.make("exports", 5)`. This sends
- * nothing, and the server needs no setup.
+ * A named semaphore with `limit` permits, at most 1,000,000. This sends nothing, and the server needs no setup.
+ *
+ * **Example** (At most five exports at once)
+ *
+ * ```ts
+ * import { Effect } from "effect"
+ * import { Permits } from "effect-lock"
+ * import * as MemoryLock from "effect-lock/layers/Memory"
+ *
+ * const slots = Permits.make("exports", 5)
+ *
+ * const small = Effect.succeed("one table").pipe(slots.withPermit)
+ * const large = Effect.succeed("all tables").pipe(slots.withPermits(3))
+ * const program = Effect.all([small, large], { concurrency: 2 }).pipe(Effect.map((all) => all.join(", ")))
+ *
+ * console.log(await Effect.runPromise(program.pipe(Effect.provide(MemoryLock.layer()))))
+ * // prints: one table, all tables
+ * ```
  *
  * **Details**
  *
  * Each permit is a lease. It is renewed automatically, released however the effect ends, and free after its ttl if the
  * process dies. Callers that need few permits can't starve a caller that needs many.
  *
- * Each caller brings its own limit. While programs disagree, as during a deployment, the smallest limit among the
- * holders applies, so each can rely on its own.
+ * Each caller passes its own limit. If the limits differ, as during a deployment, the smallest one among the holders
+ * applies.
  *
  * **Gotchas**
  *

@@ -1,5 +1,4 @@
-import type { NavigationItem } from "typedoc-plugin-markdown"
-import { type DefaultTheme, defineConfig, type MarkdownRenderer } from "vitepress"
+import { defineConfig, type MarkdownRenderer } from "vitepress"
 import { examplePages, placeOf, plan, read } from "../pages.ts"
 
 const padlock = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'>"
@@ -7,10 +6,6 @@ const padlock = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'>"
   + "<rect x='3' y='7' width='10' height='8' rx='2' fill='%231a7f64'/></svg>"
 
 const item = (text: string, place: string) => ({ text, link: `/${place.replace(/(index)?\.md$/, "")}` })
-
-/** A module, or a folder of modules, of TypeDoc's navigation. */
-const apiItem = ({ children = [], path, title }: NavigationItem): DefaultTheme.SidebarItem =>
-  path ? item(title, `api/${path}`) : { text: title, items: children.map(apiItem) }
 
 /** Gives each cell the heading of its column. On a phone, style.css then shows each row as a card. */
 const labelCells = (markdown: MarkdownRenderer) =>
@@ -61,7 +56,7 @@ export default defineConfig({
         items: Object.entries(pages).map(([file, title]) => item(title, placeOf(file)))
       })),
       "/examples/": examplePages().map(([place, markdown]) => item(markdown.slice(2, markdown.indexOf("\n")), place)),
-      "/api/": JSON.parse(read("site/build/pages/api/navigation.json")).map(apiItem)
+      "/api/": JSON.parse(read("site/build/pages/api/sidebar.json"))
     },
     search: {
       provider: "local",

@@ -2,10 +2,9 @@
  * Locks in a directory, for the processes of one machine. No server is needed.
  *
  * Provide `FileSystem` and `Path`, for example with `NodeServices.layer` of `@effect/platform-node`.
- *
- * A lock is a directory of generations, each a file created by `link()`. `backends/file/acquire.ts` explains why only
- * one process can win.
  */
+// A lock is a directory of generations, each a file created by `link()`. backends/file/acquire.ts explains why only one
+// process can win.
 import type * as Config from "effect/Config"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"

@@ -173,7 +173,8 @@ export interface KubeconfigOptions extends CommonOptions {
  * - Each key leaves a Lease object behind, so keep the number of keys bounded.
  * - The `HttpClient` must not retry or follow redirects. Over HTTP/2, one connection that dies silently loses all
  *   locks; with `NodeHttpClient.layerUndici`, HTTP/2 is turned off for you.
- * - After a crash, processes that try only once get the lock later than a waiter would: by `maxSkew` and one attempt.
+ * - After a crash, a caller that does not wait is refused on its first try. A later try gets the lock, once the ttl and
+ *   a little more than `maxSkew` have passed since the first. With `expiry: "serverDate"`, one try is enough.
  * - Provide the layer once, around the whole program, or make a `ManagedRuntime` of it. Each run builds it again.
  *
  * @category layers
