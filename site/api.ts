@@ -43,7 +43,7 @@ const partlyPublic: Readonly<Record<string, string>> = {
   LockBackend: "The service that every layer provides, and what you implement for a backend of your own."
 }
 
-const titleOf = (module: string): string => ({ index: "effect-lock", LockError: "Errors" })[module] ?? module
+const titleOf = (module: string): string => ({ index: "effect-lock", LockError: "Errors of a lock" })[module] ?? module
 
 /** Shows a signature, its comment and links to its types, without the sections that repeat it piece by piece. */
 class Brief extends MarkdownTheme {
@@ -226,6 +226,13 @@ export const writeApi = async (pages: string): Promise<void> => {
       .replace(/^# (\w+)$/m, (_, module) => `# ${titleOf(module)}`)
       // TypeDoc drops the namespace of a type, and `Input` alone is unclear.
       .replace(/(?<=[:|=] |<)Input\b/g, "Duration.Input")
+      // TypeDoc breaks a union into lines, and indents them unevenly.
+      .replace(
+        /^```ts[^]*?^```/gm,
+        (code) => code.replace(/ *\n *\| /g, " | ").replace(/(?<=[,:=]|=>) \||(?<=[<(]) \| /g, "")
+      )
+      // As sections, the exports of other pages would crowd those pages out of the search.
+      .replace(/^### \w+ \{#(\w+)\}\n+Re-exports (.*)\n+(?:\*\*\*\n+)?/gm, `- <span id="$1"></span>$2\n`)
       // A category may have the name of an export, so it needs a separate anchor.
       .replace(/^## (\w)(\w+)$/gm, (_, first, rest) => `## ${first.toUpperCase()}${rest} {#category-${first}${rest}}`)
     // These pages are about one type, so their outline lists its members.

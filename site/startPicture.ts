@@ -8,7 +8,7 @@ const demonstration = ["--conditions=effect-lock-source", "examples/kill-and-pau
 const printed = execFileSync(process.execPath, demonstration, { cwd: root, encoding: "utf8" })
 
 // The first line names a temporary folder of this machine.
-const lines = ["$ npm start", ...printed.replace(/ \(files in .*\)/, "").trimEnd().split("\n")]
+const output = ["$ npm start", ...printed.replace(/ \(files in .*\)/, "").trimEnd().split("\n")]
 
 const styleOf = (line: string): string => {
   if (/SIG(KILL|STOP)|LockLost|refuses/.test(line) && !line.startsWith("  ok")) return "fault"
@@ -16,15 +16,28 @@ const styleOf = (line: string): string => {
   return line.startsWith(" ") ? "event" : "heading"
 }
 
+/** With this many characters in a line, a page shows the picture at about its own size. */
+const columns = 90
+
+/** Breaks a long line at a space. The rest continues under the line's last column. */
+const wrapped = (line: string): ReadonlyArray<string> => {
+  const end = line.lastIndexOf(" ", columns)
+  const indent = /^.* {2}(?=\S)/.exec(line.slice(0, end))?.[0].length ?? 0
+  if (line.length <= columns || end <= indent) return [line]
+  return [line.slice(0, end), ...wrapped(" ".repeat(indent) + line.slice(end + 1))]
+}
+
+const lines = output.flatMap((line) => wrapped(line).map((text) => ({ text, style: styleOf(line) })))
+
 const escaped = (text: string): string => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;")
 
 const [margin, characterWidth, lineHeight] = [16, 7.3, 17]
-const width = Math.ceil(2 * margin + characterWidth * Math.max(...lines.map(({ length }) => length)))
+const width = Math.ceil(2 * margin + characterWidth * Math.max(...lines.map(({ text }) => text.length)))
 const height = 2 * margin + lineHeight * lines.length
 
-const texts = lines.flatMap((line, index) => {
+const texts = lines.flatMap(({ style, text }, index) => {
   const place = `x="${margin}" y="${margin + lineHeight * index + 12}"`
-  return line === "" ? [] : [`  <text class="${styleOf(line)}" ${place}>${escaped(line)}</text>`]
+  return text === "" ? [] : [`  <text class="${style}" ${place}>${escaped(text)}</text>`]
 })
 
 writeFileSync(

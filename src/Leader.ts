@@ -268,7 +268,8 @@ const leaders = on(LockBackend)
  *
  * **Details**
  *
- * After an outage, this process rejoins the election. Resources that `body` adds to its `Scope` are closed with the term.
+ * After an outage, this process rejoins the election. Resources that `body` adds to its `Scope` are closed with the
+ * term.
  * `term.fencingToken` numbers the terms. Show it to the resource before the first read (`Fence.claim`). A resource that
  * refuses it ends the term, and this process yields for longer each time.
  *

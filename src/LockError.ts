@@ -35,8 +35,8 @@ export const shown = (error: Error): unknown => {
  * - `QueueFull`: `maxWaiters` callers in this process are already waiting for this key.
  * - `Self`: this fiber, or the guarded region it runs in, already holds the key and would wait for itself forever.
  *
- * `attempts` counts this call's refusals. `waited` is the time since the call. `holders` had the lock at the last attempt.
- * `detail` says how the caller came to hold the key itself, if that is known.
+ * `attempts` counts this call's refusals. `waited` is the time since the call. `holders` had the lock at the last
+ * attempt. `detail` says how the caller came to hold the key itself, if that is known.
  *
  * @category errors
  */

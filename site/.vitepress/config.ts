@@ -32,11 +32,16 @@ export default defineConfig({
   vite: { build: { chunkSizeWarningLimit: 2_000 } },
   markdown: {
     theme: { light: "github-light-high-contrast", dark: "github-dark-high-contrast" },
+    // A long call may wrap after a parenthesis, instead of in the middle of a name.
+    codeTransformers: [{ postprocess: (html, { lang }) => lang === "ts" ? html.replace(/\((?!\))/g, "(<wbr>") : html }],
     languageAlias: { cron: "sh" },
     // The pages are written for GitHub's anchors.
     anchor: { slugify: (title) => title.toLowerCase().replace(/[^\w\- ]/g, "").replaceAll(" ", "-") },
     config: (markdown) => {
       labelCells(markdown)
+      // On a phone a picture scrolls sideways, because its text would be too small to read.
+      const image = markdown.renderer.rules.image!
+      markdown.renderer.rules.image = (...parts) => `<span class="picture" tabindex="0">${image(...parts)}</span>`
       // `v-pre` keeps Vue from evaluating `{{ … }}`. `<wbr>` lets a long name wrap, so that its table fits.
       markdown.renderer.rules["code_inline"] = (tokens, index) => {
         const code = markdown.utils.escapeHtml(tokens[index]?.content ?? "")

@@ -173,8 +173,8 @@ export interface KubeconfigOptions extends CommonOptions {
  * - Each key leaves a Lease object behind, so keep the number of keys bounded.
  * - The `HttpClient` must not retry or follow redirects. Over HTTP/2, one connection that dies silently loses all
  *   locks; with `NodeHttpClient.layerUndici`, HTTP/2 is turned off for you.
- * - After a crash, a caller that does not wait is refused on its first try. A later try gets the lock, once the ttl and
- *   a little more than `maxSkew` have passed since the first. With `expiry: "serverDate"`, one try is enough.
+ * - After a crash, a caller that does not wait is refused on its first try, however late that is. So a daily job misses
+ *   a day. Set `expiry: "serverDate"` to prevent that.
  * - Provide the layer once, around the whole program, or make a `ManagedRuntime` of it. Each run builds it again.
  *
  * @category layers
