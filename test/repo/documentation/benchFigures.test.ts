@@ -19,10 +19,13 @@ const shapes: Readonly<Record<string, string>> = {
   "PostgreSQL, 80 callers in 8 processes, one lock": "PostgreSQL, 1 ms away: 8 processes × 10 waiters"
 }
 
+/** The README has the units in its headings. */
+const withoutUnit = (cell: string): string => /^\d/.test(cell) ? cell.replace(/ (locks\/s|ms)/g, "") : cell
+
 it("the README's figures are those of bench/results", () => {
   const measured = tableOf("bench/results/README.md", "Shape")
   assert.deepStrictEqual<unknown>(
     [...tableOf("README.md", "Load")],
-    Object.entries(shapes).map(([name, shape]) => [name, measured.get(shape)])
+    Object.entries(shapes).map(([name, shape]) => [name, measured.get(shape)?.map(withoutUnit)])
   )
 })

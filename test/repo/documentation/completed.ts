@@ -35,7 +35,7 @@ const endings: Readonly<Record<string, string>> = {
       Effect.provide(FaultyBackend.FaultyBackend.use(({ inject }) => inject({ _tag: "Outage" })), context))
     const losing = Doubles.loseAfter(MemoryLock.layer({ defaults: { ttl: "1 second" } }), 0)
     const infos = Logger.layer([Logger.make(({ logLevel, message }) =>
-      logLevel === "Info" && console.log(String(message).split(":")[0]))])
+      logLevel === "Info" && console.log(String(message)))])
     const show = (self: Effect.Effect<void, { _tag: string }, LockBackend>, layer: Layer.Layer<LockBackend>) =>
       Effect.gen(function*() {
         const fiber = yield* Effect.forkChild(Effect.match(self, { onSuccess: () => "done", onFailure: (e) => e._tag }))
@@ -47,7 +47,7 @@ const endings: Readonly<Record<string, string>> = {
     await show(continues, losing) // prints: done
     await show(guarded, MemoryLock.layer()) // prints: done
     await show(retried, Doubles.alwaysContended()) // prints: LockContended
-    await show(handled, Doubles.alwaysContended()) // prints: another process has the lock
+    await show(handled, Doubles.alwaysContended()) // prints: the lock is taken
     // prints: done
     await show(handled, down) // prints: the server failed
     // prints: done
