@@ -6,7 +6,7 @@
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
-import { Console, Effect, Layer, Logger, Option, Stdio } from "effect"
+import { Console, Effect, Layer, Logger, Option, References, Stdio } from "effect"
 import { withLock } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
 import { obey } from "./children.ts"
@@ -29,7 +29,7 @@ const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   yield* Console.log("released")
 })
 
-// The test reads standard output.
-const logging = Layer.succeed(Logger.LogToStderr, true)
+// The test reads standard output, and causes the losses that the library would warn of.
+const logging = Layer.merge(Layer.succeed(Logger.LogToStderr, true), Layer.succeed(References.MinimumLogLevel, "Error"))
 
 obey(worker).pipe(Effect.provide(Layer.merge(NodeServices.layer, logging)), NodeRuntime.runMain)
