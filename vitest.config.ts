@@ -51,6 +51,7 @@ export default defineConfig({
       }
     ],
     pool: "forks",
+    setupFiles: ["test/support/seedUnitTests.ts"],
     sequence: { sequencer: LongFilesFirst },
     // More than the cores, because many files mostly wait for servers.
     maxWorkers: Math.min(availableParallelism() + 2, 8),

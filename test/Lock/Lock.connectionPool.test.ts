@@ -72,11 +72,14 @@ describe("a burst of callers", () => {
 
   it.effect("the core sends no more attempts than a slow server answers in time, whatever the pool's size", () =>
     Effect.gen(function*() {
-      const { provide } = yield* pooled({ connections: 128, workers: 1 })
+      const { link, provide } = yield* pooled({ connections: 128, workers: 1 })
       const { lines, logged } = log()
       const held = Lock.guard(Effect.sleep("8 seconds"), "held", { ttl: "4 seconds" })
       const burst = many(400, (n) => Lock.guard(Effect.sleep("9 seconds"), `k${n}`))
       const callers = yield* fork(Effect.all([held, burst], { concurrency: 2 }).pipe(provide, logged))
+      yield* TestClock.adjust("7 seconds")
+      // The server answers 50 a second, so no attempt takes more than a quarter of its 5 seconds.
+      assert.isAtMost(link.mostInDriver, 62)
       yield* TestClock.adjust("1 minute")
       yield* Fiber.join(callers)
       assert.isEmpty(lines.filter((line) => !line.includes("answers, but")))
