@@ -46,7 +46,7 @@ const endings: Readonly<Record<string, string>> = {
     await show(stops, losing) // prints: LockLost
     await show(continues, losing) // prints: done
     await show(guarded, MemoryLock.layer()) // prints: done
-    await show(retried, Doubles.alwaysContended()) // prints: LockContended
+    await show(limited, Doubles.alwaysContended()) // prints: LockContended
     await show(handled, Doubles.alwaysContended()) // prints: the lock is taken
     // prints: done
     await show(handled, down) // prints: the server failed

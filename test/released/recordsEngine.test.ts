@@ -8,10 +8,10 @@ import * as Effects from "effect"
 import * as Records from "effect-lock/layers/Records"
 import { createRequire } from "node:module"
 import { pathToFileURL } from "node:url"
-import { chance } from "../../../src/testing/simulation/World.ts"
-import { sized } from "../../support/size.ts"
+import { chance } from "../../src/testing/simulation/World.ts"
+import { sized } from "../support/size.ts"
 
-const found = createRequire(new URL("../../released/ec0fc1f/package.json", import.meta.url))
+const found = createRequire(new URL("./ec0fc1f/package.json", import.meta.url))
 const load = <Module>(name: string): Promise<Module> =>
   import(/* @vite-ignore */ pathToFileURL(found.resolve(name)).href)
 
