@@ -3,7 +3,7 @@
  * simulation's clock, which skips ahead whenever all fibers wait.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Duration, Effect, Exit, Logger, type Scope } from "effect"
+import { Cause, Duration, Effect, Exit, Logger, Option, type Scope } from "effect"
 import { LockBackend, type LockBackendError } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import type { Store } from "effect-lock/layers/Records"
@@ -30,13 +30,15 @@ const around =
   <Args extends Array<unknown>, A, E>(operation: (...args: Args) => Effect.Effect<A, E>) =>
   (...args: Args) => Effect.tap(Effect.andThen(step, Effect.suspend(() => operation(...args))), step)
 
-const memory: Subject = (step) => ({
+type Service = LockBackend["Service"]
+
+const memory = (step: Effect.Effect<void>, change = (real: Service) => real): ReturnType<Subject> => ({
   laws: BackendLaws.all,
   environment: Effect.gen(function*() {
     const store = yield* Memory.makeStore()
     const slow = around(step)
     const make = (namespace = "") =>
-      Effect.flatMap(Memory.make({ store, namespace }), (real) =>
+      Effect.flatMap(Effect.map(Memory.make({ store, namespace }), change), (real) =>
         LockBackend.make({
           ...real,
           tryAcquire: slow(real.tryAcquire),
@@ -130,6 +132,36 @@ describe.each(subjects)("the laws on %s", (_, subject, count) => {
       assert.deepStrictEqual(failures, [])
     })
   }
+})
+
+describe("the laws on a machine that is too slow for their first run", () => {
+  /** Memory, on which `change` spoils the requests for the first key. Each run of a law has other keys. */
+  const spoiling =
+    (change: (real: Service, isFirst: (key: string) => boolean) => Partial<Service>): Subject => (step) => {
+      let first: string | undefined
+      return memory(step, (real) => ({ ...real, ...change(real, (key) => (first ??= key) === key) }))
+    }
+
+  const losesReleases = spoiling((real, isFirst) => ({
+    release: (request) => Option.isSome(request.handle) && isFirst(request.key) ? Effect.never : real.release(request)
+  }))
+  const releasing = ["scope-releases", "early-release", "if-available", "waiter-is-served", "backend-closed"]
+  it.each(releasing)("lease/%s passes if every try of a release times out", (id) => {
+    assert.isUndefined(check(losesReleases, `lease/${id}`, () => Effect.void).failure)
+  })
+
+  const queuesNobody = spoiling((real, isFirst) => ({
+    tryAcquire: (request) =>
+      Effect.delay(
+        real.tryAcquire(request),
+        request.willWait && isFirst(request.key) ? Duration.divideUnsafe(request.budget, 3) : 0
+      ),
+    awaitTurn: (request) => isFirst(request.key) ? Effect.never : real.awaitTurn!(request)
+  }))
+  const waiting = BackendLaws.all.map(({ id }) => id).filter((id) => id.startsWith("waiting/"))
+  it.each(waiting)("%s passes if a slow refusal leaves the waiter without wake-ups", (id) => {
+    assert.isUndefined(check(queuesNobody, id, () => Effect.void).failure)
+  })
 })
 
 describe("the laws about leases under TestClock, where time passes only if a law lets it", () => {

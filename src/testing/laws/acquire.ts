@@ -30,6 +30,13 @@ export const acquire = (
 export const acquireShort = (probe: Probe, key: string, options?: LockOptions): Check<Lease> =>
   drive(probe, acquire(probe, probe.first, key, probe.scope, { ...options, ttl: probe.ttl }), soon, "a lease")
 
+/** Runs something that releases a lease. That never fails, so only its duration shows that the core may have given up. */
+export const releasing = (probe: Probe, self: Effect.Effect<void>): Effect.Effect<void> =>
+  Effect.map(Effect.timed(self), ([took]) => probe.excuse(Effect.succeed(Duration.toMillis(took) >= slowRelease)))
+
+/** Milliseconds. */
+const slowRelease = 1000
+
 /** Expects the lease to stay valid for that many times the short ttl, and the backend to show its holder then. */
 export const staysHeld = (probe: Probe, lease: Lease, times: number): Check =>
   Effect.gen(function*() {

@@ -16,7 +16,7 @@ import {
   withLockIfAvailable
 } from "../../index.ts"
 import { Inconclusive, type Law } from "../Law.ts"
-import { acquire, expectLost, lockOn } from "./acquire.ts"
+import { acquire, expectLost, lockOn, releasing } from "./acquire.ts"
 import { drive, driveContenders, driveFiber, mustSucceed, soon } from "./drive.ts"
 import { describeExit, describeHolders } from "./format.ts"
 import { allFree, interruptEverywhere } from "./interruption.ts"
@@ -42,7 +42,7 @@ export const leases: ReadonlyArray<Law> = [
         const scope = yield* Scope.make()
         const lease = yield* acquire(probe, probe.first, key, scope)
         yield* probe.heldBy(probe.second, key, lease.ownerId, "its scope is open")
-        yield* Scope.close(scope, end)
+        yield* releasing(probe, Scope.close(scope, end))
         yield* probe.released(
           probe.second,
           yield* probe.grant(probe.second, key, {}, "the scope of its lease was closed")
@@ -60,7 +60,7 @@ export const leases: ReadonlyArray<Law> = [
       const work = yield* Effect.forkIn(Effect.exit(lease.guard(Effect.never)), probe.scope, {
         startImmediately: true
       })
-      yield* lease.release
+      yield* releasing(probe, lease.release)
       yield* expectLost(probe, yield* driveFiber(probe, work, soon, "guarded work to end"), "Released")
       yield* probe.grant(probe.second, key, {}, "its lease was released")
     }
@@ -78,7 +78,7 @@ export const leases: ReadonlyArray<Law> = [
         const lease = yield* through(probe, service, trying, withLockIfAvailable(key, { ttl: probe.longTtl }))
         yield* probe.expect(Option.isNone(lease), "None (the lock is held)", "a lease")
       }
-      yield* Scope.close(holding, Exit.void)
+      yield* releasing(probe, Scope.close(holding, Exit.void))
       const lease = yield* through(probe, probe.second, trying, withLockIfAvailable(key, { ttl: probe.longTtl }))
       yield* probe.expect(Option.isSome(lease), "a lease (the lock is free)", "None")
       yield* Scope.close(trying, Exit.void)
@@ -125,7 +125,7 @@ export const leases: ReadonlyArray<Law> = [
         startImmediately: true
       })
       yield* probe.pass(Duration.millis(100))
-      yield* Scope.close(holding, Exit.void)
+      yield* releasing(probe, Scope.close(holding, Exit.void))
       const lease = yield* driveFiber(probe, waiter, soon, "the waiter to get the lock (it was released)")
       yield* probe.heldBy(probe.first, key, lease.ownerId, "it waited for the lock")
     }

@@ -7,7 +7,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import { Inconclusive, type Law } from "../Law.ts"
-import { acquire, acquireShort, expectLost, hasLost, staysHeld, whileTrusted } from "./acquire.ts"
+import { acquire, acquireShort, expectLost, hasLost, releasing, staysHeld, whileTrusted } from "./acquire.ts"
 import { drive, driveFiber, soon } from "./drive.ts"
 import { law } from "./law.ts"
 import type { Probe } from "./probe.ts"
@@ -86,7 +86,7 @@ export const lostLeases: ReadonlyArray<Law> = [
       const backend = yield* probe.answer(Scope.provide(withNamespace(`closing-${key}`), closing))
       const observer = yield* probe.answer(Scope.provide(withNamespace(`closing-${key}`), probe.scope))
       const lease = yield* acquire(probe, backend, key, probe.scope)
-      yield* drive(probe, Scope.close(closing, Exit.void), soon, "the backend to close")
+      yield* drive(probe, releasing(probe, Scope.close(closing, Exit.void)), soon, "the backend to close")
       yield* expectLost(probe, yield* Effect.exit(lease.check), "BackendClosed")
       yield* probe.grant(observer, key, {}, "the backend of its lease was closed")
     },
