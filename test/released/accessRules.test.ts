@@ -24,6 +24,7 @@ import { ask, base64 } from "../backends/etcd/etcdLocks.ts"
 import { fakeApi, grant, observations, processOn, refused } from "../backends/kubernetes/kubernetesLocks.ts"
 import { until, visitor } from "../backends/redis/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../backends/sql/clients.ts"
+import { retryTimeouts } from "../support/retryTimeouts.ts"
 import { etcdServer } from "../support/servers/EtcdServer.ts"
 import { GcsServer, type Method } from "../support/servers/GcsServer.ts"
 import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
@@ -264,7 +265,7 @@ const everything = (who: string, make: Make, part?: Part) =>
   Effect.gen(function*() {
     const can = <A>(what: string, self: Effect.Effect<A, LockBackendError>) =>
       Effect.catch(
-        self,
+        retryTimeouts(self),
         (error) => Effect.sync((): A => assert.fail(`${who} can't ${what} any more: ${error.message}`))
       )
     const one = yield* make

@@ -105,21 +105,23 @@ const grow = ({ ttl, url }: Parameters<Scenario>[0]) => {
   return Effect.delay(Effect.scoped(migrated), ttl / 2)
 }
 
+const pairs = released("package-lock.json").filter(([, folder]) => has(folder, "effect-lock/fromUrl")).map(
+  ([commit, folder]) => {
+    // The sample leaves the servers without parts to the early version.
+    const places = isEarly(commit)
+      ? common
+      : [...sized({ whole: common, sample: common.filter((place) => sharing.includes(place)) }), ...stores]
+    /** The servers on which both versions have parts. */
+    const shared = isEarly(commit) ? [] : [...sharing, ...stores]
+    // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
+    const versions = oncePerFile(Effect.tap(startBoth(commit, folder), loadDrivers([...places, ...shared])))
+    return { commit, folder, places, shared, versions }
+  }
+)
+
 describe("a released version beside this one", { concurrent: true }, () => {
-  for (
-    const [commit, folder] of released("package-lock.json").filter(([, folder]) => has(folder, "effect-lock/fromUrl"))
-  ) {
+  for (const { commit, folder, places, shared, versions } of pairs) {
     describe(`${commit} and this version`, () => {
-      // The sample leaves the servers without parts to the early version.
-      const places = isEarly(commit)
-        ? common
-        : [...sized({ whole: common, sample: common.filter((place) => sharing.includes(place)) }), ...stores]
-      /** The servers on which both versions have parts. */
-      const shared = isEarly(commit) ? [] : [...sharing, ...stores]
-
-      // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
-      const versions = oncePerFile(Effect.tap(startBoth(commit, folder), loadDrivers([...places, ...shared])))
-
       /** The locks that a process of each version took on every server before it was killed. */
       const killed = oncePerFile(Effect.gen(function*() {
         const victims = yield* startBoth(commit, folder)
@@ -203,20 +205,6 @@ describe("a released version beside this one", { concurrent: true }, () => {
             })
         )
       }
-
-      for (
-        const { isInstalled, scheme, url } of isEarly(commit)
-          ? [...sharing, ...sized({ whole: [cluster], sample: [] })]
-          : [cluster]
-      ) {
-        for (const { name, run } of besideParts) {
-          it.live.skipIf(!isInstalled)(`on ${scheme}, the released version ${name}`, () =>
-            Effect.gen(function*() {
-              const [old] = yield* versions
-              yield* run(yield* url, scheme, old!)
-            }))
-        }
-      }
     })
   }
 
@@ -230,4 +218,20 @@ describe("a released version beside this one", { concurrent: true }, () => {
       const both = yield* Effect.all([keepsLock(at, one!, other!), keepsLock(at, other!, one!)], { concurrency: 2 })
       assert.deepStrictEqual(both.flatMap(({ complaints }) => complaints), [])
     }))
+})
+
+// These run after the others, whose doubles keep this process busy. On PostgreSQL its waiters would fall back to polling.
+describe("a released version without parts beside parts of this one", () => {
+  for (const { commit, versions } of pairs) {
+    const places = isEarly(commit) ? [...sharing, ...sized({ whole: [cluster], sample: [] })] : [cluster]
+    for (const { isInstalled, scheme, url } of places) {
+      for (const { name, run } of besideParts) {
+        it.live.skipIf(!isInstalled)(`on ${scheme}, ${commit} ${name}`, () =>
+          Effect.gen(function*() {
+            const [old] = yield* versions
+            yield* run(yield* url, `${scheme}-${commit}`, old!)
+          }), { concurrent: true })
+      }
+    }
+  }
 })

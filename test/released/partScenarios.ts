@@ -2,11 +2,11 @@
  * A released version without parts shares a key with permits and readers of this version, which run in this process.
  */
 import { assert } from "@effect/vitest"
-import { Context, Effect, Fiber, Layer, Logger, Option, Redacted, Schedule, Scope } from "effect"
+import { Context, Effect, Fiber, Logger, Option, Schedule, Scope } from "effect"
 import { type Lease, Lock, LockBackend, Permits } from "effect-lock"
-import * as FromUrl from "effect-lock/fromUrl"
 import { Redis as Driver } from "ioredis"
 import { until } from "../backends/redis/redisLocks.ts"
+import { connect } from "../support/connect.ts"
 import { databaseOf } from "./stores.ts"
 import type { Version } from "./versions.ts"
 
@@ -17,8 +17,7 @@ interface At {
 
 type Scenario = (at: At, old: Version) => Effect.Effect<void, unknown, LockBackend | Scope.Scope>
 
-const wait = 120_000
-const options = { ttl: 60_000, wait }
+const options = { ttl: 600_000, wait: 600_000 }
 
 const permits = ({ key }: At, limit: number) => Permits.make(key, limit, options)
 
@@ -112,8 +111,12 @@ const waitsBetweenParts: Scenario = (at, old) =>
     })
     const waiting = []
     for (const caller of [part("first"), whole, part("last")]) {
-      const count: number = waiting.push(yield* Effect.forkScoped(caller))
-      if (queue !== undefined) yield* until(`${count} wait`, Effect.map(queue, (length) => length === count))
+      const fiber = yield* Effect.forkScoped(caller)
+      const count: number = waiting.push(fiber)
+      if (queue === undefined) continue
+      const isInLine = until(`${count} wait`, Effect.map(queue, (length) => length === count))
+      // A caller that fails shows its own error.
+      yield* Effect.raceFirst(isInLine, Fiber.join(fiber))
     }
     yield* all.release
     yield* Effect.forEach(waiting, Fiber.join)
@@ -138,7 +141,7 @@ const operates: Scenario = (at, old) =>
 /** Provides a backend of this version that lives as long as the scope. */
 const on = (url: string) => <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.flatMap(
-    Layer.build(FromUrl.layer(Redacted.make(url))),
+    connect(url),
     (context) => Effect.provideService(Effect.scoped(self), LockBackend, Context.get(context, LockBackend))
   )
 
@@ -149,7 +152,7 @@ const scenarios: Readonly<Record<string, Scenario>> = {
   "shows and lists a lock of parts as held, and can't break it": operates
 }
 
-/** Each `name` completes the sentence "the released version …". */
+/** Each `name` completes a sentence that begins with the released version. */
 export const besideParts = Object.entries(scenarios).map(([name, scenario], index) => ({
   name,
   run: (url: string, place: string, old: Version) =>

@@ -57,7 +57,8 @@ const mongodb = async (port: number): Promise<Access<object>> => {
 
 const nats = async (port: number): Promise<Access<Text>> => {
   const connection = await (await import("@nats-io/transport-node")).connect(Servers.natsAdmin(port))
-  const bucket = await new (await import("@nats-io/kv")).Kvm(connection as never).open("locks")
+  const stream = (await import("@nats-io/jetstream")).jetstream(connection as never, { timeout: 120_000 })
+  const bucket = await new (await import("@nats-io/kv")).Kvm(stream).open("locks")
   return {
     read: async () => {
       const keys: Array<string> = []

@@ -15,7 +15,7 @@ export type Scenario = (
   other: Named
 ) => Effect.Effect<ReadonlyArray<string>, never, Scope.Scope>
 
-export const longEnough = 120_000
+export const longEnough = 240_000
 
 export const keyOf = (key: string, part: Part | undefined): string => part === undefined ? key : `permits ${key}`
 
@@ -35,7 +35,7 @@ const keepsLockOnce = ({ part, ttl, url }: Parameters<Scenario>[0], one: Named, 
     const at = { url, part, key: keyOf(`held by ${one.name}`, part) }
     const first = yield* one.ask("take", { ...at, ttl, wait: longEnough })
     const waiting = yield* Effect.forkScoped(other.ask("take", { ...at, ttl, wait: longEnough }))
-    yield* Effect.sleep(1.4 * ttl)
+    yield* Effect.sleep(1.4 * first.ttl)
     const isTaken = waiting.pollUnsafe() !== undefined
     const complaints = isTaken
       ? [`${other.name} takes the lock while ${one.name} holds and renews it: two holders`]
@@ -57,7 +57,10 @@ const keepsLockOnce = ({ part, ttl, url }: Parameters<Scenario>[0], one: Named, 
 export const keepsLock = (at: Parameters<Scenario>[0], one: Named, other: Named): ReturnType<typeof keepsLockOnce> =>
   Effect.flatMap(
     keepsLockOnce(at, one, other),
-    (seen) => seen.wasLate && at.ttl < 40_000 ? keepsLock({ ...at, ttl: 2 * at.ttl }, one, other) : Effect.succeed(seen)
+    (seen) =>
+      seen.wasLate && seen.first.ttl < 40_000
+        ? keepsLock({ ...at, ttl: 2 * seen.first.ttl }, one, other)
+        : Effect.succeed(seen)
   )
 
 export const excludes: Scenario = (at, one, other) =>

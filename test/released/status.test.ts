@@ -4,9 +4,9 @@
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Option, Redacted, Schedule } from "effect"
+import { Effect, Fiber, Option, Schedule } from "effect"
 import { Lock, Permits, type Status } from "effect-lock"
-import * as FromUrl from "effect-lock/fromUrl"
+import { connect } from "../support/connect.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { nats } from "../support/servers/stores.ts"
 import { urls } from "../support/servers/urls.ts"
@@ -48,7 +48,7 @@ for (const [commit, folder] of released("package-lock.json").filter(([commit]) =
             const hasQueue = scheme !== "nats"
             // Another URL makes another layer, with a separate place in the queue.
             const [holds, waits] = [{ url, key }, { url: `${url}${url.includes("?") ? "&" : "?"}ttl=61s`, key }]
-            const layer = yield* Layer.build(FromUrl.layer(Redacted.make(url)))
+            const layer = yield* connect(url)
             yield* Effect.gen(function*() {
               const holders = [
                 { ...yield* old.ask("take", { ...holds, ...times, part: of(2) }), part: of(2) },

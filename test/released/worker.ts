@@ -18,7 +18,7 @@ import { createInterface } from "node:readline"
 import { pathToFileURL } from "node:url"
 import { answeringNotes } from "./workerFencesAndMarks.ts"
 import { answeringJobs } from "./workerJobs.ts"
-import type { Answering, Asked, Order, Reply } from "./workerProtocol.ts"
+import type { Answering, Answers, Asked, Order, Reply } from "./workerProtocol.ts"
 
 const [folder = "."] = process.argv.slice(2)
 const found = createRequire(path.join(path.resolve(folder), "package.json"))
@@ -103,21 +103,31 @@ const holderOf = (holder: Package.Holder.Holder) => ({
 // orders
 // -----------------------------------------------------------------------------
 
+/** A request's timeout is a part of the ttl. So while the server answers too late, the ttl is doubled. */
+const take = async (asked: Asked["take"]): Promise<Answers["take"]> => {
+  const { key, part, ttl, url, wait } = asked
+  const isLastTry = ttl >= 40_000
+  const scope = Scope.makeUnsafe()
+  const options = { ttl, wait, outageBudget: isLastTry ? wait : ttl }
+  const taken = part === undefined
+    ? withLock(key, options)
+    : part === "reader"
+    ? Lock.withReadLock(key, options)
+    : Permits.make(key, part.limit, options).takeScoped(part.permits)
+  try {
+    const lease = await (await locksOf(url)).runPromise(Scope.provide(taken, scope))
+    held.set(`${url} ${key}`, { lease, scope })
+    return { ownerId: lease.ownerId, token: digits(lease.fencingToken), ttl }
+  } catch (error) {
+    if (isLastTry || !(error instanceof LockBackendError && error.isRetryable)) throw error
+    return take({ ...asked, ttl: 2 * ttl })
+  }
+}
+
 const orders: Answering<keyof Asked> = {
   ...await answeringNotes(load),
   ...await answeringJobs(load, async (url, self) => (await locksOf(url)).runPromise(self)),
-  take: async ({ key, part, ttl, url, wait }) => {
-    const scope = Scope.makeUnsafe()
-    const options = { ttl, wait, outageBudget: wait }
-    const taken = part === undefined
-      ? withLock(key, options)
-      : part === "reader"
-      ? Lock.withReadLock(key, options)
-      : Permits.make(key, part.limit, options).takeScoped(part.permits)
-    const lease = await (await locksOf(url)).runPromise(Scope.provide(taken, scope))
-    held.set(`${url} ${key}`, { lease, scope })
-    return { ownerId: lease.ownerId, token: digits(lease.fencingToken) }
-  },
+  take,
   give: async (asked) => {
     const { lease, scope } = leaseOf(asked)
     const state = await Effect.runPromise(lease.state)

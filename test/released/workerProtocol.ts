@@ -70,7 +70,8 @@ export interface Asked {
 }
 
 export interface Answers {
-  readonly take: Pick<Holder, "ownerId" | "token">
+  /** `ttl` is more than was asked for if the server was too slow for that. */
+  readonly take: Pick<Holder, "ownerId" | "token"> & { readonly ttl: number }
   readonly give: string
   readonly lost: string
   readonly inspect: ReadonlyArray<Holder>

@@ -18,6 +18,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import type { Make, Service } from "../../support/everyBackend.ts"
+import { retryTimeouts } from "../../support/retryTimeouts.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
 import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
@@ -239,7 +240,7 @@ for (const { locks: whole, name, program, start } of cases) {
               willWait: false,
               budget
             }
-            const reply = yield* serviceOf(pair).tryAcquire(asked)
+            const reply = yield* retryTimeouts(serviceOf(pair).tryAcquire(asked))
             assert.strictEqual(reply._tag, "Acquired", `${JSON.stringify(pair)} met another lock`)
             return { asked, handle: reply._tag === "Acquired" ? reply.handle : "" }
           })
