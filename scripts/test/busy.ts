@@ -16,6 +16,8 @@ const compute = `
   turn()
 `
 
+const hasPassed = ({ failures }: Results): boolean => failures.length === 0
+
 export const besideBusyProcesses = async (run: Run, runs: number): Promise<Results> => {
   // Linux shares the cores between sessions first. In this session they would hardly slow the tests' detached processes.
   const busy = Array.from(
@@ -23,9 +25,11 @@ export const besideBusyProcesses = async (run: Run, runs: number): Promise<Resul
     () => spawn(process.execPath, ["--eval", compute], { detached: true, stdio: ["pipe", "ignore", "inherit"] })
   )
   const all: Array<Results> = []
-  for (let count = 1; count <= runs; count++) all.push(await vitest({ ...run, label: `run ${count} of ${runs}` }))
+  // A run takes long here, and the reasons of its failures are printed only at the end.
+  while (all.length < runs && all.every(hasPassed)) {
+    all.push(await vitest({ ...run, label: `run ${all.length + 1} of ${runs}` }))
+  }
   for (const each of busy) each.stdin.end()
-  const passed = all.filter(({ failures }) => failures.length === 0).length
-  console.log(`\n${passed} of ${runs} runs passed beside ${processes} busy processes`)
+  console.log(`\n${all.filter(hasPassed).length} of ${runs} runs passed beside ${processes} busy processes`)
   return sum(all)
 }

@@ -12,7 +12,7 @@
 //   --workers N           runs N files at a time
 //
 // test:full takes one of these, and then runs sweeps at their usual size:
-//   --busy                the tests of `npm test`, three times, beside eight busy processes
+//   --busy                the tests of `npm test`, three times, beside eight busy processes, until a run fails
 //       [--faults]        those of test:faults instead
 //       [--runs N]
 //   --lowest              on the oldest supported Effect and drivers, in a copy of the repository
