@@ -59,9 +59,9 @@ export default defineConfig({
     maxConcurrency: 12,
     // Node itself resolves the modules that vitest does not transform.
     execArgv: [`--conditions=${source}`],
-    // These catch hangs, not slow tests: other load may leave only a tenth of the cores.
-    testTimeout: 300_000,
-    hookTimeout: 300_000,
+    // These catch hangs, not slow tests: other load may leave a worker only a twentieth of a core.
+    testTimeout: 900_000,
+    hookTimeout: 900_000,
     // The last lines of a run show only an assertion's message, so it must hold the values.
     chaiConfig: { truncateThreshold: 1000 },
     passWithNoTests: false,

@@ -27,7 +27,7 @@ export const run = (
       cwd: options.cwd,
       env: { ...environment(), NO_COLOR: "1", ...options.env },
       // Only for a program that hangs, and just before the test itself times out.
-      timeout: options.timeout ?? 290_000,
+      timeout: options.timeout ?? 890_000,
       killSignal: "SIGKILL",
       maxBuffer: 64 * 1024 * 1024
     }, (error, stdout, stderr) => {

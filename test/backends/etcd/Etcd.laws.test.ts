@@ -7,9 +7,9 @@ import { Duration, Effect, Exit, Layer, Scope } from "effect"
 import * as Etcd from "effect-lock/layers/Etcd"
 import { afterAll } from "vitest"
 import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
-import { testLaws } from "../../../src/testing/vitest.ts"
 import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { testLaws } from "../../support/testLaws.ts"
 import { backend } from "./etcdLocks.ts"
 
 const installed = isInstalled("etcd")
@@ -50,6 +50,5 @@ if (installed) {
       positions: 60
     })
   })
-  // A law that a slow machine spoils is tried again with longer leases, and these are long already.
   await testLaws("etcd", environment, { concurrent: true })
 } else describe.skip("etcd: the program is not installed", () => void it("laws", () => {}))

@@ -126,15 +126,15 @@ describe("an expiring lease", () => {
       Effect.gen(function*() {
         const directory = yield* start
         const { tryAcquire } = yield* open(directory)
-        const patient = yield* open(directory)
-        yield* tryAcquire("a")
+        const [patient, late] = [yield* open(directory), yield* open(directory)]
+        // A stored observation ages on the real clock, so the ttl is long.
+        yield* tryAcquire("a", { ttl: 200_000 })
         yield* make(directory)
-        yield* TestClock.adjust(5000)
+        yield* TestClock.adjust(1_000_000)
         assert.strictEqual(holderOf(yield* patient.tryAcquire("b")), "a")
-        yield* TestClock.adjust(1050)
+        yield* TestClock.adjust(210_000)
         assert.strictEqual(holderOf(yield* patient.tryAcquire("b")), "a")
         // A process that reads the lease for the first time must observe it for as long.
-        const late = yield* open(directory)
         assert.strictEqual(holderOf(yield* late.tryAcquire("c")), "a")
         yield* TestClock.adjust(1)
         assert.strictEqual(holderOf(yield* late.tryAcquire("c")), "a")

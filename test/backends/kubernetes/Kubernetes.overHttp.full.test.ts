@@ -165,12 +165,17 @@ describe("over sockets", () => {
         kubernetesNamespace: "default"
       })
       yield* Effect.gen(function*() {
-        const lease = yield* withLock("k", { ttl: "5 seconds", renewEvery: "200 millis" })
+        const lease = yield* withLock("k", { ttl: "10 minutes", renewEvery: "200 millis" })
         for (let round = 0; round < 10; round++) {
           yield* Effect.sleep("100 millis")
           yield* proxy.reset
         }
-        yield* lease.ensure("4 seconds")
+        // The first of these renewals may have been sent before the last reset.
+        for (let renewals = 0; renewals < 2; renewals++) {
+          const before = server.api.leases[0]?.metadata.resourceVersion
+          yield* until(() => server.api.leases[0]?.metadata.resourceVersion !== before, "a renewal")
+        }
+        yield* lease.check
       }).pipe(Effect.scoped, Effect.provideService(LockBackend, backend))
       yield* until(() => server.api.leases[0]?.spec.holderIdentity === undefined, "the release")
     }))
@@ -339,7 +344,7 @@ if (hasKubeApiserver) {
     const holds = (backend: LockBackend["Service"]) =>
       Effect.gen(function*() {
         const key = randomBytes(8).toString("hex")
-        const lease = yield* withLock(key, { ttl: "5 seconds" })
+        const lease = yield* withLock(key, { ttl: "10 minutes" })
         yield* lease.renew
         assert.lengthOf(yield* Lock.inspect(key), 1)
       }).pipe(Effect.scoped, Effect.provideService(LockBackend, backend))

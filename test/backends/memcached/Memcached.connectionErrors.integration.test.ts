@@ -5,6 +5,7 @@ import * as Memcached from "effect-lock/layers/Memcached"
 import {
   cutsWhenAsked,
   hasNoAddress,
+  outcomeAfterHandshake,
   outcomeOfOneAttempt,
   refuses,
   saysNothing,
@@ -22,33 +23,33 @@ const greeting = (answer: (socket: Parameters<Parameters<typeof server>[0]>[0]) 
     })
   )
 
-const short = Duration.millis(900)
-// Leaves a busy machine the time for the handshake.
-const longer = Duration.millis(2500)
+type OutcomeOf = (backend: Parameters<typeof outcomeOfOneAttempt>[0]) => ReturnType<typeof outcomeOfOneAttempt>
 
-const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string, patience?: Duration.Duration]> = [
+const impatiently: OutcomeOf = (backend) => outcomeOfOneAttempt(backend, Duration.millis(900))
+
+const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string, outcomeOf?: OutcomeOf]> = [
   ["refuses the connection", refuses, "Unreachable, none"],
   ["has no address", hasNoAddress, "Unreachable, none"],
   ["hangs up at once", server((socket) => socket.destroy()), "Unreachable, none"],
   ["closes during the handshake", cutsWhenAsked, "Unreachable, none"],
-  ["does not answer the handshake", saysNothing, "Unreachable, none", short],
+  ["does not answer the handshake", saysNothing, "Unreachable, none", impatiently],
   ["wants a password", server((socket) => socket.write("CLIENT_ERROR unauthenticated\r\n")), "Unauthorized, none"],
   [
     "cuts the connection when it was asked for a lock",
     greeting((socket) => socket.resetAndDestroy()),
     "Unreachable, unknown, release logged",
     // The release is retried for twice the timeout.
-    longer
+    outcomeAfterHandshake
   ],
-  ["does not answer an attempt", greeting(() => {}), "TimedOut, unknown, release logged", longer]
+  ["does not answer an attempt", greeting(() => {}), "TimedOut, unknown, release logged", outcomeAfterHandshake]
 ]
 
 describe("connection errors of Memcached", { concurrent: true }, () => {
   it.live.each(stages)(
     "the error has the right reason and outcome if the server %s",
-    ([, at, expected, patience]) =>
+    ([, at, expected, outcomeOf = outcomeOfOneAttempt]) =>
       Effect.gen(function*() {
-        assert.strictEqual(yield* outcomeOfOneAttempt(Memcached.make(yield* at), patience), expected)
+        assert.strictEqual(yield* outcomeOf(Memcached.make(yield* at)), expected)
       })
   )
 

@@ -6,6 +6,7 @@ import { handshakeReply, respServer } from "../../stress/fuzz/respServer.ts"
 import {
   cutsWhenAsked,
   hasNoAddress,
+  outcomeAfterHandshake,
   outcomeOfOneAttempt,
   refuses,
   saysNothing,
@@ -13,9 +14,9 @@ import {
   type Stage
 } from "../../support/servers/connectionFailures.ts"
 
-const short = Duration.millis(900)
-// Leaves a busy machine the time for the handshake.
-const longer = Duration.millis(2500)
+type OutcomeOf = (backend: Parameters<typeof outcomeOfOneAttempt>[0]) => ReturnType<typeof outcomeOfOneAttempt>
+
+const impatiently: OutcomeOf = (backend) => outcomeOfOneAttempt(backend, Duration.millis(900))
 
 /** Completes the handshake of Redis, and gives `answer` to scripts. `undefined` closes the connection. */
 const greeting = (answer: string | undefined): Stage =>
@@ -24,12 +25,12 @@ const greeting = (answer: string | undefined): Stage =>
     ({ port }) => ({ host: "127.0.0.1", port })
   )
 
-const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string, patience?: Duration.Duration]> = [
+const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string, outcomeOf?: OutcomeOf]> = [
   ["refuses the connection", refuses, "Unreachable, none"],
   ["has no address", hasNoAddress, "Unreachable, none"],
   ["hangs up at once", server((socket) => socket.destroy()), "Unreachable, none"],
   ["closes during the handshake", cutsWhenAsked, "Unreachable, none"],
-  ["does not answer the handshake", saysNothing, "Unreachable, none", short],
+  ["does not answer the handshake", saysNothing, "Unreachable, none", impatiently],
   [
     "wants a password",
     Effect.map(respServer(() => "-NOAUTH Authentication required.\r\n"), ({ port }) => ({ host: "127.0.0.1", port })),
@@ -41,15 +42,15 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
     "cuts the connection when it is asked for a lock",
     greeting(undefined),
     "Unreachable, unknown, release logged",
-    longer
+    outcomeAfterHandshake
   ],
-  ["does not answer an attempt", greeting(""), "TimedOut, unknown, release logged", longer]
+  ["does not answer an attempt", greeting(""), "TimedOut, unknown, release logged", outcomeAfterHandshake]
 ]
 
 describe("connection errors of a Redlock master", { concurrent: true }, () => {
   it.live.each(stages)(
     "the error has the right reason and outcome if the master %s",
-    ([, at, expected, patience]) =>
+    ([, at, expected, outcomeOf = outcomeOfOneAttempt]) =>
       Effect.gen(function*() {
         const { host, port } = yield* at
         const backend = Redlock.make({
@@ -58,7 +59,7 @@ describe("connection errors of a Redlock master", { concurrent: true }, () => {
           maxTtl: "1 day",
           perNodeTimeout: "3 seconds"
         })
-        assert.strictEqual(yield* outcomeOfOneAttempt(backend, patience), expected)
+        assert.strictEqual(yield* outcomeOf(backend), expected)
       })
   )
 })

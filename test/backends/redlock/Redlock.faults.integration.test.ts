@@ -1,6 +1,6 @@
 /** Redlock on real masters that are killed, frozen, cut off or restarted empty. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Option } from "effect"
+import { Clock, Duration, Effect, Fiber, Latch, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { serverClock } from "../../support/servers/ServerClock.ts"
@@ -33,6 +33,14 @@ const losses: ReadonlyArray<{
   { name: "behind a black hole", lose: ({ proxy }) => proxy.blackHole, heal: ({ proxy }) => proxy.heal }
 ]
 
+/** The real clock, except that no sleep ends while `timers` is closed. */
+const stoppableTimers = Effect.clockWith((real) => {
+  const timers = Latch.makeUnsafe(true)
+  const sleep: Clock.Clock["sleep"] = (duration) => Effect.andThen(real.sleep(duration), timers.await)
+  const clock: Clock.Clock = Object.create(real, { sleep: { value: sleep } })
+  return Effect.succeed({ clock, timers })
+})
+
 /** Numbers the owner ids. */
 let round = 0
 /** A lost master misses the release, so it keeps the lock until this ttl ends. */
@@ -52,7 +60,9 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       Effect.gen(function*() {
         const all = yield* masters(5)
         const lost = all.slice(0, 2)
-        const backend = yield* backendOn(all, { perNodeTimeout: "2 seconds" })
+        const { clock, timers } = yield* stoppableTimers
+        const onClock = Effect.provideService(Clock.Clock, clock)
+        const backend = yield* onClock(backendOn(all, { perNodeTimeout: "2 seconds" }))
         yield* rounds(backend, 2)
         yield* Effect.forEach(lost, lose)
         yield* until(
@@ -64,9 +74,9 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
             return degraded?.startsWith("2 of 5") === true
           })
         )
-        // If the layer waited for a lost master, every round would take the two seconds. A stall slows only a few.
-        const times = yield* Effect.replicateEffect(Effect.timed(rounds(backend, 1)), 30)
-        assert.isBelow(times.filter(([time]) => Duration.toMillis(time) >= 2000).length, 10)
+        // No timeout ends now, so a round that waited for a lost master would never end.
+        yield* timers.close
+        yield* Effect.ensuring(onClock(rounds(backend, 30)), timers.open)
         const { degraded, handle } = yield* grant(backend, "k", "holder")
         assert.match(degraded ?? "", /^2 of 5 nodes did not take part: /)
 

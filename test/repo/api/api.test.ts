@@ -9,7 +9,7 @@ describe("the exports of the package", () => {
   let modules: ReadonlyMap<string, Module>
   beforeAll(() => {
     modules = declarations()
-  }, 300_000)
+  })
 
   it("api.d.txt has every export with its type (to update it, run npm run fix and read the difference)", () =>
     assert.strictEqual(read("test/repo/api.d.txt"), signatures(modules)))

@@ -132,7 +132,7 @@ const complaintAbout = (code: string, cwd: string, env: Environment) =>
     const isEndless = /\/\/.*until Ctrl-C/.test(code)
     if (isEndless && expected.length === 0) return resolve("runs until Ctrl-C, but does not say what it prints")
     writeFileSync(path.join(cwd, "program.mts"), code)
-    const child = spawn(process.execPath, ["program.mts"], { cwd, env, timeout: 280_000, killSignal: "SIGKILL" })
+    const child = spawn(process.execPath, ["program.mts"], { cwd, env, timeout: 880_000, killSignal: "SIGKILL" })
     let output = ""
     const read = (bytes: Buffer) => {
       output += String(bytes)

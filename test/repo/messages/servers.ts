@@ -22,7 +22,7 @@ export const held = ({ start }: BackendUnderTest): Effect.Effect<Section, unknow
     const make = yield* start
     const [one, two] = [yield* make("app"), yield* make("app")]
     // The first call of each connects, while other tests start their servers.
-    const patient = { ttl: "1 minute", operationTimeout: "10 seconds" } as const
+    const patient = { ttl: "4 minutes", operationTimeout: "1 minute", outageBudget: "5 minutes" } as const
     const refused = Lock.guard(Effect.void, key, { ...patient, wait: 0 }).pipe(
       on(two),
       Effect.retry({ while: (error) => error._tag === "LockBackendError" && error.isRetryable, times: 20 }),

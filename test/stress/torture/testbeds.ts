@@ -102,7 +102,8 @@ const stop = (server: ServerProcess): ServerFault => ({
 })
 
 const say = (server: ServerProcess, command: string): ServerFault => ({
-  begin: Effect.asVoid(tcpAnswer(server.port, `${command}\r\n`)),
+  // Another fault may have stopped the server.
+  begin: Effect.asVoid(tcpAnswer(server.port, `${command}\r\n`, 1000)),
   end: Effect.void
 })
 

@@ -96,6 +96,8 @@ export class GcsServer {
   /** Listens on a free port of loopback until the scope closes; the endpoint. */
   readonly listen: Effect.Effect<string, never, Scope.Scope> = Effect.gen({ self: this }, function*() {
     const server = createServer((incoming, outgoing) => void this.#answer(incoming, outgoing))
+    // Node.js closes an idle connection after five seconds, and a stalled client would send its next request over it.
+    server.keepAliveTimeout = 0
     server.on("connection", (socket) => {
       this.connections++
       socket.on("close", () => this.connections--)

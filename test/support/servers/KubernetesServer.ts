@@ -31,6 +31,8 @@ export const kubernetesServer = (options?: ServerOptions): Effect.Effect<Kuberne
     Effect.callback<KubernetesServer & { readonly close: () => void }>((resume) => {
       const api = new FakeApi(options)
       const server = createServer((request, response) => void answer(api, request, response, options?.cut))
+      // Node.js closes an idle connection after five seconds, and a stalled client would send its next request over it.
+      server.keepAliveTimeout = 0
       server.listen(0, "127.0.0.1", () => {
         const address = server.address()
         const port = typeof address === "object" && address !== null ? address.port : 0

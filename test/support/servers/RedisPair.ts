@@ -82,13 +82,13 @@ const isMaster = (info: string) => /role:master/.test(info)
 
 /** A server's replication offset. Not a number if the server does not answer. */
 const offsetOf = (port: number): Effect.Effect<number> =>
-  Effect.map(ask(port, "INFO replication"), (info) => Number(/master_repl_offset:(\d+)/.exec(info)?.[1]))
+  Effect.map(ask(port, "INFO replication", 1000), (info) => Number(/master_repl_offset:(\d+)/.exec(info)?.[1]))
 
 /** Waits until the server reports this about itself. */
 const awaitRole = (port: number, what: RegExp): Effect.Effect<void> =>
   Effect.gen(function*() {
     const deadline = performance.now() + 60_000
-    while (!what.test(yield* ask(port, "INFO replication"))) {
+    while (!what.test(yield* ask(port, "INFO replication", 1000))) {
       if (performance.now() > deadline) {
         return yield* Effect.die(new Error(`the server on ${port} does not say ${what} in a minute`))
       }

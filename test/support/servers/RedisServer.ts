@@ -67,4 +67,5 @@ export const slots = (from: number, to: number): ReadonlyArray<number> =>
   Array.from({ length: to - from + 1 }, (_, index) => from + index)
 
 /** The first packet of a server's reply to one command, or "" if none comes in time. */
-export const ask = (port: number, command: string): Effect.Effect<string> => tcpAnswer(port, `${command}\r\n`)
+export const ask = (port: number, command: string, millis?: number): Effect.Effect<string> =>
+  tcpAnswer(port, `${command}\r\n`, millis)

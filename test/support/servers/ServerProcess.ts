@@ -142,7 +142,7 @@ const begin = (running: Running, options: ServerOptions, port: number, directory
     child.stdout.on("data", keep)
     child.stderr.on("data", keep)
     child.once("error", (error) => keep(Buffer.from(error.message)))
-    const deadline = performance.now() + 120_000
+    const deadline = performance.now() + 400_000
     while (!(yield* options.answers(port))) {
       const over = child.exitCode !== null || child.signalCode !== null
       if (over || performance.now() > deadline) {

@@ -71,3 +71,17 @@ export const outcomeOfOneAttempt = <E extends LockBackendError>(
     const { outcome, reason } = error.value
     return `${reason._tag}, ${outcome}${releases.length === 0 ? "" : ", release logged"}`
   })
+
+/**
+ * The same for a server that fails only after the handshake. The timeout must be short, because the test waits for it.
+ * If it ends during the handshake, nothing is sent, and the attempt is repeated with twice the timeout.
+ */
+export const outcomeAfterHandshake = <E extends LockBackendError>(
+  backend: Effect.Effect<LockBackend["Service"], E, Scope.Scope>,
+  millis = 1000
+): Effect.Effect<string, E, Scope.Scope> =>
+  Effect.filterOrElse(
+    outcomeOfOneAttempt(backend, Duration.millis(millis)),
+    (outcome) => !outcome.endsWith(", none") || millis > 30_000,
+    () => outcomeAfterHandshake(backend, 2 * millis)
+  )

@@ -33,7 +33,7 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         const kept = findings.filter(({ _tag }) => _tag === "Kept").length
         assert.deepStrictEqual(findings.flatMap((found) => found._tag === "Broken" ? found.violation.message : []), [])
         assert.isAbove(kept, 0.8 * laws.length, "laws that apply")
-      }).pipe(Effect.provide(Logger.layer([]))), 900_000)
+      }).pipe(Effect.provide(Logger.layer([]))))
   })
 }
 
