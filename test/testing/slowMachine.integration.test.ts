@@ -162,6 +162,27 @@ describe("the laws on a machine that is too slow for their first run", () => {
   it.each(waiting)("%s passes if a slow refusal leaves the waiter without wake-ups", (id) => {
     assert.isUndefined(check(queuesNobody, id, () => Effect.void).failure)
   })
+
+  it("a backend whose releases are always slow and free nothing breaks lease/early-release", () => {
+    const keepsLocks = spoiling(() => ({ release: () => Effect.delay(Effect.succeed("Released" as const), 1500) }))
+    assert.match(check(keepsLocks, "lease/early-release", () => Effect.void).failure ?? "", /found Held/)
+  })
+
+  it("a slow refusal does not excuse two holders", () => {
+    const grantsTwice = spoiling((real, isFirst) => {
+      let hasRefused = false
+      return {
+        tryAcquire: (request) =>
+          Effect.flatMap(real.tryAcquire(request), (reply) => {
+            if (reply._tag === "Acquired" || !isFirst(request.key)) return Effect.succeed(reply)
+            if (hasRefused) return real.tryAcquire({ ...request, key: request.ownerId })
+            hasRefused = true
+            return Effect.delay(Effect.succeed(reply), Duration.divideUnsafe(request.budget, 3))
+          })
+      }
+    })
+    assert.match(check(grantsTwice, "concurrency/counter", () => Effect.void).failure ?? "", /is broken/)
+  })
 })
 
 describe("the laws about leases under TestClock, where time passes only if a law lets it", () => {

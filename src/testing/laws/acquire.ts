@@ -30,12 +30,15 @@ export const acquire = (
 export const acquireShort = (probe: Probe, key: string, options?: LockOptions): Check<Lease> =>
   drive(probe, acquire(probe, probe.first, key, probe.scope, { ...options, ttl: probe.ttl }), soon, "a lease")
 
-/** Runs something that releases a lease. That never fails, so only its duration shows that the core may have given up. */
-export const releasing = (probe: Probe, self: Effect.Effect<void>): Effect.Effect<void> =>
-  Effect.map(Effect.timed(self), ([took]) => probe.excuse(Effect.succeed(Duration.toMillis(took) >= slowRelease)))
-
-/** Milliseconds. */
-const slowRelease = 1000
+/**
+ * Runs something that releases a lease, and returns a wrapper for the check that the lock is free. A release never
+ * fails, but the core may give up on a slow one. Then a violation of that check is inconclusive.
+ */
+export const releasing = (probe: Probe, self: Effect.Effect<void>): Effect.Effect<<A>(check: Check<A>) => Check<A>> =>
+  Effect.map(Effect.timed(self), ([took]) => (check) =>
+    Duration.toSeconds(took) < probe.scale
+      ? check
+      : Effect.catchTag(check, "LawViolation", ({ expected }) => Effect.fail(new Inconclusive({ expected }))))
 
 /** Expects the lease to stay valid for that many times the short ttl, and the backend to show its holder then. */
 export const staysHeld = (probe: Probe, lease: Lease, times: number): Check =>

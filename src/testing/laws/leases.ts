@@ -42,11 +42,9 @@ export const leases: ReadonlyArray<Law> = [
         const scope = yield* Scope.make()
         const lease = yield* acquire(probe, probe.first, key, scope)
         yield* probe.heldBy(probe.second, key, lease.ownerId, "its scope is open")
-        yield* releasing(probe, Scope.close(scope, end))
-        yield* probe.released(
-          probe.second,
-          yield* probe.grant(probe.second, key, {}, "the scope of its lease was closed")
-        )
+        const ifReleased = yield* releasing(probe, Scope.close(scope, end))
+        const next = yield* ifReleased(probe.grant(probe.second, key, {}, "the scope of its lease was closed"))
+        yield* probe.released(probe.second, next)
       }
     }
   ),
@@ -60,9 +58,9 @@ export const leases: ReadonlyArray<Law> = [
       const work = yield* Effect.forkIn(Effect.exit(lease.guard(Effect.never)), probe.scope, {
         startImmediately: true
       })
-      yield* releasing(probe, lease.release)
+      const ifReleased = yield* releasing(probe, lease.release)
       yield* expectLost(probe, yield* driveFiber(probe, work, soon, "guarded work to end"), "Released")
-      yield* probe.grant(probe.second, key, {}, "its lease was released")
+      yield* ifReleased(probe.grant(probe.second, key, {}, "its lease was released"))
     }
   ),
 
@@ -78,9 +76,9 @@ export const leases: ReadonlyArray<Law> = [
         const lease = yield* through(probe, service, trying, withLockIfAvailable(key, { ttl: probe.longTtl }))
         yield* probe.expect(Option.isNone(lease), "None (the lock is held)", "a lease")
       }
-      yield* releasing(probe, Scope.close(holding, Exit.void))
+      const ifReleased = yield* releasing(probe, Scope.close(holding, Exit.void))
       const lease = yield* through(probe, probe.second, trying, withLockIfAvailable(key, { ttl: probe.longTtl }))
-      yield* probe.expect(Option.isSome(lease), "a lease (the lock is free)", "None")
+      yield* ifReleased(probe.expect(Option.isSome(lease), "a lease (the lock is free)", "None"))
       yield* Scope.close(trying, Exit.void)
     }
   ),
@@ -125,8 +123,8 @@ export const leases: ReadonlyArray<Law> = [
         startImmediately: true
       })
       yield* probe.pass(Duration.millis(100))
-      yield* releasing(probe, Scope.close(holding, Exit.void))
-      const lease = yield* driveFiber(probe, waiter, soon, "the waiter to get the lock (it was released)")
+      const ifReleased = yield* releasing(probe, Scope.close(holding, Exit.void))
+      const lease = yield* ifReleased(driveFiber(probe, waiter, soon, "the waiter to get the lock (it was released)"))
       yield* probe.heldBy(probe.first, key, lease.ownerId, "it waited for the lock")
     }
   ),

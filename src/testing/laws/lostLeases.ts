@@ -86,9 +86,10 @@ export const lostLeases: ReadonlyArray<Law> = [
       const backend = yield* probe.answer(Scope.provide(withNamespace(`closing-${key}`), closing))
       const observer = yield* probe.answer(Scope.provide(withNamespace(`closing-${key}`), probe.scope))
       const lease = yield* acquire(probe, backend, key, probe.scope)
-      yield* drive(probe, releasing(probe, Scope.close(closing, Exit.void)), soon, "the backend to close")
+      const close = releasing(probe, Scope.close(closing, Exit.void))
+      const ifReleased = yield* drive(probe, close, soon, "the backend to close")
       yield* expectLost(probe, yield* Effect.exit(lease.check), "BackendClosed")
-      yield* probe.grant(observer, key, {}, "the backend of its lease was closed")
+      yield* ifReleased(probe.grant(observer, key, {}, "the backend of its lease was closed"))
     },
     needs.namespaces
   )
