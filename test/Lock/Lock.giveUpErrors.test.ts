@@ -19,5 +19,5 @@ describe("the error of a caller that gives up", () => {
         if (wrong !== undefined) assert.fail(`${wrong}\n${shown}`)
       }
       for (const [what, count] of Object.entries(counts)) assert.isAbove(count, histories / 10, what)
-    }), 900_000)
+    }))
 })

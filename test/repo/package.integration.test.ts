@@ -25,9 +25,6 @@ import { complaintsAboutTurnsIn, firstProgramOf } from "./documentation/firstPro
 const root = path.join(import.meta.dirname, "../..")
 const manifest = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"))
 
-/** For npm to pack or unpack 2,000 files on a busy machine. */
-const timeout = 600_000
-
 let project: string
 let installed: string
 let installation: Outcome
@@ -37,17 +34,17 @@ beforeAll(async () => {
   installed = path.join(project, "node_modules/effect-lock")
   // The script `prepack` builds, unless `npm test` just did.
   const scripts = process.env["EFFECT_LOCK_BUILT"] === undefined ? [] : ["--ignore-scripts"]
-  await succeed("npm", ["pack", "--silent", ...scripts, "--pack-destination", project], { cwd: root, timeout })
+  await succeed("npm", ["pack", "--silent", ...scripts, "--pack-destination", project], { cwd: root })
   const tarball = readdirSync(project).find((file) => file.endsWith(".tgz"))
   writeFileSync(path.join(project, "package.json"), JSON.stringify({ private: true, type: "module" }))
   // Offline, and without the peers, which are linked below: the package itself must need nothing else.
   const offline = ["--offline", "--legacy-peer-deps", "--no-audit", "--no-fund", "--no-update-notifier"]
-  installation = await succeed("npm", ["install", ...offline, `./${tarball}`], { cwd: project, timeout })
+  installation = await succeed("npm", ["install", ...offline, `./${tarball}`], { cwd: project })
   for (const name of ["effect", "vitest", "@effect", "@types"]) {
     symlinkSync(path.join(root, "node_modules", name), path.join(project, "node_modules", name), "junction")
   }
   cpSync(path.join(root, "test/repo/package"), path.join(project, "src"), { recursive: true })
-}, 2 * timeout)
+})
 
 afterAll(() => rmSync(project, { recursive: true, force: true }))
 

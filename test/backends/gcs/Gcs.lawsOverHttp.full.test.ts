@@ -104,7 +104,7 @@ if (GCS_TEST_BUCKET !== undefined || GCS_TEST_ENDPOINT !== undefined) {
     await testLaws(
       `Gcs keeps the laws, on ${where}, ${how}`,
       environment({ ...inOwnPlace(), ...more }, client, few, patient),
-      { laws, concurrent: true, timeout: 600_000 }
+      { laws, concurrent: true }
     )
   }
 
@@ -123,6 +123,6 @@ if (GCS_TEST_BUCKET !== undefined || GCS_TEST_ENDPOINT !== undefined) {
         let looks = 1
         for (; (yield* look(`look-${looks}`)) === "Held"; looks++) yield* Effect.sleep("2 seconds")
         assert.isAbove(looks, 3)
-      }).pipe(Effect.provide(NodeHttpClient.layerUndici)), 600_000)
+      }).pipe(Effect.provide(NodeHttpClient.layerUndici)))
   })
 }

@@ -165,17 +165,16 @@ describe("over sockets", () => {
         kubernetesNamespace: "default"
       })
       yield* Effect.gen(function*() {
-        const lease = yield* withLock("k", { ttl: "10 minutes", renewEvery: "200 millis" })
+        const lease = yield* withLock("k", { ttl: "10 minutes", renewEvery: "200 millis", safetyMargin: 0 })
         for (let round = 0; round < 10; round++) {
           yield* Effect.sleep("100 millis")
           yield* proxy.reset
         }
-        // The first of these renewals may have been sent before the last reset.
-        for (let renewals = 0; renewals < 2; renewals++) {
-          const before = server.api.leases[0]?.metadata.resourceVersion
-          yield* until(() => server.api.leases[0]?.metadata.resourceVersion !== before, "a renewal")
+        // Only a renewal that is sent from now on makes the lease last that long.
+        const wanted = performance.now() + 600_000
+        while (performance.now() + Duration.toMillis(yield* lease.remaining) <= wanted) {
+          yield* Effect.andThen(lease.check, Effect.sleep("20 millis"))
         }
-        yield* lease.check
       }).pipe(Effect.scoped, Effect.provideService(LockBackend, backend))
       yield* until(() => server.api.leases[0]?.spec.holderIdentity === undefined, "the release")
     }))

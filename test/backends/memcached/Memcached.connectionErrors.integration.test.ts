@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as Memcached from "effect-lock/layers/Memcached"
 import {
+  type Address,
   cutsWhenAsked,
   hasNoAddress,
   outcomeAfterHandshake,
@@ -15,16 +16,25 @@ import {
 
 /** Completes the handshake of memcached, and leaves the rest to `answer`. */
 const greeting = (answer: (socket: Parameters<Parameters<typeof server>[0]>[0]) => void): Stage =>
-  server((socket) =>
-    socket.on("data", (chunk) => {
-      const settings = "STAT evictions on\r\nSTAT item_size_max 1048576\r\nSTAT slab_chunk_max 524288\r\nEND\r\n"
-      if (String(chunk).startsWith("mn")) socket.write(`MN\r\n${settings}`)
-      else answer(socket)
-    })
-  )
+  Effect.suspend(() => {
+    let wasAsked = false
+    const settings = "STAT evictions on\r\nSTAT item_size_max 1048576\r\nSTAT slab_chunk_max 524288\r\nEND\r\n"
+    const started = server((socket) =>
+      socket.on("data", (chunk) => {
+        if (String(chunk).startsWith("mn")) return void socket.write(`MN\r\n${settings}`)
+        wasAsked = true
+        answer(socket)
+      })
+    )
+    return Effect.map(started, (address) => ({ ...address, wasAsked: () => wasAsked }))
+  })
 
-type OutcomeOf = (backend: Parameters<typeof outcomeOfOneAttempt>[0]) => ReturnType<typeof outcomeOfOneAttempt>
+type OutcomeOf = (
+  backend: Parameters<typeof outcomeOfOneAttempt>[0],
+  at: Address
+) => ReturnType<typeof outcomeOfOneAttempt>
 
+const patiently: OutcomeOf = (backend) => outcomeOfOneAttempt(backend)
 const impatiently: OutcomeOf = (backend) => outcomeOfOneAttempt(backend, Duration.millis(900))
 
 const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string, outcomeOf?: OutcomeOf]> = [
@@ -47,9 +57,11 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
 describe("connection errors of Memcached", { concurrent: true }, () => {
   it.live.each(stages)(
     "the error has the right reason and outcome if the server %s",
-    ([, at, expected, outcomeOf = outcomeOfOneAttempt]) =>
+    ([, at, expected, outcomeOf = patiently]) =>
       Effect.gen(function*() {
-        assert.strictEqual(yield* outcomeOf(Memcached.make(yield* at)), expected)
+        const address = yield* at
+        const { host, port } = address
+        assert.strictEqual(yield* outcomeOf(Memcached.make({ host, port }), address), expected)
       })
   )
 

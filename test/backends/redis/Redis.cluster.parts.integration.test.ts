@@ -68,7 +68,7 @@ const reserve = <E>(key: string, ownerId: string, attempt: Effect.Effect<unknown
   return Effect.repeat(isKept, { until: (isKept) => isKept })
 }
 
-describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", { timeout: 600_000 }, () => {
+describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", () => {
   describe("reservations", () => {
     it.live("a writer's reservation keeps later readers out, and ends with the writer's grant", () =>
       Effect.gen(function*() {
@@ -276,7 +276,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", { timeout: 6
       const { backend } = yield* processOn("shell")
       const [node, ...bin] = program
       const args = [...bin, "run", "--url", url, "--ttl", "5m", "--permits", "2", "shell", "--", "echo", "inside"]
-      const { code, stderr, stdout } = yield* Effect.promise(() => run(node, args, { cwd: root, timeout: 500_000 }))
+      const { code, stderr, stdout } = yield* Effect.promise(() => run(node, args, { cwd: root }))
         .pipe(
           Lock.guardRead("shell", options),
           Effect.provideService(LockBackend, backend)

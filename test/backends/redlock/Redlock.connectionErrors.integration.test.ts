@@ -4,6 +4,7 @@ import { Duration, Effect } from "effect"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { handshakeReply, respServer } from "../../stress/fuzz/respServer.ts"
 import {
+  type Address,
   cutsWhenAsked,
   hasNoAddress,
   outcomeAfterHandshake,
@@ -14,16 +15,25 @@ import {
   type Stage
 } from "../../support/servers/connectionFailures.ts"
 
-type OutcomeOf = (backend: Parameters<typeof outcomeOfOneAttempt>[0]) => ReturnType<typeof outcomeOfOneAttempt>
+type OutcomeOf = (
+  backend: Parameters<typeof outcomeOfOneAttempt>[0],
+  at: Address
+) => ReturnType<typeof outcomeOfOneAttempt>
 
+const patiently: OutcomeOf = (backend) => outcomeOfOneAttempt(backend)
 const impatiently: OutcomeOf = (backend) => outcomeOfOneAttempt(backend, Duration.millis(900))
 
 /** Completes the handshake of Redis, and gives `answer` to scripts. `undefined` closes the connection. */
 const greeting = (answer: string | undefined): Stage =>
-  Effect.map(
-    respServer((words) => words[0]?.startsWith("eval") === true ? answer : handshakeReply(words)),
-    ({ port }) => ({ host: "127.0.0.1", port })
-  )
+  Effect.gen(function*() {
+    let wasAsked = false
+    const { port } = yield* respServer((words) => {
+      if (words[0]?.startsWith("eval") !== true) return handshakeReply(words)
+      wasAsked = true
+      return answer
+    })
+    return { host: "127.0.0.1", port, wasAsked: () => wasAsked }
+  })
 
 const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string, outcomeOf?: OutcomeOf]> = [
   ["refuses the connection", refuses, "Unreachable, none"],
@@ -50,16 +60,16 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
 describe("connection errors of a Redlock master", { concurrent: true }, () => {
   it.live.each(stages)(
     "the error has the right reason and outcome if the master %s",
-    ([, at, expected, outcomeOf = outcomeOfOneAttempt]) =>
+    ([, at, expected, outcomeOf = patiently]) =>
       Effect.gen(function*() {
-        const { host, port } = yield* at
+        const address = yield* at
         const backend = Redlock.make({
-          nodes: [`redis://${host}:${port}`],
+          nodes: [`redis://${address.host}:${address.port}`],
           restartGuard: false,
           maxTtl: "1 day",
           perNodeTimeout: "3 seconds"
         })
-        assert.strictEqual(yield* outcomeOf(backend), expected)
+        assert.strictEqual(yield* outcomeOf(backend, address), expected)
       })
   )
 })

@@ -287,8 +287,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
           assert.isAbove(worst, 10 * before)
           yield* root.unsafe("VACUUM effect_lock").unprepared
           assert.isAtMost(yield* pages, 2 * before)
-        }),
-      600_000
+        })
     )
   }
 

@@ -82,7 +82,6 @@ describe.skipIf(!isInstalled("redis-server"))("the Lambda handler of the page ab
           assert.strictEqual(yield* call, "200")
           assert.isEmpty(yield* Lock.inspect(key))
         }).pipe(Effect.provide(RedisLock.layer({ url, defaults })))
-      }).pipe(Effect.provide(NodeServices.layer)),
-    300_000
+      }).pipe(Effect.provide(NodeServices.layer))
   )
 })

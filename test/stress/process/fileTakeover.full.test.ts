@@ -32,8 +32,7 @@ describe.skipIf(!deathIsProvable)(
             assert.deepStrictEqual(grants.filter(({ renewal }) => renewal !== "Renewed"), [])
           }
           assert.strictEqual(rounds.slice(1).flat().length, stale)
-        }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)),
-      300_000
+        }).pipe(Effect.scoped, Effect.provide(NodeServices.layer))
     )
 
     it.live("control: the judge reports two holders and falling tokens if takeovers are not exclusive", () =>

@@ -33,8 +33,7 @@ describe.skipIf(!isInstalled("redis-server"))("a process that gets SIGTERM", () 
             present = next
             token = larger
           }
-        }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)),
-      600_000
+        }).pipe(Effect.scoped, Effect.provide(NodeServices.layer))
     )
   }
 })

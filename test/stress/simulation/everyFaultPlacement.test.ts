@@ -67,7 +67,7 @@ const nameOf = ({ at, by, kind, process }: Simulation.Fault) => `${kind}/${proce
 Error.stackTraceLimit = 3
 
 describe("faults at each step of an acquisition, a renewal and a release", () => {
-  it(`locks keep their promises under ${size.name}`, { timeout: 600_000 }, () => {
+  it(`locks keep their promises under ${size.name}`, () => {
     const calm = run([])
     assert.deepStrictEqual(calm.counts.acquired, 2)
     const singles = placements(calm)

@@ -55,7 +55,7 @@ describe("random histories", () => {
 
   for (const [name, { isSampled = true, share }] of Object.entries(simulations)) {
     if (!sized({ whole: true, sample: isSampled })) continue
-    it(`locks keep their promises under the mix ${name}`, { timeout: 600_000 }, async () => {
+    it(`locks keep their promises under the mix ${name}`, async () => {
       const total = { histories: 0, acquired: 0, trustedWrites: 0 }
       const pieces = shapes.flatMap(({ most, processes, rounds, seeds }) =>
         split({ name, processes, rounds, from: 0, to: Math.ceil(seeds * share) }, most)

@@ -18,7 +18,6 @@ describe.skipIf(!isInstalled("redis-server"))("a job with a cron schedule", () =
         const faults = ["kill", "terminate", "stop", "stop-bystander", "deploy", "down"] as const
         const report = yield* trial({ testbed: redis, seed, faults, jobs: 2, every: 3 })
         assert.deepStrictEqual(report.wrong, [], `seed ${seed}\n${showReport(report)}`)
-      }),
-    600_000
+      })
   )
 })

@@ -24,7 +24,6 @@ describe.skipIf(!isInstalled("redis-server"))("a counter under one lock", () => 
           faultsOf(outcome).map((fault) => `${outcome.trial.topology.name}, seed ${seed}: ${fault}`)
         )
         assert.deepStrictEqual(faults, [])
-      }).pipe(Effect.provide(NodeServices.layer)),
-    300_000
+      }).pipe(Effect.provide(NodeServices.layer))
   )
 })

@@ -7,7 +7,7 @@ import { seed, shortRun } from "./shortRun.ts"
 import { forgottenJobs, furtherTestbeds, testbeds } from "./testbeds.ts"
 import { torture } from "./torture.ts"
 
-describe.skipIf(!isInstalled("redis-server"))("torture of jobs", { timeout: 600_000 }, () => {
+describe.skipIf(!isInstalled("redis-server"))("torture of jobs", () => {
   it.live("control: the judge reports a job that runs again because its cooldown ended with its process", () =>
     Effect.gen(function*() {
       const run = { ...shortRun, millis: 120_000, every: [400, 700], untilCaught: "R8" } as const
@@ -16,7 +16,7 @@ describe.skipIf(!isInstalled("redis-server"))("torture of jobs", { timeout: 600_
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: true, timeout: 600_000 }, () => {
+describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: true }, () => {
   const run = { ...shortRun, testbed: testbeds.find(({ name }) => name === "redis")!, seed, permits: 4 }
 
   for (const beside of ["6233748", "ec0fc1f"]) {

@@ -54,7 +54,6 @@ describe("a mutant under torture", () => {
         const caught = report.violations.filter(({ rule }) => rule === "R2")
         assert.isNotEmpty(caught, showReport(report))
         assert.match(caught[0]!.what, /the larger token/)
-      }),
-    600_000
+      })
   )
 })

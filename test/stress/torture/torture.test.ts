@@ -24,8 +24,7 @@ describe.concurrent("torture", () => {
           const { counts, violations } = report
           const hasPassed = violations.length === 0 && counts.writes > 0
           assert.isTrue(hasPassed, hasPassed ? "" : `${showReport(report)}\n${showReplay(report, millis / 1000)}`)
-        }),
-      600_000
+        })
     )
   }
 })

@@ -7,7 +7,14 @@ import { closedPort } from "./closedPort.ts"
 import { resetConnection } from "./reset.ts"
 
 /** The address of a server that fails at one stage. */
-export type Stage = Effect.Effect<{ readonly host: string; readonly port: number }, never, Scope.Scope>
+export type Stage = Effect.Effect<Address, never, Scope.Scope>
+
+export interface Address {
+  readonly host: string
+  readonly port: number
+  /** Whether a request has followed the handshake, for a server that completes it. */
+  readonly wasAsked?: () => boolean
+}
 
 const host = "127.0.0.1"
 
@@ -78,10 +85,11 @@ export const outcomeOfOneAttempt = <E extends LockBackendError>(
  */
 export const outcomeAfterHandshake = <E extends LockBackendError>(
   backend: Effect.Effect<LockBackend["Service"], E, Scope.Scope>,
+  at: Address,
   millis = 1000
 ): Effect.Effect<string, E, Scope.Scope> =>
   Effect.filterOrElse(
     outcomeOfOneAttempt(backend, Duration.millis(millis)),
-    (outcome) => !outcome.endsWith(", none") || millis > 30_000,
-    () => outcomeAfterHandshake(backend, 2 * millis)
+    (outcome) => !outcome.endsWith(", none") || at.wasAsked!() || millis > 30_000,
+    () => outcomeAfterHandshake(backend, at, 2 * millis)
   )

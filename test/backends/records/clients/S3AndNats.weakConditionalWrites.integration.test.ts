@@ -112,8 +112,7 @@ describe("SeaweedFS", () => {
             return answer
           }, { step: "deserialize", priority: "low" })
           assert.match(yield* brokenOn(S3.make({ client, bucket: "my-locks" })), /new-key: \d of 4.*used-key: \d of 4/)
-        }),
-      900_000
+        })
     )
   }
 })
@@ -127,8 +126,7 @@ if (isWhole && presentStores.includes(minio)) {
         const { code, said } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: minio.url(port) } })
         assert.strictEqual(code, 1)
         assert.match(said, /race-for-a-new-key is broken.*found \d of 4 Acquired/)
-      }),
-    900_000
+      })
   )
 }
 
@@ -214,7 +212,7 @@ describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
         const made = onNatsCluster(servers)
         assert.strictEqual(yield* settled(made), "granted")
         assert.match(yield* brokenOn(made), Stores.isOldNats() ? /used-key: \d of 4 Acquired/ : /^$/)
-      }), 900_000)
+      }))
   }
 
   it.live("the layer checks the cluster again after a reconnect, although the grant needs no read", () =>
@@ -370,8 +368,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS after it has lost writes", 
             if (leader === servers[0]) yield* leader.start
           })
           yield* forgets(onNatsCluster(servers), servers[0]!.port, Effect.andThen(restore, failOver))
-        }),
-      900_000
+        })
     )
   }
 })

@@ -179,8 +179,7 @@ if (present.includes(mongodb) && isInstalled("cc")) {
           assert.deepStrictEqual([(yield* byOld).said, yield* attempt(url, "half", long)], ["Held", "Held"])
           yield* stoppedAt(document.at - offset)
           assert.strictEqual(yield* attempt(url, "half", long), "Acquired")
-        }).pipe(Effect.provide(NodeServices.layer)),
-      900_000
+        }).pipe(Effect.provide(NodeServices.layer))
     )
 
     it.live(
@@ -192,8 +191,7 @@ if (present.includes(mongodb) && isInstalled("cc")) {
           yield* keepsHolders("behind", behind.url, ahead.url, Effect.andThen(behind.cut, ahead.cut))
           yield* keepsHolders("both behind", behind.url, behind.url, Effect.void)
           yield* takesOverExpired("dead", behind.url, ahead.url)
-        }),
-      900_000
+        })
     )
   })
 }

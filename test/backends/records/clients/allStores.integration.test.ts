@@ -129,7 +129,7 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         const { code, complained, said } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: yield* url } })
         assert.strictEqual(code, 0, said + complained)
         assert.notMatch(said, /s3cr3t|sig%3D/)
-      }), 900_000)
+      }))
 
     it.live("five processes exclude each other under kills, stops and cut connections", () =>
       Effect.gen(function*() {
@@ -139,6 +139,6 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
           report.violations.length === 0 && report.counts.writes > 0,
           `${showReport(report)}\n${showReplay(report, 60)}`
         )
-      }), 900_000)
+      }))
   })
 }

@@ -23,8 +23,7 @@ for (const store of presentStores) {
             assert.strictEqual((yield* Effect.provideServiceEffect(one, LockBackend, backend))._tag, "None")
           }))
           assert.isEmpty(yield* Lock.inspect("full"))
-        }).pipe(Effect.provideServiceEffect(LockBackend, backend)),
-      900_000
+        }).pipe(Effect.provideServiceEffect(LockBackend, backend))
     )
 
     it.live("eight clients never hold more permits than the limit", () =>
@@ -39,6 +38,6 @@ for (const store of presentStores) {
         yield* Effect.replicateEffect(Effect.provideServiceEffect(calls, LockBackend, backend), 8, { concurrency: 8 })
         assert.isAtMost(most, 3)
         assert.isEmpty(yield* Effect.provideServiceEffect(Lock.inspect("three"), LockBackend, backend))
-      }), 900_000)
+      }))
   })
 }

@@ -14,7 +14,7 @@ Error.stackTraceLimit = 3
 
 describe("Redlock in random histories", () => {
   for (const name of mixNames) {
-    it(`Redlock keeps its promises under the mix ${name}`, { timeout: 600_000 }, () => {
+    it(`Redlock keeps its promises under the mix ${name}`, () => {
       const total = { acquired: 0, trustedWrites: 0 }
       for (let seed = 0; seed < seeds; seed++) {
         const { counts, violations } = simulate(seed, mixes[name])
