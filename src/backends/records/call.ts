@@ -5,7 +5,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import type * as Lease from "../../Lease.ts"
+import * as Lease from "../../Lease.ts"
 import { type BackendReason, Misconfigured, Protocol, Throttled } from "../../LockError.ts"
 import { type Budget, nextTimeout, within } from "../support/budget.ts"
 import { stamp } from "../support/stamp.ts"
@@ -81,11 +81,13 @@ export const readRecord = (call: Call): Effect.Effect<Seen | undefined, BackendR
  * - Our own write is there: it is done, whatever the answer was. Drivers and proxies repeat requests, and the store
  *   refuses the second copy because of the first.
  * - Another version is there: the write was refused, or will be when it arrives.
- * - The old version is there, and the write was not answered: it may still arrive, so the failure stands.
+ * - The old version is there, and the write was not answered: it may still arrive, so the failure stands. If the write
+ *   was slow, a second read a little later decides instead.
  * - The old version is there, and the write was refused: that is no contention (`futileWrites.ts`).
  */
 export const put = (call: Call, record: LockRecord, version: string | undefined): Effect.Effect<Put, BackendReason> =>
   Effect.gen(function*() {
+    const sentAt = yield* Lease.monotonic
     const answer = yield* Effect.result(ask(call, call.locks.store.write(call.name, record, version)))
     const failure = Result.isFailure(answer) ? answer.failure : undefined
     if (failure?.outcome === "none") return yield* failure
@@ -93,7 +95,14 @@ export const put = (call: Call, record: LockRecord, version: string | undefined)
     if (failure?.isRetryable === false) return yield* failure
     const stored = Result.getOrUndefined(answer)
     if (stored !== undefined) return settled(call, { isDone: true, stored })
-    const seen = yield* Effect.mapError(readRecord(call), (reason) => reason.isRetryable ? failure ?? reason : reason)
+    const read = Effect.mapError(readRecord(call), (reason) => reason.isRetryable ? failure ?? reason : reason)
+    const [pause, endedAt] = [call.budget.timeout / 2, yield* Lease.monotonic]
+    let seen = yield* read
+    // After a failover, MongoDB commits writes only every two seconds. A retry would begin just after each commit.
+    const mayStillArrive = failure !== undefined && seen?.version === version && endedAt - sentAt >= pause
+    if (mayStillArrive && (yield* Lease.monotonic) + pause < call.budget.deadline) {
+      seen = yield* Effect.delay(read, pause)
+    }
     if (seen !== undefined && shows(seen.record, record)) return settled(call, { isDone: true, stored: seen })
     if (seen?.version !== version) return settled(call, { isDone: false, seen })
     if (failure === undefined) yield* FutileWrites.note(call.locks, call.name, version)

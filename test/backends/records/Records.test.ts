@@ -136,6 +136,21 @@ describe("requests", () => {
       assert.deepStrictEqual(memory.operations(), [])
     }))
 
+  it.effect("a renewal succeeds if its write times out and takes effect soon afterwards", () =>
+    Effect.gen(function*() {
+      for (const part of [undefined, { permits: 1, limit: 2 }]) {
+        const memory = new MemoryRecords()
+        const { service } = yield* open(memory)
+        const request = { key: "k", ownerId: "a", budget, ttl, part }
+        const handle = handleOf(yield* service.tryAcquire({ ...request, metadata: {}, willWait: false }))
+        // A request's timeout is a second.
+        memory.failNext("write", { _tag: "Late", by: 1300 })
+        const renewing = yield* Effect.forkChild(service.renew({ ...request, handle }), { startImmediately: true })
+        while (renewing.pollUnsafe() === undefined) yield* TestClock.adjust(10)
+        assert.strictEqual((yield* Fiber.join(renewing))._tag, "Renewed")
+      }
+    }))
+
   it.effect("an operation does not resend a write that was not applied", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
