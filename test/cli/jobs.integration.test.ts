@@ -6,8 +6,11 @@ import * as FromUrl from "effect-lock/fromUrl"
 import { clockFrom } from "../Job/clockFrom.ts"
 import { files, run, until } from "./commandLine.ts"
 
-// Tomorrow, because file locks expire by the reader's clock.
-const day = new Date(Date.now() + 24 * 3_600_000).toISOString().slice(0, 10)
+const hour = 3_600_000
+// File locks expire by the reader's clock, and a record lasts a day. So the machines are ahead of the command line, but
+// by less than a day.
+const due = new Date(Math.ceil(Date.now() / hour + 2) * hour)
+const daily = Schedule.cron(`0 ${due.getUTCHours()} * * *`, "UTC")
 
 describe("a job on the command line", () => {
   it.live("inspect shows how a job's last tick ended, and rerun runs it again", () =>
@@ -16,17 +19,17 @@ describe("a job on the command line", () => {
       const ask = (...args: ReadonlyArray<string>) => run(args, { env })
       const lines: Array<string> = []
       /** Until the scope ends. */
-      const machine = Effect.fn(function*(time: string, work: Effect.Effect<unknown, string>) {
+      const machine = Effect.fn(function*(sinceDue: number, work: Effect.Effect<unknown, string>) {
         const locks = yield* Layer.build(FromUrl.layer(env.EFFECT_LOCK_URL as FromUrl.LockUrl))
-        const clock = yield* clockFrom(Date.parse(`${day}T${time}Z`))
-        yield* Job.schedule(work, "a job", Schedule.cron("0 2 * * *", "UTC"), { atMostFor: "10 minutes" }).pipe(
+        const clock = yield* clockFrom(due.getTime() + sinceDue)
+        yield* Job.schedule(work, "a job", daily, { atMostFor: "10 minutes" }).pipe(
           Effect.provideContext(locks),
           Effect.provideService(Clock.Clock, clock),
           Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])),
           Effect.forkScoped({ startImmediately: true })
         )
       })
-      const tick = `job "a job": its tick of ${day}T02:00:00.000Z`
+      const tick = `job "a job": its tick of ${due.toISOString()}`
       const unknown = yield* ask("rerun", "a job")
       assert.deepStrictEqual(
         [unknown.code, unknown.said],
@@ -34,16 +37,16 @@ describe("a job on the command line", () => {
       )
 
       yield* Effect.scoped(Effect.gen(function*() {
-        yield* machine("01:59:59", Effect.fail("no"))
+        yield* machine(-1000, Effect.fail("no"))
         yield* until("it has failed", () => lines.some((line) => line.includes("job \"a job\" failed")))
       }))
       const [words, json, list] = yield* Effect.all(
         [ask("inspect", "a job"), ask("inspect", "--json", "a job"), ask("list", "--json")],
         { concurrency: 3 }
       )
-      assert.include(words.said, `${tick} failed at ${day}T02:0`)
+      assert.include(words.said, `${tick} failed at ${due.toISOString().slice(0, 15)}`)
       assert.include(words.said, `again: effect-lock rerun --url ${env.EFFECT_LOCK_URL} --namespace '' 'a job'\n`)
-      assert.include(JSON.parse(json.said).job, { tick: `${day}T02:00:00.000Z`, state: "failed", starts: 1 })
+      assert.include(JSON.parse(json.said).job, { tick: due.toISOString(), state: "failed", starts: 1 })
       assert.strictEqual(JSON.parse(list.said).key, "a job")
       const asked = yield* ask("rerun", "--json", "a job")
       assert.deepStrictEqual([asked.code, JSON.parse(asked.said)], [0, { key: "a job", answer: "Requested" }])
@@ -51,7 +54,7 @@ describe("a job on the command line", () => {
 
       let isRunning = false
       yield* Effect.scoped(Effect.gen(function*() {
-        yield* machine("09:00", Effect.andThen(Effect.sync(() => isRunning = true), Effect.never))
+        yield* machine(7 * hour, Effect.andThen(Effect.sync(() => isRunning = true), Effect.never))
         yield* until("it runs again", () => isRunning)
         const [running, refused] = yield* Effect.all([ask("inspect", "a job"), ask("rerun", "a job")], {
           concurrency: 2
