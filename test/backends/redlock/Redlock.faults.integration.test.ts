@@ -123,7 +123,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
           onFailure: () => Effect.succeed(false)
         })
       )
-      yield* release(backend, "k", "b")
+      // A master that is back may still lose its old connection.
+      yield* until("it is released", Effect.isSuccess(release(backend, "k", "b")))
       yield* allFree(all.slice(1))
     }))
 
