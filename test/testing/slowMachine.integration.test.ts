@@ -163,6 +163,20 @@ describe("the laws on a machine that is too slow for their first run", () => {
     assert.isUndefined(check(queuesNobody, id, () => Effect.void).failure)
   })
 
+  const removals = ["lease/lost-when-removed", "lease/lost-when-taken"]
+  /** As with files, where a renewal that has begun before a release writes the lock again. */
+  const undoesRelease = (millis: number) =>
+    spoiling((real, isFirst) => ({
+      release: (request) =>
+        isFirst(request.key) ? Effect.delay(Effect.succeed("Released" as const), millis) : real.release(request)
+    }))
+  it.each(removals)("%s passes if the removal is so slow that a renewal undoes it", (id) => {
+    assert.isUndefined(check(undoesRelease(350), id, () => Effect.void).failure)
+  })
+  it.each(removals)("%s is broken if a removal before the first renewal frees nothing", (id) => {
+    assert.match(check(undoesRelease(100), id, () => Effect.void).failure ?? "", /is broken/)
+  })
+
   it("a backend whose releases are always slow and free nothing breaks lease/early-release", () => {
     const keepsLocks = spoiling(() => ({ release: () => Effect.delay(Effect.succeed("Released" as const), 1500) }))
     assert.match(check(keepsLocks, "lease/early-release", () => Effect.void).failure ?? "", /found Held/)

@@ -6,11 +6,12 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
+import type { Lease } from "../../index.ts"
 import { Inconclusive, type Law } from "../Law.ts"
 import { acquire, acquireShort, expectLost, hasLost, releasing, staysHeld, whileTrusted } from "./acquire.ts"
 import { drive, driveFiber, soon } from "./drive.ts"
 import { law } from "./law.ts"
-import type { Probe } from "./probe.ts"
+import type { Check, Probe } from "./probe.ts"
 import * as needs from "./requirements.ts"
 
 export const lostLeases: ReadonlyArray<Law> = [
@@ -26,7 +27,7 @@ export const lostLeases: ReadonlyArray<Law> = [
     "the work of a holder whose lock was removed is interrupted with LockLost(Gone)",
     function*(probe) {
       const key = yield* probe.freshKey
-      const lease = yield* acquireShort(probe, key)
+      const { lease, remove } = yield* removable(probe, key)
       let interrupted = false
       const work = yield* Effect.forkIn(
         Effect.exit(lease.guard(Effect.onInterrupt(Effect.never, () =>
@@ -36,7 +37,7 @@ export const lostLeases: ReadonlyArray<Law> = [
         probe.scope,
         { startImmediately: true }
       )
-      yield* probe.release(probe.second, key, lease.ownerId, Option.none())
+      yield* remove
       yield* expectLost(probe, yield* driveFiber(probe, work, lossDeadline(probe), "guarded work to end"), "Gone")
       yield* probe.expect(interrupted, "the work interrupted", "work that kept running")
     }
@@ -47,8 +48,8 @@ export const lostLeases: ReadonlyArray<Law> = [
     "a holder whose lock was taken by another fails with LockLost(Taken)",
     function*(probe) {
       const key = yield* probe.freshKey
-      const lease = yield* acquireShort(probe, key)
-      yield* probe.release(probe.second, key, lease.ownerId, Option.none())
+      const { lease, remove } = yield* removable(probe, key)
+      yield* remove
       const thief = yield* probe.grant(probe.second, key, {}, "its lock was removed")
       const work = yield* Effect.forkIn(Effect.exit(lease.lost), probe.scope, { startImmediately: true })
       const exit = yield* driveFiber(probe, work, lossDeadline(probe), "the lease to be lost")
@@ -97,3 +98,17 @@ export const lostLeases: ReadonlyArray<Law> = [
 
 // The holder must notice a loss by the time its ttl runs out.
 const lossDeadline = (probe: Probe) => Duration.sum(probe.ttl, soon)
+
+// A short lease, and the removal of its lock behind the holder's back. A renewal that overlaps the removal may undo it,
+// so a violation is inconclusive unless the removal ends before the first renewal, at about a third of the ttl.
+const removable = (probe: Probe, key: string): Check<{ readonly lease: Lease; readonly remove: Check }> =>
+  Effect.gen(function*() {
+    const sentAt = yield* probe.elapsed
+    const lease = yield* acquireShort(probe, key)
+    const remove = Effect.gen(function*() {
+      yield* probe.release(probe.second, key, lease.ownerId, Option.none())
+      const took = (yield* probe.elapsed) - sentAt
+      probe.excuse(Effect.succeed(took >= Duration.toMillis(probe.ttl) / 4))
+    })
+    return { lease, remove }
+  })
