@@ -152,14 +152,13 @@ describe("the laws on a machine that is too slow for their first run", () => {
 
   const queuesNobody = spoiling((real, isFirst) => ({
     tryAcquire: (request) =>
-      Effect.delay(
-        real.tryAcquire(request),
-        request.willWait && isFirst(request.key) ? Duration.divideUnsafe(request.budget, 3) : 0
-      ),
+      request.willWait && isFirst(request.key)
+        ? Effect.delay(real.tryAcquire({ ...request, willWait: false }), Duration.divideUnsafe(request.budget, 3))
+        : real.tryAcquire(request),
     awaitTurn: (request) => isFirst(request.key) ? Effect.never : real.awaitTurn!(request)
   }))
-  const waiting = BackendLaws.all.map(({ id }) => id).filter((id) => id.startsWith("waiting/"))
-  it.each(waiting)("%s passes if a slow refusal leaves the waiter without wake-ups", (id) => {
+  const waiting = BackendLaws.all.map(({ id }) => id).filter((id) => /^(waiting|parts|status)\//.test(id))
+  it.each(waiting)("%s passes if a slow refusal does not put the waiter in line", (id) => {
     assert.isUndefined(check(queuesNobody, id, () => Effect.void).failure)
   })
 

@@ -6,7 +6,6 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { Law } from "../Law.ts"
 import { driveContenders } from "./drive.ts"
-import { describe } from "./format.ts"
 import { law } from "./law.ts"
 import type { Check } from "./probe.ts"
 import { races } from "./races.ts"
@@ -68,13 +67,11 @@ export const concurrency: ReadonlyArray<Law> = [
       for (let round = 0; round < 10; round++) {
         const key = yield* probe.freshKey
         const ownerId = yield* probe.freshOwnerId
-        const replies = yield* Effect.forEach(
+        yield* Effect.forEach(
           [probe.first, probe.second, probe.first],
-          (service) => probe.attempt(service, key, { ownerId }),
+          (service) => probe.grant(service, key, { ownerId }, "the same owner id holds it"),
           { concurrency: "unbounded" }
         )
-        const refused = replies.find(({ reply }) => reply._tag !== "Acquired")
-        if (refused !== undefined) yield* probe.fail("Acquired (the same owner id holds it)", describe(refused.reply))
         yield* probe.heldBy(probe.second, key, ownerId, "it was granted")
         yield* probe.expectReleased(probe.release(probe.first, key, ownerId, Option.none()), "the owner id holds it")
         yield* probe.grant(probe.second, key, {}, "one release ends one grant")
