@@ -26,6 +26,9 @@ import {
 const all = { concurrency: "unbounded" } as const
 const names = (length: number, prefix = "r") => Array.from({ length }, (_, index) => `${prefix}${index}`)
 
+/** Locks whose table is located. Until then each request looks for it, so they may change their order. */
+const located = (database: Database) => Effect.tap(setUp(database), ({ locks }) => locks.holders)
+
 /** Locks whose table is located and whose row exists, and a count of the statements of an effect. */
 const counted = (database: Database) =>
   Effect.gen(function*() {
@@ -78,7 +81,7 @@ const costs = (database: Database) => {
 const attempts = (database: Database) => {
   it.live("attempts keep their weights, ttls and metadata, and no lighter one passes one that does not fit", () =>
     Effect.gen(function*() {
-      const { locks, root } = yield* setUp(database)
+      const { locks, root } = yield* located(database)
       const asked = [["a", 1, 1], ["b", 2, 5], ["heavy", 3, 5], ["light", 1, 5]] as const
       const replies = yield* Effect.forEach(
         asked,
@@ -98,14 +101,14 @@ const attempts = (database: Database) => {
 
   it.live("a caller that follows no other passes one that does not fit", () =>
     Effect.gen(function*() {
-      const { locks } = yield* setUp(database)
+      const { locks } = yield* located(database)
       const got = yield* Effect.forEach([3, 3, 1], (permits, n) => locks.gets(`a${n}`, of(permits, 5)), all)
       assert.deepStrictEqual(got, [true, false, true])
     }))
 
   it.live("a lower limit applies to the attempts after it, and a lock has at most 500 holders", () =>
     Effect.gen(function*() {
-      const { locks } = yield* setUp(database)
+      const { locks } = yield* located(database)
       const gets = (parts: ReadonlyArray<Part>) => Effect.forEach(parts, (part, n) => locks.gets(`r${n}`, part), all)
       assert.deepStrictEqual(yield* gets([of(1, 2), reader, reader]), [true, true, false])
       yield* locks.release("r0", { part: reader })
