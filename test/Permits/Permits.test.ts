@@ -351,6 +351,26 @@ describe("a caller that would wait for its own part", () => {
       yield* provide(Effect.repeat(Permits.make("p", 2).takeScoped(1), { times: 1 }))
       assert.lengthOf(yield* provide(Lock.inspect("p")), 2)
     }))
+
+  it.effect("a permit that is handed over counts for its new scope, and no longer for the old one", () =>
+    Effect.gen(function*() {
+      const memory = yield* Memory.make({ defaults: { handOver: "1 second" } })
+      const permits = Permits.make("k", 1)
+      const [first, second] = [yield* Scope.make(), yield* Scope.make()]
+      const inScope = <A, E>(scope: Scope.Scope, self: Effect.Effect<A, E, LockBackend | Scope.Scope>) =>
+        self.pipe(Scope.provide(scope), on(memory))
+      const old = yield* inScope(first, permits.takeScoped(1))
+      // This caller has the turn and asks the backend. A hand-over goes to the one behind it.
+      yield* fork(on(memory)(permits.withPermit(Effect.void)))
+      yield* fork(Effect.delay(old.release, "10 millis"))
+      yield* fork(TestClock.adjust("10 millis"))
+      const handed = yield* inScope(second, permits.takeScoped(1))
+      assert.strictEqual(handed.ownerId, old.ownerId)
+      assert.include(yield* Effect.flip(inScope(second, permits.withPermit(Effect.void))), { reason: "Self" })
+      yield* fork(Effect.delay(handed.release, "10 millis"))
+      yield* fork(TestClock.adjust("10 seconds"))
+      yield* inScope(first, permits.withPermit(Effect.void))
+    }))
 })
 
 describe("parts in one Lock.scoped", () => {

@@ -123,6 +123,7 @@ export class Grant implements TimerEntry {
     this.options = request.options
     this.heldSince = now
     const lease = this.holder = new HeldLease(this, request, callId, now)
+    this.queue.movePart(this, request.scope)
     this.context = lease.context
     if (this.handOvers > 0) this.renewal.replan()
     else if (this.part !== undefined) this.passTurn()

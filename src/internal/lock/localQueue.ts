@@ -106,8 +106,10 @@ export class LocalQueue {
   served = 0
   /** The grant of the whole lock, if the caller with the turn has one. */
   grant: Grant | undefined
-  /** The parts that this process holds, and how many it has released. */
-  parts: Set<Grant> | undefined
+  /** The parts that this process holds, each with its holder's scope unless that is a guard. */
+  private parts: Map<Grant, Scope.Scope | undefined> | undefined
+  private partsByScope: Map<Scope.Scope, Set<Grant>> | undefined
+  /** How many parts this process has released. */
   partsEnded = 0
   private permitsHeld = 0
   /** How many callers may ask alongside the turn: none once the room has run out, and one more for each grant. */
@@ -277,10 +279,30 @@ export class LocalQueue {
   }
 
   private beginPart(grant: Grant, { permits }: Part): void {
-    this.parts ??= new Set()
-    this.parts.add(grant)
+    this.parts ??= new Map()
+    this.parts.set(grant, undefined)
     this.permitsHeld += permits
     this.invitations = Math.min(this.invitations + 1, maxInvited)
+  }
+
+  /** Records the scope of a grant's new holder, if it is a part. */
+  movePart(grant: Grant, scope: Scope.Scope | undefined): void {
+    if (this.parts?.has(grant) !== true) return
+    const before = this.parts.get(grant)
+    if (before !== undefined) {
+      const others = this.partsByScope!.get(before)!
+      others.delete(grant)
+      if (others.size === 0) this.partsByScope!.delete(before)
+    }
+    this.parts.set(grant, scope)
+    if (scope === undefined) return
+    this.partsByScope ??= new Map()
+    this.partsByScope.set(scope, (this.partsByScope.get(scope) ?? new Set<Grant>()).add(grant))
+  }
+
+  /** The parts that were taken in `scope`. It does not search the others, which may be very many readers. */
+  partsIn(scope: Scope.Scope): ReadonlyArray<Grant> {
+    return [...this.partsByScope?.get(scope) ?? []]
   }
 
   /** Whether others are known to want the lock. */
@@ -290,6 +312,7 @@ export class LocalQueue {
 
   /** A part was released or lost: the caller that has the turn may fit now. */
   endPart(grant: Grant): void {
+    this.movePart(grant, undefined)
     if (this.parts?.delete(grant) !== true) return
     if (this.parts.size === 0) this.parts = undefined
     this.partsEnded++

@@ -47,9 +47,9 @@ export const isSelf = (
     holder?.taker?.scope === scope && holder.taker.callerId === callerId &&
     (detached === undefined || holder.taker.detached === detached) && isLasting(holder)
   if (queue.grant !== undefined && isInScope(queue.grant)) return true
-  if (queue.parts === undefined || addsUp) return false
-  const own = [...queue.parts].filter(isInScope).map((grant) => grant.part!)
-  return !fitTogether([...own, part ?? whole])
+  if (addsUp) return false
+  const own = queue.partsIn(scope).filter(isInScope).map((grant) => grant.part!)
+  return own.length > 0 && !fitTogether([...own, part ?? whole])
 }
 
 /** Fails with `LockContended(Self)`, and counts that like other contention. */
