@@ -73,10 +73,13 @@ export class ProcessBackend {
       const { backend, process } = this
       const { oracles } = this.of
       this.isClosing = true
-      const since = process.active
+      const answers = () => instanceOf(backend)?.sendQueue?.answers ?? 0
+      const [since, answersBefore] = [process.active, answers()]
       yield* Scope.close(this.scope, Exit.void)
       const took = process.active - since
-      if (took > maxUntilClosed) oracles.violated("late", `the backend took ${took} ms to close`)
+      // A release waits for a connection as long as the server answers others, and that does not use up its time.
+      const most = maxUntilClosed + (answers() - answersBefore) * operationTimeout
+      if (took > most) oracles.violated("late", `the backend took ${took} ms to close`)
       oracles.onRest("rest", instanceOf(backend), undefined, "after its backend was closed")
       this.scope = Scope.makeUnsafe()
       this.backend = this.open()
