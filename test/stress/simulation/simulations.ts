@@ -24,6 +24,8 @@ export interface Simulated {
   readonly simulate?: (seed: number, options: Shape) => Outcome
   /** The share of the seeds that a test runs. Some simulations cost more than others. */
   readonly share: number
+  /** An average history has more trusted writes than this; by default 1. */
+  readonly leastWrites?: number
   /** `false`: only `npm run test:full` and `npm run stress -- sim` run it. */
   readonly isSampled?: boolean
 }
@@ -64,6 +66,8 @@ const programsOn = (backend: Program["backend"]): Simulated => ({
 const jobsUnder = (mix: Mix): Simulated => ({
   mix: {},
   share: 0.11,
+  // If all machines may be down, many ticks are rightly missed.
+  leastWrites: mix.isCovered ? 1 : 0.5,
   isSampled: false,
   simulate: (seed, { keepHistory }) => {
     const { history: { runs, world }, violations } = simulateJob(seed, mix, { core, records }, keepHistory)
