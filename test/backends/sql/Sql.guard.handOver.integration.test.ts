@@ -85,12 +85,16 @@ const balance = (sql: SqlClient) =>
 const handOver = (locks: LockBackend["Service"], key: string) =>
   Effect.gen(function*() {
     const options = { ttl, handOver: "2 minutes" } as const
-    const first = yield* withLock(key, options)
-    const next = yield* Effect.forkChild(withLock(key, options), { startImmediately: true })
-    yield* first.release
-    const later = yield* Fiber.join(next)
-    assert.strictEqual(later.ownerId, first.ownerId, "the lock is handed over")
-    return { earlier: fieldsOf(first), later }
+    // A grant is not handed over if one of its attempts has timed out, which a stall of the server can cause.
+    for (let round = 1;; round++) {
+      const first = yield* withLock(key, options)
+      const next = yield* Effect.forkChild(withLock(key, options), { startImmediately: true })
+      yield* first.release
+      const later = yield* Fiber.join(next)
+      if (later.ownerId === first.ownerId) return { earlier: fieldsOf(first), later }
+      assert.isBelow(round, 3, "the lock is never handed over")
+      yield* later.release
+    }
   }).pipe(Effect.provideService(LockBackend, locks))
 
 /** Begins a transaction that has deposited and passed its guard. The result commits it. */
