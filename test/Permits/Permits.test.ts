@@ -4,6 +4,7 @@ import { Context, Duration, Effect, Exit, Fiber, Metric, Option, Random, Schedul
 import { Holder, Lock, LockBackend, LockDefaults, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { instanceOf } from "../../src/testing/simulation/ProcessBackend.ts"
 import { traces } from "../support/interruptions.ts"
 import { sized } from "../support/size.ts"
 import { backend, hold, type Service, start, unreachable } from "../support/stubBackend.ts"
@@ -360,16 +361,19 @@ describe("a caller that would wait for its own part", () => {
       const inScope = <A, E>(scope: Scope.Scope, self: Effect.Effect<A, E, LockBackend | Scope.Scope>) =>
         self.pipe(Scope.provide(scope), on(memory))
       const old = yield* inScope(first, permits.takeScoped(1))
+      const queue = instanceOf(memory)!.queues.get("k")!
+      const counts = () => [queue.partsIn(first).length, queue.partsIn(second).length]
       // This caller has the turn and asks the backend. A hand-over goes to the one behind it.
       yield* fork(on(memory)(permits.withPermit(Effect.void)))
       yield* fork(Effect.delay(old.release, "10 millis"))
       yield* fork(TestClock.adjust("10 millis"))
       const handed = yield* inScope(second, permits.takeScoped(1))
-      assert.strictEqual(handed.ownerId, old.ownerId)
+      assert.deepStrictEqual([handed.ownerId, counts()], [old.ownerId, [0, 1]])
       assert.include(yield* Effect.flip(inScope(second, permits.withPermit(Effect.void))), { reason: "Self" })
       yield* fork(Effect.delay(handed.release, "10 millis"))
       yield* fork(TestClock.adjust("10 seconds"))
       yield* inScope(first, permits.withPermit(Effect.void))
+      assert.deepStrictEqual(counts(), [0, 0])
     }))
 })
 

@@ -106,7 +106,7 @@ export class LocalQueue {
   served = 0
   /** The grant of the whole lock, if the caller with the turn has one. */
   grant: Grant | undefined
-  /** The parts that this process holds, each with its holder's scope unless that is a guard. */
+  /** The parts that this process holds, each with its holder's scope. A guard has none. */
   private parts: Map<Grant, Scope.Scope | undefined> | undefined
   private partsByScope: Map<Scope.Scope, Set<Grant>> | undefined
   /** How many parts this process has released. */

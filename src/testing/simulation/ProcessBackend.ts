@@ -19,9 +19,9 @@ import type { Process } from "./Process.ts"
 export const instanceOf = (backend: LockBackend["Service"]): BackendState | undefined =>
   backend.slot.state as BackendState | undefined
 
-// Closing must end within three operations. A held lease is released while it is trusted, or after two attempts. An
-// acquisition needs its attempt, the renewal of a late grant, and the release. The remainder allows for different clock
-// rates.
+// Without a pool, closing must end within three operations. A held lease is released while it is trusted, or after two
+// attempts. An acquisition needs its attempt, the renewal of a late grant, and the release. The remainder allows for
+// different clock rates.
 const maxUntilClosed = 3 * operationTimeout * 1.05 + 5
 
 /**

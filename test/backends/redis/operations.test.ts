@@ -110,6 +110,19 @@ describe("the operations of the Redis backend", () => {
       assert.strictEqual(locks.duplicated.size, 0)
     }))
 
+  it.effect("after an attempt was sent twice, a release with a cooldown asks for a tombstone too", () =>
+    Effect.gen(function*() {
+      const { locks, server } = yield* start((script) => {
+        if (script === Scripts.close) return 1
+        server.resends++
+        return [1, "7", 0]
+      })
+      yield* Operations.tryAcquire(locks, { ...request, willWait: false })
+      yield* Operations.release(locks, { ...release, handle: Option.some("7"), closedFor: Duration.minutes(1) })
+      const [script, args] = server.asked.at(-1)!
+      assert.deepStrictEqual([script, args[3]], [Scripts.close, String(Scripts.tombstoneLife)])
+    }))
+
   it.effect("a refused caller that does not wait gets its tombstone at once, because no release follows", () =>
     Effect.gen(function*() {
       const { locks, server } = yield* start((script) => {
