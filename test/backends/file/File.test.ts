@@ -786,6 +786,8 @@ describe("the layer", () => {
       assert.deepStrictEqual(withoutRemoval(steps), ["link", "readDirectory"])
       yield* ours.release("b", handle)
       const { handle: taken } = grantOf(yield* others.tryAcquire("c"))
+      // A refused caller would also read an older record that is not removed yet.
+      yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1)
       steps.length = 0
       // Another process was faster. From now on the layer lists first, until it has had the lock twice in a row.
       assert.strictEqual(holderOf(yield* ours.tryAcquire("d")), "c")

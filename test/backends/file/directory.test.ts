@@ -226,7 +226,8 @@ describe("temporary files", () => {
         yield* fs.utimes(`${directory}/tmp/${name}-directory`, time, time)
       }
       yield* open(directory)
-      assert.deepStrictEqual((yield* fs.readDirectory(`${directory}/tmp`)).sort(), ["young", "young-directory"])
+      const left = yield* settled(`${directory}/tmp`, ({ length }) => length <= 2)
+      assert.deepStrictEqual(left.sort(), ["young", "young-directory"])
     }))
 
   // A process that opens the directory at the same time probes it with a file that has an arbitrary mtime.
@@ -238,6 +239,6 @@ describe("temporary files", () => {
       yield* fs.writeFileString(`${directory}/tmp/probe`, "")
       yield* fs.utimes(`${directory}/tmp/probe`, Date.now() / 1000, 0)
       yield* open(directory)
-      assert.deepStrictEqual(yield* fs.readDirectory(`${directory}/tmp`), ["probe"])
+      assert.deepStrictEqual(yield* settled(`${directory}/tmp`, ({ length }) => length <= 1), ["probe"])
     }))
 })
