@@ -325,6 +325,16 @@ describe("readers", () => {
       yield* Fiber.interrupt(callers)
       assert.isEmpty(yield* provide(Lock.inspect("k")))
     }))
+
+  it.effect("a scope with thousands of read locks can run as many guarded readers", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const count = sized({ whole: 100_000, sample: 2000 })
+      let guarded = 0
+      yield* provide(Effect.repeat(Lock.withReadLock("k"), { times: count - 1 }))
+      yield* provide(Effect.repeat(Lock.guardRead(Effect.sync(() => guarded++), "k"), { times: count - 1 }))
+      assert.strictEqual(guarded, count)
+    }))
 })
 
 describe("a caller that would wait for its own part", () => {
@@ -351,6 +361,14 @@ describe("a caller that would wait for its own part", () => {
       assert.include(yield* Effect.flip(provide(withLock("k"))), { reason: "Self" })
       yield* provide(Effect.repeat(Permits.make("p", 2).takeScoped(1), { times: 1 }))
       assert.lengthOf(yield* provide(Lock.inspect("p")), 2)
+    }))
+
+  it.effect("a guard fails with Self if it fits its own limit, but not that of a part in its scope", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      yield* provide(Permits.make("k", 2).takeScoped(1))
+      yield* provide(Lock.withReadLock("k"))
+      assert.include(yield* Effect.flip(provide(Lock.guardRead(Effect.void, "k"))), { reason: "Self" })
     }))
 
   it.effect("a permit that is handed over counts for its new scope, and no longer for the old one", () =>

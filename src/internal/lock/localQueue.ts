@@ -112,6 +112,8 @@ export class LocalQueue {
   /** How many parts this process has released. */
   partsEnded = 0
   private permitsHeld = 0
+  /** No part that this process holds has a smaller limit. */
+  private smallestLimit = Infinity
   /** How many callers may ask alongside the turn: none once the room has run out, and one more for each grant. */
   private invitations = maxInvited
   /** The holders in the last conclusive reply; `undefined` if that was not a refusal. */
@@ -193,6 +195,11 @@ export class LocalQueue {
   /** Whether `part` fits beside the parts that this process holds. */
   hasRoomFor(part: Part | undefined): boolean {
     return part !== undefined && this.permitsHeld + part.permits <= part.limit
+  }
+
+  /** Whether `part` also keeps to the limits of these parts. */
+  fitsEveryLimit(part: Part): boolean {
+    return this.permitsHeld + part.permits <= Math.min(part.limit, this.smallestLimit)
   }
 
   /** Whether nothing that this process knows stands in the way of `part`. */
@@ -278,7 +285,8 @@ export class LocalQueue {
     if (grant.part !== undefined) this.served++
   }
 
-  private beginPart(grant: Grant, { permits }: Part): void {
+  private beginPart(grant: Grant, { limit, permits }: Part): void {
+    this.smallestLimit = this.parts === undefined ? limit : Math.min(this.smallestLimit, limit)
     this.parts ??= new Map()
     this.parts.set(grant, undefined)
     this.permitsHeld += permits

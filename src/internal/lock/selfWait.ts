@@ -47,7 +47,8 @@ export const isSelf = (
     holder?.taker?.scope === scope && holder.taker.callerId === callerId &&
     (detached === undefined || holder.taker.detached === detached) && isLasting(holder)
   if (queue.grant !== undefined && isInScope(queue.grant)) return true
-  if (addsUp) return false
+  // What fits beside all parts of the process fits beside those of the scope, which may be very many.
+  if (addsUp || queue.fitsEveryLimit(part ?? whole)) return false
   const own = queue.partsIn(scope).filter(isInScope).map((grant) => grant.part!)
   return own.length > 0 && !fitTogether([...own, part ?? whole])
 }
