@@ -7,9 +7,11 @@ import { serverClock } from "../../support/servers/ServerClock.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import {
   allFree,
+  allHold,
   asOftenAsItTakes,
   backendOn,
   grant,
+  grantOnAll,
   holderOf,
   type Master,
   masters,
@@ -63,7 +65,9 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
         const { clock, timers } = yield* stoppableTimers
         const onClock = Effect.provideService(Clock.Clock, clock)
         const backend = yield* onClock(backendOn(all, { perNodeTimeout: "2 seconds" }))
-        yield* rounds(backend, 2)
+        yield* grantOnAll(all, backend, "first", "first")
+        yield* release(backend, "first", "first")
+        yield* allFree(all)
         yield* Effect.forEach(lost, lose)
         yield* until(
           "it is noticed",
@@ -81,14 +85,9 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
         assert.match(degraded ?? "", /^2 of 5 nodes did not take part: /)
 
         yield* Effect.forEach(lost, heal)
-        yield* until(
-          "renewals give the lease to the masters that are back",
-          Effect.gen(function*() {
-            assert.strictEqual(yield* renew(backend, "k", "holder", handle), "Renewed")
-            const holders = yield* Effect.forEach(all, ({ locks }) => locks)
-            return holders.every((of) => of.includes("holder"))
-          })
-        )
+        // Renewals give the lease to the masters that are back.
+        const renewal = renew(backend, "k", "holder", handle)
+        yield* allHold(all, "holder", Effect.map(renewal, (outcome) => assert.strictEqual(outcome, "Renewed")))
         assert.strictEqual(yield* release(backend, "k", "holder", handle), "Released")
         yield* allFree(all)
       }))
@@ -146,9 +145,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
-      const { handle } = yield* grant(backend, "k", "a")
+      const { handle } = yield* grantOnAll(all, backend, "k", "a")
       const locks = Effect.map(Effect.forEach(all, ({ locks }) => locks), (each) => each.flat())
-      yield* until("all have it", Effect.map(locks, ({ length }) => length === 3))
       // One master has lost the lock and one does not answer, so only one confirms.
       const [one, two, three] = all
       yield* Effect.promise(() => one!.client.flushall())
@@ -175,7 +173,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
     Effect.gen(function*() {
       const all = yield* masters(5)
       const backend = yield* backendOn(all)
-      const { handle } = yield* grant(backend, "k", "a")
+      const { handle } = yield* grantOnAll(all, backend, "k", "a")
       yield* Effect.forEach(all.slice(0, 2), ({ kill }) => kill)
       assert.strictEqual(yield* renew(backend, "k", "a", handle), "Renewed")
       yield* Effect.forEach(all.slice(2), ({ kill, start }) => Effect.andThen(kill, start))

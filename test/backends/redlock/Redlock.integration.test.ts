@@ -26,9 +26,11 @@ import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 import {
   allFree,
+  allHold,
   backendOn,
   grant,
   grantOf,
+  grantOnAll,
   holderOf,
   master,
   masters,
@@ -128,7 +130,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
-      yield* grant(backend, "before", "a")
+      yield* grantOnAll(all, backend, "before", "a")
       yield* release(backend, "before", "a")
       yield* all[1]!.kill
       yield* until("the connection is closed", Effect.sync(() => all[1]!.proxy.connections() === 0))
@@ -150,11 +152,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       const remaining = Duration.toMillis(yield* lease.remaining)
       assert.isAtMost(remaining, 190_000)
       assert.isAtLeast(remaining, 100_000)
-      // A majority has granted it; the others are about to.
-      yield* until(
-        "all have it",
-        Effect.map(Effect.forEach(all, ({ locks }) => locks), (locks) => locks.every(({ length }) => length === 1))
-      )
+      yield* allHold(all, lease.ownerId, lease.renew)
       // The masters keep it for longer than the client trusts it.
       for (const { client } of all) {
         const [key] = yield* Effect.promise(() => client.keys("*:l:*"))
@@ -275,14 +273,17 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       const backend = yield* backendOn(all)
       const once = (ownerId: string) =>
         backend.tryAcquire({ key: "k", ownerId, ttl, metadata: {}, willWait: false, budget: Duration.minutes(1) })
-      const { handle } = yield* grant(backend, "k", "a")
+      const { handle } = yield* grantOnAll(all, backend, "k", "a")
       yield* release(backend, "k", "a", handle)
+      // The cut would lose a release that is still on its way to the last master.
+      yield* allFree(all)
       const cut = Effect.forEach(all, ({ proxy }) => Effect.andThen(proxy.refuse, proxy.listen))
       yield* cut
       const held = grantOf(yield* Effect.retry(once("b"), { while: ({ reason }) => reason._tag === "TimedOut" }))
       yield* cut
       assert.strictEqual(yield* holderOf(backend, "k"), "b")
       yield* release(backend, "k", "b", held.handle)
+      yield* allFree(all, release(backend, "k", "b", held.handle))
       // The caller fails during an outage, and gets the lock afterwards.
       for (const { proxy } of all) yield* proxy.refuse
       assert.strictEqual((yield* reasonOf(once("c")))._tag, "Unreachable")
@@ -299,7 +300,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
-      const { handle } = yield* grant(backend, "k", "a")
+      const { handle } = yield* grantOnAll(all, backend, "k", "a")
       const sent = () => all.map(({ proxy }) => proxy.sent())
       for (const { proxy } of all) yield* proxy.set({ loseReplies: true })
       const before = sent()

@@ -99,9 +99,25 @@ export const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =
     }
   })
 
-/** Waits until none of these masters keeps a lock. */
-export const allFree = (of: ReadonlyArray<Master>) =>
+const locksOn = (of: ReadonlyArray<Master>) => Effect.forEach(of, ({ locks }) => locks)
+
+/** Waits until none of these masters keeps a lock. A release returns after a majority, so the rest may need `again`. */
+export const allFree = <E>(of: ReadonlyArray<Master>, again: Effect.Effect<unknown, E> = Effect.void) =>
+  until("all masters are free", Effect.map(Effect.andThen(again, locksOn(of)), (all) => all.flat().length === 0))
+
+/** Renews until each of these masters has the lease of `ownerId`. A grant needs only a majority. */
+export const allHold = <E>(of: ReadonlyArray<Master>, ownerId: string, renewal: Effect.Effect<unknown, E>) =>
   until(
-    "all masters are free",
-    Effect.map(Effect.forEach(of, ({ locks }) => locks), (all) => all.flat().length === 0)
+    "all masters have the lease",
+    Effect.map(Effect.andThen(renewal, locksOn(of)), (all) => all.every((locks) => locks.includes(ownerId)))
   )
+
+/** A grant on all these masters, so the backend has a connection to each. */
+export const grantOnAll = (of: ReadonlyArray<Master>, backend: Service, key: string, ownerId: string) =>
+  Effect.gen(function*() {
+    const granted = yield* grant(backend, key, ownerId)
+    yield* allHold(of, ownerId, asOftenAsItTakes(renew(backend, key, ownerId, granted.handle)))
+    // An inspection waits for every master: first for the renewals in flight, then for the requests that they caused.
+    yield* Effect.repeat(holderOf(backend, key), { times: 1 })
+    return granted
+  })
