@@ -12,7 +12,7 @@ import {
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { invalidKey, invalidNamespace } from "../src/internal/contract/names.ts"
-import type { Warn } from "../src/internal/contract/optionWarnings.ts"
+import { type Warn, Warned } from "../src/internal/contract/optionWarnings.ts"
 import { defaultSchedule, fullJitter, ignoresInput, optionNames, resolve, resolveDuration } from "../src/LockOptions.ts"
 import { logged } from "./support/logged.ts"
 import { backend } from "./support/stubBackend.ts"
@@ -369,12 +369,14 @@ describe("unknown options", () => {
   it.live("the warning is logged once in a process, however many programs run in it", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
-      const name = `x${globalThis.crypto.randomUUID()}`
+      // Other test files in this process may have used up its warnings.
+      const warned = yield* Warned
+      warned.clear()
       const lines: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
-      const program = provide(Effect.scoped(withLock("k", { [name]: 5 }))).pipe(Effect.provide(logger))
+      const program = provide(Effect.scoped(withLock("k", { once: 5 } as LockOptions))).pipe(Effect.provide(logger))
       for (let i = 0; i < 3; i++) yield* Effect.promise(() => Effect.runPromise(program))
-      assert.deepStrictEqual(lines.map((line) => line.includes(name)), [true])
+      assert.deepStrictEqual(lines.map((line) => line.includes("\"once\"")), [true])
     }))
 })
 

@@ -3,6 +3,7 @@ import { Clock, Duration, Effect, Exit, Fiber, Latch, Logger, References, Schedu
 import { Job, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { Warned } from "../../src/internal/contract/optionWarnings.ts"
 import { settableClock } from "../stress/torture/workerFaults.ts"
 import { start } from "../support/stubBackend.ts"
 
@@ -14,6 +15,7 @@ const machinesOf = (time: Clock.Clock) => {
   const store = Memory.makeStoreUnsafe({ clock: time })
   const lines: Array<string> = []
   const runs: Array<string> = []
+  const warned = new Set<string>()
   const logger = Logger.make(({ logLevel, message }) => void lines.push(`${logLevel}: ${String(message)}`))
   const begin = (
     name: string,
@@ -50,6 +52,7 @@ const machinesOf = (time: Clock.Clock) => {
         }),
         Effect.provideService(LockBackend, service),
         Effect.provide(Logger.layer([logger])),
+        Effect.provideService(Warned, warned),
         Effect.provideService(References.MinimumLogLevel, "Info"),
         Effect.forkChild(start)
       )

@@ -2,10 +2,11 @@
  * Faulty stores and invalid options: each causes a typed error, and never a grant.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Config, Effect, Fiber, Logger, Stream } from "effect"
+import { Config, Effect, Fiber, Stream } from "effect"
 import { Lock, type LockBackend, LockBackendError, Unauthorized } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
+import { logged } from "../../support/logged.ts"
 import { MemoryRecords } from "./memoryRecords.ts"
 
 const once = Lock.guard(Effect.void, "k", { wait: 0 })
@@ -156,10 +157,8 @@ describe("options", () => {
 
   it.effect("an unknown option logs a warning", () =>
     Effect.gen(function*() {
-      const lines: Array<unknown> = []
-      yield* Records.make(new MemoryRecords().store(), { keyspace: "a" } as never).pipe(
-        Effect.provide(Logger.layer([Logger.make(({ message }) => lines.push(message))]))
-      )
+      const { lines, result } = yield* logged(Records.make(new MemoryRecords().store(), { keyspace: "a" } as never))
+      assert.strictEqual(result._tag, "Success")
       assert.include(lines.join(), "keyspace")
     }))
 

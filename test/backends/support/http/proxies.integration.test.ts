@@ -10,6 +10,7 @@ import type { TLSSocket } from "node:tls"
 import { exchange } from "../../../../src/backends/support/http/httpExchange.ts"
 import * as NodeClient from "../../../../src/backends/support/http/nodeClient.ts"
 import * as Proxies from "../../../../src/backends/support/http/proxies.ts"
+import { Warned } from "../../../../src/internal/contract/optionWarnings.ts"
 import { certificate } from "../../../support/servers/certificate.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 
@@ -134,7 +135,7 @@ it.live("a warning is logged if the user's client bypasses the proxy and gets no
     assert.deepStrictEqual(lines, [])
     yield* asking(yield* HttpClient.HttpClient)
     assert.match(lines.join(), /^the locks' HttpClient has had no answer .* NodeHttpClient\.layerUndici does not/)
-  }).pipe(Effect.provide(NodeHttpClient.layerUndici)))
+  }).pipe(Effect.provide(NodeHttpClient.layerUndici), Effect.provideService(Warned, new Set())))
 
 describe.skipIf(!isInstalled("openssl"))("a client behind a proxy", () => {
   it.live("the client uses the proxy with its current certificates, and reports the proxy's refusal without the password", () =>
