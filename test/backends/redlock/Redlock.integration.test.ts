@@ -32,6 +32,7 @@ import {
   grantOf,
   grantOnAll,
   holderOf,
+  type Master,
   master,
   masters,
   patient,
@@ -152,14 +153,17 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       const remaining = Duration.toMillis(yield* lease.remaining)
       assert.isAtMost(remaining, 190_000)
       assert.isAtLeast(remaining, 100_000)
-      yield* allHold(all, lease.ownerId, lease.renew)
-      // The masters keep it for longer than the client trusts it.
-      for (const { client } of all) {
+      const keepsItLonger = Effect.fnUntraced(function*({ client }: Master) {
         const [key] = yield* Effect.promise(() => client.keys("*:l:*"))
         const left = yield* Effect.promise(() => client.pttl(key!))
         assert.isAbove(left, Duration.toMillis(yield* lease.remaining))
         assert.isAtMost(left, 202_002)
-      }
+      })
+      const granting = yield* Effect.filter(all, ({ locks }) => Effect.map(locks, ({ length }) => length === 1))
+      assert.isAtLeast(granting.length, 2)
+      yield* Effect.forEach(granting, keepsItLonger)
+      yield* allHold(all, lease.ownerId, lease.renew)
+      yield* Effect.forEach(all, keepsItLonger)
     }))
 
   it.live("the caller's schedule sets the number of attempts", () =>
