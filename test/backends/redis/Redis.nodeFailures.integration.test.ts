@@ -5,7 +5,7 @@ import { Lock, LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
-import { sentinel } from "../../support/servers/Sentinel.ts"
+import { sentinel, untilConnected } from "../../support/servers/Sentinel.ts"
 import type { ServerProcess } from "../../support/servers/ServerProcess.ts"
 import { failureOf, granted, inTime, isInstalled, until, verbs, verbsWithin, visitor } from "./redisLocks.ts"
 
@@ -36,10 +36,8 @@ const survives = <E, R>(
       Effect.forkChild({ startImmediately: true })
     )
     yield* event
-    assert.strictEqual(
-      (yield* Effect.eventually(Effect.delay(locks.renew("holder", handle, { ttl }), 10)))._tag,
-      "Renewed"
-    )
+    const renewal = Effect.eventually(Effect.delay(locks.renew("holder", handle, { ttl }), 10))
+    assert.strictEqual((yield* inTime("the holder reaches a server", renewal))._tag, "Renewed")
     assert.isFalse(yield* Deferred.isDone(served))
     yield* Effect.eventually(locks.release("holder", { handle: Option.some(handle) }))
     yield* Fiber.join(waiting)
@@ -131,10 +129,10 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("the failure of one nod
     Effect.gen(function*() {
       const master = yield* redisServer()
       const { call } = yield* visitor(master.port)
-      const one = sentinel(master.port)
+      // A Sentinel drops its connection to one that stalls for half of this time.
+      const one = sentinel(master.port, "sentinel down-after-milliseconds main 600000")
       const [named] = yield* Effect.all([one, one, one], { concurrency: "unbounded" })
-      const others = (yield* visitor(named.port)).call("SENTINEL", "SENTINELS", "main")
-      yield* until("it knows the others", Effect.map(others, (known) => (known as Array<unknown>).length === 2))
+      yield* untilConnected(named.port, 2, "SENTINELS")
       const open = processAt("redis+sentinel", [named], "/main")
       yield* survives(
         yield* Effect.all([open, open]),

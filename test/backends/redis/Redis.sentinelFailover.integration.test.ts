@@ -3,7 +3,7 @@ import { Effect } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
-import { sentinel } from "../../support/servers/Sentinel.ts"
+import { sentinel, untilConnected } from "../../support/servers/Sentinel.ts"
 import { inTime, isInstalled, tokenOf, until, verbs, visitor } from "./redisLocks.ts"
 
 const startPair = Effect.gen(function*() {
@@ -15,12 +15,7 @@ const startPair = Effect.gen(function*() {
   yield* until("the replica follows", linked)
   // Eight seconds after Sentinel meets the replica, it would point the replica straight at the master, past the proxy.
   const { port } = yield* sentinel(master.port)
-  const watcher = yield* visitor(port)
-  const knows = Effect.map(
-    watcher.call("SENTINEL", "REPLICAS", "main"),
-    (replicas) => JSON.stringify(replicas).includes(String(replica.port))
-  )
-  yield* until("the Sentinel knows the replica", knows)
+  yield* untilConnected(port, 1, "REPLICAS")
   const options = { sentinels: [{ host: "127.0.0.1", port }], name: "main" }
   return { master, replication, visitor: look, options }
 })

@@ -10,7 +10,7 @@ import type { Span } from "../../../src/cli/drill/timeline.ts"
 import { type RedisBalancer, redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { ask, redisServer } from "../../support/servers/RedisServer.ts"
-import { sentinel } from "../../support/servers/Sentinel.ts"
+import { sentinel, untilConnected } from "../../support/servers/Sentinel.ts"
 import type { Access } from "./task.ts"
 
 export interface Topology {
@@ -139,7 +139,7 @@ const bySentinel = (name: string, what: string, isPlanned: boolean, failoverDete
       const pair = yield* redisPair()
       const [master, replica] = [pair.master(), pair.replica()]
       const { port } = yield* sentinel(master.port)
-      yield* until(Effect.map(ask(port, "SENTINEL REPLICAS main"), (said) => said.includes(String(replica.port))))
+      yield* untilConnected(port, 1, "REPLICAS")
       const lossWindows: Array<Span> = []
       const isMaster = (port: number) => Effect.map(ask(port, "INFO replication"), (said) => /role:master/.test(said))
       const change = Effect.gen(function*() {

@@ -21,9 +21,9 @@ import { postgresProgram, postgresServer } from "../../support/servers/PostgresS
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
-import { ask, redisServer, redisServerIn } from "../../support/servers/RedisServer.ts"
+import { redisServer, redisServerIn } from "../../support/servers/RedisServer.ts"
 import { type Relay, relay } from "../../support/servers/relay.ts"
-import { sentinel } from "../../support/servers/Sentinel.ts"
+import { sentinel, untilConnected } from "../../support/servers/Sentinel.ts"
 import { serverClock } from "../../support/servers/ServerClock.ts"
 import type { ServerProcess } from "../../support/servers/ServerProcess.ts"
 import { type Store, stores } from "../../support/servers/stores.ts"
@@ -313,7 +313,7 @@ const redisSentinel: Testbed = {
       const ports = [pair.master().port, pair.replica().port] as const
       // A master that a busy machine keeps from answering is not to be replaced: there would be two.
       const { port } = yield* sentinel(ports[0], "sentinel down-after-milliseconds main 2500")
-      while (!(yield* ask(port, "SENTINEL REPLICAS main")).includes(String(ports[1]))) yield* Effect.sleep("50 millis")
+      yield* untilConnected(port, 1, "REPLICAS")
       const turns = yield* Semaphore.make(1)
       const failover: ServerFault = {
         begin: Effect.andThen(turns.take(1), pair.crashInStep),

@@ -20,3 +20,21 @@ export const sentinel = (master: number, ...more: ReadonlyArray<string>) =>
     ],
     answers: (port) => Effect.map(tcpAnswer(port, "PING\r\n"), (said) => /^(\+PONG|-NOAUTH)/.test(said))
   })
+
+/**
+ * Waits until the Sentinel on `port` is connected to `count` replicas or other Sentinels. It lists them earlier, flagged
+ * `disconnected`. Until that flag is gone, it promotes no such replica, and ioredis ignores such a Sentinel.
+ */
+export const untilConnected = (port: number, count: number, to: "REPLICAS" | "SENTINELS"): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const deadline = performance.now() + 120_000
+    while (true) {
+      const said = yield* tcpAnswer(port, `SENTINEL ${to} main\r\n`)
+      const flags = Array.from(said.matchAll(/\nflags\r\n\$\d+\r\n(\S+)\r\n/g), ([, text]) => text!)
+      if (flags.filter((text) => !text.includes("disconnected")).length >= count) return
+      if (performance.now() > deadline) {
+        return yield* Effect.die(new Error(`Sentinel is not connected to ${count} ${to} in 2 minutes: ${said}`))
+      }
+      yield* Effect.sleep("10 millis")
+    }
+  })
