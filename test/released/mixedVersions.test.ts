@@ -30,7 +30,7 @@ import {
 } from "./scenarios.ts"
 import { databaseOf } from "./stores.ts"
 import { later } from "./tables.ts"
-import { has, isEarly, present, released, startVersion, type Version } from "./versions.ts"
+import { has, isBeforeStatus, isEarly, present, released, startVersion, type Version } from "./versions.ts"
 
 interface Place {
   readonly scheme: string
@@ -69,7 +69,7 @@ const sharing = common.filter(({ scheme }) => ["redis", "sqlite", "postgres", "m
   ]
 )
 
-/** No released version has parts here. */
+/** Parts came later here than on the other servers. */
 const cluster = placeOf({
   scheme: "redis+cluster",
   isInstalled: isInstalled("redis-server"),
@@ -112,7 +112,7 @@ const pairs = released("package-lock.json").filter(([, folder]) => has(folder, "
       ? common
       : [...sized({ whole: common, sample: common.filter((place) => sharing.includes(place)) }), ...stores]
     /** The servers on which both versions have parts. */
-    const shared = isEarly(commit) ? [] : [...sharing, ...stores]
+    const shared = isEarly(commit) ? [] : [...sharing, ...stores, ...isBeforeStatus(commit) ? [] : [cluster]]
     // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
     const versions = oncePerFile(Effect.tap(startBoth(commit, folder), loadDrivers([...places, ...shared])))
     return { commit, folder, places, shared, versions }
@@ -222,7 +222,7 @@ describe("a released version beside this one", { concurrent: true }, () => {
 
 // These run after the others, whose doubles keep this process busy. On PostgreSQL its waiters would fall back to polling.
 describe("a released version without parts beside parts of this one", () => {
-  for (const { commit, versions } of pairs) {
+  for (const { commit, versions } of pairs.filter(({ commit }) => isBeforeStatus(commit))) {
     const places = isEarly(commit) ? [...sharing, ...sized({ whole: [cluster], sample: [] })] : [cluster]
     for (const { isInstalled, scheme, url } of places) {
       for (const { name, run } of besideParts) {

@@ -3,9 +3,19 @@
  * it correctly.
  */
 import { Cause, Effect } from "effect"
+import { checkAnAge, complaintsAboutClock } from "./clockRecord.ts"
+import {
+  captureJob,
+  captureJobStates,
+  complaintsAboutJob,
+  complaintsAboutJobStates,
+  type JobStates
+} from "./jobRecords.ts"
 import { type Callers, captureParts, judgeParts, mostTries, reserved } from "./partRecords.ts"
 import type { Store, Stored } from "./stores.ts"
+import { moved, reservationsIn, secondsSince } from "./times.ts"
 import type { Version } from "./versions.ts"
+import { captureWaiters, judgeWaiter, type State, type Waiting } from "./waiterRecords.ts"
 
 /** The holder's side of a lease. */
 export interface Known {
@@ -21,15 +31,21 @@ export interface Records {
   readonly locks: Readonly<Record<string, Known>>
   /** The same for locks of parts, if the version and the server have them. */
   readonly parts?: Readonly<Record<string, Callers>>
+  /** The key of a job whose record is among the data. */
+  readonly job?: string
+  /** Whether the record `clock` is among the data. */
+  readonly hasClock?: boolean
   readonly stored: Stored
+  /** Locks with a waiter, if the version has a status that shows it. */
+  readonly waiters?: Partial<Record<State, Waiting>>
 }
 
 const long = 120_000
 
 /** Brings a lock into each state that the backend supports, and reads the server's data. */
-export const capture = (version: Version, { read, url }: Store): Effect.Effect<Records> =>
+export const capture = (version: Version, store: Store): Effect.Effect<Records> =>
   Effect.gen(function*() {
-    const { ask } = version
+    const [{ ask }, { read, url }] = [version, store]
     const can = yield* ask("can", { url })
     const take = (key: string, ttl?: number) =>
       Effect.gen(function*() {
@@ -46,6 +62,9 @@ export const capture = (version: Version, { read, url }: Store): Effect.Effect<R
       })
     const expired = yield* take("expired")
     yield* Effect.sleep("15 seconds")
+    const job = can.close && can.rerun ? { job: yield* captureJob(version, url) } : {}
+    const hasClock = can.status && isRecordStore(url)
+    if (hasClock) yield* checkAnAge(version, store)
     const locks: Record<string, Known> = {
       expired,
       held: yield* take("held", long),
@@ -69,8 +88,12 @@ export const capture = (version: Version, { read, url }: Store): Effect.Effect<R
       yield* ask("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
     }
     const parts = can.parts ? { parts: yield* captureParts(version, url) } : {}
-    return { at: yield* Effect.sync(Date.now), locks, ...parts, stored: yield* read }
+    const [at, stored] = [yield* Effect.sync(Date.now), yield* read]
+    const waiters = can.parts && can.status ? { waiters: yield* captureWaiters(version, store) } : {}
+    return { at, locks, ...parts, ...job, hasClock, stored, ...waiters }
   })
+
+const isRecordStore = (url: string): boolean => /^(s3|dynamodb|mongodb|nats|azblob):/.test(url)
 
 const hasFence = (url: string): boolean => /^(redis|postgres|mysql|sqlite):/.test(url)
 
@@ -85,13 +108,18 @@ export interface Notes {
   readonly marks: Readonly<Record<string, string>>
   /** The owner id of a scheduled job's run, which contains its tick. Early versions have none. */
   readonly job?: { readonly due: number; readonly ownerId: string }
+  /** A job's record in each state, if the version keeps one. */
+  readonly jobStates?: JobStates
 }
 
 const [earlier, shown, later] = [41, 42, 43].map((token) => ({ token: String(token), ownerId: `owner of ${token}` }))
 
+const keepsJobRecords = ({ ask }: Version) => Effect.map(ask("can", { url: "memory:" }), ({ rerun }) => rerun)
+
 /** Lets a version write down each of the texts. */
-export const captureNotes = ({ ask }: Version): Effect.Effect<Notes> =>
+export const captureNotes = (version: Version): Effect.Effect<Notes> =>
   Effect.gen(function*() {
+    const { ask } = version
     const { left: beside } = yield* ask("claimBeside", shown!)
     const { header } = yield* ask("request", shown!)
     const { header: after } = yield* ask("request", later!)
@@ -101,15 +129,18 @@ export const captureNotes = ({ ask }: Version): Effect.Effect<Notes> =>
     const failed = yield* ask("step", { ...step, key: "failed", fails: true })
     const due = Date.UTC(2027, 0, 1, 2)
     const [ownerId] = yield* ask("tick", { due })
-    return { beside, header, refusal, marks: { ...done.left, ...failed.left }, job: { due, ownerId: ownerId! } }
+    const marks = { ...done.left, ...failed.left }
+    const states = (yield* keepsJobRecords(version)) ? { jobStates: yield* captureJobStates(version) } : {}
+    return { beside, header, refusal, marks, job: { due, ownerId: ownerId! }, ...states }
   })
 
 /** Lets a version read the texts of another, and returns what went wrong. */
 export const complaintsAboutNotes = (
-  { ask }: Version,
-  { beside, header, job, marks, refusal }: Notes
+  version: Version,
+  { beside, header, job, jobStates, marks, refusal }: Notes
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
+    const { ask } = version
     const before = (yield* ask("request", earlier!)).header
     const after = (yield* ask("request", later!)).header
     const outcomes = [
@@ -139,29 +170,12 @@ export const complaintsAboutNotes = (
       ["1 runs", yield* runsAt(job.due), "a job's run that is cut short"],
       ["0 runs", yield* runsAt(job.due - 1000), "a job's run of a later tick"]
     ] as const
-    return [...outcomes, ...ticks].flatMap(([wanted, seen, what]) =>
+    const complaints = [...outcomes, ...ticks].flatMap(([wanted, seen, what]) =>
       seen === wanted ? [] : [`${what} is answered with ${seen}, and not with ${wanted}`]
     )
+    if (jobStates === undefined || !(yield* keepsJobRecords(version))) return complaints
+    return [...complaints, ...yield* complaintsAboutJobStates(version, jobStates)]
   })
-
-/**
- * Moves all times forward by whole seconds. Times are dates, or milliseconds since 1970. In a database, the end of a
- * part or reservation is in microseconds. So are tokens, which do not move.
- */
-export const moved = (stored: Stored, seconds: number): Stored => {
-  const date = /(\d{4}-\d\d-\d\d)([ T])(\d\d:\d\d:\d\d)/g
-  const later = (_: string, day: string, between: string, time: string) =>
-    new Date(Date.parse(`${day}T${time}Z`) + seconds * 1000).toISOString().slice(0, 19).replace("T", between)
-  return JSON.parse(
-    JSON.stringify(stored)
-      .replace(date, later)
-      .replace(/(?<!\d)1[789]\d{11}(?!\d)/g, (millis) => String(Number(millis) + seconds * 1000))
-      .replace(
-        /(?<= (?:held|ends) 00)\d{16}|(?<='\|[\w%-]+ )\d{16}(?= \d+ \d+\|')/g,
-        (micros) => String(Number(micros) + seconds * 1e6)
-      )
-  )
-}
 
 /** A reservation lasts seconds, and a busy machine may need longer. So its lock gets two minutes more. */
 const prolonged = (stored: Stored): Stored =>
@@ -173,26 +187,22 @@ const prolonged = (stored: Stored): Stored =>
       : moved([JSON.parse(text.replace(/(?<="PX",")\d{1,4}(?=")/, String(long)))], long / 1000)[0]
   })
 
-/** A database ignores a reservation that lasts longer than 10 seconds. These statements write that of a lock again. */
-const reservationsIn = (stored: Stored, key: string): Stored =>
-  stored.flatMap((item) => {
-    const [, kept] = (typeof item === "string" && item.includes(`'${key}'`) && /('\|\S+ \d+ \d+ \d+\|')/.exec(item)) ||
-      []
-    return kept === undefined ? [] : [`UPDATE effect_lock SET kept = ${kept} WHERE name = '${key}'`]
-  })
-
-/** Lets a version use the locks that another has left, and returns what went wrong. */
+/**
+ * Lets a version use the locks that another has left, and returns what went wrong. A form that is newer than the version
+ * must only not disturb it.
+ */
 export const complaintsAbout = (
   version: Version,
-  { url, write }: Store,
-  { at, locks, parts = {}, stored }: Records
+  store: Store,
+  { at, hasClock = false, job, locks, parts = {}, stored, waiters = {} }: Records
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
+    const { url, write } = store
     // It loads its driver first, so that no lease runs out meanwhile.
-    yield* version.ask("can", { url })
-    const secondsSince = () => Math.floor((Date.now() - at) / 1000)
-    yield* write(moved(prolonged(stored), secondsSince()))
-    const refresh = (key: string) => Effect.suspend(() => write(moved(reservationsIn(stored, key), secondsSince() + 4)))
+    const can = yield* version.ask("can", { url })
+    yield* write(moved(prolonged(stored), secondsSince(at)))
+    const refresh = (key: string) =>
+      Effect.suspend(() => write(moved(reservationsIn(stored, key), secondsSince(at) + 4)))
     const complaints: Array<string> = []
     const check = (isTrue: boolean, complaint: string) => {
       if (!isTrue) complaints.push(complaint)
@@ -276,11 +286,16 @@ export const complaintsAbout = (
           check(next === "accepted", `fence: the claim of the next holder returns ${next}`)
         })
     }
+    const noted = Effect.map((found: ReadonlyArray<string>) => void complaints.push(...found))
     const trials = [
       ...Object.entries(locks).map(([state, known]) => [state, judges[state]!(known)] as const),
-      ...Object.entries(parts).map(([state, all]) =>
+      ...Object.entries(can.parts ? parts : {}).map(([state, all]) =>
         [state, judgeParts(version, url, state, all, check, refresh(state))] as const
-      )
+      ),
+      ...Object.entries(can.status ? waiters : {}).map(([state, waiting]) =>
+        [state, Effect.scoped(judgeWaiter(version, store, state as State, waiting, check))] as const
+      ),
+      ...job !== undefined && can.rerun ? [["job", noted(complaintsAboutJob(version, url, job))] as const] : []
     ]
     const judge = ([state, trial]: readonly [string, Effect.Effect<void>]) =>
       Effect.catchCause(
@@ -288,5 +303,7 @@ export const complaintsAbout = (
         (cause) => Effect.sync(() => void complaints.push(`${state}: ${Cause.prettyErrors(cause)[0]?.message}`))
       )
     yield* Effect.forEach(trials, judge, { concurrency: "unbounded", discard: true })
+    // Alone, because the other trials may write this record too.
+    if (hasClock && can.status) yield* judge(["clock", noted(complaintsAboutClock(version, store))])
     return complaints
   })

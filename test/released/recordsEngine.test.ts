@@ -1,5 +1,5 @@
 /**
- * This version and the build of ec0fc1f on one store in memory. That release knows neither `stamped` nor the record
+ * This version and a released one on one store in memory. The build of ec0fc1f knows neither `stamped` nor the record
  * `clock`. Each operation uses a new backend, so only the stored record decides. The exception is one long-lived waiter
  * of this version, which writes to the holders' records.
  */
@@ -7,29 +7,26 @@ import { assert, it } from "@effect/vitest"
 import * as Effects from "effect"
 import * as Records from "effect-lock/layers/Records"
 import { createRequire } from "node:module"
+import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { chance } from "../../src/testing/simulation/World.ts"
 import { sized } from "../support/size.ts"
+import { isEarly, released } from "./versions.ts"
 
-const found = createRequire(new URL("./ec0fc1f/package.json", import.meta.url))
-const load = <Module>(name: string): Promise<Module> =>
-  import(/* @vite-ignore */ pathToFileURL(found.resolve(name)).href)
+const ours = { effect: Effects, records: Records }
 
-const versions = [
-  { name: "this version", effect: Effects, records: Records },
-  {
-    name: "ec0fc1f",
-    effect: await load<typeof Effects>("effect"),
-    records: await load<typeof Records>("effect-lock/layers/Records")
-  }
-] as const
+const versionIn = async (folder: string): Promise<typeof ours> => {
+  const found = createRequire(path.join(folder, "package.json"))
+  const load = (name: string) => import(/* @vite-ignore */ pathToFileURL(found.resolve(name)).href)
+  return { effect: await load("effect"), records: await load("effect-lock/layers/Records") }
+}
 
 // On the store's clock, which the test moves. The real time that the test takes is negligible.
 const ttl = 100_000_000
 
 const playOn =
   (entries: Map<string, { text: string; version: string; at: number }>, now: () => number) =>
-  ({ effect: { Duration, Effect, Option, Stream }, records }: typeof versions[number]) => {
+  ({ effect: { Duration, Effect, Option, Stream }, records }: typeof ours) => {
     const get = (name: string) => {
       const entry = entries.get(name)
       return entry && { name, text: entry.text, version: entry.version, age: now() - entry.at, writtenAt: entry.at }
@@ -56,7 +53,7 @@ const playOn =
       renew: (caller: Caller, handle: string) => run((it) => it.renew({ ...base, ...caller, handle })),
       release: (caller: Caller, handle?: string) =>
         run((it) => it.release({ ...base, ...caller, handle: Option.fromUndefinedOr(handle), unanswered: !handle })),
-      // The released version calls this internal operation `everywhere`.
+      // ec0fc1f calls this internal operation `everywhere`.
       listed: () => run((it) => Stream.runCollect((it.listAllNamespaces ?? Reflect.get(it, "everywhere") as never)()))
     }
   }
@@ -84,12 +81,12 @@ interface Caller {
   readonly part: { readonly permits: number; readonly limit: number } | undefined
 }
 
-it("ec0fc1f and this version respect each other's leases for their ttl, and take over the expired ones", async () => {
+const playBeside = async (theirs: typeof ours): Promise<void> => {
   let [stampsRenewedByOld, successorsOfOld, clocks] = [0, 0, 0]
   for (let seed = 0; seed < sized({ whole: 250, sample: 8 }); seed++) {
     const [next, entries] = [chance(seed, 0), new Map<string, { text: string; version: string; at: number }>()]
     let now = 0
-    const both = versions.map(playOn(entries, () => now))
+    const both = [ours, theirs].map(playOn(entries, () => now))
     let holders: Array<{ caller: Caller; by: typeof both[number]; handle: string; until: number }> = []
     const waiter = await waiterOn(both[0]!.store, () => now)
     let waiting: Caller | undefined
@@ -144,4 +141,10 @@ it("ec0fc1f and this version respect each other's leases for their ttl, and take
     if (entries.has("n-/clock")) clocks++
   }
   assert.isAbove(Math.min(stampsRenewedByOld, successorsOfOld, clocks), 0)
-})
+}
+
+for (const [commit, folder] of released("package-lock.json").filter(([commit]) => !isEarly(commit))) {
+  const theirs = await versionIn(folder)
+  it(`${commit} and this version respect each other's leases for their ttl, and take over the expired ones`, () =>
+    playBeside(theirs))
+}

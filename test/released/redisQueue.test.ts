@@ -1,11 +1,11 @@
-/** Released versions share a Redis queue with this one, whose places lapse. They never confirm a place, and keep it. */
+/** Released versions share a Redis queue with this one, whose places lapse. Those that never confirm a place keep it. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
 import { signLife } from "../../src/backends/redis/placeScripts.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
 import { isInstalled, refused, start, until, verbsWithin } from "../backends/redis/redisLocks.ts"
-import { has, released, startVersion } from "./versions.ts"
+import { has, isBeforeStatus, released, startVersion } from "./versions.ts"
 
 const queue = "lock::{k}:q"
 const reading = { part: reader, ttl: Duration.hours(1) }
@@ -15,7 +15,7 @@ describe.skipIf(!isInstalled("redis-server"))(
   { concurrent: true },
   () => {
     for (const [commit, folder] of released("package-lock.json")) {
-      if (!has(folder, "effect-lock/fromUrl")) continue
+      if (!has(folder, "effect-lock/fromUrl") || !isBeforeStatus(commit)) continue
       it.live(`a waiter of ${commit} keeps its place between two that lapse, and passes the lock on`, () =>
         Effect.gen(function*() {
           const { open, server: { url }, visitor: { call } } = yield* start()
@@ -42,6 +42,30 @@ describe.skipIf(!isInstalled("redis-server"))(
           assert.strictEqual(yield* old.ask("give", at), "Held")
           yield* one.awaitTurn("reader")
           yield* one.acquire("reader", { ...reading, willWait: true })
+        }))
+    }
+
+    for (const [commit, folder] of released("package-lock.json").filter(([commit]) => !isBeforeStatus(commit))) {
+      it.live(`a waiter of ${commit} confirms its place, and removes a silent one of this version`, () =>
+        Effect.gen(function*() {
+          const { open, server: { url }, visitor: { call } } = yield* start()
+          const one = verbsWithin(Duration.minutes(1), (yield* open()).backend)
+          const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)
+          const owners = Effect.map(
+            call("ZRANGE", queue, 0, -1),
+            (members) => (members as Array<string>).map((member) => member.split("|")[2])
+          )
+          const at = { url, key: "k" }
+          yield* one.acquire("backup", reading)
+          yield* one.queue("silent")
+          const taken = yield* Effect.forkScoped(old.ask("take", { ...at, ttl: 60_000, wait: 120_000 }))
+          yield* until("the silent place lapses", Effect.map(owners, (all) => !all.includes("silent")))
+          refused(yield* one.tryAcquire("reader", reading))
+          const left = yield* owners
+
+          yield* one.release("backup", reading)
+          assert.deepStrictEqual(left, [(yield* Fiber.join(taken)).ownerId])
+          assert.strictEqual(yield* old.ask("give", at), "Held")
         }))
     }
   }

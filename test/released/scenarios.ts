@@ -136,7 +136,7 @@ export const shares: Scenario = ({ url }, one, other) =>
   })
 
 /** Schedules a job in both versions for the same tick. If one of them is too late for it, tries a later tick. */
-const schedule = (url: string, name: string, both: ReadonlyArray<Named>, lead = 1000): Effect.Effect<string> =>
+export const schedule = (url: string, name: string, both: ReadonlyArray<Version>, lead = 1000): Effect.Effect<string> =>
   Effect.gen(function*() {
     const at = { url, key: `${name} ${lead}` }
     const due = 1000 * Math.ceil(((yield* Effect.sync(Date.now)) + lead) / 1000)

@@ -10,7 +10,7 @@ import { connect } from "../support/connect.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { nats } from "../support/servers/stores.ts"
 import { urls } from "../support/servers/urls.ts"
-import { isEarly, present, released, startVersion } from "./versions.ts"
+import { isBeforeStatus, isEarly, present, released, startVersion } from "./versions.ts"
 
 const places = [
   ...urls.filter(({ scheme }) => scheme === "redis" || scheme === "postgres"),
@@ -83,11 +83,11 @@ for (const [commit, folder] of released("package-lock.json").filter(([commit]) =
               assert.strictEqual(Option.isSome(crowd.waiters), hasQueue)
               const ofOld = known(crowd).find((waiter) => waiter !== wanting(crowd, 3) && waiter !== wanting(crowd, 1))
               if (hasQueue) {
-                const isStored = scheme === "redis"
+                const isStored = scheme === "redis" || !isBeforeStatus(commit)
                 assert.deepStrictEqual(ofOld!.part, isStored ? Option.some(of(4)) : Option.none())
                 assert.deepStrictEqual([ofOld!.since, ofOld!.metadata].map(({ _tag }) => _tag === "Some"), [
                   isStored,
-                  isStored
+                  scheme === "redis"
                 ])
               }
               yield* Fiber.interrupt(here)

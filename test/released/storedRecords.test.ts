@@ -30,7 +30,7 @@ for (const [commit, folder] of released("records")) {
     }
 
     if (isThere("notes")) {
-      it.live("fence marks, HTTP headers, the marks of Once and a job's owner id keep their meaning", () =>
+      it.live("fence marks, HTTP headers, the marks of Once and what a job stores keep their meaning", () =>
         Effect.gen(function*() {
           assert.deepStrictEqual(yield* complaintsAboutNotes(yield* version, read(folder, "notes")), [])
         }))
@@ -60,7 +60,7 @@ for (const [commit, folder] of released("records").filter(([commit]) => !isEarly
       )
     }
 
-    it.live("fence marks, HTTP headers, the marks of Once and a job's owner id keep their meaning", () =>
+    it.live("fence marks, HTTP headers, the marks of Once and what a job stores keep their meaning", () =>
       Effect.gen(function*() {
         assert.deepStrictEqual(yield* complaintsAboutNotes(yield* old, yield* captureNotes(yield* version)), [])
       }))

@@ -5,7 +5,7 @@
 import { Effect, type Scope } from "effect"
 import * as SqlFence from "effect-lock/fences/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { Redis as Driver } from "ioredis"
+import { Cluster, Redis as Driver } from "ioredis"
 import { mkdirSync, readdirSync, readFileSync, statSync, utimesSync, writeFileSync } from "node:fs"
 import { connect } from "node:net"
 import * as path from "node:path"
@@ -13,6 +13,8 @@ import { mysqlClient, on, type Open, postgresClient, sqliteClient } from "../bac
 import type { StoredObject } from "../support/servers/gcsObjects.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
 import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
+import { redisCluster } from "../support/servers/RedisCluster.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { urls } from "../support/servers/urls.ts"
 import { isTried, recordStores } from "./recordStores.ts"
 
@@ -24,6 +26,8 @@ export interface Store {
   readonly url: string
   readonly read: Effect.Effect<Stored>
   readonly write: (stored: Stored) => Effect.Effect<void>
+  /** Stands in for the processes of the waiters in this data, on a server that knows them by a connection. */
+  readonly listen?: (stored: Stored) => Effect.Effect<void, never, Scope.Scope>
 }
 
 export interface Place {
@@ -68,14 +72,19 @@ const files = (url: string): Store => {
 
 type Command = readonly [name: string, ...args: ReadonlyArray<string>]
 
+const send = async (driver: Cluster | Driver, stored: Stored): Promise<void> => {
+  for (const [name, ...args] of stored as ReadonlyArray<Command>) await driver.call(name, ...args)
+}
+
 /** The data is a list of the commands that write it. */
 const redis = (url: string): Store => {
-  const use = <A>(work: (driver: Driver) => Promise<A>) =>
-    Effect.acquireUseRelease(
-      Effect.sync(() => new Driver(url.replace(/\?.*/, ""))),
-      (driver) => Effect.promise(() => work(driver)),
-      (driver) => Effect.sync(() => driver.disconnect())
-    )
+  const connection = Effect.acquireRelease(
+    Effect.sync(() => new Driver(url.replace(/\?.*/, ""))),
+    (driver) => Effect.sync(() => driver.disconnect())
+  )
+  const useAndKeep = <A>(work: (driver: Driver) => Promise<A>) =>
+    Effect.flatMap(connection, (driver) => Effect.promise(() => work(driver)))
+  const use = <A>(work: (driver: Driver) => Promise<A>) => Effect.scoped(useAndKeep(work))
   const commandOf = async (driver: Driver, key: string): Promise<Command> => {
     const type = await driver.type(key)
     if (type === "hash") return ["HSET", key, ...Object.entries(await driver.hgetall(key)).flat()]
@@ -86,14 +95,37 @@ const redis = (url: string): Store => {
     url,
     read: use(async (driver) => {
       const keys = await driver.keys("*")
-      return Promise.all(keys.sort().map((key) => commandOf(driver, key)))
+      const commands = await Promise.all(keys.sort().map((key) => commandOf(driver, key)))
+      // A key may have expired meanwhile.
+      return commands.filter(([name, , , , ttl]) => name !== "SET" || Number(ttl) > 0)
     }),
-    write: (stored) =>
-      use(async (driver) => {
-        for (const [name, ...args] of stored as ReadonlyArray<Command>) await driver.call(name, ...args)
+    write: (stored) => use((driver) => send(driver, stored)),
+    // A place begins with its waiter's inbox.
+    listen: (stored) =>
+      useAndKeep(async (driver) => {
+        for (const [name, key, , place] of stored as ReadonlyArray<Command>) {
+          if (name === "ZADD" && key!.endsWith(":q")) await driver.subscribe(`lock:app:i:${place!.split("|")[0]}`)
+        }
       })
   }
 }
+
+/** Each master has the keys of its slots. */
+const redisOnCluster = Effect.gen(function*() {
+  const { nodes, url } = yield* redisCluster
+  const masters = nodes.slice(0, 3).map(({ port }) => redis(`redis://127.0.0.1:${port}`))
+  const store: Store = {
+    url,
+    read: Effect.map(Effect.all(masters.map(({ read }) => read)), (all) => all.flat()),
+    write: (stored) =>
+      Effect.acquireUseRelease(
+        Effect.sync(() => new Cluster([{ host: "127.0.0.1", port: nodes[0]!.port }]).on("error", () => {})),
+        (driver) => Effect.promise(() => send(driver, stored)),
+        (driver) => Effect.sync(() => driver.disconnect())
+      )
+  }
+  return store
+})
 
 const redlock = (url: string): Store => {
   const hosts = /^redlock:\/\/([^/?]*)/.exec(url)?.[1]?.split(",") ?? []
@@ -297,6 +329,7 @@ const otherPlaces: ReadonlyArray<Place> = [
     })
     return [{ scheme, isInstalled, ttl: 6000, store }]
   }),
+  { scheme: "redis+cluster", isInstalled: isInstalled("redis-server"), ttl: 6000, store: redisOnCluster },
   { scheme: "gs", isInstalled: true, ttl: 10_000, store: bucket },
   { scheme: "k8s", isInstalled: true, ttl: 6000, store: cluster }
 ]

@@ -27,6 +27,9 @@ export const has = (folder: string, module: string): boolean => {
 /** Whether a version is from before parts, the five stores, and jobs that stand by for each other. */
 export const isEarly = (commit: string): boolean => ["56c3c74", "6233748"].includes(commit)
 
+/** Whether a version is from before parts on Redis Cluster, and before waiters that confirm and describe their places. */
+export const isBeforeStatus = (commit: string): boolean => isEarly(commit) || commit === "ec0fc1f"
+
 /** A worker process for one version. Its failures are defects. */
 export interface Version {
   readonly ask: <Name extends keyof Asked>(name: Name, asked: Asked[Name]) => Effect.Effect<Answers[Name]>

@@ -26,7 +26,7 @@ const load = <Module>(name: string): Promise<Module> => import(pathToFileURL(fou
 
 const effect = await load<typeof Effects>("effect")
 const { Duration, Effect, Exit, Layer, Logger, ManagedRuntime, Option, Schedule, Scope, Stream } = effect
-const { Lock, LockBackend, LockBackendError, Permits, withLock } = await load<typeof Package>("effect-lock")
+const { Job, Lock, LockBackend, LockBackendError, Permits, withLock } = await load<typeof Package>("effect-lock")
 
 // -----------------------------------------------------------------------------
 // locks
@@ -98,6 +98,11 @@ const holderOf = (holder: Package.Holder.Holder) => ({
   metadata: holder.metadata,
   part: holder.part
 })
+const waiterOf = ({ ownerId, part, since }: Package.Status.Waiter) => ({
+  ownerId,
+  part: Option.getOrUndefined(part),
+  since: Option.getOrUndefined(since)?.epochMilliseconds
+})
 
 // -----------------------------------------------------------------------------
 // orders
@@ -127,6 +132,7 @@ const take = async (asked: Asked["take"]): Promise<Answers["take"]> => {
 const orders: Answering<keyof Asked> = {
   ...await answeringNotes(load),
   ...await answeringJobs(load, async (url, self) => (await locksOf(url)).runPromise(self)),
+  rerun: async ({ key, url }) => (await locksOf(url)).runPromise(patiently(Job.rerun(key))),
   take,
   give: async (asked) => {
     const { lease, scope } = leaseOf(asked)
@@ -136,6 +142,13 @@ const orders: Answering<keyof Asked> = {
   },
   lost: async (asked) => (await Effect.runPromise(Effect.flip(leaseOf(asked).lease.lost))).reason,
   inspect: async ({ key, url }) => (await (await locksOf(url)).runPromise(patiently(Lock.inspect(key)))).map(holderOf),
+  status: async ({ key, url }) => {
+    const { reservation, waiters } = await (await locksOf(url)).runPromise(patiently(Lock.status(key)))
+    return {
+      waiters: Option.getOrElse(waiters, () => []).map(waiterOf),
+      reservations: Option.toArray(reservation).map(waiterOf)
+    }
+  },
   list: async ({ url }) => {
     const locks = await locksOf(url)
     if ((await locks.runPromise(LockBackend)).list === undefined) return "can't"
@@ -154,7 +167,13 @@ const orders: Answering<keyof Asked> = {
   can: async ({ url }) => {
     const { capabilities } = await (await locksOf(url)).runPromise(LockBackend)
     const { closes = false, drain, lateWrites, parts = false } = capabilities
-    return { close: closes, drain, refuseLateWrites: lateWrites === "refused", parts }
+    const [status, rerun] = [Lock.status !== undefined, Job?.rerun !== undefined]
+    return { close: closes, drain, refuseLateWrites: lateWrites === "refused", parts, status, rerun }
+  },
+  awaitTurn: async ({ key, millis, ownerId, part, url }) => {
+    const locks = await locksOf(url)
+    const { awaitTurn } = await locks.runPromise(LockBackend)
+    await locks.runPromise(Effect.timeoutOption(awaitTurn!({ key, ownerId, part }), millis))
   },
   verb: async ({ key, ownerId, part, url, verb, willWait = false, ...rest }) => {
     const locks = await locksOf(url)

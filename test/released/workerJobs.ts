@@ -18,8 +18,10 @@ interface Scheduled {
 export const answeringJobs = async (
   load: Load,
   runOn: RunOn
-): Promise<Answering<"end" | "outcome" | "schedule" | "tick">> => {
-  const { Deferred, Duration, Effect, Fiber, Layer, Logger, Option, Schedule } = await load<typeof Effects>("effect")
+): Promise<Answering<"end" | "machine" | "outcome" | "schedule" | "tick">> => {
+  const { Deferred, Duration, Effect, Fiber, Layer, Logger, Option, Schedule, Stream } = await load<typeof Effects>(
+    "effect"
+  )
   const { Job, LockBackend } = await load<typeof Package>("effect-lock")
 
   /** A cron schedule whose only tick is that whole second. */
@@ -31,6 +33,16 @@ export const answeringJobs = async (
   }
   // A machine may be a minute late for its tick.
   const options = { atMostFor: "10 minutes", atLeastFor: "2 minutes", ttl: "2 minutes" } as const
+
+  /** Runs a program on locks in memory, in virtual time. */
+  const inMemory = async <A, E>(
+    program: (clock: typeof Testing.TestClock) => Effects.Effect.Effect<A, E, Package.LockBackend>
+  ): Promise<A> => {
+    const { TestClock } = await load<typeof Testing>("effect/testing")
+    const Memory = await load<typeof MemoryLock>("effect-lock/layers/Memory")
+    const layer = Layer.provideMerge(Memory.layer(), Layer.merge(TestClock.layer(), Logger.layer([])))
+    return Effect.runPromise(Effect.provide(program(TestClock), layer))
+  }
 
   const jobs = new Map<string, Scheduled>()
   const jobOf = ({ key, url }: Asked["outcome"]): Scheduled => jobs.get(`${url} ${key}`)!
@@ -60,11 +72,9 @@ export const answeringJobs = async (
           : Effect.andThen(Deferred.succeed(finished, undefined), Fiber.join(fiber))
       ))
     },
-    tick: async ({ due, found }) => {
-      const { TestClock } = await load<typeof Testing>("effect/testing")
-      const Memory = await load<typeof MemoryLock>("effect-lock/layers/Memory")
-      const key = "nightly"
-      const program = Effect.gen(function*() {
+    tick: ({ due, found }) =>
+      inMemory(Effect.fnUntraced(function*(TestClock) {
+        const key = "nightly"
         yield* TestClock.setTime(due - 1000)
         const backend = yield* LockBackend
         const other = { key, ownerId: found ?? "", budget: Duration.seconds(20) }
@@ -78,10 +88,37 @@ export const answeringJobs = async (
         yield* backend.release({ ...other, handle: Option.none(), unanswered: false })
         yield* TestClock.adjust("1 minute")
         return runs
-      })
-      return Effect.runPromise(
-        Effect.provide(program, Layer.provideMerge(Memory.layer(), Layer.merge(TestClock.layer(), Logger.layer([]))))
-      )
-    }
+      })),
+    machine: ({ catchUp, closedFor = 24 * 60, found, from, rerun = false, until, work, ...rest }) =>
+      inMemory(Effect.fnUntraced(function*(TestClock) {
+        const [key, zero, minute] = ["hourly", Date.UTC(2027, 0, 1, 2), 60_000]
+        yield* TestClock.setTime(zero + from * minute)
+        const backend = yield* LockBackend
+        for (const lock of found) {
+          const asked = { ...lock, budget: Duration.seconds(20) }
+          const reply = yield* backend.tryAcquire({ ...asked, ttl: Duration.minutes(2), metadata: {}, willWait: false })
+          const handle = reply._tag === "Acquired" ? Option.some(reply.handle) : Option.none()
+          const cooldown = lock.key === key ? Duration.minutes(closedFor) : Duration.days(1)
+          yield* backend.release({ ...asked, handle, unanswered: false, closedFor: cooldown })
+        }
+        if (rerun) yield* Job.rerun(key)
+        const runs: Array<number> = []
+        const ends = { fails: Effect.fail("broken"), hangs: Effect.never, overruns: Effect.sleep("70 minutes") }
+        const run = Effect.gen(function*() {
+          const { duration, now } = yield* Schedule.CurrentMetadata
+          runs.push((now + Duration.toMillis(duration) - zero) / minute)
+          if (work !== undefined) yield* ends[work]
+        })
+        if (until > from) {
+          const options = { ...rest, atMostFor: "2 hours", ...(catchUp && { catchUp: "1 day" } as const) } as const
+          const hourly = Schedule.cron("0 * * * *", "UTC")
+          yield* Effect.forkChild(Job.schedule(run, key, hourly, options), { startImmediately: true })
+          yield* TestClock.adjust((until - from) * minute)
+        }
+        const left = (yield* Stream.runCollect(backend.list!(""))).flatMap(({ holders, key }) =>
+          holders.flatMap(({ ownerId }) => ownerId.startsWith("closed:") ? [{ key, ownerId: ownerId.slice(7) }] : [])
+        )
+        return { runs: [...runs], left }
+      }))
   }
 }

@@ -19,6 +19,19 @@ export interface Shown {
   readonly ownerId: string
 }
 
+/** A waiter in a status. `since` is in milliseconds since 1970. */
+export interface Waiter {
+  readonly ownerId: string
+  readonly part: Part | undefined
+  readonly since: number | undefined
+}
+
+/** A lock in its cooldown, and the owner id that has closed it. */
+export interface Closed {
+  readonly key: string
+  readonly ownerId: string
+}
+
 /** The commands, by name. Times are in milliseconds. */
 export interface Asked {
   /** Takes a lock and holds it until `give`. `wait` also limits the wait for a slow server. */
@@ -28,10 +41,11 @@ export interface Asked {
   /** Waits until the lease is lost, and returns the reason. */
   readonly lost: OnLock
   readonly inspect: OnLock
+  readonly status: OnLock
   readonly list: { readonly url: string }
   /** Where the backend can't drain, the lock is free at once. */
   readonly break: OnLock & { readonly ownerId: string; readonly now: boolean }
-  /** Returns the backend's capabilities. */
+  /** Returns the backend's capabilities, and whether the version has `Lock.status` and `Job.rerun`. */
   readonly can: { readonly url: string }
   /** Calls the backend directly, with the given owner id. The ttl is ten seconds by default. */
   readonly verb: OnLock & {
@@ -44,6 +58,8 @@ export interface Asked {
     readonly part?: Part | undefined
     readonly willWait?: boolean
   }
+  /** Lets a caller that `verb` has queued await its turn for this long, as the core does between two attempts. */
+  readonly awaitTurn: OnLock & { readonly ownerId: string; readonly part: Part | undefined; readonly millis: number }
   /** Schedules a job whose only tick is at that whole second. Its run lasts until `end`. */
   readonly schedule: OnLock & { readonly due: number }
   /** Waits until this process runs the job or skips the tick. */
@@ -52,6 +68,24 @@ export interface Asked {
   readonly end: OnLock & { readonly how: "finish" | "stop" }
   /** Runs a job's tick in memory and in virtual time. The owner id `found` holds the lock at first, and ends early. */
   readonly tick: { readonly due: number; readonly found?: string }
+  readonly rerun: OnLock
+  /**
+   * Runs a machine of an hourly job in memory and in virtual time, until it crashes. Times are minutes after one tick.
+   * With `rerun`, an operator asks for the last tick before the machine starts.
+   */
+  readonly machine: {
+    readonly found: ReadonlyArray<Closed>
+    /** For how long the job's own lock is still closed. By default for a day, as its record is. */
+    readonly closedFor?: number
+    readonly from: number
+    readonly until: number
+    readonly catchUp: boolean
+    readonly atLeastFor?: "30 minutes"
+    readonly ifCrashed?: "skip"
+    /** By default it succeeds at once. One that overruns takes 70 minutes. */
+    readonly work?: "fails" | "hangs" | "overruns"
+    readonly rerun?: boolean
+  }
   /** Claims a resource with a token, at the fence in a database or in Redis. */
   readonly claim: Shown & { readonly url: string; readonly resource: string }
   /** Claims at a store that keeps a mark beside the value. `found` is the existing mark. */
@@ -75,6 +109,7 @@ export interface Answers {
   readonly give: string
   readonly lost: string
   readonly inspect: ReadonlyArray<Holder>
+  readonly status: { readonly waiters: ReadonlyArray<Waiter>; readonly reservations: ReadonlyArray<Waiter> }
   readonly list: ReadonlyArray<string> | "can't"
   readonly break: void
   readonly can: {
@@ -82,6 +117,8 @@ export interface Answers {
     readonly drain: boolean
     readonly refuseLateWrites: boolean
     readonly parts: boolean
+    readonly status: boolean
+    readonly rerun: boolean
   }
   readonly verb: {
     readonly said: string
@@ -89,12 +126,16 @@ export interface Answers {
     readonly token?: string | undefined
     readonly holders?: ReadonlyArray<Holder>
   }
+  readonly awaitTurn: void
   /** Whether the tick was still to come. */
   readonly schedule: { readonly isInTime: boolean }
   readonly outcome: "runs" | "skips"
   readonly end: void
   /** The owner id of each run. */
   readonly tick: ReadonlyArray<string>
+  readonly rerun: string
+  /** The ticks that it has begun, and the locks that are closed in the end. */
+  readonly machine: { readonly runs: ReadonlyArray<number>; readonly left: ReadonlyArray<Closed> }
   /** `"accepted"`, or the tag of the error. */
   readonly claim: string
   readonly claimBeside: { readonly said: string; readonly left: string }

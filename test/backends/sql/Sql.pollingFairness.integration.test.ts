@@ -13,7 +13,7 @@ import { reservedFor } from "../../../src/backends/support/freePermits.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
 import { databaseOf } from "../../released/stores.ts"
 import { releases } from "../../released/tables.ts"
-import { isEarly, released, startVersion } from "../../released/versions.ts"
+import { isBeforeStatus, isEarly, released, startVersion } from "../../released/versions.ts"
 import { urls } from "../../support/servers/urls.ts"
 import { sized } from "../../support/size.ts"
 import { refused, until } from "../redis/redisLocks.ts"
@@ -182,11 +182,19 @@ for (const [commit, folder] of released("tables.json")) {
         const gives = (ownerId: string, part?: Part) => old.ask("verb", { ...at, verb: "release", ownerId, part })
         yield* starves("waiter")
         assert.isFalse(yield* tries("old"))
-        yield* release
-        assert.isTrue(yield* tries("old"), "its plain locks know no reservation")
-        yield* others.waits("waiter")
-        if (!isEarly(commit)) {
-          // It has the real clock. So a try counts only if it came while the reservation lasted.
+        // It has the real clock. So a try counts only if it came while the reservation lasted.
+        if (isBeforeStatus(commit)) {
+          yield* release
+          assert.isTrue(yield* tries("old"), "its plain locks know no reservation")
+          yield* others.waits("waiter")
+        } else {
+          clock.now = Math.max(clock.now, Date.now())
+          yield* Effect.andThen(others.waits("waiter"), release)
+          const isPassed = (yield* tries("reader", reader)) || (yield* tries("old"))
+          assert.isFalse(isPassed && Date.now() < clock.now + reservedFor - 1000, "it passes the reservation")
+          yield* gives("reader", reader)
+        }
+        if (isBeforeStatus(commit) && !isEarly(commit)) {
           yield* until(
             "a try comes in time",
             Effect.gen(function*() {

@@ -1,0 +1,112 @@
+/**
+ * A job's record in each state, and its lock during a cooldown. A part of `records.ts`.
+ *
+ * Both are closed locks, whose key and owner id say everything. So the states are made and judged in memory, in virtual
+ * time. Each server only has to keep one record.
+ */
+import { Effect } from "effect"
+import { schedule } from "./scenarios.ts"
+import type { Version } from "./versions.ts"
+import type { Asked, Closed } from "./workerProtocol.ts"
+
+/** The locks that an hourly job has left, by the name of its state. */
+export type JobStates = Readonly<Record<string, ReadonlyArray<Closed>>>
+
+/** Lets a version bring a job into each state. Its tick is at minute 0. */
+export const captureJobStates = ({ ask }: Version): Effect.Effect<JobStates> =>
+  Effect.gen(function*() {
+    const left = (found: ReadonlyArray<Closed>, from: number, more?: Machine) =>
+      Effect.map(ask("machine", { found, from, until: from + 2, catchUp: true, ...more }), ({ left }) => left)
+    const record = (...asked: Parameters<typeof left>) => Effect.map(left(...asked), (all) => all.filter(isRecord))
+    const hangs = { work: "hangs" } as const
+
+    const since = yield* record([], -30)
+    const soft = yield* left([], -1)
+    const done = soft.filter(isRecord)
+    const open = yield* record(since, 10, hangs)
+    const second = yield* record(open, 12, hangs)
+    const third = yield* record(second, 14, hangs)
+    return {
+      since,
+      open,
+      "open, second start": second,
+      "open, third start": third,
+      gaveup: yield* record(third, 16),
+      done,
+      "done after the next tick": yield* record([], -1, { work: "overruns", until: 71 }),
+      failed: yield* record([], -1, { work: "fails" }),
+      once: yield* record([], -1, { ...hangs, ifCrashed: "skip" }),
+      over: yield* record(soft.filter((lock) => !isRecord(lock)), -1, { catchUp: false }),
+      again: yield* record(done, 5, { rerun: true, until: 5 }),
+      "soft cooldown": soft,
+      "firm cooldown": yield* left([], -1, { atLeastFor: "30 minutes" })
+    }
+  })
+
+/** Starts machines of a version on the locks that another has left, and returns what went wrong. */
+export const complaintsAboutJobStates = ({ ask }: Version, states: JobStates): Effect.Effect<ReadonlyArray<string>> =>
+  Effect.map(
+    Effect.forEach(
+      Object.entries(states),
+      ([state, found]) =>
+        Effect.forEach(
+          meanings[state]!,
+          ([from, wanted, more]) =>
+            Effect.map(ask("machine", { found, from, until: from + 2, catchUp: true, ...more }), ({ runs }) => {
+              const machine = `a machine that starts at minute ${from}${more ? ` with ${JSON.stringify(more)}` : ""}`
+              return `${runs}` === `${wanted}`
+                ? []
+                : [`job, ${state}: ${machine} runs the ticks [${runs}], not [${wanted}]`]
+            })
+        )
+    ),
+    (complaints) => complaints.flat(2)
+  )
+
+/** Lets a version finish a tick on a server, and returns the job's key. */
+export const captureJob = (version: Version, url: string): Effect.Effect<string> =>
+  Effect.gen(function*() {
+    const key = yield* schedule(url, "job", [version])
+    const outcome = yield* version.ask("outcome", { url, key })
+    yield* version.ask("end", { url, key, how: "finish" })
+    return outcome === "runs" ? key : yield* Effect.die(new Error(`${url}: the job skips its tick`))
+  })
+
+/** Lets a version find and replace the record that `captureJob` has left, and returns what went wrong. */
+export const complaintsAboutJob = ({ ask }: Version, url: string, key: string): Effect.Effect<ReadonlyArray<string>> =>
+  Effect.map(
+    ask("rerun", { url, key }),
+    (said) => said === "Requested" ? [] : [`job: the wish to run a finished tick again is answered with ${said}`]
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Machine = Partial<Asked["machine"]>
+
+/** When a machine starts, the ticks that it runs in the next two minutes, and how it differs from one with `catchUp`. */
+type Meaning = ReadonlyArray<readonly [from: number, runs: ReadonlyArray<number>, more?: Machine]>
+
+const isRecord = ({ key }: Closed): boolean => key !== "hourly"
+
+// Without a record a machine catches up nothing. So each state has a tick that must run.
+const isOver: Meaning = [[20, []], [65, [60]], [20, [0], { rerun: true }]]
+
+const meanings: Readonly<Record<string, Meaning>> = {
+  since: [[-20, []], [5, [0]]],
+  // It was written at minute 10. Without `catchUp`, only a fresh record is evidence.
+  open: [[20, [0]], [12, [0], { catchUp: false }], [25, [], { catchUp: false }]],
+  "open, second start": [[20, [0]]],
+  "open, third start": isOver,
+  gaveup: isOver,
+  done: isOver,
+  "done after the next tick": [[75, []], [125, [120]]],
+  failed: isOver,
+  once: isOver,
+  over: isOver,
+  again: [[20, [0], { catchUp: false }]],
+  // The cooldown is still there at the next tick. A machine does not even await the end of one that was asked for.
+  "soft cooldown": [[59, [60]]],
+  "firm cooldown": [[59, []], [59, [], { closedFor: 1.1 }]]
+}
