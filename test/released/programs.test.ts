@@ -4,10 +4,12 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { type CodeBlock, complaintsAbout } from "../repo/documentation/CodeBlock.ts"
 import { complaintsAboutTurns, firstProgramOf } from "../repo/documentation/firstProgram.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { doublesIn, doublesOf } from "./doubles.ts"
 import { frozenIn, isRun, programsOf } from "./programs.ts"
 import { usesOf } from "./uses.ts"
 import { released } from "./versions.ts"
@@ -31,6 +33,15 @@ const frozen = released("programs.md").map(([version, folder]) => {
   }
 })
 
+/** Objects that users write by hand, and callers that rely on their members. They are only compiled. */
+const handWritten: ReadonlyArray<CodeBlock> = [
+  ...released("uses.md").flatMap(([, folder]) => doublesIn(folder)),
+  {
+    ...{ file: "46b5c37/callers.ts", line: 1, info: "ts" },
+    code: readFileSync(path.join(import.meta.dirname, "callers.ts"), "utf8")
+  }
+]
+
 /** One example prints which of three machines runs a job, which was never promised. */
 const withoutNames = (program: CodeBlock): CodeBlock =>
   program.file.endsWith("examples/job/main.ts")
@@ -51,8 +62,9 @@ describe("programs written for a released version", () => {
   // One test for all, because a compilation for each would be slow.
   it("every saved program compiles, runs and prints its expected output", async () => {
     const firsts = frozen.flatMap(({ first }) => first.map(({ program }) => program))
-    const all = [...firsts, ...frozen.flatMap(({ others }) => others.map(withoutNames))]
-    assertNone(await complaintsAbout(all, (program) => !firsts.includes(program) && isRun(program), "ts"))
+    const compiled = [...firsts, ...handWritten]
+    const all = [...compiled, ...frozen.flatMap(({ others }) => others.map(withoutNames))]
+    assertNone(await complaintsAbout(all, (program) => !compiled.includes(program) && isRun(program), "ts"))
   })
 
   for (const first of frozen.flatMap(({ first }) => first)) {
@@ -64,7 +76,7 @@ describe("programs written for a released version", () => {
 })
 
 describe("the check of released programs", () => {
-  it("the check accepts additions, and reports a removed export, a removed option and a narrower type", async () => {
+  it("the check accepts additions, and reports a removed export or option, a narrower type and a new required member", async () => {
     const api = `effect-lock
 
 LockOptions
@@ -80,15 +92,32 @@ unlock
 withLock
   const withLock: (key: string | number) => Effect.Effect<Lease>
 `
+    const implemented = `effect-lock
+
+Held
+  interface Held {
+    readonly _tag: "Held"
+    readonly holders: ReadonlyArray<Holder>
+    readonly retryAfter: Option.Option<Duration.Duration>
+  }
+
+Renewed
+  interface Renewed {
+    readonly _tag: "Renewed"
+    readonly handle: string
+  }
+`
+    const doubles = usesOf(implemented).map(([file, code]) => [file, doublesOf(code)] as const)
     const complaints = await complaintsAbout(
-      usesOf(api).map(([file, code]) => ({ file, line: 1, info: "ts", code })),
+      [...usesOf(api), ...doubles].map(([file, code]) => ({ file, line: 1, info: "ts", code })),
       () => false,
       "ts"
     )
-    assert.lengthOf(complaints, 4, complaints.join("\n"))
+    assert.lengthOf(complaints, 5, complaints.join("\n"))
     assert.match(complaints[0]!, /no exported member named 'unlock'/)
     assert.match(complaints[1]!, /'lifetime' does not exist on type 'LockOptions'/)
     assert.match(complaints[2]!, /"all"[^]*LockOptions\["maxWaiters"\]/)
     assert.match(complaints[3]!, /'key'[^]*'string \| number'[^]*typeof withLock/)
+    assert.match(complaints[4]!, /'grantedTtl' is missing[^]*required in type 'Renewed'/)
   })
 })
