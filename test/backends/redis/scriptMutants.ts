@@ -1,19 +1,16 @@
 /**
  * Deliberate bugs in the scripts, which the tests must detect.
  */
-import { assert } from "@effect/vitest"
+import { changedScripts, type ScriptChange } from "./changedScripts.ts"
 import { type Texts, texts } from "./scriptChecks.ts"
 
 /** One change, in all scripts or in one. */
-export interface ScriptMutant {
+export interface ScriptMutant extends ScriptChange {
   readonly name: string
   readonly in?: keyof Texts
-  readonly find: string
-  readonly replace: string
 }
 
 const heard = `redis.call("PUBSUB", "NUMSUB", channels .. inbox)[2] > 0`
-const inFull = (text: string) => text.trim().replace(/\s+/g, " ")
 
 export const mutants: ReadonlyArray<ScriptMutant> = [
   {
@@ -213,15 +210,7 @@ export const mutants: ReadonlyArray<ScriptMutant> = [
 ]
 
 /** The scripts with the mutant's change. */
-export const changed = (mutant: ScriptMutant): Texts => {
-  let places = 0
-  const result = Object.fromEntries(
-    Object.entries(texts).map(([name, text]) => {
-      if (mutant.in !== undefined && mutant.in !== name) return [name, text]
-      places += text.split(mutant.find).length - 1
-      return [name, text.replaceAll(mutant.find, () => mutant.replace)]
-    })
-  ) as Texts
-  assert.isAbove(places, 0, `${inFull(mutant.find)} is in no script`)
-  return result
-}
+export const changed = (mutant: ScriptMutant): Texts => ({
+  ...texts,
+  ...changedScripts(mutant.in === undefined ? texts : { [mutant.in]: texts[mutant.in] }, mutant)
+})

@@ -5,7 +5,7 @@ import { assert, describe, it } from "@effect/vitest"
 import type * as File from "effect-lock/layers/File"
 import type { Simulation } from "effect-lock/testing"
 import { everyNth } from "../../support/size.ts"
-import { changedText, type Load, withChange } from "./changedSources.ts"
+import { type Load, withChange } from "./changedSources.ts"
 import { fileModel } from "./file/model.ts"
 import { type Mutant, mutants } from "./mutants.ts"
 import { redisMixes } from "./redis/mixes.ts"
@@ -27,10 +27,6 @@ const modelOf = async (name: Mutant["mix"], load: Load): Promise<Simulation.Opti
 Error.stackTraceLimit = 3
 
 describe("mutants of the core and the file backend", () => {
-  it("each mutant matches the source", () => {
-    for (const mutant of mutants) assert.include(changedText(mutant), mutant.replace, mutant.name)
-  })
-
   for (const mutant of everyNth(8, mutants)) {
     it(`a history of ${mutant.mix} fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {

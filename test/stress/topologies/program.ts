@@ -14,6 +14,7 @@ import * as Scripts from "../../../src/backends/redis/scripts.ts"
 import { type CounterClient, counterClient } from "../../../src/cli/drill/counterClient.ts"
 import { hostTime } from "../../../src/cli/drill/time.ts"
 import { obey } from "../process/children.ts"
+import { changed, mutants } from "./mutants.ts"
 import { type Access, key, type Task } from "./task.ts"
 
 // Longer than the first lease of a woken waiter, so the holder must renew it.
@@ -76,8 +77,7 @@ const perform = (task: Task) =>
 
 const program = Effect.fn(function*(next: Effect.Effect<string>) {
   if (process.argv[2] === "careless") {
-    const careless = Scripts.acquire.source.replace(`redis.call("GET", KEYS[1])`, "false")
-    Object.assign(Scripts.acquire, script(careless))
+    Object.assign(Scripts.acquire, script(changed(mutants[0]).acquire!))
   }
   yield* Console.log("ready")
   for (;;) {

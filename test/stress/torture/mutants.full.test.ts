@@ -3,18 +3,15 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
 import { writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { type Change, changedText } from "../simulation/changedSources.ts"
+import { changedText } from "../simulation/changedSources.ts"
+import { mutants } from "./mutants.ts"
 import { copyOf, workerIn } from "./packageCopies.ts"
 import { showReport } from "./report.ts"
 import { seed } from "./shortRun.ts"
 import { type Testbed, testbeds } from "./testbeds.ts"
 import { type Options, torture } from "./torture.ts"
 
-const mutation: Change = {
-  file: "Lease.ts",
-  find: "=> trust.trusted - elapsedForTrust(trust.sentAt, now)",
-  replace: "=> trust.trusted"
-}
+const [mutation] = mutants
 
 /** The worker's file in a changed copy of the package. */
 const mutant: Effect.Effect<string, never, Scope.Scope> = Effect.map(

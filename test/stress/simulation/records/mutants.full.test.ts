@@ -9,9 +9,9 @@ import { virtualTime } from "effect-lock/testing/vitest"
 import { TestClock } from "effect/testing"
 import { MemoryRecords } from "../../../backends/records/memoryRecords.ts"
 import { sized } from "../../../support/size.ts"
-import { changedText, type Load, withChange } from "../changedSources.ts"
+import { type Load, withChange } from "../changedSources.ts"
 import type * as RecordsModel from "./model.ts"
-import { type RecordsMutant, recordsMutants } from "./mutants.ts"
+import { mutants, type RecordsMutant } from "./mutants.ts"
 import type * as RecordsParts from "./simulateParts.ts"
 
 const mostSeeds = 3000
@@ -52,11 +52,7 @@ const violationOf = async (mutant: RecordsMutant, load: Load): Promise<string | 
 Error.stackTraceLimit = 3
 
 describe("mutants of the protocol over versioned records", () => {
-  it("each mutant matches the source", () => {
-    for (const mutant of recordsMutants) assert.include(changedText(mutant), mutant.replace, mutant.name)
-  })
-
-  for (const mutant of sized({ whole: recordsMutants, sample: recordsMutants.slice(0, 1) })) {
+  for (const mutant of sized({ whole: mutants, sample: mutants.slice(0, 1) })) {
     it(`a history or a law fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const violation = await violationOf(mutant, load)

@@ -24,7 +24,7 @@ const ofParts = (mutants: ReadonlyArray<OfParts>): ReadonlyArray<RecordsMutant> 
     withParts: true
   }))
 
-export const recordsMutants: ReadonlyArray<RecordsMutant> = [
+export const mutants: ReadonlyArray<RecordsMutant> = [
   {
     name: "a write replaces whatever is there",
     file: "backends/records/call.ts",
@@ -59,7 +59,7 @@ export const recordsMutants: ReadonlyArray<RecordsMutant> = [
     name: "an observer compares owner ids instead of marks",
     file: "backends/records/ages.ts",
     find: "version: lease.mark,",
-    replace: "version: lease.ownerId,",
+    replace: "version: (lease as Record.LockRecord).ownerId,",
     mix: "records/takeover",
     traits: { tellsAge: false, hashes: false }
   },

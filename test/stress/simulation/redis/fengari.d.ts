@@ -5,6 +5,15 @@ declare module "fengari" {
     readonly state: unique symbol
   }
 
+  /** A compiled function: its instructions, constants, inner functions and upvalues. */
+  interface Prototype {
+    readonly code: ReadonlyArray<{ readonly opcode: number; readonly B: number; readonly C: number }>
+    readonly k: ReadonlyArray<{ jsstring(): string }>
+    readonly p: ReadonlyArray<Prototype>
+    readonly upvalues: ReadonlyArray<{ readonly name: { getstr(): Uint8Array } }>
+  }
+
+  const to_jsstring: (text: Uint8Array) => string
   const to_luastring: (text: string) => Uint8Array
 
   const lua: {
@@ -33,6 +42,8 @@ declare module "fengari" {
     readonly lua_toboolean: (state: State, index: number) => boolean
     readonly lua_tojsstring: (state: State, index: number) => string
     readonly lua_tonumber: (state: State, index: number) => number
+    /** Of a function in Lua. */
+    readonly lua_topointer: (state: State, index: number) => { readonly p: Prototype }
     readonly lua_type: (state: State, index: number) => number
   }
 

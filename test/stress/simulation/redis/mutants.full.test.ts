@@ -2,9 +2,8 @@
  * The simulation of Redis must detect scripts that are wrong on purpose.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { changed, mutants } from "../../../backends/redis/scriptMutants.ts"
 import { sized } from "../../../support/size.ts"
-import { historyOf, type Shown, shown } from "./mutants.ts"
+import { changed, historyOf, mutants, type Shown } from "./mutants.ts"
 
 /** A sample begins at the seed that is known to detect the mutant. */
 const from = sized({ whole: () => 0, sample: ({ seed }: Shown) => seed })
@@ -13,10 +12,10 @@ const mostSeeds = 1000
 Error.stackTraceLimit = 3
 
 describe("mutants of the Redis scripts", () => {
-  for (const each of shown) {
+  for (const each of mutants) {
     const { mix: name, name: mutant } = each
     it(`a history of ${name} fails if ${mutant}`, () => {
-      const wrong = changed(mutants.find((each) => each.name === mutant)!)
+      const wrong = changed(each)
       for (let seed = from(each); seed < from(each) + mostSeeds; seed++) {
         const violation = historyOf(each, seed, wrong).violations[0]
         if (violation === undefined) continue

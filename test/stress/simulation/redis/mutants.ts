@@ -2,6 +2,7 @@
  * The histories in which mutants of the Redis scripts fail. The mutants themselves are in `scriptMutants.ts`.
  */
 import { Simulation } from "effect-lock/testing"
+import * as ScriptMutants from "../../../backends/redis/scriptMutants.ts"
 import { redisMixes } from "./mixes.ts"
 import { redisModel } from "./model.ts"
 import type { ScriptTexts } from "./testbed.ts"
@@ -16,7 +17,7 @@ export interface Shown {
 }
 
 // Only the scripts' own test shows that a renewal keeps the counter alive, because that matters only after two days.
-export const shown: ReadonlyArray<Shown> = [
+export const mutants: ReadonlyArray<Shown> = [
   { name: "a release does not store the token it gave", mix: "redis/windows", size: 2, seed: 8 },
   { name: "tokens are minted from the clock alone", mix: "redis/windows", size: 2, seed: 0 },
   { name: "the usual release mints from the clock alone", mix: "redis/windows", size: 2, seed: 8 },
@@ -26,6 +27,12 @@ export const shown: ReadonlyArray<Shown> = [
   { name: "the dead may queue", mix: "redis/inboxes", size: 2, seed: 50 },
   { name: "a reservation sends no wake-up", mix: "redis/healthy", size: 2, seed: 2 }
 ]
+
+export const changed = ({ name }: Shown): ScriptTexts => {
+  const mutant = ScriptMutants.mutants.find((each) => each.name === name)
+  if (mutant === undefined) throw new Error("scriptMutants.ts has no mutant of this name")
+  return ScriptMutants.changed(mutant)
+}
 
 export const historyOf = ({ mix: name, size }: Shown, seed: number, texts?: ScriptTexts): Simulation.Outcome => {
   const { mix, redisFaults } = redisMixes[name]

@@ -1,12 +1,11 @@
 /**
- * Short scenarios for the features that are built on locks. Each comes with a mutant that must fail it.
+ * Short scenarios for the features that are built on locks. `mutants.ts` has a mutant for each.
  */
 import { Effect, type Fiber, Option, type Scope } from "effect"
 import type * as Package from "effect-lock"
 import type * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { start } from "../../../support/stubBackend.ts"
-import type { Change } from "../changedSources.ts"
 
 export type Sources = typeof Package & { readonly Memory: typeof Memory }
 
@@ -38,18 +37,13 @@ const ended = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
     () => fibers.every((fiber) => fiber.pollUnsafe() !== undefined)
   )
 
-interface Scenario extends Change {
-  readonly wrong: string
+interface Scenario {
   /** Returns whether the scenario has passed. */
   readonly play: (sources: Sources) => Effect.Effect<boolean, unknown, Scope.Scope>
 }
 
-export const scenarios: Readonly<Record<string, Scenario>> = {
+export const scenarios = {
   "Leader.run ends if its work loses another lock": {
-    wrong: "a leader campaigns again after its work has lost another lock",
-    file: "internal/leader/election.ts",
-    find: "reason.error instanceof LockLost && reason.error.ownerId === term.ownerId",
-    replace: "reason.error instanceof LockLost",
     play: (sources) =>
       Effect.gen(function*() {
         const { Leader, Lock } = sources
@@ -63,10 +57,6 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
       })
   },
   "only one of two processes computes a flight's value": {
-    wrong: "a flight does not read the cache again under the lock",
-    file: "Flight.ts",
-    find: "lease.guard(Effect.flatMap(lookUp(key), (found) =>",
-    replace: "lease.guard(Effect.flatMap(Effect.succeed(Option.none<A>()), (found) =>",
     play: (sources) =>
       Effect.gen(function*() {
         const { all } = yield* processes(sources, 2)
@@ -85,10 +75,6 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
       })
   },
   "callers that need the same locks in different orders do not deadlock": {
-    wrong: "several locks are taken in the order in which they are named",
-    file: "internal/lock/manyKeys.ts",
-    find: "[...names].sort((a, b) => a < b ? -1 : 1)",
-    replace: "[...names]",
     play: (sources) =>
       Effect.gen(function*() {
         const { all: [a, b] } = yield* processes(sources, 2)
@@ -100,10 +86,6 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
       })
   },
   "a caller that would wait for itself ends instead of hanging": {
-    wrong: "the core does not detect a caller that waits for itself",
-    file: "internal/lock/selfWait.ts",
-    find: "const queue = options.wait === Infinity ?",
-    replace: "const queue = options.wait <= 0 ?",
     play: (sources) =>
       Effect.gen(function*() {
         const { all: [on] } = yield* processes(sources, 1)
@@ -112,10 +94,6 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
       })
   },
   "a second caller in the holder's process sends no attempt": {
-    wrong: "the turn passes on as soon as the lock is granted",
-    file: "internal/lock/grant.ts",
-    find: "    queue.begin(this, turn, now)\n",
-    replace: "    queue.begin(this, turn, now)\n    queue.leave(turn)\n",
     play: (sources) =>
       Effect.gen(function*() {
         const { all: [on], sent } = yield* processes(sources, 1)
@@ -125,4 +103,4 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
         return sent.attempts === 1
       })
   }
-}
+} satisfies Record<string, Scenario>

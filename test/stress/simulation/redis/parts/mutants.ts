@@ -3,6 +3,7 @@
  */
 import * as PartScripts from "../../../../../src/backends/redis/partScripts.ts"
 import * as PlaceScripts from "../../../../../src/backends/redis/placeScripts.ts"
+import { changedScripts, textsOf } from "../../../../backends/redis/changedScripts.ts"
 import type { redisMixes } from "../mixes.ts"
 import type { ScriptTexts } from "../testbed.ts"
 
@@ -225,13 +226,8 @@ end`
 ]
 
 /** The texts with the changes. */
-export const changed = ({ changes, name }: PartMutant): ScriptTexts => {
-  const texts = Object.entries({ ...PartScripts, ...PlaceScripts }).flatMap(([name, each]) =>
-    typeof each === "object" ? [[name, each.source] as const] : []
+export const changed = ({ changes }: PartMutant): ScriptTexts =>
+  changes.reduce(
+    (texts, [find, replace]) => changedScripts(texts, { find, replace }),
+    textsOf({ ...PartScripts, ...PlaceScripts })
   )
-  const missing = changes.find(([find]) => !texts.some(([, text]) => text.includes(find)))
-  if (missing !== undefined) throw new Error(`${name}: no script has ${missing[0]}`)
-  return Object.fromEntries(
-    texts.map(([name, text]) => [name, changes.reduce((text, [find, by]) => text.replaceAll(find, () => by), text)])
-  )
-}

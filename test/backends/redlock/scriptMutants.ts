@@ -1,0 +1,25 @@
+/**
+ * Deliberate bugs in the script of Redlock, which its checks must detect.
+ */
+import { take } from "../../../src/backends/redlock/scripts.ts"
+import { changedScripts, type ScriptChange } from "../redis/changedScripts.ts"
+
+export const mutants: ReadonlyArray<ScriptChange & { readonly name: string }> = [
+  {
+    name: "a holder whose record was lost must be beyond its own tokens",
+    find: "seen = stored - 64",
+    replace: "seen = stored - 1"
+  },
+  {
+    name: "a holder whose record was lost may come back whatever was given since",
+    find: "seen = stored - 64",
+    replace: "seen = 0"
+  },
+  {
+    name: "a master keeps the first token of a grant only",
+    find: "token + 63",
+    replace: "token"
+  }
+]
+
+export const changed = (mutant: ScriptChange) => changedScripts({ take: take.source }, mutant)

@@ -1,0 +1,48 @@
+/**
+ * Mutants of the features that are built on locks. Each names the scenario that detects it.
+ */
+import type { Change } from "../changedSources.ts"
+import type { scenarios } from "./scenarios.ts"
+
+interface Mutant extends Change {
+  readonly name: string
+  readonly breaks: keyof typeof scenarios
+}
+
+export const mutants: ReadonlyArray<Mutant> = [
+  {
+    name: "a leader campaigns again after its work has lost another lock",
+    file: "internal/leader/election.ts",
+    find: "reason.error instanceof LockLost && reason.error.ownerId === term.ownerId",
+    replace: "reason.error instanceof LockLost",
+    breaks: "Leader.run ends if its work loses another lock"
+  },
+  {
+    name: "a flight does not read the cache again under the lock",
+    file: "Flight.ts",
+    find: "lease.guard(Effect.flatMap(lookUp(key), (found) =>",
+    replace: "lease.guard(Effect.flatMap(Effect.succeed(Option.none<A>()), (found) =>",
+    breaks: "only one of two processes computes a flight's value"
+  },
+  {
+    name: "several locks are taken in the order in which they are named",
+    file: "internal/lock/manyKeys.ts",
+    find: "[...names].sort((a, b) => a < b ? -1 : 1)",
+    replace: "[...names]",
+    breaks: "callers that need the same locks in different orders do not deadlock"
+  },
+  {
+    name: "the core does not detect a caller that waits for itself",
+    file: "internal/lock/selfWait.ts",
+    find: "const queue = options.wait === Infinity ?",
+    replace: "const queue = options.wait <= 0 ?",
+    breaks: "a caller that would wait for itself ends instead of hanging"
+  },
+  {
+    name: "the turn passes on as soon as the lock is granted",
+    file: "internal/lock/grant.ts",
+    find: "    queue.begin(this, turn, now)\n",
+    replace: "    queue.begin(this, turn, now)\n    queue.leave(turn)\n",
+    breaks: "a second caller in the holder's process sends no attempt"
+  }
+]

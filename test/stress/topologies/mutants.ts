@@ -1,0 +1,15 @@
+/**
+ * The mutant that the trials must detect. `program.ts` runs it with the argument `careless`.
+ */
+import { acquire } from "../../../src/backends/redis/scripts.ts"
+import { changedScripts, type ScriptChange } from "../../backends/redis/changedScripts.ts"
+
+export const mutants: readonly [ScriptChange & { readonly name: string }] = [
+  {
+    name: "a lock is granted to every caller",
+    find: `local value = redis.call("GET", KEYS[1])`,
+    replace: "local value = false"
+  }
+]
+
+export const changed = (mutant: ScriptChange) => changedScripts({ acquire: acquire.source }, mutant)
