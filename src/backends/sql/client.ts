@@ -10,7 +10,6 @@ import type { SqlError } from "effect/sql/SqlError"
 import { monotonic } from "../../Lease.ts"
 import { Misconfigured } from "../../LockError.ts"
 import { type Failure, isUnknownVariable, wasRolledBack } from "./errors.ts"
-import { withoutWaiting } from "./sqliteWaits.ts"
 
 /** The supported databases. */
 export type Dialect = "pg" | "mysql" | "sqlite"
@@ -130,6 +129,28 @@ const outsideTransaction = <A>(sql: SqlClient, statement: Effect.Effect<A, Failu
       (context: Context.Context<never>) => Context.omit(sql.transactionService)(context)
     )
   })
+
+// Runs a statement that fails at once if the database is locked, then restores the client's `busy_timeout`.
+const withoutWaiting = (
+  sql: SqlClient,
+  text: string,
+  params: ReadonlyArray<unknown>
+): Effect.Effect<ReadonlyArray<Row>, SqlError> =>
+  !canSetBusyTimeout(sql) ?
+    sql.unsafe<Row>(text, params) :
+    Effect.scoped(Effect.flatMap(sql.reserve, (connection) => {
+      const pragma = (text: string) => connection.executeUnprepared(`PRAGMA busy_timeout${text}`, [], undefined)
+      const statement = connection.execute(text, params, undefined)
+      return Effect.flatMap(pragma(""), ([row]) => {
+        const millis = Number(row?.timeout)
+        return millis > 0
+          ? Effect.acquireUseRelease(pragma(" = 0"), () => statement, () => Effect.orDie(pragma(` = ${millis}`)))
+          : statement
+      })
+    }))
+
+// SQLite applies this PRAGMA when it is prepared. Bun's client caches prepared statements, so it would work only once.
+const canSetBusyTimeout = (sql: SqlClient): boolean => "~@effect/sql-sqlite-node/SqliteClient" in sql
 
 const isPglite = (sql: SqlClient): boolean => "pglite" in sql
 
