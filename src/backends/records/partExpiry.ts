@@ -8,27 +8,16 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { Holder } from "../../Holder.ts"
 import { mostInspected, summaryOf } from "../../internal/contract/parts.ts"
-import type * as Lease from "../../Lease.ts"
 import { type Waiter, waiterOf } from "../../Status.ts"
 import type * as Observations from "../support/observations.ts"
 import { stamp } from "../support/stamp.ts"
 import { leftAfter, observe, passedOn, type Silence, silenceOf } from "./ages.ts"
 import type { Call, Seen } from "./call.ts"
+import type { View } from "./decision.ts"
 import { aged, holderOf, holdersOf, timeLeft } from "./expiry.ts"
 import * as Record from "./record.ts"
 import { type Locks, queueOf } from "./state.ts"
 import * as Successor from "./successor.ts"
-
-/** A lock's record, prepared for an operation to change. */
-export interface View {
-  /** Lists only parts that may be alive. Writing it keeps what is known about each holder's silence. */
-  readonly record: Record.LockRecord
-  /** Milliseconds left for a holder of the whole lock; 0 or less if there is none. */
-  readonly left: number
-  /** Milliseconds until a part of `record` probably ends. */
-  readonly leftOf: (part: Record.Entry) => number
-  readonly now: Lease.Stamp
-}
 
 /** The view of what was read. */
 export const viewOf = (call: Call, seen: Seen | undefined): Effect.Effect<View> =>

@@ -11,13 +11,14 @@ import { fits, tallyOf } from "../support/freePermits.ts"
 import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 import { type Call, call, type Seen } from "./call.ts"
+import type { Decision, Role, View } from "./decision.ts"
 import { held, holderOf, lost } from "./expiry.ts"
-import { sharedBy, type View, viewOf } from "./partExpiry.ts"
+import { sharedBy, viewOf } from "./partExpiry.ts"
 import * as Record from "./record.ts"
 import { type Locks, stopsWaiting } from "./state.ts"
 import * as Successor from "./successor.ts"
 import { amongParts, behindHolder, givesWay, isDead, only } from "./waiting.ts"
-import { change, type Decision, type Role } from "./writeBatch.ts"
+import { change } from "./writeBatch.ts"
 
 /** How many callers can hold parts of one lock. The next one is refused, as if no permit were free. */
 export const maxHolders = 100

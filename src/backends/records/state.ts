@@ -10,7 +10,6 @@ import type { Waiter } from "../support/freePermits.ts"
 import * as Observations from "../support/observations.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import type { RecordStore, Stored } from "./store.ts"
-import type { Operation } from "./writeBatch.ts"
 import * as WriteQueue from "./writeQueue.ts"
 
 /** The state of one backend. */
@@ -23,7 +22,7 @@ export interface Locks {
   readonly dead: Tombstones.Tombstones
   readonly lastUse: BoundedMap<LastUse>
   /** The write queue of each record whose parts it has changed. */
-  readonly queues: BoundedMap<WriteQueue.WriteQueue<Operation>>
+  readonly queues: BoundedMap<WriteQueue.WriteQueue>
   /** The version at which each waiting owner id was last refused. */
   readonly refused: BoundedMap<string | undefined>
   /** The owner ids that were refused and wait. */
@@ -90,8 +89,8 @@ export const stopsWaiting = ({ refused, waiters }: Locks, ownerId: string): void
 }
 
 /** The write queue of a record. */
-export const queueOf = ({ queues }: Locks, name: string): WriteQueue.WriteQueue<Operation> => {
-  const queue = queues.get(name) ?? WriteQueue.make<Operation>()
+export const queueOf = ({ queues }: Locks, name: string): WriteQueue.WriteQueue => {
+  const queue = queues.get(name) ?? WriteQueue.make()
   queues.remember(name, queue)
   return queue
 }

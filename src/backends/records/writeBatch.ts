@@ -12,50 +12,13 @@ import { tooLate } from "../support/budget.ts"
 import { stamp } from "../support/stamp.ts"
 import { check } from "./ages.ts"
 import { type Call, conflicts, maxRounds, proveCondition, put, readRecord, type Seen } from "./call.ts"
+import type { Answered, Decide, Decision, Role, View } from "./decision.ts"
 import { restamp } from "./expiry.ts"
-import { type View, viewOf, watch } from "./partExpiry.ts"
+import { viewOf, watch } from "./partExpiry.ts"
 import * as Record from "./record.ts"
 import { queueOf } from "./state.ts"
 import type { Stored } from "./store.ts"
 import * as WriteQueue from "./writeQueue.ts"
-
-/** What an operation decides for a record. */
-export interface Decision<A> {
-  readonly answer: A
-  /** The record that must be written before the answer is true. */
-  readonly next?: Record.LockRecord | undefined
-  /** The answer is a grant. */
-  readonly isGrant?: boolean
-  /** The answer is a refusal, because this part does not fit. */
-  readonly unfit?: Part | undefined
-  /** The answer if other writers win every round. Without it, the operation fails. */
-  readonly otherwise?: A | undefined
-}
-
-/** Decides for a record. `unfit` is the part of an earlier operation in the queue that was refused. */
-export type Decide<A> = (view: View, unfit?: Part) => Decision<A>
-
-/** An answer, and the version at which it was true, if that is known. */
-export interface Answered<A> {
-  readonly answer: A
-  readonly version: string | undefined
-}
-
-/** Whether an operation depends on which other holders are alive. One that only `holds` sends no check of an age. */
-export type Role = "judges" | "holds"
-
-/** An operation in the queue. */
-export interface Operation extends WriteQueue.Waiting {
-  readonly call: Call
-  readonly role: Role
-  readonly decide: Decide<unknown>
-  /** The versions on which its writes were conditional. Such a write may still arrive while its version is current. */
-  readonly sentOn: Set<string | undefined>
-  rounds: number
-  /** The `unfit` part of an earlier operation that has its answer already. */
-  behind: Part | undefined
-  outcome: Effect.Effect<Answered<unknown>, BackendReason> | undefined
-}
 
 /** Decides and writes, and starts again if another process was faster. `decide` runs in each round. */
 export const change = <A>(
@@ -66,7 +29,7 @@ export const change = <A>(
   Effect.suspend(() => {
     const queue = queueOf(call.locks, call.name)
     const operation: Operation = {
-      call,
+      budget: call.budget,
       role,
       decide,
       woken: Deferred.makeUnsafe(),
@@ -77,7 +40,7 @@ export const change = <A>(
     }
     const answered = WriteQueue.awaitTurn(queue, operation, call.budget.timeout).pipe(
       Effect.timeoutOrElse({ duration: 3 * call.budget.timeout, orElse: () => Effect.fail(tooLate) }),
-      Effect.flatMap(() => operation.outcome ?? writeForAll(queue, operation))
+      Effect.flatMap(() => operation.outcome ?? writeForAll(call, queue, operation))
     )
     return Effect.acquireUseRelease(
       Effect.sync(() => WriteQueue.join(queue, operation)),
@@ -90,7 +53,8 @@ export const change = <A>(
 // internal
 // -----------------------------------------------------------------------------
 
-type Queue = WriteQueue.WriteQueue<Operation>
+type Queue = WriteQueue.WriteQueue
+type Operation = WriteQueue.Operation
 
 // Another process needs a read and a write between two of ours. Writes without a gap would keep out even its renewals,
 // so a busy queue reads after three writes, then after four. One fixed rhythm could stay in step with the other's.
@@ -106,9 +70,8 @@ interface Round {
   readonly afterTwoRounds: number
 }
 
-const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unknown>, BackendReason> =>
+const writeForAll = (call: Call, queue: Queue, first: Operation): Effect.Effect<Answered<unknown>, BackendReason> =>
   Effect.gen(function*() {
-    const { call } = first
     const batch = () => queue.operations.has(first) ? [...queue.operations].filter(({ outcome }) => !outcome) : [first]
     const { guess } = queue
     queue.guess = undefined
@@ -117,7 +80,7 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
     let seen = guess === undefined ? yield* readRecord(call) : { ...guess, before: sentAt, after: sentAt }
     while (true) {
       const unchecked = yield* viewOf(call, seen)
-      const view = seen === undefined ? unchecked : yield* checkedView(first, batch(), seen, unchecked)
+      const view = seen === undefined ? unchecked : yield* checkedView(call, first, batch(), seen, unchecked)
       const version = seen?.version
       const afterTwoRounds = view.now.monotonic + 2 * (unchecked.now.monotonic - sentAt.monotonic)
       const { decided, next } = decideAll(batch(), { version, view, informed: new Set(informed), afterTwoRounds })
@@ -135,7 +98,7 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
       for (const operation of decided.keys()) {
         operation.rounds++
         operation.sentOn.add(version)
-        if (operation !== first) operation.call.budget.mayHaveChanged = true
+        if (operation !== first) operation.budget.mayHaveChanged = true
       }
       const written = yield* put(call, next, version)
       if (!written.isDone) {
@@ -157,6 +120,7 @@ const writeForAll = (queue: Queue, first: Operation): Effect.Effect<Answered<unk
 
 // A check that fails is no reason to fail a renewal. The others then find every holder in doubt alive.
 const checkedView = (
+  call: Call,
   first: Operation,
   batch: ReadonlyArray<Operation>,
   seen: Seen,
@@ -164,8 +128,8 @@ const checkedView = (
 ): Effect.Effect<View, BackendReason> => {
   const judges = batch.filter(({ role }) => role === "judges")
   if (judges.length === 0) return Effect.succeed(view)
-  return check(first.call, seen, () => judges.some(({ decide }) => decide(view).next !== undefined)).pipe(
-    Effect.flatMap((checked) => checked === seen ? Effect.succeed(view) : viewOf(first.call, checked)),
+  return check(call, seen, () => judges.some(({ decide }) => decide(view).next !== undefined)).pipe(
+    Effect.flatMap((checked) => checked === seen ? Effect.succeed(view) : viewOf(call, checked)),
     Effect.catch((reason) => first.role === "judges" ? Effect.fail(reason) : Effect.succeed(view))
   )
 }
@@ -183,7 +147,7 @@ const decideAll = (batch: ReadonlyArray<Operation>, { informed, afterTwoRounds, 
     // An operation without a fallback answer has more to lose.
     const limit = decision.otherwise === undefined ? 4 * maxRounds : maxRounds
     const isSpent = operation.rounds >= limit ||
-      (operation.rounds > 0 && afterTwoRounds > operation.call.budget.deadline)
+      (operation.rounds > 0 && afterTwoRounds > operation.budget.deadline)
     if (informed.has(operation) && (isFinal || isSpent)) {
       const answer = isFinal ? decision.answer : decision.otherwise
       const isInDoubt = answer === undefined || operation.sentOn.has(version)

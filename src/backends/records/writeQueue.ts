@@ -7,17 +7,30 @@
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import type { Part } from "../../internal/contract/parts.ts"
+import type { BackendReason } from "../../LockError.ts"
+import type { Budget } from "../support/budget.ts"
 import * as Observations from "../support/observations.ts"
+import type { Answered, Decide, Role } from "./decision.ts"
 import type { Stored } from "./store.ts"
 
 /** An operation in the queue. */
-export interface Waiting {
+export interface Operation {
+  readonly budget: Budget
+  readonly role: Role
+  readonly decide: Decide<unknown>
   /** Completed when it has its answer, or has become the first. */
   readonly woken: Deferred.Deferred<void>
+  /** The versions on which its writes were conditional. Such a write may still arrive while its version is current. */
+  readonly sentOn: Set<string | undefined>
+  rounds: number
+  /** The `unfit` part of an earlier operation that has its answer already. */
+  behind: Part | undefined
+  outcome: Effect.Effect<Answered<unknown>, BackendReason> | undefined
 }
 
 /** The queue of one record, and what this backend knows about that record. */
-export interface WriteQueue<Operation extends Waiting> {
+export interface WriteQueue {
   readonly operations: Set<Operation>
   /** The marks of the record's parts. */
   readonly observations: Observations.Observations
@@ -32,7 +45,7 @@ export interface WriteQueue<Operation extends Waiting> {
 }
 
 /** An empty queue. */
-export const make = <Operation extends Waiting>(): WriteQueue<Operation> => ({
+export const make = (): WriteQueue => ({
   operations: new Set(),
   observations: Observations.make(),
   steps: 0,
@@ -42,23 +55,20 @@ export const make = <Operation extends Waiting>(): WriteQueue<Operation> => ({
 })
 
 /** Adds an operation at the end of the queue. */
-export const join = <Operation extends Waiting>(queue: WriteQueue<Operation>, operation: Operation): void => {
+export const join = (queue: WriteQueue, operation: Operation): void => {
   queue.operations.add(operation)
   wake(firstOf(queue))
 }
 
 /** Removes an operation from the queue. */
-export const leave = <Operation extends Waiting>(
-  queue: WriteQueue<Operation>,
-  operation: Operation | undefined
-): void => {
+export const leave = (queue: WriteQueue, operation: Operation | undefined): void => {
   if (operation === firstOf(queue)) queue.steps++
   if (operation !== undefined) queue.operations.delete(operation)
   wake(firstOf(queue))
 }
 
 /** Ends an operation's wait. */
-export const wake = (operation: Waiting | undefined): void => {
+export const wake = (operation: Operation | undefined): void => {
   if (operation !== undefined) Deferred.doneUnsafe(operation.woken, Effect.void)
 }
 
@@ -66,11 +76,7 @@ export const wake = (operation: Waiting | undefined): void => {
  * Waits until the operation is woken. A first operation that makes no progress for `timeout` milliseconds is removed
  * from the queue and continues alone: its request may hang for longer than the others' leases last.
  */
-export const awaitTurn = <Operation extends Waiting>(
-  queue: WriteQueue<Operation>,
-  operation: Operation,
-  timeout: number
-): Effect.Effect<void> =>
+export const awaitTurn = (queue: WriteQueue, operation: Operation, timeout: number): Effect.Effect<void> =>
   Effect.gen(function*() {
     while (!Deferred.isDoneUnsafe(operation.woken)) {
       const { steps } = queue
@@ -83,5 +89,4 @@ export const awaitTurn = <Operation extends Waiting>(
 // internal
 // -----------------------------------------------------------------------------
 
-const firstOf = <Operation extends Waiting>({ operations }: WriteQueue<Operation>): Operation | undefined =>
-  operations.values().next().value
+const firstOf = ({ operations }: WriteQueue): Operation | undefined => operations.values().next().value

@@ -304,7 +304,7 @@ export const mutants: ReadonlyArray<RecordsMutant> = [
     {
       name: "an operation that shares a write has its answer before the write is applied",
       file: "writeBatch.ts",
-      find: "if (operation !== first) operation.call.budget.mayHaveChanged = true",
+      find: "if (operation !== first) operation.budget.mayHaveChanged = true",
       replace: "if (operation !== first) settle(operation, answered(decided.get(operation)!.answer, version))"
     },
     {
