@@ -28,8 +28,8 @@ import {
   leadUntilDone,
   logLeaving
 } from "./internal/leader/election.ts"
-import { checkRequest } from "./internal/lock/request.ts"
-import { loggerFor } from "./internal/lock/telemetry.ts"
+import { loggerFor } from "./internal/lock/support/telemetry.ts"
+import { checkRequest } from "./internal/lock/taking/request.ts"
 import { type Lease, monotonic } from "./Lease.ts"
 import * as Lock from "./Lock.ts"
 import { LockBackend } from "./LockBackend.ts"

@@ -2,7 +2,7 @@
  * The statuses that `inspect` and `list` show. A listing has no waiters, so they cost a request for each lock.
  */
 import * as Effect from "effect/Effect"
-import { statusOf } from "../internal/lock/status.ts"
+import { statusOf } from "../internal/lock/inspecting/status.ts"
 import * as Lock from "../Lock.ts"
 import { type HeldKey, LockBackend } from "../LockBackend.ts"
 import type { InvalidLockRequest, LockBackendError } from "../LockError.ts"

@@ -242,7 +242,7 @@ describe("the package, with every driver", () => {
 
   it("a program can't import internal modules", async () => {
     const inner = [
-      "internal/lock/timer",
+      "internal/lock/support/timer",
       "backends/support/deadlines",
       "src/index.ts",
       "dist/index.js",

@@ -5,7 +5,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { Lease } from "../../Lease.ts"
-import { OwnerIds } from "../lock/ownerId.ts"
+import { OwnerIds } from "../lock/support/ownerId.ts"
 import { type FenceRejected, isLater, isSame, of, reject, type Token } from "./token.ts"
 
 /**

@@ -7,7 +7,7 @@
  * Times are wall-clock milliseconds, written in base 36.
  */
 import type { Holder } from "../../Holder.ts"
-import { sha256 } from "../lock/sha256.ts"
+import { sha256 } from "./sha256.ts"
 
 /** A holder of a job's lock that runs a tick, or has run it. */
 export interface Run {

@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import type { Holder } from "../../Holder.ts"
 import type { InvalidLockRequest, LockBackendError } from "../../LockError.ts"
 import type { BackendState } from "../lock/backendState.ts"
-import { callForOperator } from "../lock/inspectListBreak.ts"
+import { callForOperator } from "../lock/inspecting/inspectListBreak.ts"
 
 /** A failed call of the backend. */
 export type CallError = LockBackendError | InvalidLockRequest

@@ -11,7 +11,7 @@ import { type LockOptions, optionNames, resolveDuration } from "../../LockOption
 import { invalidKey } from "../contract/names.ts"
 import { refuseFields } from "../contract/optionWarnings.ts"
 import { BackendState } from "../lock/backendState.ts"
-import type { Level } from "../lock/telemetry.ts"
+import type { Level } from "../lock/support/telemetry.ts"
 
 /** One job on one backend instance. Times are milliseconds. */
 export interface Job {

@@ -18,8 +18,8 @@ import type { LockOptions } from "../../LockOptions.ts"
 import { invalidKey } from "../contract/names.ts"
 import { FenceRejected } from "../fence/token.ts"
 import { BackendState } from "../lock/backendState.ts"
-import { LeaseHandle } from "../lock/leaseHandle.ts"
-import { IsStandingBy, loggerFor } from "../lock/telemetry.ts"
+import { LeaseHandle } from "../lock/holding/leaseHandle.ts"
+import { IsStandingBy, loggerFor } from "../lock/support/telemetry.ts"
 
 /** One process's part in an election. */
 export interface Election<I> {

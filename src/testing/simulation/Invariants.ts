@@ -5,7 +5,7 @@
 import * as Cause from "effect/Cause"
 import type * as Exit from "effect/Exit"
 import type { BackendState } from "../../internal/lock/backendState.ts"
-import type { HeldLease } from "../../internal/lock/heldLease.ts"
+import type { HeldLease } from "../../internal/lock/holding/heldLease.ts"
 import * as Lease from "../../Lease.ts"
 import type { InvalidLockRequest, LockBackendError, LockContended, LockLost } from "../../LockError.ts"
 import { ttl } from "./Faults.ts"

@@ -1,7 +1,7 @@
 /**
  * The invariants of leaders and jobs: two never run at once, and a job does not run again during its cooldown.
  */
-import type { HeldLease } from "../../internal/lock/heldLease.ts"
+import type { HeldLease } from "../../internal/lock/holding/heldLease.ts"
 import * as Lease from "../../Lease.ts"
 import type { Oracles } from "./Invariants.ts"
 import type { Process } from "./Process.ts"
@@ -70,4 +70,4 @@ export class Runs {
 const isTrusted = ({ lease, process }: Run): boolean => lease.grant.renewal.remaining(Lease.stamp(process.clock)) > 0
 
 // If the backend has no cooldown, the core holds the lock instead, for as long as its process lives and is connected.
-const closes = ({ lease }: Run): boolean => lease.grant.backendState.backend.capabilities.closes === true
+const closes = ({ lease }: Run): boolean => lease.grant.link.backend.capabilities.closes === true

@@ -4,7 +4,7 @@ import { Option } from "effect"
 import { createHash } from "node:crypto"
 import type { Holder } from "../../../src/Holder.ts"
 import * as Format from "../../../src/internal/job/format.ts"
-import { sha256 } from "../../../src/internal/lock/sha256.ts"
+import { sha256 } from "../../../src/internal/job/sha256.ts"
 import { longestOwnerId } from "../../../src/testing/laws/limits.ts"
 import { chance } from "../../../src/testing/simulation/World.ts"
 

@@ -2,7 +2,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Cause, Context, Deferred, Duration, Effect, Exit, Fiber } from "effect"
 import { LockBackendError, TimedOut, Unauthorized } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { type Call, callWithTimeout, timedOut } from "../../../src/internal/lock/callTimeout.ts"
+import { type Call, callWithTimeout, timedOut } from "../../../src/internal/lock/sending/callTimeout.ts"
 import { start, unreachable } from "../../support/stubBackend.ts"
 import { countingSleeps, timers } from "./timers.ts"
 

@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, type Fiber, Option, Scheduler } from "effect"
 import { Lock, LockBackendError, Unreachable } from "effect-lock"
-import { LocalQueue, Place, type Wake } from "../../../src/internal/lock/localQueue.ts"
+import { LocalQueue, Place, type Wake } from "../../../src/internal/lock/queueing/localQueue.ts"
 import { backend } from "../../support/stubBackend.ts"
 
 interface Caller {

@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option, Random } from "effect"
 import { withLock } from "effect-lock"
-import { OwnerIds } from "../../../src/internal/lock/ownerId.ts"
+import { OwnerIds } from "../../../src/internal/lock/support/ownerId.ts"
 import { backend } from "../../support/stubBackend.ts"
 
 const ids = (count: number) => Effect.map(OwnerIds, (next) => Array.from({ length: count }, () => next()))

@@ -3,7 +3,7 @@ import { Duration, Option, Schema } from "effect"
 import * as DateTime from "effect/DateTime"
 import { inspect } from "node:util"
 import { Holder } from "../../../src/Holder.ts"
-import { isHeld } from "../../../src/internal/lock/replyCheck.ts"
+import { isHeld } from "../../../src/internal/lock/sending/replyCheck.ts"
 import type { Held } from "../../../src/LockBackend.ts"
 
 const holder: Holder = {

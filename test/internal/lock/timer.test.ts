@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect } from "effect"
 import { TestClock } from "effect/testing"
-import { Timer, type TimerEntry } from "../../../src/internal/lock/timer.ts"
+import { Timer, type TimerEntry } from "../../../src/internal/lock/support/timer.ts"
 import * as Lease from "../../../src/Lease.ts"
 
 class FakeLease implements TimerEntry {

@@ -1,7 +1,7 @@
 /** The core's timers, for tests of code that waits. */
 import { Clock, type Duration, Effect } from "effect"
-import { Timer } from "../../../src/internal/lock/timer.ts"
-import type { Timers } from "../../../src/internal/lock/waitForCallback.ts"
+import { Timer } from "../../../src/internal/lock/support/timer.ts"
+import type { Timers } from "../../../src/internal/lock/support/waitForCallback.ts"
 
 /** One timer for each clock, as a backend's state has them. */
 const kept = new Map<Clock.Clock, Timer>()

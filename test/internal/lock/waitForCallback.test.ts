@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Exit, Fiber } from "effect"
 import { TestClock } from "effect/testing"
-import { signalWithin } from "../../../src/internal/lock/waitForCallback.ts"
+import { signalWithin } from "../../../src/internal/lock/support/waitForCallback.ts"
 import { start } from "../../support/stubBackend.ts"
 import { countingSleeps, timers } from "./timers.ts"
 

@@ -10,19 +10,19 @@ interface Mutant extends Change {
 export const sampled: ReadonlyArray<Mutant> = [
   {
     name: "Lock.scoped does not watch what detached code takes",
-    file: "internal/lock/request.ts",
+    file: "internal/lock/taking/request.ts",
     find: "if (watched === undefined) return",
     replace: "if (watched === undefined || ofScope(fiber.getRef(CurrentRegion), scope)?.scope !== scope) return"
   },
   {
     name: "a renewal that a lease needs before its maxHold is left out",
-    file: "internal/lock/renewal.ts",
+    file: "internal/lock/holding/renewal.ts",
     find: "Lease.remainingTrust(this.trust, now) >= this.holdLeft(now) ? Infinity : at",
     replace: "Infinity"
   },
   {
     name: "a guard waits for a lease of its caller's own scope",
-    file: "internal/lock/request.ts",
+    file: "internal/lock/taking/request.ts",
     find: "if (!ifAvailable && isSelf(",
     replace: "if (!ifAvailable && (scope ?? heldBy(backendState, key, fiber)) !== undefined && isSelf("
   }
@@ -31,69 +31,69 @@ export const sampled: ReadonlyArray<Mutant> = [
 const others: ReadonlyArray<Mutant> = [
   {
     name: "a second part in one Lock.scoped is refused",
-    file: "internal/lock/selfWait.ts",
+    file: "internal/lock/taking/selfWait.ts",
     find: "isLasting, ofOwnScope)",
     replace: "isLasting, undefined)"
   },
   {
     name: "a reader counts as guarded",
-    file: "internal/lock/request.ts",
-    find: "isAlone(lease) && ",
-    replace: ""
+    file: "internal/lock/taking/request.ts",
+    find: "part === undefined || part.permits === part.limit",
+    replace: "true"
   },
   {
     name: "the log does not warn that the work continues",
-    file: "internal/lock/heldLease.ts",
+    file: "internal/lock/holding/heldLease.ts",
     find: "this.warn(this.isLossIgnored ?",
     replace: "this.warn(false ?"
   },
   {
     name: "a lease whose last renewal is left out is in jeopardy",
-    file: "internal/lock/renewal.ts",
+    file: "internal/lock/holding/renewal.ts",
     find: " || isLeftOut)",
     replace: ")"
   },
   {
     name: "a caller with a short maxHold loses its place at a hand-over",
-    file: "internal/lock/acquire.ts",
+    file: "internal/lock/taking/line.ts",
     find: "lease.remainingMillis(now) > 0 &&",
     replace: "lease.remainingMillis(now) >= request.options.ttl / 2 &&"
   },
   {
     name: "a closing layer waits for a Lock.scoped that has ended",
-    file: "internal/lock/grant.ts",
-    find: "if (!this.isUsed || this.isReleaseSent) signal()",
-    replace: "if (!this.isUsed) signal()"
+    file: "internal/lock/holding/grant.ts",
+    find: "!this.isUsed || this.state !== \"closing\"",
+    replace: "!this.isUsed"
   },
   {
     name: "a guard does not interrupt its work",
-    file: "internal/lock/guard.ts",
+    file: "internal/lock/guarding/guard.ts",
     find: "child.interruptUnsafe()",
     replace: ""
   },
   {
     name: "a lost lease is released before its work has ended",
-    file: "internal/lock/grant.ts",
+    file: "internal/lock/holding/grant.ts",
     find: "return this.holder !== undefined && this.holder.uses > 0",
     replace: "return false"
   },
   {
     name: "a lock has no cooldown",
-    file: "internal/lock/heldLease.ts",
+    file: "internal/lock/holding/heldLease.ts",
     find: "Exit.isSuccess(exit) ? this.options.restFor : 0",
     replace: "0"
   },
   {
     name: "a lock has a cooldown after a failure",
-    file: "internal/lock/heldLease.ts",
+    file: "internal/lock/holding/heldLease.ts",
     find: "Exit.isSuccess(exit) ? this.options.restFor : 0",
     replace: "this.options.restFor"
   },
   {
     name: "a caller that gives up releases nothing",
-    file: "internal/lock/acquire.ts",
-    find: "return mayHold ? this.release(() => this.leaveQueue()) : this.leaveQueue()",
-    replace: "return this.leaveQueue()"
+    file: "internal/lock/taking/caller.ts",
+    find: "this.footprint === \"none\" ? leaveQueue() : this.withdraw(leaveQueue)",
+    replace: "leaveQueue()"
   }
 ]
 

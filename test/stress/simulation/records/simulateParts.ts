@@ -4,7 +4,7 @@
  */
 import { Cause, Effect, Exit, Fiber } from "effect"
 import { reservedFor } from "../../../../src/backends/support/freePermits.ts"
-import { OwnerIds } from "../../../../src/internal/lock/ownerId.ts"
+import { OwnerIds } from "../../../../src/internal/lock/support/ownerId.ts"
 import * as Records from "../../../../src/layers/Records.ts"
 import * as Lock from "../../../../src/Lock.ts"
 import { LockBackend } from "../../../../src/LockBackend.ts"

@@ -26,23 +26,23 @@ export const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "several locks are taken in the order in which they are named",
-    file: "internal/lock/manyKeys.ts",
+    file: "internal/lock/taking/manyKeys.ts",
     find: "[...names].sort((a, b) => a < b ? -1 : 1)",
     replace: "[...names]",
     breaks: "callers that need the same locks in different orders do not deadlock"
   },
   {
     name: "the core does not detect a caller that waits for itself",
-    file: "internal/lock/selfWait.ts",
+    file: "internal/lock/taking/selfWait.ts",
     find: "const queue = options.wait === Infinity ?",
     replace: "const queue = options.wait <= 0 ?",
     breaks: "a caller that would wait for itself ends instead of hanging"
   },
   {
     name: "the turn passes on as soon as the lock is granted",
-    file: "internal/lock/grant.ts",
-    find: "    queue.begin(this, turn, now)\n",
-    replace: "    queue.begin(this, turn, now)\n    queue.leave(turn)\n",
+    file: "internal/lock/queueing/handOver.ts",
+    find: "queue.begin(this.grant, first.place, now)",
+    replace: "queue.begin(this.grant, first.place, now)\n    queue.leave(first.place)",
     breaks: "a second caller in the holder's process sends no attempt"
   }
 ]

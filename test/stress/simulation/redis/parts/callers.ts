@@ -3,8 +3,8 @@
  */
 import { Duration, Effect, Fiber, Option } from "effect"
 import { type Part, reader, whole } from "../../../../../src/internal/contract/parts.ts"
-import { LeaseHandle } from "../../../../../src/internal/lock/leaseHandle.ts"
-import { OwnerIds } from "../../../../../src/internal/lock/ownerId.ts"
+import { LeaseHandle } from "../../../../../src/internal/lock/holding/leaseHandle.ts"
+import { OwnerIds } from "../../../../../src/internal/lock/support/ownerId.ts"
 import type { Lease } from "../../../../../src/Lease.ts"
 import * as Lock from "../../../../../src/Lock.ts"
 import { LockBackend } from "../../../../../src/LockBackend.ts"

@@ -1,0 +1,62 @@
+/**
+ * Running an effect for as long as something is trusted: the mechanism of `lease.guard`, `Lock.guard` and
+ * `Lock.scoped`.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import type { LockLost } from "../../../LockError.ts"
+import { CurrentRegion, type Region, type Trusted } from "./region.ts"
+
+/**
+ * Runs `effect` in a child fiber that is interrupted when trust ends. Its finalizers are awaited.
+ *
+ * The result is then `LockLost` without an interruption in the cause, because callers match on the typed failure. Other
+ * failures of the effect or its finalizers follow it. An effect that succeeds after trust has ended also fails with
+ * `LockLost`.
+ */
+export const guarded = <A, E, R>(
+  effect: Effect.Effect<A, E, R>,
+  region: Region,
+  trusted: Trusted
+): Effect.Effect<A, E | LockLost, R> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.flatMap(
+      Effect.forkChild(inRegion(effect, region), { startImmediately: true }),
+      (child): Effect.Effect<A, E | LockLost> => {
+        const exit = child.pollUnsafe()
+        if (exit !== undefined) return result(exit, trusted, false)
+        let stopped = false
+        const unwatch = trusted.watch(() => {
+          stopped = true
+          child.interruptUnsafe()
+        })
+        const await_ = Effect.onInterrupt(restore(Fiber.await(child)), () => Fiber.interrupt(child))
+        return Effect.flatMap(
+          Effect.onExitPrimitive(await_, () => {
+            unwatch()
+            return undefined
+          }),
+          (exit) => result(exit, trusted, stopped)
+        )
+      }
+    )
+  )
+
+const inRegion = <A, E, R>(effect: Effect.Effect<A, E, R>, region: Region): Effect.Effect<A, E, R> =>
+  Effect.withFiber((child) => {
+    region.fiberId = child.id
+    return Effect.provideService(effect, CurrentRegion, region)
+  })
+
+const result = <A, E>(exit: Exit.Exit<A, E>, trusted: Trusted, stopped: boolean): Effect.Effect<A, E | LockLost> => {
+  // If the effect failed before the loss was noticed, its own failure is more informative.
+  if (Exit.isFailure(exit) && !stopped) return exit
+  const lost = trusted.loss()
+  if (lost === undefined) return exit
+  const others = Exit.isFailure(exit) ? exit.cause.reasons.filter((reason) => !Cause.isInterruptReason(reason)) : []
+  return Effect.failCause(
+    others.length === 0 ? Cause.fail(lost) : Cause.combine(Cause.fail(lost), Cause.fromReasons(others))
+  )
+}

@@ -1,0 +1,134 @@
+/**
+ * Tracks which leases the running code holds. Guards and `Lock.scoped` provide this, for `Lock.current` and to detect a
+ * caller that would wait for itself.
+ */
+import * as Context from "effect/Context"
+import type * as Fiber from "effect/Fiber"
+import type * as Scope from "effect/Scope"
+import type { LockLost } from "../../../LockError.ts"
+
+/** What a guard watches: a lease, or several, whose trust ends. */
+export interface Trusted {
+  /** Calls `stop` when trust ends, or at once if it has. Returns a function that unsubscribes. */
+  watch(stop: () => void): () => void
+  /** The `LockLost` error, if trust is over at this moment. */
+  loss(): LockLost | undefined
+}
+
+/** A lease, as a region sees it. */
+export interface Member extends Trusted {
+  readonly key: string
+  readonly ended: LockLost["reason"] | undefined
+  remainingMillis(): number
+}
+
+/** Code that runs while it holds `leases`, inside `outer`. Fibers that outlive a region keep it in their context. */
+export interface Region {
+  outer: Region | undefined
+  /** The scope that belongs to the region, if it has one. */
+  readonly scope: Scope.Scope | undefined
+  readonly leases: LeasesByKey
+  /** The fiber that runs the region's code, and the caller that waits for it: see `callerOf`. */
+  fiberId: number
+  readonly callerId: number
+  /** The region of the innermost `Lock.detached` around it. */
+  detached: Region | undefined
+  isOver: boolean
+}
+
+/** The leases of a region. No step depends on their number. Most regions have one, which needs no map. */
+export class LeasesByKey {
+  /** The lease whose key sorts last. Once that has left, the last of those that came since. */
+  last: Member | undefined
+  private others: Map<string, Set<Member>> | undefined
+
+  add(lease: Member): void {
+    const isLast = this.last === undefined || lease.key > this.last.key
+    const other = isLast ? this.last : lease
+    if (isLast) this.last = lease
+    if (other === undefined) return
+    this.others ??= new Map()
+    this.others.set(other.key, (this.others.get(other.key) ?? new Set<Member>()).add(other))
+  }
+
+  delete(lease: Member): void {
+    if (lease === this.last) this.last = undefined
+    const ofKey = this.others?.get(lease.key)
+    if (ofKey?.delete(lease) === true && ofKey.size === 0) this.others?.delete(lease.key)
+  }
+
+  clear(): void {
+    this.last = this.others = undefined
+  }
+
+  /** A lease of `key` for which `is` is true. */
+  find<A extends Member>(key: string, is: (lease: Member) => lease is A): A | undefined {
+    const { last, others } = this
+    if (last?.key === key && is(last)) return last
+    for (const lease of others?.get(key) ?? []) {
+      if (is(lease)) return lease
+    }
+    return undefined
+  }
+}
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+/**
+ * A new region inside that of `fiber`. Finished regions are unlinked, or a daemon that restarts itself would keep them
+ * all.
+ */
+export const regionIn = (fiber: AnyFiber, scope?: Scope.Scope): Region => {
+  const outer = fiber.getRef(CurrentRegion)
+  const [fiberId, callerId, leases] = [fiber.id, callerOf(fiber, outer), new LeasesByKey()]
+  const region: Region = { outer, scope, leases, fiberId, callerId, detached: outer?.detached, isOver: false }
+  // Check the whole chain: a scope begins before it waits for a lease, and outer regions may have ended since.
+  for (let each: Region | undefined = region; each !== undefined; each = each.outer) {
+    while (each.outer?.isOver === true) each.outer = each.outer.outer
+  }
+  return region
+}
+
+/** A region that holds nothing of what `fiber` holds. */
+export const detachedFrom = (fiber: AnyFiber): Region => {
+  const region = regionIn(fiber)
+  region.outer = undefined
+  region.detached = region
+  return region
+}
+
+/** Ends a region: it holds nothing any more. */
+export const leave = (region: Region): void => {
+  region.isOver = true
+  region.leases.clear()
+}
+
+/** The innermost region that the running code is in. */
+export const CurrentRegion: Context.Reference<Region | undefined> = Context.Reference<Region | undefined>(
+  "effect-lock/CurrentRegion",
+  { defaultValue: () => undefined }
+)
+
+/**
+ * The id of the fiber as its user sees it. A guard runs its effect in a child fiber and waits for it, so the two are one
+ * caller.
+ */
+export const callerOf = (fiber: AnyFiber, region = fiber.getRef(CurrentRegion)): number =>
+  region?.fiberId === fiber.id ? region.callerId : fiber.id
+
+/** The first lease that `pick` finds in the regions around `fiber`, from the inside out. */
+export const findHeld = <A>(fiber: AnyFiber, pick: (region: Region) => A | undefined): A | undefined => {
+  for (let each = fiber.getRef(CurrentRegion); each !== undefined; each = each.outer) {
+    const lease = pick(each)
+    if (lease !== undefined) return lease
+  }
+  return undefined
+}
+
+/** The region that holds a lease which code in `region` has acquired into the scope of a `Lock.scoped`. */
+export const ofScope = (region: Region | undefined, scope: Scope.Scope): Region | undefined => {
+  for (let each = region; each !== undefined; each = each.outer) {
+    if (each.scope === scope) return each
+  }
+  return region?.detached
+}

@@ -1,0 +1,420 @@
+/**
+ * This process's hold on a lock, or on a part of it, from the backend's reply until the reply to its release.
+ *
+ * One grant serves callers of this process in turn, each with its own lease. During a cooldown it serves no caller.
+ * `onDue` makes every timed decision: a renewal, the loss of the lease, the end of a cooldown, and a release that can
+ * no longer wait for the work under a lost lease.
+ */
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Scope from "effect/Scope"
+import * as Tracer from "effect/Tracer"
+import { type Holder, rounded } from "../../../Holder.ts"
+import * as Lease from "../../../Lease.ts"
+import type { Acquired } from "../../../LockBackend.ts"
+import type { LockLost } from "../../../LockError.ts"
+import type { ResolvedOptions } from "../../../LockOptions.ts"
+import type { Part } from "../../contract/parts.ts"
+import type { Link } from "../sending/link.ts"
+import { sendRelease } from "../sending/sendRelease.ts"
+import { ignoreThrows } from "../support/catchThrows.ts"
+import type { Timer, TimerEntry } from "../support/timer.ts"
+import { type Restore, signalWithin } from "../support/waitForCallback.ts"
+import { HeldLease, type Hold, holderOf, type LockRequest, type Recipient } from "./heldLease.ts"
+import { Renewal } from "./renewal.ts"
+
+type State = "new" | "held" | "cooldown" | "stopping" | "closing" | "releasing" | "taken" | "over"
+type Event = "lease" | "coolDown" | "lose" | "close" | "unused" | "release" | "taken" | "forget"
+
+/** The state after each event. A state ignores the events that it does not list. */
+const after: Readonly<Record<State, Partial<Record<Event, State>>>> = {
+  // No caller has had it yet.
+  new: { lease: "held", close: "closing", taken: "taken", forget: "over" },
+  held: { release: "releasing", coolDown: "cooldown", lose: "stopping", close: "closing" },
+  // This process keeps the lock closed.
+  cooldown: { lose: "stopping", close: "closing" },
+  // Trust has ended, and the release waits for the work.
+  stopping: { unused: "releasing", release: "releasing", close: "closing" },
+  // The same, but `close` sends the release.
+  closing: { release: "releasing", forget: "over" },
+  // The holder is done. The next waiter gets a lease, or the release is sent.
+  releasing: { lease: "held", forget: "over" },
+  // Another process took the lock before any caller had the grant.
+  taken: {},
+  over: {}
+}
+
+/** The backend's reply, and the attempt that it answers. */
+export interface Granted {
+  readonly reply: Acquired
+  readonly ownerId: string
+  /** Read before the request that set the lease was sent. */
+  readonly sentAt: Lease.Stamp
+  /** An earlier attempt with this owner id got no answer. */
+  readonly unanswered: boolean
+}
+
+/** The callers of this process that wait behind a grant. */
+export interface Successors {
+  /** The grant has a new holder, whose lease goes into `scope`. */
+  onLeased(scope: Scope.Scope | undefined): void
+  /** Makes the next waiter the holder, if that is allowed. */
+  tryHandOver(now: Lease.Stamp): boolean
+  /** Lets the next waiter ask the backend. Idempotent. */
+  passTurn(): void
+  onForgotten(): void
+}
+
+/** One grant. A mutable class, because one is created for every acquisition. */
+export class Grant implements Hold, TimerEntry {
+  readonly link: Link
+  readonly timer: Timer
+  readonly key: string
+  readonly ownerId: string
+  readonly part: Part | undefined
+  readonly granted: Granted
+  readonly renewal: Renewal
+  readonly ttl: number
+  dueAt = 0
+  heapIndex = -1
+  holder: HeldLease | undefined
+  handOvers = 0
+  options: ResolvedOptions
+  context: Context.Context<never>
+  heldSince: Lease.Stamp
+  private readonly successors: Successors
+  private state: State = "new"
+  /** When the cooldown ends, in monotonic milliseconds. */
+  private cooldownUntil = Infinity
+  /** How long the backend keeps the lock closed after the release, in milliseconds. */
+  private closedFor: number | undefined
+  /** How long a release is retried after the lease has ended, in milliseconds. Only `close` leaves time for that. */
+  private retryAfterEnd = 0
+  private watchers: Set<() => void> | undefined
+
+  constructor(link: Link, request: LockRequest, granted: Granted, successors: Successors, now: Lease.Stamp) {
+    this.link = link
+    this.timer = request.timer
+    this.key = request.key
+    this.ownerId = granted.ownerId
+    this.part = request.part
+    this.granted = granted
+    this.ttl = request.options.ttl
+    this.options = request.options
+    this.context = request.context
+    this.heldSince = now
+    this.successors = successors
+    this.renewal = new Renewal(this, granted.reply, granted.sentAt, now)
+  }
+
+  /** The one place that changes the state. `false` if the state ignores the event. */
+  private on(event: Event): boolean {
+    const next = after[this.state][event]
+    if (next === undefined) return false
+    this.state = next
+    if (next !== "held") this.timer.cancel(this)
+    return true
+  }
+
+  /** Makes a caller the holder. */
+  leaseTo({ ownerId, place, request }: Recipient, now: Lease.Stamp): HeldLease {
+    const { granted: { reply }, link } = this
+    this.on("lease")
+    if (this.holder !== undefined) this.handOvers++
+    this.options = request.options
+    this.heldSince = now
+    const lease = this.holder = new HeldLease(this, request, ownerId, now)
+    this.context = lease.context
+    if (this.handOvers > 0) this.renewal.replan()
+    this.successors.onLeased(request.scope)
+    this.schedule(now)
+    link.telemetry.onAcquired(lease, now.monotonic - place.since)
+    if (link.isNewlyDegraded(reply)) lease.warn(`${this.label} was granted, but degraded: ${reply.degraded}`)
+    return lease
+  }
+
+  /** The holder's fencing token; a grant comes with several. Parts have none, because their holders have no order. */
+  get fencingToken(): Option.Option<bigint> {
+    if (this.part !== undefined) return Option.none()
+    const { granted: { reply: { fencingToken } }, handOvers } = this
+    return handOvers === 0 ? fencingToken : Option.map(fencingToken, (first) => first + BigInt(handOvers))
+  }
+
+  /** Renews it before any caller has it. An interruption, which `restore` lets through, drops it without a release. */
+  refresh(restore: Restore): Effect.Effect<void> {
+    const { renewal } = this
+    return Effect.onInterrupt(restore(Effect.andThen(Effect.sync(() => renewal.start()), renewal.settled)), () => {
+      this.forget()
+      return renewal.inFlight === undefined ? Effect.void : Fiber.interrupt(renewal.inFlight)
+    })
+  }
+
+  /** Nothing more is sent for it. */
+  forget(event: "forget" | "taken" = "forget"): void {
+    if (this.on(event)) this.successors.onForgotten()
+  }
+
+  get isTaken(): boolean {
+    return this.state === "taken"
+  }
+
+  /** It has not ended: no release is due or sent. */
+  get isLive(): boolean {
+    return this.state === "new" || this.state === "held" || this.state === "cooldown"
+  }
+
+  /** It is trusted or in a cooldown, or the work under it is still running. Otherwise its release is in flight. */
+  get isInUse(): boolean {
+    if (this.state === "held" && this.holder!.remainingMillis() > 0) return true
+    return this.state === "cooldown" || this.state === "stopping" || this.state === "closing"
+  }
+
+  /** The holder, as the waiters behind it see it. */
+  describe(): Holder {
+    if (this.holder !== undefined) return this.holder.describe()
+    const { granted: { reply: { fencingToken } }, options: { metadata }, ownerId } = this
+    const left = this.cooldownUntil - this.timer.now().monotonic
+    return { ...holderOf({ ownerId, fencingToken, metadata }, this.heldSince, left), rests: true }
+  }
+
+  // ---------------------------------------------------------------------------
+  // time
+  // ---------------------------------------------------------------------------
+
+  onDue(now: Lease.Stamp): void {
+    const { renewal } = this
+    if (this.state === "stopping") return this.sendDueRelease(now)
+    if (now.monotonic + Lease.roundOff >= this.cooldownUntil) return this.lose("Released", now)
+    if (renewal.remaining(now) <= Lease.roundOff) return this.lose("Expired", now)
+    if (renewal.untilOverdue(now) <= Lease.roundOff) this.holder?.setJeopardy(true)
+    if (renewal.nextAt <= now.monotonic + Lease.roundOff) renewal.start()
+    if (this.isLive) this.dueAt = this.nextDue(now)
+  }
+
+  private nextDue(now: Lease.Stamp): number {
+    const { holder, renewal, cooldownUntil } = this
+    const untilOverdue = holder?.inJeopardy === false ? renewal.untilOverdue(now) : Infinity
+    return Math.min(now.monotonic + Math.min(renewal.remaining(now), untilOverdue), renewal.nextAt, cooldownUntil)
+  }
+
+  /** Updates the timer after one of the deadlines has changed. */
+  schedule(now: Lease.Stamp): void {
+    if (!this.isLive) return
+    this.dueAt = this.nextDue(now)
+    this.timer.schedule(this, now)
+  }
+
+  // ---------------------------------------------------------------------------
+  // the end
+  // ---------------------------------------------------------------------------
+
+  /** Ends trust. Even after a loss one conditional release is sent, once the work under the lease has ended. */
+  lose(reason: LockLost["reason"], now = this.timer.now()): void {
+    // An unanswered attempt of the same caller may be the one that has taken it.
+    if (this.state === "new") return this.forget(reason === "Taken" && !this.granted.unanswered ? "taken" : "forget")
+    if (!this.on("lose")) return
+    this.end(reason, now)
+    if (!this.isUsed) return this.sendDueRelease(now)
+    // The work may have ended as soon as it was notified.
+    if (this.state !== "stopping") return
+    // Release at the latest when our last request can no longer keep the lease alive.
+    this.dueAt = this.renewal.lastSentAt + this.ttl
+    this.timer.schedule(this, now)
+  }
+
+  /** Change the state first: the lease's listeners release it too, and one release is enough. */
+  private end(reason: LockLost["reason"], now: Lease.Stamp): void {
+    if (this.holder !== undefined) this.holder.end(reason, now)
+    else if (reason !== "Released" && reason !== "BackendClosed") {
+      const left = rounded(Duration.millis(this.cooldownUntil - now.monotonic))
+      this.warn(`${this.label} should have stayed closed for another ${left}, but was lost (${reason})`)
+    }
+  }
+
+  private get isUsed(): boolean {
+    return this.holder !== undefined && this.holder.uses > 0
+  }
+
+  /** The work under the lease has ended. */
+  onUnusedBy(lease: HeldLease): void {
+    if (lease !== this.holder) return
+    if (this.state === "closing") this.notify()
+    else this.sendDueRelease(this.timer.now())
+  }
+
+  private sendDueRelease(now: Lease.Stamp): void {
+    if (this.on("unused")) this.fork(this.sendRelease(now, 0))
+  }
+
+  /**
+   * The holder is done: ends its lease, then hands the grant to the next waiter or releases it. Waits until the release
+   * is answered or its time is up. Idempotent.
+   */
+  release(lease: HeldLease): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      // The grant has been handed over, or is in a cooldown.
+      if (lease !== this.holder) return Effect.void
+      const { awaitRelease, handOver } = this.options
+      const now = this.timer.now()
+      const retryFor = this.retryFor(now)
+      // Reading the remaining trust may have found the lease expired, which sends the release or makes it due.
+      if (!this.on("release")) return this.releaseDone(2 * this.options.operationTimeout)
+      const mayHandOver = lease.mayHandOver && lease.ended === undefined && !lease.isUsed &&
+        this.closedFor === undefined
+      if (lease.ended === undefined) this.end("Released", now)
+      if (mayHandOver && this.tryHandOver(now)) return Effect.void
+      const mayLoop = mayHandOver && !awaitRelease && handOver > 0 && this.renewal.inFlight === undefined &&
+        this.part === undefined
+      const sent = mayLoop ? this.releaseUnlessReacquired(retryFor) : this.sendRelease(now, retryFor)
+      this.notify()
+      return awaitRelease ? sent : Effect.sync(() => this.fork(sent))
+    })
+  }
+
+  /**
+   * Ends the lease, and sends the release once the work under it has ended. It waits for the remaining trust, at most
+   * two operation timeouts. Work that takes longer keeps the lock until its ttl is over.
+   */
+  get close(): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      const now = this.timer.now()
+      const retryFor = this.retryFor(now)
+      const { holder, isLive, state } = this
+      const cooldown = state === "held" ? holder!.cooldownAfter(Exit.interrupt(), now) : 0
+      if (!this.on("close")) return this.releaseDone(Infinity)
+      if (cooldown > 0 && this.canClose) this.closedFor = cooldown
+      this.retryAfterEnd = retryFor
+      if (isLive) this.end("BackendClosed", now)
+      // Interrupting the work may have ended it, and sent the release.
+      return Effect.flatMap(this.until(() => !this.isUsed || this.state !== "closing", retryFor), () => {
+        if (!this.on("release")) return this.releaseDone(Infinity)
+        if (this.isUsed) return Effect.sync(() => this.onReleased())
+        return Effect.andThen(this.sendRelease(this.timer.now(), retryFor), this.releaseDone(Infinity))
+      })
+    })
+  }
+
+  private retryFor(now: Lease.Stamp): number {
+    if (this.state !== "held" && this.state !== "cooldown") return this.retryAfterEnd
+    const left = this.state === "held" ? this.holder!.remainingMillis(now) : this.renewal.remaining(now)
+    // An interrupted waiter may have spent one of its two timeouts on the attempt that got this lease.
+    const timeouts = this.holder?.hasReachedCaller === false ? 1 : 2
+    return Math.min(Math.max(left, 0), timeouts * this.options.operationTimeout)
+  }
+
+  private sendRelease(now: Lease.Stamp, retryFor: number): Effect.Effect<void> {
+    const { closedFor, context, granted: { unanswered }, key, link, ownerId, part, renewal, timer } = this
+    const { inFlight } = renewal
+    const handle = () => Option.some(renewal.handle)
+    const { operationTimeout } = this.options
+    // Two releases may take as long as one.
+    const isTwo = unanswered && closedFor !== undefined
+    const retryUntil = now.monotonic + (isTwo ? Math.max(retryFor, operationTimeout) : retryFor)
+    const onOver = () => this.onReleased()
+    const send = sendRelease(
+      { link, key, ownerId, part, handle, unanswered, closedFor, operationTimeout, retryUntil, timer, context, onOver }
+    )
+    // The next waiter is woken in a separate task, so its request comes right after this release.
+    if (inFlight === undefined && link.backend.capabilities.ordered === true) this.successors.passTurn()
+    // Cancel a renewal in flight first, so that it does not arrive after the release.
+    return inFlight === undefined ? send : Effect.andThen(Fiber.interrupt(inFlight), send)
+  }
+
+  private onReleased(): void {
+    this.forget()
+    this.successors.passTurn()
+    this.notify()
+    // A lost lease must leave nothing behind in a long-lived scope.
+    const { ended, ownScope } = this.holder ?? {}
+    if (ended !== "Released" && ownScope !== undefined) this.fork(Scope.close(ownScope, Exit.void))
+  }
+
+  /** Runs an effect in the background, in the holder's context. */
+  fork(effect: Effect.Effect<void>): void {
+    Effect.runForkWith(this.context)(effect, { uninterruptible: true })
+  }
+
+  /** Waits until the release has ended or the grant was handed over, for at most `millis`. */
+  private releaseDone(millis: number): Effect.Effect<void> {
+    return this.until(() => this.state !== "releasing", millis)
+  }
+
+  /** Waits until `isDone`, for at most `millis`. Each `notify` checks it. */
+  private until(isDone: () => boolean, millis: number): Effect.Effect<void> {
+    return signalWithin<void>(this.link, millis, (signal) => {
+      const check = () => isDone() && signal()
+      const watchers = (this.watchers ??= new Set()).add(check)
+      check()
+      return () => watchers.delete(check)
+    })
+  }
+
+  private notify(): void {
+    this.watchers?.forEach(ignoreThrows)
+  }
+
+  // ---------------------------------------------------------------------------
+  // hand-over and cooldown
+  // ---------------------------------------------------------------------------
+
+  private tryHandOver(now: Lease.Stamp): boolean {
+    const isHandedOver = this.successors.tryHandOver(now)
+    if (isHandedOver) this.notify()
+    return isHandedOver
+  }
+
+  // A loop asks for the same lock again in the same turn of the event loop. No caller has the lease meanwhile.
+  private releaseUnlessReacquired(retryFor: number): Effect.Effect<void> {
+    return Effect.andThen(
+      Effect.yieldNow,
+      Effect.suspend(() => {
+        const now = this.timer.now()
+        return this.tryHandOver(now) ? Effect.void : this.sendRelease(now, retryFor)
+      })
+    )
+  }
+
+  private get canClose(): boolean {
+    return this.link.backend.capabilities.closes === true
+  }
+
+  /** The holder is done, and no caller may get the lock for `cooldown` milliseconds. */
+  startCooldown(lease: HeldLease, cooldown: number, now: Lease.Stamp): Effect.Effect<void> {
+    if (this.canClose) {
+      this.closedFor = cooldown
+      return this.release(lease)
+    }
+    // The backend can't keep the lock closed, so this process keeps holding it.
+    const { link, options } = this
+    this.on("coolDown")
+    this.end("Released", now)
+    this.holder = undefined
+    this.heldSince = now
+    this.cooldownUntil = now.monotonic + cooldown
+    this.options = { ...options, maxHold: Infinity, renewEvery: options.renewEvery || options.ttl / 3 }
+    // Leave the last holder's span, which ends before the cooldown does.
+    this.context = Context.omit(Tracer.ParentSpan)(this.context) as Context.Context<never>
+    this.renewal.replan()
+    this.schedule(now)
+    if (!link.hasWarnedOfCooldown) {
+      link.hasWarnedOfCooldown = true
+      this.warn(
+        `${this.label} stays closed for ${rounded(Duration.millis(cooldown))} only while this process is running: `
+          + `the backend ${JSON.stringify(link.backend.name)} can't keep a lock closed`
+      )
+    }
+    return Effect.void
+  }
+
+  private get label(): string {
+    return `lock ${JSON.stringify(this.key)}`
+  }
+
+  private warn(message: string): void {
+    this.link.telemetry.logIn(this.context, "Warning", this, message)
+  }
+}

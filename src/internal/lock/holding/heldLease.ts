@@ -1,0 +1,363 @@
+/**
+ * One caller's lease on a grant, from getting the lock until the lease is released or lost.
+ */
+import type * as Context from "effect/Context"
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Scope from "effect/Scope"
+import type { Holder } from "../../../Holder.ts"
+import * as Lease from "../../../Lease.ts"
+import { LockLost, lossText } from "../../../LockError.ts"
+import type { ResolvedOptions } from "../../../LockOptions.ts"
+import type { Part } from "../../contract/parts.ts"
+import { guarded } from "../guarding/guard.ts"
+import { watchedBy } from "../guarding/guardedScope.ts"
+import { callerOf, CurrentRegion, leave, type Member, type Region, regionIn, type Trusted } from "../guarding/region.ts"
+import { WatchedLeases } from "../guarding/watchedLeases.ts"
+import { ignoreThrows } from "../support/catchThrows.ts"
+import { attributesOf, HoldSpan, type WaitTrace } from "../support/spans.ts"
+import type { Timer } from "../support/timer.ts"
+import type { Renewable, Renewal } from "./renewal.ts"
+
+const workGoesOn = "The work in its scope goes on without the lock, unless it runs under lease.guard. "
+  + "To interrupt it, use Lock.scoped instead of Effect.scoped"
+
+/** A validated request, and the caller that made it. */
+export interface LockRequest {
+  readonly key: string
+  /** The part of the lock that is wanted; `undefined` for the whole lock. */
+  readonly part: Part | undefined
+  readonly options: ResolvedOptions
+  /** Give up at the first refusal, local or remote, with `undefined`. */
+  readonly ifAvailable: boolean
+  readonly fiber: Fiber.Fiber<unknown, unknown>
+  /** The caller's context, outside the `Lock.wait` span. */
+  readonly context: Context.Context<never>
+  readonly trace: WaitTrace | undefined
+  readonly timer: Timer
+  readonly scope: Scope.Scope | undefined
+}
+
+/** A caller that is given a lease. */
+export interface Recipient {
+  readonly request: LockRequest
+  readonly ownerId: string
+  readonly place: { readonly since: number }
+}
+
+/** A grant, as its leases see it. */
+export interface Hold extends Renewable {
+  readonly renewal: Renewal
+  /** How many callers had this grant before the current one. */
+  readonly handOvers: number
+  readonly fencingToken: Option.Option<bigint>
+  readonly isInUse: boolean
+  onUnusedBy(lease: HeldLease): void
+  release(lease: HeldLease): Effect.Effect<void>
+  startCooldown(lease: HeldLease, cooldown: number, now: Lease.Stamp): Effect.Effect<void>
+}
+
+/** The caller that took a lease into its scope, and the `Lock.detached` under which it did so. */
+interface Taker {
+  readonly scope: Scope.Scope
+  readonly callerId: number
+  readonly detached: Region | undefined
+}
+
+/** The core's view of a lease. Its holder sees a `LeaseHandle`. */
+export class HeldLease implements Member {
+  readonly grant: Hold
+  readonly key: string
+  readonly ownerId: string
+  readonly part: Part | undefined
+  /** The owner id of this call. After a hand-over, `ownerId` is that of the first call. */
+  readonly callId: string
+  /** How many callers in this process had the same grant before. */
+  readonly nth: number
+  readonly fencingToken: Option.Option<bigint>
+  /** `undefined` if the lease is for a guard. */
+  readonly taker: Taker | undefined
+  readonly context: Context.Context<never>
+  /** The lease's own scope, if it has one. An early release closes it, and so leaves nothing in the caller's. */
+  ownScope: Scope.Closeable | undefined
+  /** The cooldown in milliseconds after the work ends with `exit`. Overrides `restFor`. */
+  cooldown: ((exit: Exit.Exit<unknown, unknown>, heldMillis: number) => number) | undefined
+  inJeopardy = false
+  /** `false` if something that the backend sees may outlive the lease, such as a guarded SQL transaction. */
+  mayHandOver = true
+  /** `false` until work runs under it, or its caller has it in a scope. */
+  hasReachedCaller = false
+  ended: LockLost["reason"] | undefined
+  /** The error of a resource that refused this lease's fencing token. */
+  refusal: Error | undefined
+  /** How many guards and regions run under it. A region counts until its scope reaches the lease's finalizer. */
+  uses = 0
+  private regions = 0
+  /** How many wait for its loss: fibers in `lost`, and guards that its taker is in. */
+  private heeded = 0
+  private isReleasedEarly = false
+  private readonly options: ResolvedOptions
+  private readonly metadata: Holder["metadata"]
+  private readonly grantedAt: Lease.Stamp
+  private readonly span: HoldSpan | undefined
+  private lostError: LockLost | undefined
+  private heldTooLong = false
+  private listeners: Set<(state: Lease.LeaseState) => void> | undefined
+
+  constructor(grant: Hold, { context, fiber, options, scope, trace }: LockRequest, callId: string, now: Lease.Stamp) {
+    this.grant = grant
+    this.key = grant.key
+    this.ownerId = grant.ownerId
+    this.part = grant.part
+    this.callId = callId
+    this.nth = grant.handOvers
+    this.fencingToken = grant.fencingToken
+    this.taker = scope && { scope, callerId: callerOf(fiber), detached: fiber.getRef(CurrentRegion)?.detached }
+    this.options = options
+    this.metadata = trace?.metadata ?? options.metadata
+    this.grantedAt = now
+    this.span = trace && HoldSpan.begin(context, attributesOf(this, grant.link.telemetry))
+    this.context = this.span?.context ?? context
+  }
+
+  // ---------------------------------------------------------------------------
+  // trust
+  // ---------------------------------------------------------------------------
+
+  get hasEnded(): boolean {
+    return this.ended !== undefined
+  }
+
+  /** Only a release ends it, as long as the backend answers. */
+  get isOpenEnded(): boolean {
+    const { maxHold, renewEvery } = this.options
+    return renewEvery !== false && maxHold === Infinity
+  }
+
+  /** Trust left, in milliseconds. The first call that finds none ends the lease permanently. */
+  remainingMillis(now = this.grant.timer.now()): number {
+    if (this.ended !== undefined) return 0
+    const left = this.grant.renewal.remaining(now)
+    if (left > 0) return left
+    this.grant.lose("Expired", now)
+    return 0
+  }
+
+  /** The `LockLost` error, if the lease is no longer trusted at this moment. */
+  loss(): LockLost | undefined {
+    if (this.remainingMillis() > 0) return undefined
+    // Created on demand: most leases end with a release, and the error is never needed.
+    this.lostError ??= new LockLost({ key: this.key, ownerId: this.ownerId, reason: this.ended!, ...this.lossDetails })
+    return this.lostError
+  }
+
+  private get lossDetails(): { readonly detail?: string; readonly cause?: Error } {
+    if (this.refusal !== undefined) return { detail: this.refusal.message, cause: this.refusal }
+    const { maxHold, renewEvery } = this.options
+    const { lastError } = this.grant.renewal
+    const detail = this.heldTooLong
+      ? `it was held for its maxHold, ${Duration.format(Duration.millis(maxHold))}`
+      : this.ended === "Expired" && renewEvery === false
+      ? "its ttl ran out, and automatic renewal is off (renewEvery: false)"
+      : undefined
+    return { ...(detail && { detail }), ...(lastError && { cause: lastError }) }
+  }
+
+  stateNow(): Lease.LeaseState {
+    if (this.remainingMillis() > 0) return this.inJeopardy ? "InJeopardy" : "Held"
+    return this.ended === "Released" ? "Released" : "Lost"
+  }
+
+  /** Calls `stop` once, when the lease ends; at once if it has. */
+  watch(stop: () => void): () => void {
+    if (this.remainingMillis() <= 0) {
+      stop()
+      return () => {}
+    }
+    return this.listen((state) => {
+      if (state === "Lost" || state === "Released") stop()
+    })
+  }
+
+  listen(listener: (state: Lease.LeaseState) => void): () => void {
+    this.listeners ??= new Set()
+    this.listeners.add(listener)
+    return () => this.listeners?.delete(listener)
+  }
+
+  private announce(state: Lease.LeaseState): void {
+    if (this.listeners === undefined) return
+    // A listener may end a fiber synchronously, and that fiber's observers are user code.
+    for (const listener of [...this.listeners]) ignoreThrows(() => listener(state))
+  }
+
+  /** Ends the lease because a resource has seen a later holder's fencing token. */
+  refuse(refusal: Error): void {
+    if (this.remainingMillis() <= 0) return
+    this.refusal = refusal
+    this.grant.lose("Taken")
+  }
+
+  /** A renewal has become overdue, or has been confirmed after all. */
+  setJeopardy(begins: boolean): void {
+    if (this.inJeopardy === begins) return
+    this.inJeopardy = begins
+    this.grant.link.telemetry.onJeopardy(this.context, begins)
+    if (begins) {
+      this.warn(`lease of lock ${JSON.stringify(this.key)} is in jeopardy: its renewal is overdue`)
+    }
+    this.announce(begins ? "InJeopardy" : "Held")
+  }
+
+  /** Called by the grant when trust ends. */
+  end(reason: LockLost["reason"], now: Lease.Stamp): void {
+    const { telemetry } = this.grant.link
+    this.heldTooLong = reason === "Expired" && this.grant.renewal.holdLeft(now) <= Lease.roundOff
+    this.ended = reason
+    telemetry.onEnded(this, now.monotonic - this.grantedAt.monotonic)
+    if (reason !== "Released") {
+      telemetry.onLost(this.context, reason)
+      this.warn(this.isLossIgnored ? `${lossText(this.loss()!)}. ${workGoesOn}` : this.loss()!.message)
+    }
+    this.span?.end(reason === "Released" ? Exit.void : Exit.fail(this.loss()))
+    this.announce(reason === "Released" ? "Released" : "Lost")
+    this.listeners = undefined
+  }
+
+  /** A loss neither interrupts nor reaches the caller that took the lease. */
+  private get isLossIgnored(): boolean {
+    return this.taker !== undefined && this.heeded === 0 && watchedBy(this.taker.scope) === undefined
+  }
+
+  /** Never succeeds; fails once the lease is lost or released. */
+  get lost(): Effect.Effect<never, LockLost> {
+    return Effect.callback<never, LockLost>((resume) => {
+      this.heeded++
+      const unwatch = this.watch(() => resume(Effect.fail(this.loss()!)))
+      return Effect.sync(() => {
+        this.heeded--
+        unwatch()
+      })
+    })
+  }
+
+  warn(message: string): void {
+    this.grant.link.telemetry.logIn(this.context, "Warning", this, message, this.grant.renewal.lastError)
+  }
+
+  // ---------------------------------------------------------------------------
+  // the work under it
+  // ---------------------------------------------------------------------------
+
+  /** Runs `effect` while the lease is trusted, and not at all if it no longer is. */
+  guard<A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E | LockLost, R> {
+    return HeldLease.guardUnder([this], this, effect)
+  }
+
+  /** The same for several leases. Call it once: they stay watched until they end. */
+  static guardAll<A, E, R>(
+    leases: ReadonlyArray<HeldLease>,
+    effect: Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E | LockLost, R> {
+    const watched = new WatchedLeases("is a loss")
+    for (const lease of leases) watched.add(lease)
+    return HeldLease.guardUnder(leases, watched, effect)
+  }
+
+  private static guardUnder<A, E, R>(
+    leases: ReadonlyArray<HeldLease>,
+    trusted: Trusted,
+    effect: Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E | LockLost, R> {
+    return Effect.withFiber((fiber): Effect.Effect<A, E | LockLost, R> => {
+      const lost = trusted.loss()
+      if (lost !== undefined) return Effect.fail(lost)
+      const region = regionIn(fiber)
+      for (const lease of leases) lease.beginGuard(region)
+      return Effect.onExitPrimitive(guarded(leases[0]!.span?.around(effect) ?? effect, region, trusted), () => {
+        leave(region)
+        for (let index = leases.length - 1; index >= 0; index--) leases[index]!.endGuard(region)
+        return undefined
+      })
+    })
+  }
+
+  private beginGuard(region: Region): void {
+    region.leases.add(this)
+    this.hasReachedCaller = true
+    this.uses++
+    if (region.callerId === this.taker?.callerId) this.heeded++
+  }
+
+  private endGuard(region: Region): void {
+    if (region.callerId === this.taker?.callerId) this.heeded--
+    if (--this.uses === 0) this.grant.onUnusedBy(this)
+  }
+
+  /** A region runs under the lease until its scope reaches the lease's finalizer, which releases it. */
+  useInRegion(): void {
+    this.uses++
+    this.regions++
+  }
+
+  /** Something runs under it other than the region that releases it. */
+  get isUsed(): boolean {
+    return this.uses > (this.isReleasedEarly ? 0 : this.regions)
+  }
+
+  // ---------------------------------------------------------------------------
+  // release
+  // ---------------------------------------------------------------------------
+
+  /** Ends the lease, releases it, and waits until the release is answered or its time is up. Idempotent. */
+  get release(): Effect.Effect<void> {
+    return this.grant.release(this)
+  }
+
+  /** Releases after the work ended with `exit`, which may start a cooldown. */
+  endWith(exit: Exit.Exit<unknown, unknown>): Effect.Effect<void> {
+    if (this.cooldown === undefined && this.options.restFor === 0) return this.release
+    return Effect.suspend(() => {
+      const now = this.grant.timer.now()
+      const cooldown = this.cooldownAfter(exit, now)
+      return cooldown > 0 && this.remainingMillis(now) > 0
+        ? this.grant.startCooldown(this, cooldown, now)
+        : this.release
+    })
+  }
+
+  /** Like `endWith`, before the lease's scope closes. */
+  endEarly(exit: Exit.Exit<unknown, unknown>): Effect.Effect<void> {
+    return Effect.uninterruptible(Effect.suspend(() => {
+      this.isReleasedEarly = true
+      return this.ownScope === undefined ? this.endWith(exit) : Scope.close(this.ownScope, exit)
+    }))
+  }
+
+  /** The cooldown in milliseconds if the lease ends now with `exit`. */
+  cooldownAfter(exit: Exit.Exit<unknown, unknown>, now: Lease.Stamp): number {
+    if (this.cooldown !== undefined) return this.cooldown(exit, now.monotonic - this.grantedAt.monotonic)
+    return Exit.isSuccess(exit) ? this.options.restFor : 0
+  }
+
+  /** This lease as the waiters behind it see it. */
+  describe(): Holder {
+    const { fencingToken, grantedAt, metadata, ownerId, part } = this
+    return holderOf({ ownerId, fencingToken, metadata, ...(part && { part }) }, grantedAt, this.remainingMillis())
+  }
+}
+
+/** Describes a holder in this process. */
+export const holderOf = (
+  who: Pick<Holder, "ownerId" | "fencingToken" | "metadata" | "part">,
+  since: Lease.Stamp,
+  remaining: number
+): Holder => ({
+  ...who,
+  since: Option.some(DateTime.makeUnsafe(since.wall)),
+  remaining: Option.some(Duration.millis(Math.max(remaining, 0)))
+})

@@ -1,0 +1,139 @@
+/**
+ * The public `Lease` that a holder gets.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Inspectable from "effect/Inspectable"
+import type * as Option from "effect/Option"
+import * as Queue from "effect/Queue"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import type * as Lease from "../../../Lease.ts"
+import { type HandOver, LockBackend } from "../../../LockBackend.ts"
+import { invalid, type InvalidLockRequest, type LockBackendError, type LockLost } from "../../../LockError.ts"
+import { resolveDuration } from "../../../LockOptions.ts"
+import type { HeldLease } from "./heldLease.ts"
+
+/** Uses getters, so that unused members cost nothing. */
+export class LeaseHandle implements Lease.Lease {
+  readonly key: string
+  readonly ownerId: string
+  readonly fencingToken: Option.Option<bigint>
+  private readonly held: HeldLease
+
+  constructor(held: HeldLease) {
+    this.held = held
+    this.key = held.key
+    this.ownerId = held.ownerId
+    this.fencingToken = held.fencingToken
+  }
+
+  /** The core's lease behind a handle; `undefined` for a `Lease` that was made elsewhere. */
+  static heldOf(lease: Lease.Lease): HeldLease | undefined {
+    return lease instanceof LeaseHandle ? lease.held : undefined
+  }
+
+  get [LockBackend.giver](): LockBackend["Service"] {
+    return this.held.grant.link.backend
+  }
+
+  get [LockBackend.handOver](): HandOver {
+    return this.held
+  }
+
+  get state(): Effect.Effect<Lease.LeaseState> {
+    return Effect.sync(() => this.held.stateNow())
+  }
+
+  get changes(): Stream.Stream<Lease.LeaseState> {
+    return Stream.callback<Lease.LeaseState>((queue) =>
+      Effect.acquireRelease(
+        Effect.sync(() => {
+          const emit = (state: Lease.LeaseState) => {
+            Queue.offerUnsafe(queue, state)
+            if (state === "Lost" || state === "Released") Queue.endUnsafe(queue)
+          }
+          const state = this.held.stateNow()
+          emit(state)
+          return this.held.hasEnded ? () => {} : this.held.listen(emit)
+        }),
+        (unlisten) => Effect.sync(unlisten)
+      )
+    )
+  }
+
+  get lost(): Effect.Effect<never, LockLost> {
+    return this.held.lost
+  }
+
+  get check(): Effect.Effect<void, LockLost> {
+    return Effect.suspend(() => {
+      const lost = this.held.loss()
+      return lost === undefined ? Effect.void : Effect.fail(lost)
+    })
+  }
+
+  get remaining(): Effect.Effect<Duration.Duration> {
+    return Effect.sync(() => Duration.millis(this.held.remainingMillis()))
+  }
+
+  get guard(): <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.Effect<A, E | LockLost, R> {
+    return (effect) => this.held.guard(effect)
+  }
+
+  get renew(): Effect.Effect<void, LockLost | LockBackendError> {
+    return Effect.suspend((): Effect.Effect<void, LockLost | LockBackendError> => {
+      const lost = this.held.loss()
+      if (lost !== undefined) return Effect.fail(lost)
+      this.held.grant.renewal.start()
+      return Effect.flatMap(this.held.grant.renewal.settled, (): Effect.Effect<void, LockLost | LockBackendError> => {
+        const lost = this.held.loss()
+        if (lost !== undefined) return Effect.fail(lost)
+        const { lastError } = this.held.grant.renewal
+        return lastError === undefined ? Effect.void : Effect.fail(lastError)
+      })
+    })
+  }
+
+  get ensure(): (
+    duration: Duration.Input
+  ) => Effect.Effect<void, LockLost | LockBackendError | InvalidLockRequest> {
+    return (duration) =>
+      Effect.suspend((): Effect.Effect<void, LockLost | LockBackendError | InvalidLockRequest> => {
+        const { renewal, timer } = this.held.grant
+        const millis = resolveDuration("duration", duration, { most: renewal.maxTrust, mostIs: "ttl - safetyMargin" })
+        if (Result.isFailure(millis)) return Effect.fail(millis.failure)
+        const unlessEnough = (otherwise: Effect.Effect<void, LockLost | LockBackendError | InvalidLockRequest>) =>
+          Effect.flatMap(this.check, () => {
+            const now = timer.now()
+            const holdLeft = renewal.holdLeft(now)
+            if (holdLeft < millis.success) return Effect.fail(beyondMaxHold(millis.success, holdLeft))
+            return this.held.remainingMillis(now) >= millis.success ? Effect.void : otherwise
+          })
+        const tooSlow = Effect.failSync(() => renewal.tooSlow(millis.success))
+        return unlessEnough(Effect.andThen(this.renew, unlessEnough(tooSlow)))
+      })
+  }
+
+  get release(): Effect.Effect<void> {
+    return this.held.endEarly(Exit.void)
+  }
+
+  toJSON(): unknown {
+    return { _id: "effect-lock/Lease", key: this.key, ownerId: this.ownerId, state: this.held.stateNow() }
+  }
+
+  [Inspectable.NodeInspectSymbol](): unknown {
+    return this.toJSON()
+  }
+}
+
+const beyondMaxHold = (wanted: number, left: number): InvalidLockRequest =>
+  invalid(
+    "duration",
+    Duration.millis(wanted),
+    `at most ${
+      Duration.format(Duration.millis(Math.max(Math.floor(left), 0)))
+    } (what is left of maxHold, which no renewal extends)`
+  )

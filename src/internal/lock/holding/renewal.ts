@@ -1,0 +1,252 @@
+/**
+ * How long a grant is trusted, and the renewals that extend that time.
+ */
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Lease from "../../../Lease.ts"
+import type { Acquired, Renewed } from "../../../LockBackend.ts"
+import { LockBackendError, LockLost, Protocol, TimedOut } from "../../../LockError.ts"
+import type { ResolvedOptions } from "../../../LockOptions.ts"
+import type { Part } from "../../contract/parts.ts"
+import { type Call, callWithTimeout } from "../sending/callTimeout.ts"
+import type { Link } from "../sending/link.ts"
+import { pauseAfter, randomFraction } from "../sending/outage.ts"
+import { isLost, isRenewed, unknownReply } from "../sending/replyCheck.ts"
+import { spanned } from "../support/spans.ts"
+import { clockNoise, type Timer } from "../support/timer.ts"
+
+/** A grant, as its renewals see it. */
+export interface Renewable {
+  readonly link: Link
+  readonly timer: Timer
+  readonly key: string
+  readonly ownerId: string
+  /** `undefined` for the whole lock. */
+  readonly part: Part | undefined
+  /** These three are those of the current holder. */
+  readonly options: ResolvedOptions
+  readonly context: Context.Context<never>
+  readonly heldSince: Lease.Stamp
+  /** `undefined` before the first lease, and during a cooldown. */
+  readonly holder: { setJeopardy(begins: boolean): void } | undefined
+  readonly isLive: boolean
+  schedule(now: Lease.Stamp): void
+  lose(reason: LockLost["reason"], now?: Lease.Stamp): void
+}
+
+/** Why a renewal failed; `undefined` if it succeeded. */
+type RenewalFailure = LockBackendError | LockLost | undefined
+
+/** The trust and renewals of one grant. A mutable class, because one is created for every acquisition. */
+export class Renewal {
+  trust: Lease.Trust
+  /** The error of the last renewal, if that failed. */
+  lastError: LockBackendError | undefined
+  /** The backend's identifier of the grant. */
+  handle: string
+  /** Monotonic milliseconds: when the next renewal is due, and the time just before the last one was sent. */
+  nextAt = Infinity
+  lastSentAt: number
+  inFlight: Fiber.Fiber<RenewalFailure> | undefined
+  private readonly grant: Renewable
+  private failures = 0
+
+  constructor(grant: Renewable, reply: Acquired, sentAt: Lease.Stamp, now: Lease.Stamp) {
+    this.grant = grant
+    this.trust = trustAfter(grant.options, sentAt, reply, now)
+    this.handle = reply.handle
+    this.lastSentAt = sentAt.monotonic
+    this.plan(sentAt)
+  }
+
+  // ---------------------------------------------------------------------------
+  // trust
+  // ---------------------------------------------------------------------------
+
+  /** Trust left at `now`, in milliseconds. */
+  remaining(now: Lease.Stamp): number {
+    this.trust = followClock(this.trust, now)
+    return Math.min(Lease.remainingTrust(this.trust, now), this.holdLeft(now))
+  }
+
+  /** Milliseconds until the current holder reaches its `maxHold`, regardless of renewals. */
+  holdLeft(now: Lease.Stamp): number {
+    const { heldSince, options: { maxHold } } = this.grant
+    return maxHold === Infinity ? Infinity : maxHold - Lease.elapsedForTrust(heldSince, now)
+  }
+
+  /** Enough trust is left to give the lock to a caller. */
+  isFresh(now: Lease.Stamp): boolean {
+    return Lease.remainingTrust(this.trust, now) >= Lease.leastTrustOfGrant(this.grant.options.ttl)
+  }
+
+  /** Enough trust is left for a hand-over, and no renewal has failed or is overdue. */
+  isHealthy(now: Lease.Stamp): boolean {
+    return this.lastError === undefined && this.untilOverdue(now) > 0 && this.remaining(now) > 0 && this.isFresh(now)
+  }
+
+  /** The trust right after a renewal, in milliseconds. */
+  get maxTrust(): number {
+    const { safetyMargin, ttl } = this.grant.options
+    return Math.max(this.trust.trusted, ttl - safetyMargin)
+  }
+
+  /** Milliseconds until a renewal is overdue, which means none was confirmed for two thirds of the ttl. */
+  untilOverdue(now: Lease.Stamp): number {
+    const { operationTimeout, renewEvery, ttl } = this.grant.options
+    const isLeftOut = this.nextAt === Infinity && this.inFlight === undefined
+    if (renewEvery === false || isLeftOut) return Infinity
+    return Math.max(ttl * 2 / 3, renewEvery + operationTimeout) - Lease.elapsedForTrust(this.trust.sentAt, now)
+  }
+
+  // ---------------------------------------------------------------------------
+  // renewals
+  // ---------------------------------------------------------------------------
+
+  /** Plans the next renewal by a new holder's options, unless one is in flight. */
+  replan(): void {
+    if (this.inFlight === undefined) this.plan(this.trust.sentAt)
+  }
+
+  private plan(from: Lease.Stamp): void {
+    const { context, options: { renewEvery } } = this.grant
+    // Up to a tenth early, at random, so that leases taken together don't always renew together.
+    const early = renewEvery === false ? Infinity : renewEvery * (1 - randomFraction(context) / 10)
+    this.nextAt = this.unlessNeedless(from.monotonic + early)
+  }
+
+  // A renewal shortly before `maxHold` ends would keep others out beyond it.
+  private unlessNeedless(at: number): number {
+    const { heldSince, options: { maxHold, renewEvery }, timer } = this.grant
+    if (renewEvery === false || at <= heldSince.monotonic + maxHold - renewEvery) return at
+    const now = timer.now()
+    return Lease.remainingTrust(this.trust, now) >= this.holdLeft(now) ? Infinity : at
+  }
+
+  /** Starts a renewal unless one is in flight: the timer, `renew` and `ensure` share one call. */
+  start(): void {
+    if (this.inFlight !== undefined) return
+    this.nextAt = Infinity
+    const { context, link } = this.grant
+    const attributes = link.telemetry.attributes(this.grant)
+    const fiber = Effect.runForkWith(context)(spanned("Lock.renew", attributes, () => this.send, (exit) => ({
+      exit: Exit.isSuccess(exit) && exit.value !== undefined ? Exit.fail(exit.value) : exit
+    })))
+    const exit = fiber.pollUnsafe()
+    if (exit !== undefined) return this.onExit(exit)
+    this.inFlight = fiber
+    fiber.addObserver((exit) => {
+      this.inFlight = undefined
+      this.onExit(exit)
+      this.grant.schedule(this.grant.timer.now())
+    })
+  }
+
+  /** Waits for the renewal in flight. Its result is in the lease's state and in `lastError`. */
+  get settled(): Effect.Effect<void> {
+    return Effect.suspend(() => this.inFlight === undefined ? Effect.void : Effect.asVoid(Fiber.await(this.inFlight)))
+  }
+
+  /** The error of a renewal that was confirmed too late to leave the `wanted` milliseconds of trust. */
+  tooSlow(wanted: number): LockBackendError {
+    const { backend, key, operation } = this.call
+    const after = Duration.millis(Math.max(this.maxTrust - wanted, 0))
+    const detail = `the renewal was confirmed, but too late to leave ${
+      Duration.format(Duration.millis(wanted))
+    } of trust. Ask for less, or raise the ttl`
+    return new LockBackendError({ backend, operation, key, reason: new TimedOut({ after, detail }) })
+  }
+
+  private get call(): Call {
+    return this.grant.link.call("renew", this.grant.key, this.grant.options.operationTimeout)
+  }
+
+  // `send` handles backend failures. A failed exit is an exception from something in the caller's context.
+  private onExit(exit: Exit.Exit<RenewalFailure>): void {
+    if (Exit.isSuccess(exit) || !this.grant.isLive) return
+    const { backend, key, operation } = this.call
+    const reason = new Protocol({ detail: "an exception ended the renewal", cause: Cause.squash(exit.cause) })
+    this.onFailed(new LockBackendError({ backend, operation, key, reason }))
+  }
+
+  private get send(): Effect.Effect<RenewalFailure> {
+    return Effect.suspend(() => {
+      const { call, grant, handle } = this
+      const { context, link, timer, key, options: { ttl }, ownerId, part } = grant
+      const { backend, outage, sendQueue, telemetry } = link
+      let sentAt = timer.now()
+      const request = { key, ownerId, part, ttl: Duration.millis(ttl), handle, budget: Duration.millis(call.budget) }
+      const sent = Effect.suspend(() => {
+        // A lease that has ended while its renewal waited for a connection must not be prolonged.
+        if (!grant.isLive) return Effect.interrupt
+        sentAt = timer.now()
+        this.lastSentAt = sentAt.monotonic
+        return callWithTimeout(link, call, Effect.suspend(() => backend.renew(request)))
+      })
+      const until = sentAt.monotonic + Lease.remainingTrust(this.trust, sentAt)
+      return Effect.match(sendQueue?.through(call, { timer, millis: Infinity, part, until }, sent) ?? sent, {
+        onSuccess: (reply) => {
+          outage.onAnswered(context)
+          if (!grant.isLive) return undefined
+          if (isRenewed(reply)) return this.onRenewed(reply, sentAt)
+          if (!isLost(reply)) return this.onFailed(unknownReply(call), sentAt)
+          telemetry.onNotRenewed(context, timer.now().monotonic - sentAt.monotonic, reply.reason)
+          grant.lose(reply.reason)
+          return new LockLost({ key, ownerId, reason: reply.reason })
+        },
+        onFailure: (error) => {
+          telemetry.onBackendError(context, error)
+          return grant.isLive ? this.onFailed(error, sentAt) : error
+        }
+      })
+    })
+  }
+
+  private onRenewed(reply: Renewed, sentAt: Lease.Stamp): undefined {
+    const { context, link, timer, options } = this.grant
+    const now = timer.now()
+    const left = Math.max(this.remaining(now), 0) / options.ttl
+    link.telemetry.onRenewed(context, now.monotonic - sentAt.monotonic, left)
+    this.handle = reply.handle
+    this.trust = Lease.longer(this.trust, trustAfter(options, sentAt, reply, now), now)
+    this.failures = 0
+    this.lastError = undefined
+    this.plan(sentAt)
+    if (this.untilOverdue(now) > 0) this.grant.holder?.setJeopardy(false)
+  }
+
+  // Every error is retried until trust ends, even one that is not retryable: credentials rotate, and asking costs
+  // nothing.
+  private onFailed(error: LockBackendError, sentAt = this.grant.timer.now()): LockBackendError {
+    const { context, link: { outage, telemetry }, timer, key, options: { renewEvery } } = this.grant
+    const now = timer.now()
+    telemetry.onNotRenewed(context, now.monotonic - sentAt.monotonic, error.reason._tag)
+    this.lastError = error
+    if (renewEvery === false) return error
+    outage.onFailed({ context, timer, key }, error, Math.max(this.remaining(now), 0))
+    this.nextAt = this.unlessNeedless(now.monotonic + pauseAfter(error, context, this.failures++, renewEvery))
+    return error
+  }
+}
+
+/** The trust that a reply gives, counted from before its request was sent. */
+const trustAfter = (
+  { safetyMargin }: ResolvedOptions,
+  sentAt: Lease.Stamp,
+  reply: { readonly grantedTtl: Duration.Duration },
+  now: Lease.Stamp
+): Lease.Trust => followClock({ sentAt, trusted: Duration.toMillis(reply.grantedTtl) - safetyMargin }, now)
+
+/**
+ * If the wall clock was set back, moves the start of the trust back with it. Otherwise a later step forward, or a
+ * suspended machine, would go unnoticed by that amount while the lease expires for others.
+ */
+const followClock = (trust: Lease.Trust, now: Lease.Stamp): Lease.Trust => {
+  const { monotonic, wall } = trust.sentAt
+  const then = now.wall - (now.monotonic - monotonic)
+  return then < wall - clockNoise ? { ...trust, sentAt: { monotonic, wall: then } } : trust
+}

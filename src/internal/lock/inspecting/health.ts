@@ -1,0 +1,112 @@
+/**
+ * `Lock.health`: whether a backend's locks are healthy, judged without I/O.
+ */
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import { NodeInspectSymbol } from "effect/Inspectable"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { rounded } from "../../../Holder.ts"
+import { LockBackendError, shown } from "../../../LockError.ts"
+import { inWords, isReading, Part } from "../../contract/parts.ts"
+import type { BackendState } from "../backendState.ts"
+import { reasonText } from "../support/telemetry.ts"
+
+/**
+ * A held lock is not being renewed, or the backend fails while a caller waits.
+ *
+ * **Details**
+ *
+ * - `leases`: those whose renewal is overdue (`InJeopardy`), and those that are `Lost` while their work is still
+ *   running. `lastConfirmed` is when the last confirmed request was sent. `part` is present for a permit or a reader.
+ * - `outage`: when the backend began to fail, and its last error.
+ *
+ * @category errors
+ */
+export class LockUnhealthy extends Schema.TaggedError<LockUnhealthy>("effect-lock/LockUnhealthy")("LockUnhealthy", {
+  backend: Schema.String,
+  leases: Schema.Array(Schema.Struct({
+    key: Schema.String,
+    ownerId: Schema.String,
+    state: Schema.Literals(["InJeopardy", "Lost"]),
+    lastConfirmed: Schema.DateTimeUtc,
+    remaining: Schema.Duration,
+    part: Schema.optional(Part)
+  })),
+  outage: Schema.Option(Schema.Struct({ since: Schema.DateTimeUtc, error: LockBackendError }))
+}) {
+  override get message(): string {
+    const leases = this.leases.map(({ key, part, remaining, state }) => {
+      const lock = `lock ${JSON.stringify(key)}${part === undefined ? "" : ` (${inWords(part)})`}`
+      return state === "Lost"
+        ? `${lock} is lost, and the work under it still runs`
+        : `${lock} is overdue for renewal, and will be lost in ${rounded(remaining)}`
+    })
+    const outage = Option.match(this.outage, {
+      onNone: () => [],
+      onSome: ({ error, since }) => [
+        `callers are waiting, and the backend has been unreachable since ${DateTime.formatIso(since)} (${
+          reasonText(error)
+        })`
+      ]
+    })
+    return `${this.backend}: ${[...leases, ...outage].join("; ")}`
+  }
+  override [NodeInspectSymbol](): unknown {
+    return shown(this)
+  }
+}
+
+/**
+ * The result of a passed health check.
+ *
+ * @category models
+ */
+export interface Healthy {
+  /** How many leases this process holds. */
+  readonly held: number
+  /** How many callers wait, without the standbys of a leader or a job. */
+  readonly waiting: number
+  /** How many permits this process holds. Absent if it holds none. */
+  readonly permits?: number
+  /** How many read locks this process holds. Absent if it holds none. */
+  readonly readers?: number
+}
+
+/** Judges by the instance's state. Contention is healthy. */
+export const healthOf = (backendState: BackendState | LockBackendError): Result.Result<Healthy, LockUnhealthy> => {
+  // A closed layer holds nothing.
+  if (backendState instanceof LockBackendError) return Result.succeed({ held: 0, waiting: 0 })
+  const { backend, leases, outage, standingBy, waiting } = backendState
+  const unhealthy: Array<LockUnhealthy["leases"][number]> = []
+  const parts: { permits?: number; readers?: number } = {}
+  let held = 0
+  for (const grant of leases) {
+    const lease = grant.holder
+    if (lease === undefined || !grant.isInUse) continue
+    held++
+    const { key, ownerId, part } = lease
+    if (part !== undefined) {
+      const kind = isReading(part) ? "readers" : "permits"
+      parts[kind] = (parts[kind] ?? 0) + part.permits
+    }
+    const state = lease.stateNow()
+    if (state !== "InJeopardy" && state !== "Lost") continue
+    const lastConfirmed = DateTime.makeUnsafe(grant.renewal.trust.sentAt.wall)
+    const remaining = Duration.millis(lease.remainingMillis())
+    unhealthy.push({ key, ownerId, state, lastConfirmed, remaining, ...(part && { part }) })
+  }
+  const ongoing = waiting > 0 ? outage.ongoing : undefined
+  return unhealthy.length === 0 && ongoing === undefined
+    ? Result.succeed({ held, waiting: waiting - standingBy, ...parts })
+    : Result.fail(
+      new LockUnhealthy({
+        backend: backend.name,
+        leases: unhealthy,
+        outage: ongoing === undefined
+          ? Option.none()
+          : Option.some({ since: DateTime.makeUnsafe(ongoing.since.wall), error: ongoing.error })
+      })
+    )
+}

@@ -1,0 +1,45 @@
+/**
+ * Backend calls for `Lock.inspect`, `Lock.list` and `Lock.break`: one call each, with the timeout that a lock would
+ * have.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Result from "effect/Result"
+import { backendError, type InvalidLockRequest, type LockBackendError, Misconfigured } from "../../../LockError.ts"
+import { invalidKey } from "../../contract/names.ts"
+import { type BackendState, closedError } from "../backendState.ts"
+import { callWithTimeout } from "../sending/callTimeout.ts"
+import { leastWaitToSend } from "../sending/sendQueue.ts"
+
+/** Validates `key`, and makes one call about it. */
+export const callForOperator = <A>(
+  backendState: BackendState,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  operation: "inspect" | "break",
+  key: string,
+  ask: (budget: Duration.Duration) => Effect.Effect<A, LockBackendError>
+): Effect.Effect<A, LockBackendError | InvalidLockRequest> => {
+  const invalid = invalidKey(key)
+  if (invalid !== undefined) return Effect.fail(invalid)
+  const options = backendState.options(fiber, undefined)
+  if (Result.isFailure(options)) return Effect.fail(options.failure)
+  const budget = options.success.operationTimeout
+  const call = { backend: backendState.backend.name, operation, key, budget }
+  const sent = callWithTimeout(backendState, call, Effect.suspend(() => ask(Duration.millis(budget))))
+  const unlessClosed = Effect.suspend(() =>
+    backendState.isClosed ? Effect.fail(closedError(call.backend, operation, key)) : sent
+  )
+  const timer = backendState.timerOf(fiber, fiber.getRef(Clock.Clock))
+  const waiting = { millis: leastWaitToSend(call), timer, until: timer.now().monotonic }
+  return backendState.sendQueue?.through(call, waiting, unlessClosed) ?? unlessClosed
+}
+
+/** The error for an operation that the backend does not support. */
+export const unsupported = (
+  backendState: BackendState,
+  operation: "list" | "break",
+  key: string | undefined,
+  detail: string
+): LockBackendError => backendError(backendState.backend.name, operation, key, new Misconfigured({ detail }))

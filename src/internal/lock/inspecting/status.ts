@@ -1,0 +1,77 @@
+/**
+ * `Lock.status` and `Permits.status`: what the backend knows, and the waiters that only this process knows.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { NodeInspectSymbol } from "effect/Inspectable"
+import * as Option from "effect/Option"
+import { type Holder, legible } from "../../../Holder.ts"
+import type { LockBackend, StatusReply } from "../../../LockBackend.ts"
+import type { InvalidLockRequest, LockBackendError } from "../../../LockError.ts"
+import { mostWaiters, type Status, toJson } from "../../../Status.ts"
+import { invalidKey } from "../../contract/names.ts"
+import { isReading, mostInspected, mostPermits, type Part, shared, sumsOf, whole } from "../../contract/parts.ts"
+import { BackendState } from "../backendState.ts"
+import { callForOperator } from "./inspectListBreak.ts"
+
+/** The status of `key`, in one call. A backend without `status` is inspected. */
+export const statusOn =
+  <I>(tag: Context.Key<I, LockBackend["Service"]>) =>
+  (key: string): Effect.Effect<Status, LockBackendError | InvalidLockRequest, I> =>
+    Effect.withFiber((fiber) => {
+      const backend = Context.getUnsafe(fiber.context, tag)
+      const backendState = BackendState.of(backend, "inspect", invalidKey(key) === undefined ? key : undefined)
+      if (!(backendState instanceof BackendState)) return Effect.fail(backendState)
+      return callForOperator(backendState, fiber, "inspect", key, (budget) => {
+        const here = () => [...backendState.queues.get(key)?.waiters ?? []]
+        const ownerId = here().find(({ place }) => place.state === "turn")?.ownerId
+        return Effect.map(
+          backend.status?.({ key, ownerId, budget }) ??
+            Effect.map(backend.inspect({ key, budget }), (holders) => ({ holders })),
+          (reply) => statusOf(reply, here().map(({ ownerId }) => ownerId))
+        )
+      })
+    })
+
+/** The status for a backend's reply. `here` has the owner ids of this process's waiters. */
+export const statusOf = (reply: StatusReply, here: Iterable<string> = []): Status => {
+  const holders = legible(reply.holders)
+  // A caller that was just served may still have its place.
+  const known = new Set(holders.map(({ ownerId }) => ownerId))
+  const waiters = reply.waiters?.filter(({ ownerId }) => !known.has(ownerId))
+  const served = (reply.waiters?.length ?? 0) - (waiters?.length ?? 0)
+  for (const { ownerId } of waiters ?? []) known.add(ownerId)
+  const reservation = Option.filter(Option.fromUndefinedOr(reply.reservation), ({ ownerId }) => !known.has(ownerId))
+  if (Option.isSome(reservation)) known.add(reservation.value.ownerId)
+  const status: Status = {
+    holders,
+    ...totalsOf(holders, reply.sums),
+    waiting: Option.map(Option.fromUndefinedOr(reply.waiting), (count) => count - served),
+    waiters: Option.fromUndefinedOr(waiters?.slice(0, mostWaiters)),
+    reservation,
+    waitingHere: [...here].filter((ownerId) => !known.has(ownerId)).length
+  }
+  const plain = { value: () => toJson(status) }
+  return Object.defineProperties(status, { [NodeInspectSymbol]: plain, toJSON: plain })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Totals = Pick<Status, "permits" | "limit" | "readers">
+
+const totalsOf = (holders: ReadonlyArray<Holder>, sums: StatusReply["sums"]): Totals => {
+  const parts = sums ?? (holders.length < mostInspected ? holders.flatMap(partsOf) : undefined)
+  if (parts === undefined) return { permits: Option.none(), limit: Option.none(), readers: Option.none() }
+  const sumOf = (some: ReadonlyArray<Part>) => Option.some(some.reduce((sum, { permits }) => sum + permits, 0))
+  const limit = parts.reduce((least, { limit }) => Math.min(least, limit), mostPermits)
+  return {
+    permits: sumOf(parts.filter((part) => !isReading(part))),
+    limit: limit === mostPermits ? Option.none() : Option.some(limit),
+    readers: sumOf(parts.filter(isReading))
+  }
+}
+
+const partsOf = ({ metadata, ownerId, part = whole, rests }: Holder): ReadonlyArray<Part> =>
+  rests === true ? [{ permits: 0, limit: 0 }] : ownerId === shared ? sumsOf(metadata) : [part]

@@ -1,0 +1,115 @@
+/**
+ * The timeout of one backend call. The call ends within its budget even if the driver ignores interruption.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { rounded } from "../../../Holder.ts"
+import { LockBackendError, Protocol, TimedOut, Unreachable } from "../../../LockError.ts"
+import { signalWithin, type Timers } from "../support/waitForCallback.ts"
+
+/** Names a call for its errors. `budget` is its timeout in milliseconds. */
+export interface Call {
+  readonly backend: string
+  readonly operation: LockBackendError["operation"]
+  readonly key: string
+  readonly budget: number
+  /** The operation is marked with `LockBackend.bounded`: it enforces its own timeout. */
+  readonly isBounded?: boolean
+}
+
+/**
+ * Runs `self` in its own fiber, because `Effect.timeout` would wait for a driver that can't be interrupted. A call that
+ * answers at once costs only that fiber. A call that exceeds its budget is interrupted and abandoned.
+ *
+ * If the caller is interrupted, so is the call, and the caller waits for it until the budget is spent. That way a
+ * renewal is over before the release of the same lease is sent.
+ *
+ * Never dies: a defect in the backend is reported as `Protocol`.
+ */
+export const callWithTimeout = <A>(
+  timers: Timers,
+  call: Call,
+  self: Effect.Effect<A, LockBackendError>
+): Effect.Effect<A, LockBackendError> =>
+  call.isBounded === true ?
+    Effect.catchCause(self, (cause) => Effect.fail(errorOf(call, cause))) :
+    Effect.uninterruptibleMask((restore) =>
+      Effect.flatMap(Effect.forkDetach(self, { startImmediately: true }), (fiber) => {
+        const exit = fiber.pollUnsafe()
+        if (exit !== undefined) return settle(call, exit)
+        return Effect.withFiber((caller) => {
+          const timer = timers.timerOf(caller, caller.getRef(Clock.Clock))
+          const since = timer.now().monotonic
+          const stopped = () => {
+            fiber.interruptUnsafe()
+            return signalWithin(
+              timers,
+              call.budget - (timer.now().monotonic - since),
+              (signal) => fiber.addObserver(() => signal(undefined))
+            )
+          }
+          return Effect.onInterrupt(restore(awaitReply(timers, call, fiber)), stopped)
+        })
+      })
+    )
+
+/** `callWithTimeout` for a caller that is uninterruptible anyway, with continuations for the reply and the failure. */
+export const callUninterruptibly = <A, B, E>(
+  timers: Timers,
+  call: Call,
+  operation: () => Effect.Effect<A, LockBackendError>,
+  onSuccess: (reply: A) => Effect.Effect<B, E>,
+  onFailure: (error: LockBackendError) => Effect.Effect<B, E>
+): Effect.Effect<B, E> => {
+  const self = Effect.suspend(operation)
+  const reply = call.isBounded === true ? self : Effect.flatMap(
+    Effect.forkDetach(self, { startImmediately: true }),
+    (fiber) => fiber.pollUnsafe() ?? awaitReply(timers, call, fiber)
+  )
+  // `matchCauseEffect` is slower: it inspects both functions.
+  return Effect.flatMap(
+    Effect.exit(reply),
+    (exit) => Exit.isSuccess(exit) ? onSuccess(exit.value) : onFailure(errorOf(call, exit.cause))
+  )
+}
+
+const awaitReply = <A>(
+  timers: Timers,
+  call: Call,
+  fiber: Fiber.Fiber<A, LockBackendError>
+): Effect.Effect<A, LockBackendError> =>
+  Effect.flatMap(
+    signalWithin<Exit.Exit<A, LockBackendError>>(timers, call.budget, (signal) => fiber.addObserver(signal)),
+    (exit) => {
+      if (exit !== undefined) return settle(call, exit)
+      fiber.interruptUnsafe()
+      return Effect.fail(timedOut(call))
+    }
+  )
+
+/** The error of a call that got no answer within its budget, or within the rest of a caller's wait. */
+export const timedOut = (call: Call, within = call.budget): LockBackendError => {
+  const after = Duration.millis(within)
+  return new LockBackendError({
+    backend: call.backend,
+    operation: call.operation,
+    key: call.key,
+    reason: new TimedOut({ after, detail: `no answer within ${rounded(after)}; the outcome is unknown` })
+  })
+}
+
+const settle = <A>(call: Call, exit: Exit.Exit<A, LockBackendError>): Effect.Effect<A, LockBackendError> =>
+  Exit.isSuccess(exit) ? exit : Effect.fail(errorOf(call, exit.cause))
+
+const errorOf = ({ backend, key, operation }: Call, cause: Cause.Cause<LockBackendError>): LockBackendError => {
+  const error = Cause.findErrorOption(cause)
+  if (error._tag === "Some") return error.value
+  const reason = Cause.hasInterruptsOnly(cause)
+    ? new Unreachable({ detail: "the backend interrupted its own call; the outcome is unknown" })
+    : new Protocol({ detail: "the backend threw; this is a bug in it", cause: Cause.squash(cause) })
+  return new LockBackendError({ backend, operation, key, reason })
+}

@@ -1,0 +1,70 @@
+/**
+ * The way to one backend instance: all that is needed to send it a request.
+ */
+import type * as Clock from "effect/Clock"
+import type * as Fiber from "effect/Fiber"
+import { type Acquired, LockBackend } from "../../../LockBackend.ts"
+import { Telemetry } from "../support/telemetry.ts"
+import { Timer } from "../support/timer.ts"
+import type { Call } from "./callTimeout.ts"
+import { Outage } from "./outage.ts"
+import { SendQueue } from "./sendQueue.ts"
+
+/** `BackendState` adds the callers and the grants. */
+export class Link {
+  readonly backend: LockBackend["Service"]
+  readonly telemetry: Telemetry
+  readonly outage: Outage
+  /** `undefined` if the driver sends everything at once. */
+  readonly sendQueue: SendQueue | undefined
+  /** The warning was logged that a cooldown on this backend ends with the process. */
+  hasWarnedOfCooldown = false
+  protected readonly timers: Array<Timer> = []
+  /** Which operations enforce their own timeout. */
+  private readonly isBounded: Readonly<Record<"acquire" | "renew" | "release", boolean>>
+  /** Why the last grant was degraded, if it was. */
+  private degraded: string | undefined
+
+  constructor(backend: LockBackend["Service"]) {
+    const { connections, name, release, renew, renewsTogether, slot, tryAcquire } = backend
+    const { isBounded } = LockBackend
+    this.backend = backend
+    this.isBounded = { acquire: isBounded(tryAcquire), renew: isBounded(renew), release: isBounded(release) }
+    this.telemetry = new Telemetry(slot)
+    this.outage = new Outage(name, this.telemetry)
+    this.sendQueue = connections === undefined ? undefined : new SendQueue(this, connections, renewsTogether === true)
+  }
+
+  get isClosed(): boolean {
+    return this.backend.slot.closed
+  }
+
+  /** Names a request that has `budget` milliseconds. */
+  call(operation: "acquire" | "renew" | "release", key: string, budget: number): Call {
+    return { backend: this.backend.name, operation, key, budget, isBounded: this.isBounded[operation] }
+  }
+
+  timerOf(fiber: Fiber.Fiber<unknown, unknown>, clock: Clock.Clock): Timer {
+    const existing = this.timers.find((timer) => timer.clock === clock)
+    if (existing !== undefined) return existing
+    // Remove the timers of clocks that no longer have a lease, such as the clock of a finished test.
+    for (let i = this.timers.length - 1; i >= 0; i--) {
+      if (this.timers[i]!.size === 0) this.timers.splice(i, 1)
+    }
+    const timer = new Timer(fiber, clock)
+    this.timers.push(timer)
+    return timer
+  }
+
+  /** How many leases, calls and waits are on a timer. */
+  get timerEntries(): number {
+    return this.timers.reduce((sum, timer) => sum + timer.size, 0)
+  }
+
+  /** Whether a grant is degraded in a new way. A master can be down for hours, and is logged only once. */
+  isNewlyDegraded({ degraded }: Acquired): boolean {
+    const isNew = degraded !== undefined && degraded !== this.degraded
+    this.degraded = degraded
+    return isNew
+  }
+}

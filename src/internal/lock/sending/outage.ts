@@ -1,0 +1,106 @@
+/**
+ * Retries of a failing backend: the backoff, and the log lines at the start and end of an outage.
+ */
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Option from "effect/Option"
+import * as Random from "effect/Random"
+import { rounded } from "../../../Holder.ts"
+import type * as Lease from "../../../Lease.ts"
+import { LockBackendError, retryAfter } from "../../../LockError.ts"
+import { tryOr } from "../support/catchThrows.ts"
+import { reasonText, type Telemetry } from "../support/telemetry.ts"
+import type { Timer } from "../support/timer.ts"
+
+/** At most one outage is logged in this many milliseconds: a flapping server would fill the log. */
+const logInterval = 60_000
+
+/** An outage in progress. */
+interface Ongoing {
+  readonly since: Lease.Stamp
+  readonly error: LockBackendError
+  /** Monotonic milliseconds of the last failure. */
+  readonly last: number
+  readonly isLogged: boolean
+}
+
+/** The outages of one backend instance. Mutable, because any reply may end the current one. */
+export class Outage {
+  ongoing: Ongoing | undefined
+  private loggedAt = -Infinity
+  private readonly name: string
+  private readonly telemetry: Telemetry
+
+  constructor(name: string, telemetry: Telemetry) {
+    this.name = name
+    this.telemetry = telemetry
+  }
+
+  /** A call failed, and will be retried for another `millis`. */
+  onFailed(
+    { context, key, timer }: { readonly context: Context.Context<never>; readonly timer: Timer; readonly key: string },
+    error: LockBackendError,
+    millis: number
+  ): void {
+    const now = timer.now()
+    const { isLogged = false, since = now } = this.ongoing ?? {}
+    // A single failure is not an outage: a connection was closed, or a row was briefly locked.
+    const shouldLog = this.ongoing !== undefined && !isLogged && now.monotonic - this.loggedAt >= logInterval
+    this.ongoing = { since, error, last: now.monotonic, isLogged: isLogged || shouldLog }
+    if (!shouldLog) return
+    this.loggedAt = now.monotonic
+    const until = millis === Infinity ? "until it answers" : `for ${rounded(Duration.millis(millis))}`
+    this.telemetry.logIn(
+      context,
+      "Warning",
+      { key },
+      isRefusal(error)
+        ? `${this.name} refuses requests for now (${reasonText(error)}); retrying ${until}`
+        : `${this.name} is unreachable (${reasonText(error)}); retrying ${until}`
+    )
+  }
+
+  /** The backend has answered. */
+  onAnswered(context: Context.Context<never>): void {
+    if (this.ongoing === undefined) return
+    const { error, isLogged, last, since } = this.ongoing
+    this.ongoing = undefined
+    if (!isLogged) return
+    const failed = last === since.monotonic ? "once" : `for ${rounded(Duration.millis(last - since.monotonic))}`
+    this.telemetry.logIn(
+      context,
+      "Info",
+      {},
+      isRefusal(error)
+        ? `${this.name} accepts requests again, after it failed ${failed}`
+        : `${this.name} is reachable again, after it failed ${failed}`
+    )
+  }
+}
+
+/**
+ * The backoff in milliseconds after `failures` failures in a row. It is exponential from 50 ms with full jitter, at
+ * most 2 s and `most`, and at least what the backend asked for.
+ */
+export const pauseAfter = (
+  error: LockBackendError,
+  context: Context.Context<never>,
+  failures: number,
+  most = Infinity
+): number => {
+  const ceiling = Math.min(50 * 2 ** Math.min(failures, 10), 2000, most)
+  const askedFor = Option.match(retryAfter(error), { onNone: () => 0, onSome: Duration.toMillis })
+  return Math.max(1, ceiling * randomFraction(context), askedFor)
+}
+
+/** A random number from 0 to 1, for jitter. */
+export const randomFraction = (context: Context.Context<never>): number =>
+  tryOr(() => Context.get(context, Random.Random).nextDoubleUnsafe(), () => 0.5)
+
+/** The server has answered, and refuses only for now: it is busy, or a session has expired. */
+export const isRefusal = ({ isRetryable, reason }: LockBackendError): boolean =>
+  isRetryable && (reason._tag === "Throttled" || reason._tag === "Unauthorized")
+
+/** Whether a call may succeed if it is tried again. */
+export const isOutage = (error: unknown): error is LockBackendError =>
+  error instanceof LockBackendError && error.isRetryable

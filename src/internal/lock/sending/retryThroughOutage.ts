@@ -1,0 +1,38 @@
+/**
+ * Retries a call through an outage of the backend.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type { Restore } from "../support/waitForCallback.ts"
+import type { Link } from "./link.ts"
+import { isOutage, pauseAfter } from "./outage.ts"
+import { isOverload } from "./sendQueue.ts"
+
+/**
+ * Retries `ask` for the outage budget, for callers that wait for an answer but not for the lock. Only the pauses are
+ * interruptible, through `restore`. `isQuiet`: the caller does not depend on the answer, so no outage is logged.
+ */
+export const retryThroughOutage = <A, E, R>(
+  ask: Effect.Effect<A, E, R>,
+  { backendState, key, outageBudget }: { backendState: Link; key: string; outageBudget: number },
+  restore: Restore,
+  isQuiet = false
+): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const timer = backendState.timerOf(fiber, fiber.getRef(Clock.Clock))
+    const now = () => timer.now().monotonic
+    const until = now() + outageBudget
+    const attempt = (failures: number): Effect.Effect<A, E, R> =>
+      Effect.catch(ask, (error) => {
+        if (!isOutage(error)) return Effect.fail(error)
+        const pause = pauseAfter(error, fiber.context, failures)
+        const left = until - now()
+        if (pause >= left) return Effect.fail(error)
+        if (!isQuiet && !isOverload(error)) {
+          backendState.outage.onFailed({ context: fiber.context, timer, key }, error, left)
+        }
+        return Effect.andThen(restore(Effect.sleep(Duration.millis(pause))), attempt(failures + 1))
+      })
+    return attempt(0)
+  })

@@ -1,0 +1,170 @@
+/**
+ * The spans of locks: `Lock.wait`, and its sibling `Lock.hold`, which contains the renewals and the guarded work. An
+ * untraced caller creates none.
+ *
+ * If the tracer throws, the span is dropped and nothing else changes.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Tracer from "effect/Tracer"
+import type { Holder } from "../../../Holder.ts"
+import { type Metadata, traceOf, withTrace } from "../../contract/metadata.ts"
+import { ignoreThrows, tryOr } from "./catchThrows.ts"
+import { errorType, type Telemetry } from "./telemetry.ts"
+
+/** The names of all spans. */
+export const spanNames = ["Lock.wait", "Lock.hold", "Lock.renew", "Flight.compute"] as const
+
+type SpanName = (typeof spanNames)[number]
+type Attributes = Readonly<Record<string, unknown>>
+
+/** Whether the user has provided a tracer. Otherwise the native tracer would create unused spans on the hot path. */
+export const isTraced = (fiber: Fiber.Fiber<unknown, unknown>): boolean =>
+  fiber.cache.tracer !== undefined && fiber.cache.tracerEnabled
+
+/**
+ * Runs `self` inside a span, if the caller is traced. `outcome` maps the exit to the span's result: a refused renewal
+ * fails its span, but not the fiber that sent it.
+ */
+export const spanned = <A, E, R>(
+  name: SpanName,
+  attributes: Attributes,
+  self: (span: Tracer.Span | undefined) => Effect.Effect<A, E, R>,
+  outcome: (exit: Exit.Exit<A, E>) => Outcome = (exit) => ({ exit })
+): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const span = isTraced(fiber) ? start(fiber.context, name, attributes) : undefined
+    if (span === undefined) return self(undefined)
+    const inside = Effect.withParentSpan(Effect.suspend(() => self(span)), span) as Effect.Effect<A, E, R>
+    return Effect.onExitPrimitive(inside, (exit) => {
+      end(span, fiber.getRef(Clock.Clock), outcome(exit))
+      return undefined
+    })
+  })
+
+/** How a span ends. */
+export interface Outcome {
+  readonly exit: Exit.Exit<unknown, unknown>
+  readonly attributes?: Attributes
+}
+
+/** A span that others link to, once it has begun. */
+export interface SpanSlot {
+  span: Tracer.AnySpan | undefined
+}
+
+/** Links the fiber's own span to another's. */
+export const linkTo = (fiber: Fiber.Fiber<unknown, unknown>, { span: to }: SpanSlot): void =>
+  ignoreThrows(() => {
+    const span = fiber.cache.span
+    if (to !== undefined && span?._tag === "Span") span.addLinks([{ span: to, attributes: {} }])
+  })
+
+/** Adds to the fiber's own span, if it has one. */
+export const annotate = (fiber: Fiber.Fiber<unknown, unknown>, attributes: Attributes): void =>
+  ignoreThrows(() => {
+    const span = fiber.cache.span
+    if (span?._tag === "Span") write(span, attributes)
+  })
+
+/** The span attributes of a lease. */
+export const attributesOf = (
+  lease: {
+    readonly key: string
+    readonly ownerId: string
+    readonly nth: number
+    readonly fencingToken: Option.Option<bigint>
+  },
+  telemetry: Telemetry
+): Attributes => ({
+  ...telemetry.attributes(lease),
+  "effect_lock.fencing_token": Option.getOrUndefined(lease.fencingToken)?.toString(),
+  "effect_lock.handed_over": lease.nth === 0 ? undefined : lease.nth
+})
+
+/** The span of an acquisition, with links to the holders that it waits for. */
+export class WaitTrace {
+  /** The lock's metadata, with the `traceparent` that lets other spans link to this one. */
+  readonly metadata: Metadata
+  private readonly span: Tracer.Span
+  private readonly linked = new Set<string>()
+  attempts = 0
+
+  constructor(span: Tracer.Span, metadata: Metadata) {
+    this.span = span
+    this.metadata = tryOr(() => withTrace(metadata, span), () => metadata)
+  }
+
+  /** Counts an attempt, and returns its metadata. */
+  ask(): Metadata {
+    this.attempts++
+    return this.metadata
+  }
+
+  /** Links to the holders that a refusal reported. */
+  onHeld(holders: ReadonlyArray<Holder>): void {
+    for (const { metadata, ownerId } of holders) {
+      const trace = this.linked.has(ownerId) ? undefined : traceOf(metadata)
+      if (trace === undefined) continue
+      this.linked.add(ownerId)
+      const link = { span: Tracer.externalSpan(trace), attributes: { "effect_lock.link": "holder" } }
+      ignoreThrows(() => this.span.addLinks([link]))
+    }
+  }
+}
+
+/** The span of a lease that is held. */
+export class HoldSpan {
+  /** The caller's context, with this span as the parent span. */
+  readonly context: Context.Context<never>
+  private readonly span: Tracer.Span
+  private readonly outer: Tracer.AnySpan | undefined
+
+  private constructor(span: Tracer.Span, caller: Context.Context<never>) {
+    this.span = span
+    this.outer = Option.getOrUndefined(Context.getOption(caller, Tracer.ParentSpan))
+    this.context = Context.add(caller, Tracer.ParentSpan, span) as Context.Context<never>
+  }
+
+  static begin(caller: Context.Context<never>, attributes: Attributes): HoldSpan | undefined {
+    const span = start(caller, "Lock.hold", attributes)
+    return span && new HoldSpan(span, caller)
+  }
+
+  /** Runs `self` under this span, unless the caller has started its own span since it asked for the lock. */
+  around<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    return Effect.withFiber((fiber) =>
+      fiber.cache.span === this.outer
+        ? Effect.withParentSpan(self, this.span) as Effect.Effect<A, E, R>
+        : self
+    )
+  }
+
+  end(exit: Exit.Exit<unknown, unknown>): void {
+    end(this.span, Context.get(this.context, Clock.Clock), { exit })
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const start = (context: Context.Context<never>, name: SpanName, attributes: Attributes): Tracer.Span | undefined =>
+  tryOr(() => Effect.runSyncWith(context)(Effect.makeSpan(name, { attributes })), () => undefined)
+
+const end = (span: Tracer.Span, clock: Clock.Clock, { attributes = {}, exit }: Outcome): void =>
+  ignoreThrows(() => {
+    write(span, attributes)
+    if (Exit.isFailure(exit)) span.attribute("error.type", errorType(exit.cause))
+    span.end(clock.currentTimeNanosUnsafe(), exit)
+  })
+
+const write = (span: Tracer.Span, attributes: Attributes): void => {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (value !== undefined) span.attribute(name, value)
+  }
+}

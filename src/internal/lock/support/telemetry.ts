@@ -1,0 +1,236 @@
+/**
+ * The metrics and log lines of one backend instance. Keys go on spans and log lines, never on metrics.
+ *
+ * If a metric or a logger throws, that event is dropped and nothing else changes.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type { LockBackend } from "../../../LockBackend.ts"
+import { LockBackendError, LockContended, LockLost } from "../../../LockError.ts"
+import type { MetricName } from "../../contract/metrics.ts"
+import { inWords, isReading, type Part } from "../../contract/parts.ts"
+import { ignoreThrows } from "./catchThrows.ts"
+
+/** What a log line or a span is about. */
+export interface Subject {
+  readonly key?: string | undefined
+  readonly ownerId?: string | undefined
+  readonly part?: Part | undefined
+}
+
+/** What the metrics read of a held lease. */
+interface CountedLease {
+  readonly context: Context.Context<never>
+  readonly part: Part | undefined
+  /** How often the lock was handed over in this process before this lease. */
+  readonly nth: number
+  readonly inJeopardy: boolean
+}
+
+/** The level of a log line: `Effect.log…`. */
+export type Level = "Debug" | "Info" | "Warning" | "Error"
+
+/** Whether this acquisition is one of several in a call. Such a call counts as given up only once. */
+export const IsOneOfSeveral: Context.Reference<boolean> = Context.Reference<boolean>("effect-lock/IsOneOfSeveral", {
+  defaultValue: () => false
+})
+
+/**
+ * Whether the caller is on standby for leadership or a job. Such a wait is normal and endless, so it has its own gauge
+ * and does not count as waiting time.
+ */
+export const IsStandingBy: Context.Reference<boolean> = Context.Reference<boolean>("effect-lock/IsStandingBy", {
+  defaultValue: () => false
+})
+
+/** The telemetry of one backend instance. The series that every lease updates are looked up once. */
+export class Telemetry {
+  private readonly slot: LockBackend["Service"]["slot"]
+  private readonly acquired
+  private readonly held
+  private readonly inJeopardy
+  private readonly waiting
+  private readonly standingBy
+  private readonly wait
+  private readonly hold
+  private readonly renewal
+  private readonly margin
+
+  constructor(slot: LockBackend["Service"]["slot"]) {
+    const { meter } = slot
+    this.slot = slot
+    this.acquired = meter.of("effect_lock.acquired")
+    this.held = meter.of("effect_lock.lease.count", { "effect_lock.state": "held" })
+    this.inJeopardy = meter.of("effect_lock.lease.count", { "effect_lock.state": "jeopardy" })
+    this.waiting = meter.of("effect_lock.waiter.count")
+    this.standingBy = meter.of("effect_lock.standby.count")
+    this.wait = meter.of("effect_lock.wait.duration")
+    this.hold = meter.of("effect_lock.hold.duration")
+    this.renewal = meter.of("effect_lock.renew.duration")
+    this.margin = meter.of("effect_lock.renew.margin")
+  }
+
+  // ---------------------------------------------------------------------------
+  // metrics; a gauge goes up and down in one context, because its labels may come from there
+  // ---------------------------------------------------------------------------
+
+  onAcquired({ context, nth, part }: CountedLease, waitedMillis: number): void {
+    ignoreThrows(() => {
+      this.held.modifyUnsafe(1, context)
+      this.acquired.modifyUnsafe(1, context)
+      if (!Context.get(context, IsStandingBy)) this.wait.modifyUnsafe(waitedMillis / 1000, context)
+    })
+    if (nth > 0) this.add(context, 1, "effect_lock.handed_over")
+    if (part !== undefined) this.onPart(context, part, 1)
+  }
+  onJeopardy(context: Context.Context<never>, begins: boolean): void {
+    ignoreThrows(() => {
+      this.inJeopardy.modifyUnsafe(begins ? 1 : -1, context)
+      this.held.modifyUnsafe(begins ? -1 : 1, context)
+    })
+  }
+  onEnded({ context, inJeopardy, part }: CountedLease, heldMillis: number): void {
+    ignoreThrows(() => {
+      const count = inJeopardy ? this.inJeopardy : this.held
+      count.modifyUnsafe(-1, context)
+      this.hold.modifyUnsafe(heldMillis / 1000, context)
+    })
+    if (part !== undefined) this.onPart(context, part, -1)
+  }
+  private onPart(context: Context.Context<never>, part: Part, sign: 1 | -1): void {
+    this.add(context, sign * part.permits, isReading(part) ? "effect_lock.reader.count" : "effect_lock.permit.count")
+  }
+  onWaiting(context: Context.Context<never>, change: 1 | -1): void {
+    const count = Context.get(context, IsStandingBy) ? this.standingBy : this.waiting
+    ignoreThrows(() => count.modifyUnsafe(change, context))
+  }
+  /** An acquisition ended without a lease. The exit is a success for an `ifAvailable` call. */
+  onGivenUp(context: Context.Context<never>, exit: Exit.Exit<unknown, unknown>): void {
+    const error = Exit.isSuccess(exit) ? undefined : Cause.squash(exit.cause)
+    if ((error !== undefined && !(error instanceof LockContended)) || Context.get(context, IsOneOfSeveral)) return
+    this.add(context, 1, "effect_lock.contended", { "error.type": error?.reason ?? "WaitOver" })
+  }
+  onLost(context: Context.Context<never>, reason: LockLost["reason"]): void {
+    this.add(context, 1, "effect_lock.lost", { "error.type": reason })
+  }
+  onRefused(context: Context.Context<never>, reason: string): void {
+    this.add(context, 1, "effect_lock.fence.rejected", { "error.type": reason })
+  }
+  onBackendError(context: Context.Context<never>, { operation, reason }: LockBackendError): void {
+    const labels = { "effect_lock.operation": operation, "error.type": reason._tag }
+    this.add(context, 1, "effect_lock.backend.errors", labels)
+  }
+  onRenewed(context: Context.Context<never>, tookMillis: number, trustLeft: number): void {
+    ignoreThrows(() => {
+      this.renewal.modifyUnsafe(tookMillis / 1000, context)
+      this.margin.modifyUnsafe(trustLeft, context)
+    })
+  }
+  onNotRenewed(context: Context.Context<never>, tookMillis: number, why: string): void {
+    this.add(context, tookMillis / 1000, "effect_lock.renew.duration", { "error.type": why })
+  }
+  onJob(context: Context.Context<never>, tookMillis: number, exit: Exit.Exit<unknown, unknown>): void {
+    const labels = Exit.isSuccess(exit) ? undefined : { "error.type": errorType(exit.cause) }
+    this.add(context, tookMillis / 1000, "effect_lock.job.run.duration", labels)
+  }
+  /** A tick was left to another holder. */
+  onSkipped(context: Context.Context<never>): void {
+    this.add(context, 1, "effect_lock.job.skipped")
+  }
+  /** Another machine's run was cut short, and this machine restarts it. */
+  onTakenOver(context: Context.Context<never>): void {
+    this.add(context, 1, "effect_lock.job.taken_over")
+  }
+  /** A tick was not run here, and is not known to have run elsewhere. */
+  onMissed(context: Context.Context<never>): void {
+    this.add(context, 1, "effect_lock.job.missed")
+  }
+  /** This process has become leader, or has stopped leading. */
+  onLeading(context: Context.Context<never>, change: 1 | -1): void {
+    this.add(context, change, "effect_lock.leader.count")
+  }
+
+  private add(
+    context: Context.Context<never>,
+    amount: number,
+    name: MetricName,
+    labels?: Readonly<Record<string, string>>
+  ): void {
+    ignoreThrows(() => this.slot.meter.of(name, labels).modifyUnsafe(amount, context))
+  }
+
+  // ---------------------------------------------------------------------------
+  // log lines
+  // ---------------------------------------------------------------------------
+
+  /** The attributes of a span or a log line. */
+  attributes(subject: Subject): Readonly<Record<string, string>> {
+    return attributesOf(this.slot, subject)
+  }
+
+  /** Logs a line, annotated with its subject. */
+  log(level: Level, subject: Subject, message: string, ...cause: ReadonlyArray<unknown>): Effect.Effect<void> {
+    return log(this.slot, level, subject, message, ...cause)
+  }
+
+  /** Logs from outside an effect, in the given context. Appends the reason of `error`, if there is one. */
+  logIn(
+    context: Context.Context<never>,
+    level: Level,
+    subject: Subject,
+    message: string,
+    error?: LockBackendError
+  ): void {
+    const line = error === undefined ? message : `${message} (${reasonText(error)})`
+    ignoreThrows(() => Effect.runForkWith(context)(this.log(level, subject, line)))
+  }
+}
+
+/** A logger for one key on the backend of `tag`. */
+export const loggerFor =
+  <I>(tag: Context.Key<I, LockBackend["Service"]>, key: string) =>
+  (level: Level, message: string, ...cause: ReadonlyArray<unknown>): Effect.Effect<void> =>
+    Effect.withFiber((fiber) => {
+      const { slot } = Context.getUnsafe(fiber.context as Context.Context<I>, tag)
+      return log(slot, level, { key }, message, ...cause)
+    })
+
+const log = (
+  slot: LockBackend["Service"]["slot"],
+  level: Level,
+  subject: Subject,
+  message: string,
+  ...cause: ReadonlyArray<unknown>
+): Effect.Effect<void> => Effect.annotateLogs(writers[level](message, ...cause), attributesOf(slot, subject))
+
+const attributesOf = (
+  { labels }: LockBackend["Service"]["slot"],
+  { key, ownerId, part }: Subject
+): Readonly<Record<string, string>> => ({
+  ...labels,
+  ...(key === undefined ? {} : { "effect_lock.key": key }),
+  ...(ownerId === undefined ? {} : { "effect_lock.owner_id": ownerId }),
+  ...(part === undefined ? {} : { "effect_lock.part": inWords(part) })
+})
+
+/** The reason of a backend error, as part of a sentence. */
+export const reasonText = ({ reason }: LockBackendError): string => `${reason._tag}: ${reason.detail}`
+
+const writers = {
+  Debug: Effect.logDebug,
+  Info: Effect.logInfo,
+  Warning: Effect.logWarning,
+  Error: Effect.logError
+}
+
+/** The `error.type` label of a failure. */
+export const errorType = (cause: Cause.Cause<unknown>): string => {
+  if (Cause.hasInterruptsOnly(cause)) return "interrupted"
+  const error = Cause.squash(cause)
+  if (error instanceof LockBackendError) return error.reason._tag
+  if (error instanceof LockLost || error instanceof LockContended) return error.reason
+  const tag = typeof error === "object" && error !== null ? Reflect.get(error, "_tag") : undefined
+  return typeof tag === "string" ? tag : "defect"
+}

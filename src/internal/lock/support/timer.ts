@@ -1,0 +1,247 @@
+/**
+ * The timer of one backend instance. One sleeping fiber serves all leases (renewal, jeopardy, end of trust) and all
+ * timed waits, and it stops soon after the last entry has left.
+ *
+ * It notices expiry without I/O, so a hung connection can't hide a loss. It survives any exception, even from the
+ * clock, because all leases of the instance depend on it.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Result from "effect/Result"
+import * as Scheduler from "effect/Scheduler"
+import * as Lease from "../../../Lease.ts"
+import { ignoreThrows } from "./catchThrows.ts"
+
+/** A lease or a wait on the timer. Times are monotonic milliseconds. */
+export interface TimerEntry {
+  /** When to call `onDue`. The heap is ordered by it. */
+  dueAt: number
+  /** The index in the timer's heap, or −1. Only the timer writes it. */
+  heapIndex: number
+  /** A step of the wall clock is noticed within a tenth of this. `Infinity` if only the monotonic clock counts. */
+  readonly ttl: number
+  /** Does what is due at `now` and sets a later `dueAt`, or leaves the timer. */
+  onDue(now: Lease.Stamp): void
+}
+
+/** Below this, in milliseconds, the two clocks differ by reading and rounding only. */
+export const clockNoise = 2
+
+// Milliseconds until an entry that threw is called again.
+const afterException = 50
+
+// How many milliseconds the timer stays armed after the last entry has left.
+const idleFor = 50
+
+// The fallback for a clock that throws.
+const platformClock = Context.get(Context.empty(), Clock.Clock)
+
+/** One timer serves the leases of one backend instance that live on the same clock. */
+export class Timer {
+  readonly clock: Clock.Clock
+  private readonly context: Context.Context<never>
+  private readonly heap: Array<TimerEntry> = []
+  private readonly dispatcher: Scheduler.SchedulerDispatcher
+  private fiber: Fiber.Fiber<void> | undefined
+  private timerAt = Infinity
+  /** The timer is armed, but has no entries. */
+  private isIdling = false
+  private isArmPending = false
+  private ticking = false
+  private tickEvery = Infinity
+  private wallLead = -Infinity
+  /** The clock's reading at the last tick, and the platform clock's at the same moment. */
+  private seen: { readonly stamp: Lease.Stamp; readonly platform: Lease.Stamp }
+
+  constructor(fiber: Fiber.Fiber<unknown, unknown>, clock: Clock.Clock) {
+    this.clock = clock
+    // A clock that throws from the start fails the caller here, before any request is sent.
+    this.seen = { stamp: Lease.stamp(clock), platform: Lease.stamp(platformClock) }
+    // Not the whole context of the first acquisition: that would keep its services and spans alive.
+    this.context = Context.make(Clock.Clock, clock).pipe(Context.add(Scheduler.Scheduler, fiber.cache.scheduler))
+    this.dispatcher = fiber.cache.scheduler.makeDispatcher()
+  }
+
+  get size(): number {
+    return this.heap.length
+  }
+
+  // Created once: the time is read several times for each lock.
+  private readonly read = () => Lease.stamp(this.clock)
+
+  /** The time. While the clock throws, its last reading plus the time that has passed on the platform clock. */
+  now(): Lease.Stamp {
+    const read = Result.try(this.read)
+    if (Result.isSuccess(read)) return read.success
+    const platform = Lease.stamp(platformClock)
+    const { platform: then, stamp } = this.seen
+    const elapsed = Lease.elapsedForTrust(then, platform)
+    return { monotonic: stamp.monotonic + elapsed, wall: stamp.wall + elapsed }
+  }
+
+  private readClock(): Lease.Stamp {
+    const stamp = this.now()
+    this.seen = { stamp, platform: Lease.stamp(platformClock) }
+    return stamp
+  }
+
+  /** Adds an entry, or reorders one whose `dueAt` has changed. */
+  schedule(entry: TimerEntry, now: Lease.Stamp): void {
+    if (entry.heapIndex < 0) {
+      if (this.heap.length === 0) {
+        this.wallLead = now.wall - now.monotonic
+        this.tickEvery = Infinity
+      }
+      // If this entry is the first to see a clock step, make the next tick recheck the older entries.
+      if (Math.abs(now.wall - now.monotonic - this.wallLead) > clockNoise) this.wallLead = -Infinity
+      this.tickEvery = Math.min(this.tickEvery, 1000, entry.ttl / 10)
+      entry.heapIndex = this.heap.push(entry) - 1
+      this.up(entry)
+    } else {
+      this.up(entry)
+      this.down(entry)
+    }
+    if (Math.min(this.heap[0]!.dueAt, now.monotonic + this.tickEvery) < this.timerAt) this.armSoon()
+  }
+
+  /** Removes an entry. */
+  cancel(entry: TimerEntry): void {
+    const index = entry.heapIndex
+    if (index < 0) return
+    entry.heapIndex = -1
+    const last = this.heap.pop()!
+    if (last !== entry) {
+      last.heapIndex = index
+      this.heap[index] = last
+      this.up(last)
+      this.down(last)
+    }
+    if (this.heap.length === 0 && this.fiber !== undefined && !this.isIdling) this.armSoon()
+  }
+
+  private tick(): void {
+    this.ticking = true
+    const now = this.readClock()
+    // The wall clock was set, or ran ahead of the monotonic one because the machine slept. Trust ends by the larger
+    // difference, but the heap is ordered by monotonic time, so every entry must be rechecked.
+    const lead = now.wall - now.monotonic
+    if (Math.abs(lead - this.wallLead) > clockNoise) {
+      this.wallLead = lead
+      for (const entry of this.heap.slice()) {
+        if (entry.heapIndex >= 0) this.due(entry)
+      }
+    }
+    let first = this.heap[0]
+    while (first !== undefined && first.dueAt <= now.monotonic + Lease.roundOff) {
+      this.due(first)
+      first = this.heap[0]
+    }
+    this.ticking = false
+    if (first !== undefined) this.arm()
+  }
+
+  // Entries run finalizers and loggers, which may block the thread. So no reading of the clock is used twice.
+  private due(entry: TimerEntry): void {
+    const now = this.now()
+    const done = Result.try(() => entry.onDue(now))
+    if (entry.heapIndex < 0) return
+    // Whatever the entry did, the loop in `tick` must end.
+    const soonest = now.monotonic + (Result.isSuccess(done) ? 1 : afterException)
+    if (entry.dueAt <= now.monotonic + Lease.roundOff) entry.dueAt = soonest
+    this.up(entry)
+    this.down(entry)
+  }
+
+  // Deferred: most leases are released before anything else runs, and arming a timer costs more than such a lease.
+  private armSoon(): void {
+    // A tick arms the timer itself, when it is done.
+    if (this.isArmPending || this.ticking) return
+    this.isArmPending = true
+    this.dispatcher.scheduleTask(() => {
+      this.isArmPending = false
+      this.arm()
+    }, 0)
+  }
+
+  // The timer never sleeps longer than `tickEvery`, because a step of the wall clock wakes nothing. A timer that is too
+  // early is kept: it costs one clock reading. An empty timer stays armed briefly to serve the next entry. Otherwise
+  // each lock in a loop would need a task, and wait for the next turn of the event loop.
+  private arm(): void {
+    const now = this.readClock()
+    const [first] = this.heap
+    this.isIdling = first === undefined
+    const at = now.monotonic + (first === undefined ? idleFor : Math.min(first.dueAt - now.monotonic, this.tickEvery))
+    if (at >= this.timerAt) return
+    this.disarm()
+    this.timerAt = at
+    const fiber = Effect.runForkWith(this.context)(
+      Effect.andThen(
+        sleepOrFallBack(Math.max(at - now.monotonic, 0)),
+        Effect.sync(() => {
+          this.fiber = undefined
+          this.timerAt = Infinity
+          this.tick()
+        })
+      )
+    )
+    if (fiber.pollUnsafe() === undefined) this.fiber = fiber
+  }
+
+  /** Stops the timer. */
+  disarm(): void {
+    const fiber = this.fiber
+    this.fiber = undefined
+    this.timerAt = Infinity
+    if (fiber !== undefined) ignoreThrows(() => fiber.interruptUnsafe())
+  }
+
+  // A binary heap whose entries know their index, because most leases leave long before they are due.
+
+  private up(entry: TimerEntry): void {
+    let index = entry.heapIndex
+    while (index > 0) {
+      const parent = this.heap[(index - 1) >> 1]!
+      if (parent.dueAt <= entry.dueAt) break
+      this.put(parent, index)
+      index = (index - 1) >> 1
+    }
+    this.put(entry, index)
+  }
+
+  private down(entry: TimerEntry): void {
+    const size = this.heap.length
+    let index = entry.heapIndex
+    for (;;) {
+      let child = 2 * index + 1
+      if (child >= size) break
+      if (child + 1 < size && this.heap[child + 1]!.dueAt < this.heap[child]!.dueAt) child++
+      const smallest = this.heap[child]!
+      if (smallest.dueAt >= entry.dueAt) break
+      this.put(smallest, index)
+      index = child
+    }
+    this.put(entry, index)
+  }
+
+  private put(entry: TimerEntry, index: number): void {
+    entry.heapIndex = index
+    this.heap[index] = entry
+  }
+}
+
+/**
+ * Sleeps for `millis`. A fractional time is shortened by half of `roundOff`, or a sum of fractions would end just after
+ * the intended moment.
+ */
+export const sleepFor = (millis: number): Effect.Effect<void> =>
+  Effect.sleep(Duration.millis(Number.isInteger(millis) ? millis : Math.max(millis - Lease.roundOff / 2, 0)))
+
+// A clock that throws is tried once more. After that, sleep briefly on the platform clock: it is unknown how much time
+// has passed, and an early tick is harmless.
+const sleepOrFallBack = (millis: number): Effect.Effect<void> =>
+  Effect.catchDefect(sleepFor(millis), () => Effect.catchDefect(sleepFor(millis), () => platformSleep))
+
+const platformSleep = Effect.provideService(sleepFor(afterException), Clock.Clock, platformClock)

@@ -1,0 +1,82 @@
+/**
+ * Waits for a callback, with a timeout. This is the one place where the core suspends a fiber on something other than
+ * an effect or a clock.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Lease from "../../../Lease.ts"
+import type { Timer, TimerEntry } from "./timer.ts"
+
+/** Makes an effect as interruptible as the caller was. */
+export type Restore = <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+
+/** Provides the timer that all waits share. */
+export interface Timers {
+  timerOf(fiber: Fiber.Fiber<unknown, unknown>, clock: Clock.Clock): Timer
+}
+
+/**
+ * Waits until `register`'s signal is called, at most `millis` (which may be `Infinity`). `undefined` after a timeout.
+ *
+ * `register` returns a cleanup function, which runs exactly once however the wait ends. A fiber can yield between any
+ * two steps, so the event may have happened since the caller checked: `register` must check again.
+ */
+export const signalWithin = <A>(
+  timers: Timers,
+  millis: number,
+  register: (signal: (value: A) => void) => () => void
+): Effect.Effect<A | undefined> =>
+  Effect.withFiber((fiber) =>
+    Effect.callback<A | undefined>((resume) => {
+      let deadline: Deadline | undefined
+      let undo = () => {}
+      let over = false
+      const stop = () => {
+        if (over) return
+        over = true
+        undo()
+        deadline?.cancel()
+      }
+      const end = (value: A | undefined) => {
+        if (over) return
+        stop()
+        resume(Effect.succeed(value))
+      }
+      const unregister = register(end)
+      // The signal came during registration, before `undo` was set.
+      if (over) return unregister()
+      undo = unregister
+      if (millis < Infinity) {
+        const timer = timers.timerOf(fiber, fiber.getRef(Clock.Clock))
+        deadline = new Deadline(timer, timer.now(), millis, () => end(undefined))
+      }
+      return Effect.sync(stop)
+    })
+  )
+
+// A remainder that is due at once would be waited for again and again, while a virtual clock stands still.
+const shortestWait = 1.25 * Lease.roundOff
+
+class Deadline implements TimerEntry {
+  heapIndex = -1
+  readonly ttl = Infinity
+  dueAt: number
+  private readonly timer: Timer
+  private readonly expire: () => void
+
+  constructor(timer: Timer, now: Lease.Stamp, millis: number, expire: () => void) {
+    this.timer = timer
+    this.dueAt = now.monotonic + (millis > 0 ? Math.max(millis, shortestWait) : millis)
+    this.expire = expire
+    timer.schedule(this, now)
+  }
+
+  onDue(now: Lease.Stamp): void {
+    if (this.dueAt <= now.monotonic + Lease.roundOff) this.expire()
+  }
+
+  cancel(): void {
+    this.timer.cancel(this)
+  }
+}

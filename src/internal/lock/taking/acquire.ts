@@ -1,0 +1,101 @@
+/**
+ * Takes a lock. A caller goes from step to step until it has a lease or gives up:
+ *
+ *     arrive ─► Line ─► Attempt ─► decide ─► Done, GiveUp
+ *                          ▲          │
+ *                          └─ Pause ◄─┘
+ *
+ * A caller that is alone in its process skips the line. Only waiting is interruptible; an attempt has a timeout.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { roundOff } from "../../../Lease.ts"
+import type { Held } from "../../../LockBackend.ts"
+import type { LockBackendError } from "../../../LockError.ts"
+import type { BackendState } from "../backendState.ts"
+import type { HeldLease, LockRequest } from "../holding/heldLease.ts"
+import { isRefusal, pauseAfter } from "../sending/outage.ts"
+import type { Restore } from "../support/waitForCallback.ts"
+import { type Answer, attempt } from "./attempt.ts"
+import { type AcquireError, type Caller, CallerState, giveUp, type Step } from "./caller.ts"
+import { arrive, awaitRelease, listen, rejoin, waitInLine } from "./line.ts"
+import { backOff, pause } from "./pause.ts"
+import { waitOver } from "./verdict.ts"
+
+/** The lease, which is `undefined` only with `ifAvailable`. */
+export type Outcome = Effect.Effect<HeldLease | undefined, AcquireError>
+
+/** Calling this already enters the queue, so run its effect at once, in the uninterruptible region of `restore`. */
+export const acquire = (backendState: BackendState, request: LockRequest, restore: Restore): Outcome => {
+  const caller = new CallerState(backendState, request, restore)
+  return Effect.onExitPrimitive(
+    run(caller, arrive(caller)),
+    (exit) => Exit.isSuccess(exit) && exit.value !== undefined ? caller.finish() : caller.leave(exit)
+  )
+}
+
+const run = (caller: Caller, step: Step): Outcome => {
+  const next = (step: Step) => run(caller, step)
+  switch (step._tag) {
+    case "Line":
+      return Effect.flatMap(waitInLine(caller), next)
+    case "Attempt":
+      return Effect.flatMap(attempt(caller, step.at), (answer) => next(decide(caller, answer)))
+    case "Pause":
+      return Effect.flatMap(pause(caller, step.reply), next)
+    case "BackOff":
+      return Effect.flatMap(backOff(caller, step.millis), next)
+    case "Rejoin":
+      return Effect.flatMap(rejoin(caller), next)
+    case "AwaitRelease":
+      return Effect.flatMap(awaitRelease(caller), next)
+    case "Listen":
+      return Effect.flatMap(listen(caller), next)
+    case "Restart":
+      return acquire(caller.backendState, step.request, caller.restore)
+    case "Done":
+      return Effect.succeed(step.lease)
+    case "GiveUp":
+      return Effect.fail(step.error)
+  }
+}
+
+const decide = (caller: Caller, answer: Answer): Step => {
+  if (answer._tag === "Held") return afterRefusal(caller, answer)
+  return answer._tag === "Failed" ? afterFailure(caller, answer.error) : answer
+}
+
+const afterRefusal = (caller: Caller, reply: Held): Step => {
+  const { place, queue, request } = caller
+  const now = caller.now()
+  caller.countRefusal()
+  request.trace?.onHeld(reply.holders)
+  queue.onHeld(reply.holders, now)
+  if (place.isInvited) return { _tag: "Rejoin" }
+  if (request.ifAvailable) return { _tag: "Done", lease: undefined }
+  if (caller.isWaitOver(now)) return giveUp(waitOver(caller))
+  caller.startWaiting()
+  return { _tag: "Pause", reply }
+}
+
+const afterFailure = (caller: Caller, error: LockBackendError): Step => {
+  const { backendState, place, queue, request, request: { fiber, options } } = caller
+  const now = caller.now()
+  backendState.telemetry.onBackendError(fiber.context, error)
+  const failingSince = queue.onFailed(error, now)
+  if (!error.isRetryable) return giveUp(error)
+  if (place.isInvited) return { _tag: "Rejoin" }
+  const millis = pauseAfter(error, fiber.context, caller.countFailure())
+  // A caller that does not wait for the lock still waits for an answer. One that tries once an hour would otherwise meet
+  // an expired session every time.
+  if (caller.patience !== "waits") {
+    const mayRetry = isRefusal(error) && now + millis < place.since + options.operationTimeout
+    return mayRetry ? { _tag: "BackOff", millis } : giveUp(error)
+  }
+  if (caller.isWaitOver(now)) return giveUp(waitOver(caller))
+  const outageLeft = options.outageBudget - (now - Math.max(failingSince, place.since))
+  if (outageLeft <= roundOff) return giveUp(error)
+  caller.startWaiting()
+  backendState.outage.onFailed(request, error, Math.min(outageLeft, place.until - now))
+  return { _tag: "BackOff", millis: Math.min(millis, outageLeft) }
+}

@@ -1,0 +1,108 @@
+/**
+ * One attempt: it waits for a connection, sends one request, and makes a grant of the reply.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import { roundOff, type Stamp } from "../../../Lease.ts"
+import type { Acquired, Held } from "../../../LockBackend.ts"
+import type { LockBackendError } from "../../../LockError.ts"
+import { closedError } from "../backendState.ts"
+import { HandOvers } from "../queueing/handOver.ts"
+import { LocalQueue } from "../queueing/localQueue.ts"
+import { callUninterruptibly, timedOut } from "../sending/callTimeout.ts"
+import { heldByUnknown, isAcquired, isHeld, unknownReply } from "../sending/replyCheck.ts"
+import { isOverload, leastWaitToSend } from "../sending/sendQueue.ts"
+import { type Caller, giveUp, type Step } from "./caller.ts"
+import { overBeforeSent, wasRefusedInTime } from "./verdict.ts"
+
+/** A refusal, a failure, or the next step if there is nothing to decide. */
+export type Answer = Held | { readonly _tag: "Failed"; readonly error: LockBackendError } | Step
+
+/**
+ * A poll that waits for a connection lets other attempts pass for this many milliseconds. Otherwise the polls for many
+ * held locks would keep out callers for free ones, and a reservation would lapse before its waiter is heard.
+ */
+const pollDeferral = 30_000
+
+/** Nothing has been sent while it waits for a connection, so that can be interrupted, and needs no release. */
+export const attempt = (caller: Caller, at: Stamp): Effect.Effect<Answer> => {
+  const ticket = caller.beginAttempt(at.monotonic + (at.monotonic + roundOff >= caller.pollAt ? pollDeferral : 0))
+  if (ticket === undefined || ticket.group.isAdmitted) return send(caller, at)
+  const { backendState: { sendQueue, telemetry }, call, place, request: { fiber, timer } } = caller
+  // However short its wait, a caller waits for a first answer.
+  const until = Math.max(place.until, wasRefusedInTime(caller) ? 0 : place.since + leastWaitToSend(call))
+  if (caller.patience === "waits") caller.startWaiting()
+  return Effect.matchEffect(caller.restore(sendQueue!.admission(ticket, until - at.monotonic)), {
+    onSuccess: () => send(caller, timer.now()),
+    onFailure: (error) => {
+      caller.endAttempt(false)
+      if (!isOverload(error)) return failed(error)
+      const verdict = overBeforeSent(caller)
+      if (verdict._tag === "LockBackendError") telemetry.onBackendError(fiber.context, verdict)
+      return Effect.succeed(giveUp(verdict))
+    }
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const send = (caller: Caller, sentAt: Stamp): Effect.Effect<Answer> => {
+  const { backendState, call, place, queue, request: { fiber, key, options, part, trace } } = caller
+  if (backendState.isClosed) return closed(caller)
+  // Since its invitation it may have got the turn, or the turn may have been refused.
+  if (place.state === "turn") queue.uninvite(place)
+  if (place.isInvited && (place.state === "left" || queue.isTurnStuck)) {
+    caller.endAttempt(false)
+    return Effect.succeed({ _tag: "Rejoin" })
+  }
+  const hadRoom = queue.hasRoomFor(part)
+  caller.onSent()
+  const request = {
+    key,
+    ownerId: caller.ownerId,
+    ttl: Duration.millis(options.ttl),
+    budget: Duration.millis(call.budget),
+    metadata: trace?.ask() ?? options.metadata,
+    willWait: caller.patience === "waits" && !place.isInvited,
+    follows: place.isInvited,
+    part
+  }
+  return callUninterruptibly(backendState, call, () => backendState.backend.tryAcquire(request), (reply) => {
+    const isRefused = isHeld(reply)
+    // A fair backend has queued a caller that will wait.
+    caller.onReply(!isRefused || request.willWait)
+    backendState.outage.onAnswered(fiber.context)
+    if (!isRefused) return isAcquired(reply) ? hold(caller, reply, sentAt) : failed(unknownReply(call))
+    queue.onRefused(place, hadRoom)
+    return Effect.succeed(reply)
+  }, (error) => {
+    caller.onNoReply(error)
+    return failed(error)
+  })
+}
+
+const hold = (caller: Caller, reply: Acquired, sentAt: Stamp): Effect.Effect<Answer> => {
+  const { backendState, ownerId, place, request: { key, timer } } = caller
+  // The backend began to close while the attempt was in flight: no work may start now.
+  if (backendState.isClosed) return closed(caller)
+  const now = timer.now()
+  const queue = place.state === "turn" ? caller.queue : LocalQueue.of(backendState.queues, key)
+  const granted = { reply, ownerId, sentAt, unanswered: caller.footprint === "unanswered" }
+  const { grant } = new HandOvers(backendState, queue, caller, granted, now)
+  const done = (now: Stamp) => Effect.succeed<Step>({ _tag: "Done", lease: grant.leaseTo(caller, now) })
+  if (grant.renewal.isFresh(now)) return done(now)
+  // It has arrived with too little trust left. If a renewal does not help, it is dropped without a release.
+  return Effect.flatMap(grant.refresh(caller.restore), () => {
+    if (grant.isTaken) return Effect.succeed(heldByUnknown)
+    if (grant.isLive && grant.renewal.isFresh(timer.now())) return done(timer.now())
+    grant.forget()
+    return failed(timedOut(caller.call))
+  })
+}
+
+const failed = (error: LockBackendError): Effect.Effect<Answer> => Effect.succeed({ _tag: "Failed", error })
+
+const closed = ({ call }: Caller): Effect.Effect<Answer> =>
+  Effect.succeed(giveUp(closedError(call.backend, "acquire", call.key)))

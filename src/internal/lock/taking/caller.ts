@@ -1,0 +1,236 @@
+/**
+ * The state of one call that wants a lock, and the steps that it can take.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Pull from "effect/Pull"
+import * as Schedule from "effect/Schedule"
+import { roundOff, type Stamp } from "../../../Lease.ts"
+import type { Held } from "../../../LockBackend.ts"
+import { type LockBackendError, LockContended } from "../../../LockError.ts"
+import { ignoresInput } from "../../../LockOptions.ts"
+import type { BackendState } from "../backendState.ts"
+import type { HeldLease, LockRequest } from "../holding/heldLease.ts"
+import { LocalQueue, type LocalWaiter, Place } from "../queueing/localQueue.ts"
+import type { Call } from "../sending/callTimeout.ts"
+import type { Ticket } from "../sending/sendQueue.ts"
+import { sendRelease } from "../sending/sendRelease.ts"
+import { OwnerIds } from "../support/ownerId.ts"
+import type { Restore } from "../support/waitForCallback.ts"
+import { trackWaiter } from "./longWaitWarning.ts"
+import { WakeUps } from "./wakeUps.ts"
+
+/** What an acquisition can fail with. */
+export type AcquireError = LockContended | LockBackendError
+
+/** What a caller does next. The steps without data are in `line.ts`. */
+export type Step =
+  | { readonly _tag: "Line" | "Rejoin" | "AwaitRelease" | "Listen" }
+  | { readonly _tag: "Attempt"; readonly at: Stamp }
+  | { readonly _tag: "Pause"; readonly reply: Held }
+  | { readonly _tag: "BackOff"; readonly millis: number }
+  | { readonly _tag: "Restart"; readonly request: LockRequest }
+  | { readonly _tag: "Done"; readonly lease: HeldLease | undefined }
+  | { readonly _tag: "GiveUp"; readonly error: AcquireError }
+
+/** The step that fails the call. */
+export const giveUp = (error: AcquireError): Step => ({ _tag: "GiveUp", error })
+
+/** A caller as the steps see it: only its own methods change it. */
+export type Caller = Readonly<CallerState>
+
+/** The backend stays open from its construction until `finish`. */
+export class CallerState implements LocalWaiter {
+  readonly backendState: BackendState
+  readonly request: LockRequest
+  readonly restore: Restore
+  readonly calledAt: Stamp
+  readonly call: Call
+  readonly place: Readonly<Place>
+  queue: LocalQueue
+  ownerId: string
+  /** It `waits` for the lock, or this is why it no longer does. Then it only waits for one answer. */
+  patience: "waits" | "WaitOver" | "ScheduleOver"
+  /**
+   * What the backend may have under its owner id: only the `attempt` in flight; an `entry`, which is a grant or a place
+   * in the backend's queue; or an `unanswered` attempt, which may also take the lock later.
+   */
+  footprint: "none" | "attempt" | "entry" | "unanswered" = "none"
+  received: HeldLease | undefined
+  ticket: Ticket | undefined
+  /** How many parts this process had released when the last attempt was sent. */
+  partsEnded = 0
+  /** From this monotonic time on, an attempt is only a poll: nothing says that the lock is free. */
+  pollAt = Infinity
+  private refusals = 0
+  private failures = 0
+  private subscription: WakeUps | undefined
+  private stepSchedule:
+    | Effect.Success<ReturnType<typeof Schedule.toStep<unknown, LockContended, never, never>>>
+    | undefined
+  private stopWaiting: (() => void) | undefined
+
+  constructor(backendState: BackendState, request: LockRequest, restore: Restore) {
+    const { fiber, ifAvailable, key, options, timer } = request
+    const wait = ifAvailable ? 0 : options.wait
+    this.backendState = backendState
+    this.request = request
+    this.restore = restore
+    this.ownerId = fiber.getRef(OwnerIds)()
+    this.queue = LocalQueue.of(backendState.queues, key)
+    this.patience = wait > 0 ? "waits" : "WaitOver"
+    this.calledAt = timer.now()
+    this.place = new Place(fiber, this.calledAt.monotonic, wait, options.outageBudget, this, this.queue.served)
+    this.call = backendState.call("acquire", key, options.operationTimeout)
+    backendState.begin()
+  }
+
+  /** Monotonic milliseconds. */
+  now(): number {
+    return this.request.timer.now().monotonic
+  }
+
+  isWaitOver(now: number): boolean {
+    return this.patience !== "waits" || this.place.until <= now + roundOff
+  }
+
+  /** Contention, with the holders that its process knows. */
+  contended(reason: LockContended["reason"] = this.patience === "waits" ? "WaitOver" : this.patience): LockContended {
+    const { place, queue: { holders = [], key }, refusals } = this
+    const waited = Duration.millis(this.now() - place.since)
+    return new LockContended({ key, reason, attempts: refusals, waited, holders })
+  }
+
+  // ---------------------------------------------------------------------------
+  // waiting
+  // ---------------------------------------------------------------------------
+
+  startWaiting(): void {
+    this.stopWaiting ??= trackWaiter(this.backendState, this.queue, this)
+  }
+
+  losePatience(reason: "WaitOver" | "ScheduleOver"): void {
+    this.patience = reason
+  }
+
+  /** Goes on with the key's queue in `queues`. */
+  moveTo(queues: Map<string, LocalQueue>): LocalQueue {
+    return this.queue = LocalQueue.of(queues, this.request.key)
+  }
+
+  receive(lease: HeldLease | undefined): void {
+    this.received = lease
+  }
+
+  pollFrom(at: number): void {
+    this.pollAt = at
+  }
+
+  countRefusal(): void {
+    this.refusals++
+  }
+
+  /** Returns how many failures came before. */
+  countFailure(): number {
+    return this.failures++
+  }
+
+  /** Its subscription to wake-ups, if the backend sends any. */
+  wakeUps(): WakeUps | undefined {
+    const { backend } = this.backendState
+    return backend.awaitTurn && (this.subscription ??= new WakeUps(backend, this.request, this.ownerId))
+  }
+
+  /** Its schedule's next delay in milliseconds; `undefined` if the schedule has ended. */
+  nextDelay(): Effect.Effect<number | undefined> {
+    const { request: { options: { schedule }, timer }, stepSchedule } = this
+    if (stepSchedule === undefined) {
+      return Effect.flatMap(Schedule.toStep(schedule), (step) => {
+        this.stepSchedule = step
+        return this.nextDelay()
+      })
+    }
+    // Creating an error with its stack costs more than the rest of a refusal.
+    const refused = ignoresInput(schedule) ? undefined as never : this.contended("ScheduleOver")
+    const delay = Effect.map(stepSchedule(timer.now().wall, refused), ([, delay]) => Duration.toMillis(delay))
+    return Pull.catchDone(delay, () => Effect.undefined)
+  }
+
+  // ---------------------------------------------------------------------------
+  // attempts
+  // ---------------------------------------------------------------------------
+
+  /** Enters the backend's send queue, if it has one. */
+  beginAttempt(until: number): Ticket | undefined {
+    const { backendState: { isClosed, sendQueue }, call, request: { part, timer } } = this
+    return this.ticket = isClosed ? undefined : sendQueue?.enter(call, timer, part, until)
+  }
+
+  onSent(): void {
+    if (this.footprint === "none") this.footprint = "attempt"
+    this.partsEnded = this.queue.partsEnded
+  }
+
+  onReply(leavesEntry: boolean): void {
+    if (this.footprint !== "unanswered") this.footprint = leavesEntry ? "entry" : "none"
+    this.endAttempt(true)
+  }
+
+  onNoReply({ outcome }: LockBackendError): void {
+    if (outcome !== "none") this.footprint = "unanswered"
+    else if (this.footprint === "attempt") this.footprint = "none"
+    this.endAttempt(false)
+  }
+
+  endAttempt(isAnswered: boolean): void {
+    if (this.ticket !== undefined) this.backendState.sendQueue!.leave(this.ticket, isAnswered)
+    this.ticket = undefined
+  }
+
+  /** Releases its footprint, and takes a new owner id: a backend may retire that of an attempt that does not wait. */
+  startAfresh(): Effect.Effect<void> {
+    return Effect.map(this.footprint === "none" ? Effect.void : this.withdraw(), () => {
+      this.ownerId = this.request.fiber.getRef(OwnerIds)()
+      this.footprint = "none"
+    })
+  }
+
+  // ---------------------------------------------------------------------------
+  // the end
+  // ---------------------------------------------------------------------------
+
+  /** It gets no lease. It keeps its turn until the backend has forgotten it, or the next caller would be refused. */
+  leave(exit: Exit.Exit<unknown, AcquireError>): Effect.Effect<void> | undefined {
+    this.endAttempt(false)
+    this.backendState.telemetry.onGivenUp(this.request.fiber.context, exit)
+    if (this.received !== undefined) return Effect.map(this.received.release, () => this.finish())
+    const leaveQueue = () => {
+      this.queue.leave(this.place)
+      return this.finish()
+    }
+    return this.footprint === "none" ? leaveQueue() : this.withdraw(leaveQueue)
+  }
+
+  /** The call has ended, with or without a lease. */
+  finish(): undefined {
+    this.subscription?.stop()
+    this.backendState.end()
+    this.stopWaiting?.()
+  }
+
+  /** Releases its footprint. That takes at most one `operationTimeout`. */
+  private withdraw(then?: () => void): Effect.Effect<void> {
+    const { backendState: link, call, ownerId, request: { fiber: { context }, key, part, timer } } = this
+    const [unanswered, handle] = [this.footprint === "unanswered", Option.none]
+    const times = { operationTimeout: call.budget, retryUntil: this.now() + call.budget, timer }
+    // The release may outlast its caller, and the backend must stay open for it.
+    link.begin()
+    const onOver = () => {
+      then?.()
+      link.end()
+    }
+    return sendRelease({ link, key, ownerId, part, handle, unanswered, ...times, context, onOver })
+  }
+}

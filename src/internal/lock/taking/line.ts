@@ -1,0 +1,130 @@
+/**
+ * The steps of a caller that others of its process are ahead of.
+ */
+import * as Effect from "effect/Effect"
+import { roundOff, type Stamp } from "../../../Lease.ts"
+import type { HeldLease } from "../holding/heldLease.ts"
+import type { News } from "../queueing/localQueue.ts"
+import { leastWaitToSend } from "../sending/sendQueue.ts"
+import { signalWithin } from "../support/waitForCallback.ts"
+import { type Caller, giveUp, type Step } from "./caller.ts"
+import { attemptNow, retry } from "./pause.ts"
+import { failureOfTurn, unanswered, waitOver, wasRefusedInTime } from "./verdict.ts"
+
+/** The first step. Nothing happens between the call and an attempt that follows at once, so they share a clock reading. */
+export const arrive = (caller: Caller): Step => {
+  const { calledAt, place, queue, request: { options } } = caller
+  if (queue.isFree) return takeTurn(caller, calledAt)
+  if (caller.patience !== "waits") {
+    if (place.part !== undefined && !queue.holdsBackParts) return outOfTurn(caller, calledAt)
+    if (queue.parked > 0 || queue.grant?.isInUse !== false) return refuse(caller)
+    queue.enter(place)
+    return { _tag: "AwaitRelease" }
+  }
+  if (queue.parked >= options.maxWaiters) return giveUp(caller.contended("QueueFull"))
+  caller.startWaiting()
+  queue.enter(place)
+  return { _tag: "Line" }
+}
+
+/** Waits for the turn, a hand-over or an invitation. That counts as a refusal, so a caller's own schedule goes on. */
+export const waitInLine = (caller: Caller): Effect.Effect<Step> =>
+  Effect.suspend(() => {
+    const { place, queue, received, request } = caller
+    if (place.woken !== undefined && place.woken !== "turn") return Effect.succeed(giveUp(place.woken))
+    if (received !== undefined) return accept(caller, received)
+    if (place.woken === "turn" || place.isInvited) {
+      return Effect.succeed(place.isInvited || queue.mayFit(place.part) ? attemptNow(caller) : retry(caller))
+    }
+    const left = place.until - caller.now()
+    if (left <= roundOff) return Effect.succeed(leaveLine(caller, "WaitOver"))
+    const sleep = (millis: number) => Effect.as(wokenWithin(caller, millis), { _tag: "Line" } as const)
+    if (!request.options.ownSchedule) return sleep(left)
+    caller.countRefusal()
+    return Effect.flatMap(
+      caller.nextDelay(),
+      (delay) => delay === undefined ? Effect.succeed(leaveLine(caller, "ScheduleOver")) : sleep(Math.min(left, delay))
+    )
+  })
+
+/** An invited caller got no part. It keeps its place, where it must hold nothing that it does not know of. */
+export const rejoin = (caller: Caller): Effect.Effect<Step> =>
+  Effect.map(caller.startAfresh(), () => {
+    caller.queue.uninvite(caller.place)
+    return { _tag: "Line" }
+  })
+
+/** A caller that does not wait still waits for a release in flight, if nothing else is ahead of it. */
+export const awaitRelease = (caller: Caller): Effect.Effect<Step> =>
+  Effect.map(wokenWithin(caller, 2 * caller.call.budget), () => {
+    const { woken } = caller.place
+    return woken === undefined ? refuse(caller) : woken === "turn" ? attemptNow(caller) : giveUp(woken)
+  })
+
+/** Nobody knows yet whether the lock is taken, so a caller that does not wait first hears how the turn's attempt ends. */
+export const listen = (caller: Caller): Effect.Effect<Step> => {
+  const { backendState, call, place, queue, request: { fiber } } = caller
+  const heard = signalWithin<News>(backendState, place.since + leastWaitToSend(call) - caller.now(), (signal) => {
+    if (!queue.isUndecided) signal(queue.outage?.error ?? (queue.isFree ? "left" : "taken"))
+    return queue.listen((news) => fiber.currentDispatcher.scheduleTask(() => signal(news), 0))
+  })
+  return Effect.map(caller.restore(heard), (news = queue.isFree ? "left" : unanswered(caller)) => {
+    if (news !== "left") return news === "taken" ? refused(caller) : giveUp(news)
+    return caller.moveTo(backendState.queues).isFree ? takeTurn(caller) : refuse(caller)
+  })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const takeTurn = (caller: Caller, at?: Stamp): Step => {
+  caller.queue.enter(caller.place)
+  return attemptNow(caller, at)
+}
+
+/** A part may fit alongside others, so it can ask out of turn. A private queue keeps its replies from the waiters. */
+const outOfTurn = (caller: Caller, at?: Stamp): Step => {
+  caller.moveTo(new Map())
+  return attemptNow(caller, at)
+}
+
+/** The waiting has ended in the line. Callers that are being served are no contention, so a part still asks once. */
+const leaveLine = (caller: Caller, reason: "WaitOver" | "ScheduleOver"): Step => {
+  const { place, queue } = caller
+  caller.losePatience(reason)
+  // However short its wait, a caller gets the time that the turn has for finding a connection.
+  const mayHear = reason === "ScheduleOver" || (queue.isUndecided && queue.isTurnDelayed)
+  if (place.state !== "parked" || !(mayHear || queue.mayFit(place.part))) {
+    return giveUp(reason === "WaitOver" ? waitOver(caller) : caller.contended())
+  }
+  queue.leave(place)
+  queue.uninvite(place)
+  return queue.mayFit(place.part) ? outOfTurn(caller) : refuse(caller)
+}
+
+/** Ends a call that does not wait, and that others are ahead of. */
+const refuse = (caller: Caller): Step => {
+  const { place, queue } = caller
+  const failure = queue.grant?.isInUse === true || wasRefusedInTime(caller) ? undefined : failureOfTurn(caller)
+  if (failure !== undefined) return giveUp(failure)
+  return queue.isUndecided && !queue.hasBeenHeldSince(place) ? { _tag: "Listen" } : refused(caller)
+}
+
+const refused = (caller: Caller): Step =>
+  caller.request.ifAvailable ? { _tag: "Done", lease: undefined } : giveUp(caller.contended())
+
+// The process may have been paused since the hand-over. With too little trust left, release and start again.
+const accept = (caller: Caller, lease: HeldLease): Effect.Effect<Step> => {
+  const { place, request } = caller
+  const now = request.timer.now()
+  if (lease.remainingMillis(now) > 0 && lease.grant.renewal.isFresh(now)) return Effect.succeed({ _tag: "Done", lease })
+  return Effect.map(lease.release, () => {
+    caller.receive(undefined)
+    const options = { ...request.options, wait: Math.max(place.until - caller.now(), 0) }
+    return { _tag: "Restart", request: { ...request, options } }
+  })
+}
+
+const wokenWithin = ({ backendState, place, restore }: Caller, millis: number): Effect.Effect<void> =>
+  restore(signalWithin<void>(backendState, millis, (signal) => place.onWake(signal)))

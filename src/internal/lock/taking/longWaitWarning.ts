@@ -1,0 +1,57 @@
+/**
+ * Counts waiters, and logs "still waiting" with the holder when one has waited for a long time.
+ */
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Holder from "../../../Holder.ts"
+import { roundOff } from "../../../Lease.ts"
+import type { BackendState } from "../backendState.ts"
+import type { LockRequest } from "../holding/heldLease.ts"
+import type { LocalQueue, LocalWaiter, Place } from "../queueing/localQueue.ts"
+import { IsStandingBy } from "../support/telemetry.ts"
+import type { TimerEntry } from "../support/timer.ts"
+
+/** Milliseconds until the line is logged. */
+const longWait = 30_000
+
+/** Records that the caller begins to wait. Call the result when it stops. */
+export const trackWaiter = (backendState: BackendState, queue: LocalQueue, waiter: LocalWaiter): () => void => {
+  const { fiber: { context }, trace } = waiter.request
+  if (queue.grant !== undefined) trace?.onHeld([queue.grant.describe()])
+  const waiters = queue.waiters ??= new Set()
+  if (waiters.add(waiter).size === 1) queue.stopWarning = startWarning(backendState, waiter.request, queue)
+  const count = (change: 1 | -1) => {
+    backendState.waiting += change
+    if (Context.get(context, IsStandingBy)) backendState.standingBy += change
+    backendState.telemetry.onWaiting(context, change)
+  }
+  count(1)
+  return () => {
+    waiters.delete(waiter)
+    if (waiters.size === 0) queue.stopWarning!()
+    count(-1)
+  }
+}
+
+/** One timer entry serves all waiters of a key. Call the result to stop it. */
+const startWarning = ({ telemetry }: BackendState, { key, timer }: LockRequest, queue: LocalQueue): () => void => {
+  const start = timer.now()
+  let lastLogged: Place | undefined
+  const onDue: TimerEntry["onDue"] = ({ monotonic: now }) => {
+    const { grant, holders, oldestWaiter, parked } = queue
+    const left = oldestWaiter === undefined ? longWait : oldestWaiter.since + longWait - now
+    entry.dueAt = now + (left > roundOff ? left : longWait)
+    // Without a known holder the caller waits through an outage, which has its own log line.
+    if (left > roundOff || oldestWaiter === undefined || oldestWaiter === lastLogged || holders === undefined) return
+    lastLogged = oldestWaiter
+    const others = grant === undefined ? parked : parked - 1
+    const who = others === 0 ? "" : `, with ${others} more in this process`
+    const waited = Holder.rounded(Duration.millis(now - oldestWaiter.since))
+    const holder = holders.map(Holder.format).join("; ") || "another caller"
+    const line = `still waiting for lock ${JSON.stringify(key)} after ${waited}${who}: it is held by ${holder}`
+    telemetry.logIn(oldestWaiter.fiber.context, "Info", { key }, line)
+  }
+  const entry = { dueAt: start.monotonic + longWait, heapIndex: -1, ttl: Infinity, onDue }
+  timer.schedule(entry, start)
+  return () => timer.cancel(entry)
+}

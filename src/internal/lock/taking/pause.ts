@@ -1,0 +1,81 @@
+/**
+ * The steps between two attempts of the caller that has the turn.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { roundOff, type Stamp } from "../../../Lease.ts"
+import type { Held } from "../../../LockBackend.ts"
+import { signalWithin } from "../support/waitForCallback.ts"
+import { type Caller, giveUp, type Step } from "./caller.ts"
+import { waitOver } from "./verdict.ts"
+import type { WakeUps } from "./wakeUps.ts"
+
+/** The longest pause in milliseconds while others wait behind the caller, whatever its own schedule says. */
+const maxPauseWithWaiters = 2000
+
+/** After a refusal, sleeps for the schedule's next delay, or until something says that the lock may be free. */
+export const pause = (caller: Caller, { pollWithin, retryAfter }: Held): Effect.Effect<Step> =>
+  Effect.flatMap(caller.nextDelay(), (delay) => {
+    if (delay === undefined) return Effect.succeed(giveUp(caller.contended("ScheduleOver")))
+    const { queue, request: { options } } = caller
+    // A lease that is not renewed is free at its expiry: never sleep past that.
+    const free = Option.match(retryAfter, { onNone: () => Infinity, onSome: (d) => Duration.toMillis(d) + 1 })
+    // Each attempt is a step of the schedule, and the caller's own may have few.
+    const soon = pollWithin === undefined || options.ownSchedule ? Infinity : Duration.toMillis(pollWithin)
+    const millis = Math.min(delay, free, soon)
+    caller.pollFrom(pollWithin === undefined ? caller.now() + millis : Infinity)
+    const wakeUps = caller.wakeUps()
+    // If the backend sends no wake-ups, a part released by this process triggers the next attempt.
+    return sleep(caller, millis, wakeUps, () => wakeUps === undefined && queue.partsEnded !== caller.partsEnded)
+  })
+
+/** After a failure, sleeps for `millis`. */
+export const backOff = (caller: Caller, millis: number): Effect.Effect<Step> => {
+  if (caller.patience === "waits") return sleep(caller, millis, undefined, () => false)
+  const slept = signalWithin<void>(caller.backendState, millis, () => () => {})
+  return Effect.map(caller.restore(slept), () => attemptNow(caller))
+}
+
+/** Asks, even if the wait is over. */
+export const attemptNow = ({ request }: Caller, at: Stamp = request.timer.now()): Step => ({ _tag: "Attempt", at })
+
+/** Asks again, unless the wait is over. */
+export const retry = (caller: Caller): Step => {
+  const now = caller.request.timer.now()
+  return caller.isWaitOver(now.monotonic) ? giveUp(waitOver(caller)) : attemptNow(caller, now)
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** Ends early at a wake-up, at the end of the wait, if the caller `mayHaveRoom`, or for the waiters behind it. */
+const sleep = Effect.fnUntraced(
+  function*(caller: Caller, millis: number, wakeUps: WakeUps | undefined, mayHaveRoom: () => boolean) {
+    const { backendState, place, queue } = caller
+    const start = caller.now()
+    let listenAt = start + (wakeUps?.delay ?? Infinity)
+    for (let now = start;; now = caller.now()) {
+      if (now + roundOff >= listenAt) {
+        listenAt = Infinity
+        wakeUps!.start()
+      }
+      if (listenAt === Infinity && wakeUps?.take() === true) return retry(caller)
+      const { parked } = queue
+      const until = Math.min(start + millis, place.until, parked === 0 ? Infinity : start + maxPauseWithWaiters)
+      if (until <= now + roundOff || backendState.isClosed || mayHaveRoom()) break
+      yield* caller.restore(signalWithin<void>(backendState, Math.min(until, listenAt) - now, (signal) => {
+        if (wakeUps?.isDue === true || queue.parked !== parked || backendState.isClosed || mayHaveRoom()) signal()
+        const listen = (listener?: () => void) => {
+          queue.onNudge(listener)
+          wakeUps?.onWake(listener)
+        }
+        listen(signal)
+        return listen
+      }))
+    }
+    wakeUps?.resetDelay()
+    return retry(caller)
+  }
+)

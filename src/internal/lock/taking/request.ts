@@ -1,0 +1,301 @@
+/**
+ * From a caller's request to a lease: validation, and tying the lease to its scope.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import type * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Scope from "effect/Scope"
+import type { Lease } from "../../../Lease.ts"
+import type { LockBackend } from "../../../LockBackend.ts"
+import {
+  backendError,
+  invalid,
+  type InvalidLockRequest,
+  type LockBackendError,
+  type LockContended,
+  type LockLost,
+  Misconfigured
+} from "../../../LockError.ts"
+import type { LockOptions, ResolvedOptions } from "../../../LockOptions.ts"
+import { invalidKey } from "../../contract/names.ts"
+import { isPart, mostPermits, type Part } from "../../contract/parts.ts"
+import { BackendState } from "../backendState.ts"
+import { watchedBy } from "../guarding/guardedScope.ts"
+import { CurrentRegion, findHeld, ofScope } from "../guarding/region.ts"
+import type { HeldLease, LockRequest } from "../holding/heldLease.ts"
+import { LeaseHandle } from "../holding/leaseHandle.ts"
+import { attributesOf, isTraced, spanned, WaitTrace } from "../support/spans.ts"
+import type { Restore } from "../support/waitForCallback.ts"
+import { acquire, type Outcome } from "./acquire.ts"
+import type { AcquireError } from "./caller.ts"
+import { inRegion, isOn, isSelf, refuseHolderOfAll, refuseSelf } from "./selfWait.ts"
+
+/** What a caller wants: a part or the whole lock, and whether to give up at the first refusal. */
+interface Wanted {
+  readonly part?: Part | undefined
+  readonly ifAvailable: boolean
+}
+
+/** Acquires a lease in the caller's scope, or in its inner scope `into`. `undefined` only with `ifAvailable`. */
+export const scopedLease = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string,
+  options: LockOptions | undefined,
+  { ifAvailable, part }: Wanted,
+  into?: Scope.Scope
+): Effect.Effect<Lease | undefined, AcquireError | InvalidLockRequest, I | Scope.Scope> =>
+  Effect.uninterruptibleMask((restore) =>
+    // Acquire in a step of its own: a pending interruption can still cut off the effect that the mask returns.
+    Effect.withFiber((fiber) => {
+      const scope = Context.getUnsafe(fiber.context, Scope.Scope)
+      return Effect.flatMap(
+        acquireOn(tag, fiber, key, options, ifAvailable, scope, restore, part),
+        (lease) => lease === undefined ? Effect.undefined : keepInScope(lease, into ?? scope, fiber, restore)
+      )
+    })
+  )
+
+/** Acquires a lease in the scope `into`, for a function that guards the work itself and hides that scope from it. */
+export const leaseToGuard = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string,
+  options: LockOptions | undefined,
+  into: Scope.Scope
+): Effect.Effect<Lease, AcquireError | InvalidLockRequest, I> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.withFiber((fiber) =>
+      Effect.flatMap(
+        acquireOn(tag, fiber, key, options, false, undefined, restore),
+        (lease) => keepInScope(lease!, into, fiber, restore)
+      )
+    )
+  )
+
+/** Runs an effect under its own lease. `None` only with `ifAvailable`. */
+export const guardedLease = <I, A, E, R>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  effect: Effect.Effect<A, E, R>,
+  key: string,
+  options: LockOptions | undefined,
+  { ifAvailable, part }: Wanted
+): Effect.Effect<Option.Option<A>, E | AcquireError | InvalidLockRequest | LockLost, I | R> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.withFiber((fiber) =>
+      Effect.flatMap(
+        acquireOn(tag, fiber, key, options, ifAvailable, undefined, restore, part),
+        (lease) =>
+          lease === undefined
+            ? Effect.succeedNone
+            : Effect.onExitPrimitive(Effect.asSome(restore(lease.guard(effect))), (exit) => lease.endWith(exit))
+      )
+    )
+  )
+
+/** Narrows the error type of an `ifAvailable` call, where contention is `None`. */
+export const withoutContention = <A, E, R>(
+  self: Effect.Effect<A, E | LockContended, R>
+): Effect.Effect<A, E, R> => self as Effect.Effect<A, E, R>
+
+/**
+ * Acquires on the backend of `tag`; must be run at once, in the uninterruptible region that `restore` belongs to. `scope`
+ * is the user's scope, if the lease goes there.
+ */
+export const acquireOn = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  key: string,
+  options: LockOptions | undefined,
+  ifAvailable: boolean,
+  scope: Scope.Scope | undefined,
+  restore: Restore,
+  part?: Part
+): Effect.Effect<HeldLease | undefined, AcquireError | InvalidLockRequest> => {
+  const invalid = invalidKey(key) ?? (part && invalidPart(part, options))
+  if (invalid !== undefined) return Effect.fail(invalid)
+  const backendState = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire", key)
+  if (!(backendState instanceof BackendState)) return Effect.fail(backendState)
+  const resolved = backendState.options(fiber, options)
+  if (Result.isFailure(resolved)) return Effect.fail(resolved.failure)
+  if (part !== undefined && backendState.backend.capabilities.parts !== true) {
+    return Effect.fail(noParts(backendState, key))
+  }
+  if (!ifAvailable && isSelf(backendState, key, resolved.success, fiber, part, scope !== undefined)) {
+    return refuseSelf(backendState, key, fiber)
+  }
+  const timer = backendState.timerOf(fiber, fiber.getRef(Clock.Clock))
+  const request = {
+    key,
+    part,
+    // A default `restFor` applies only to a whole lock.
+    options: part !== undefined && resolved.success.restFor > 0
+      ? { ...resolved.success, restFor: 0 }
+      : resolved.success,
+    ifAvailable,
+    fiber,
+    context: fiber.context,
+    trace: undefined,
+    timer,
+    scope
+  }
+  return isTraced(fiber) ? traced(backendState, request, restore) : acquire(backendState, request, restore)
+}
+
+const invalidPart = ({ limit, permits }: Part, options: LockOptions | undefined): InvalidLockRequest | undefined => {
+  if (!isPart({ permits: 1, limit })) return invalid("limit", limit, `a whole number from 1 to ${mostPermits}`)
+  if (!isPart({ permits, limit })) return invalid("permits", permits, `a whole number from 1 to the limit, ${limit}`)
+  return options?.restFor === undefined
+    ? undefined
+    : invalid("restFor", options.restFor, "no restFor with permits or read locks: only a whole lock can stay closed")
+}
+
+const noParts = ({ backend }: BackendState, key: string): LockBackendError => {
+  const detail = "this backend has no permits and no read locks. For at most n at once, take one of n locks with "
+    + "Lock.withLockOfAny; or use Redis, SQL, S3, DynamoDB, MongoDB, NATS or Azure Blob Storage"
+  return backendError(backend.name, "acquire", key, new Misconfigured({ detail, outcome: "none" }))
+}
+
+const traced = (backendState: BackendState, request: LockRequest, restore: Restore): Outcome => {
+  let trace: WaitTrace | undefined
+  return spanned(
+    "Lock.wait",
+    backendState.telemetry.attributes(request),
+    (span) => {
+      trace = span && new WaitTrace(span, request.options.metadata)
+      return Effect.suspend(() => acquire(backendState, { ...request, trace }, restore))
+    },
+    (exit) => {
+      const outcome = Exit.isFailure(exit)
+        ? undefined
+        : exit.value
+        ? attributesOf(exit.value, backendState.telemetry)
+        : contended
+      return { exit, attributes: { ...outcome, "effect_lock.attempts": trace?.attempts } }
+    }
+  )
+}
+
+// Contention is not a failure for an `ifAvailable` call.
+const contended = { "effect_lock.outcome": "contended" }
+
+/** Validates a request and resolves its options, for callers that will acquire repeatedly later. */
+export const checkRequest = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string,
+  options: LockOptions | undefined
+): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockBackendError, I> =>
+  Effect.withFiber((fiber): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockBackendError> => {
+    const invalid = invalidKey(key)
+    if (invalid !== undefined) return Effect.fail(invalid)
+    const backendState = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
+    return backendState instanceof BackendState
+      ? Effect.fromResult(backendState.options(fiber, options))
+      : Effect.fail(backendState)
+  })
+
+/** The lease of `key` that the running code is known to hold, if it is trusted. */
+export const heldBy = (
+  backendState: BackendState,
+  key: string,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  is: (lease: HeldLease) => boolean = () => true
+): Lease | undefined => {
+  const lease = inRegion(backendState, key, fiber, (lease) => is(lease) && lease.remainingMillis() > 0)
+  return lease && new LeaseHandle(lease)
+}
+
+/** The same, if the lease keeps all others out: it is the whole lock, or all of its permits. */
+export const heldAloneBy: typeof heldBy = (backendState, key, fiber) =>
+  heldBy(backendState, key, fiber, ({ part }) => part === undefined || part.permits === part.limit)
+
+/** Counts a call for several keys as given up, once. `Self` was already counted where it was detected. */
+export const countOnce = <I, A, E extends AcquireError | InvalidLockRequest, R>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  self: Effect.Effect<A, E, R>
+): Effect.Effect<A, E, I | R> =>
+  Effect.tapError(self, (error) =>
+    Effect.withFiber((fiber): Effect.Effect<void, never, I> => {
+      const backendState = BackendState.of(Context.getUnsafe(fiber.context, tag), "acquire")
+      const isCounted = error._tag === "LockContended" && error.reason === "Self"
+      if (backendState instanceof BackendState && !isCounted) {
+        backendState.telemetry.onGivenUp(fiber.context, Exit.fail(error))
+      }
+      return Effect.void
+    }))
+
+/** Resolves the options of a caller that wants all or any of the sorted `keys`. */
+export const resolveFor = (
+  backendState: BackendState,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  wanted: "all" | "any",
+  keys: ReadonlyArray<string>,
+  options: LockOptions | undefined
+): Effect.Effect<ResolvedOptions, InvalidLockRequest | LockContended> =>
+  Effect.tap(Effect.fromResult(backendState.options(fiber, options)), (resolved) =>
+    wanted === "all"
+      ? warnOfOrder(backendState, keys[0]!, fiber)
+      : refuseHolderOfAll(backendState, keys, resolved, fiber))
+
+/** Warns once if locks from `first` on are taken while a later key is held, which can deadlock. */
+const warnOfOrder = (
+  backendState: BackendState,
+  first: string,
+  fiber: Fiber.Fiber<unknown, unknown>
+): Effect.Effect<void> => {
+  if (backendState.hasWarnedOfOrder) return Effect.void
+  const held = findHeld(
+    fiber,
+    ({ leases: { last } }) =>
+      isOn(backendState, last) && last.key > first && last.remainingMillis() > 0 ? last : undefined
+  )?.key
+  if (held === undefined) return Effect.void
+  backendState.hasWarnedOfOrder = true
+  return backendState.telemetry.log(
+    "Warning",
+    { key: first },
+    `the lock ${JSON.stringify(first)} is taken while ${
+      JSON.stringify(held)
+    } is held: callers that take them in different `
+      + "orders can wait for each other forever. Take all of them in one withLocks or guardAll."
+  )
+}
+
+/**
+ * Ties the lease to `into`. The lease gets its own child scope, which an early release closes, so that a long-lived scope
+ * keeps nothing of a finished lease.
+ */
+const keepInScope = (
+  lease: HeldLease,
+  into: Scope.Scope,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  restore: Restore
+): Effect.Effect<Lease> => {
+  const own = lease.ownScope = Scope.forkUnsafe(into)
+  if (lease.taker !== undefined) joinRegion(lease, lease.taker.scope, fiber)
+  // If the scope is already closed, this releases the lease at once.
+  const kept = Scope.addFinalizerExit(own, (exit) => lease.endWith(exit))
+  // A caller that was interrupted meanwhile, for example by a timeout, never learns of the lease: release it.
+  return Effect.onExitPrimitive(
+    Effect.flatMap(kept, () => restore(Effect.succeed(new LeaseHandle(lease)))),
+    (exit) => {
+      lease.hasReachedCaller = Exit.isSuccess(exit)
+      return lease.hasReachedCaller ? undefined : lease.endEarly(Exit.interrupt())
+    }
+  )
+}
+
+/** If `scope` is that of a `Lock.scoped`, it watches the lease from now on, and the running code is known to hold it. */
+const joinRegion = (lease: HeldLease, scope: Scope.Scope, fiber: Fiber.Fiber<unknown, unknown>): void => {
+  const watched = watchedBy(scope)
+  if (watched === undefined) return
+  lease.useInRegion()
+  const region = ofScope(fiber.getRef(CurrentRegion), scope)
+  region?.leases.add(lease)
+  lease.watch(() => {
+    if (lease.ended === "Released") region?.leases.delete(lease)
+  })
+  watched.add(lease)
+}

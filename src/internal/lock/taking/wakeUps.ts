@@ -1,0 +1,65 @@
+/**
+ * One call's subscription to a backend's wake-ups, kept across attempts until it fires. A wake-up is only a hint and
+ * costs one attempt. Repeated wake-ups are delayed, so that a backend can't cause a busy loop.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import type { LockBackend } from "../../../LockBackend.ts"
+import type { LockRequest } from "../holding/heldLease.ts"
+
+/** Only a caller that the backend has refused has one. */
+export class WakeUps {
+  isDue = false
+  private readonly subscribe: () => Fiber.Fiber<void, unknown>
+  private subscription: Fiber.Fiber<void, unknown> | undefined
+  /** How many wake-ups in a row have not led to the lock. */
+  private wasted = 0
+  private wake: (() => void) | undefined
+
+  constructor(backend: LockBackend["Service"], { fiber, key, part }: LockRequest, ownerId: string) {
+    const turn = Effect.suspend(() => backend.awaitTurn!({ key, ownerId, part }))
+    this.subscribe = () => Effect.runForkWith(fiber.context)(turn)
+  }
+
+  /** Milliseconds to wait before subscribing: 0 at first, doubling with each wasted wake-up. */
+  get delay(): number {
+    return Math.min(2 ** this.wasted - 1, 50)
+  }
+
+  /** An attempt was due without a wake-up. */
+  resetDelay(): void {
+    this.wasted = 0
+  }
+
+  /** Sets what is called when it fires. */
+  onWake(wake: (() => void) | undefined): void {
+    this.wake = wake
+  }
+
+  /** Takes the wake-up, if there is one. */
+  take(): boolean {
+    const { isDue } = this
+    this.isDue = false
+    if (isDue) this.wasted++
+    return isDue
+  }
+
+  /** Subscribes, unless it already has. If the subscription fails, the caller falls back to polling. */
+  start(): void {
+    if (this.subscription !== undefined || this.isDue) return
+    this.subscription = this.subscribe()
+    this.subscription.addObserver((exit) => {
+      this.subscription = undefined
+      if (Exit.isFailure(exit)) return
+      this.isDue = true
+      this.wake?.()
+    })
+  }
+
+  /** Ends it; the backend cleans up on interruption. */
+  stop(): void {
+    this.wake = undefined
+    this.subscription?.interruptUnsafe()
+  }
+}
