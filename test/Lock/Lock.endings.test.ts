@@ -40,6 +40,27 @@ describe("the release of a lost lease", () => {
       assert.strictEqual(yield* Fiber.join(next), "in")
     }))
 
+  for (const step of [3, -3, -60_000]) {
+    it.effect(`the release waits for the finalizers although the wall clock moves by ${step} ms`, () =>
+      Effect.gen(function*() {
+        const { count, provide } = yield* backend()
+        const real = yield* Clock.Clock
+        let offset = 0
+        const clock = { ...real, currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + offset }
+        const guards = [Lock.guard(slowly(4), "k", { maxHold: "5 seconds" }), Lock.guard(Effect.never, "other")]
+        yield* Effect.forEach(guards, (each) => Effect.forkChild(each, start)).pipe(
+          provide,
+          Effect.provideService(Clock.Clock, clock)
+        )
+        yield* TestClock.adjust("6 seconds")
+        offset = step
+        yield* TestClock.adjust("2900 millis")
+        assert.strictEqual(count("release"), 0)
+        yield* TestClock.adjust("200 millis")
+        assert.strictEqual(count("release"), 1)
+      }))
+  }
+
   it.effect("the release waits for the end of the Lock.scoped that took the lease", () =>
     Effect.gen(function*() {
       const world = yield* backend()

@@ -352,6 +352,15 @@ describe("steps of the wall clock", () => {
       assert.deepStrictEqual(leases.map(({ calls }) => calls), Array(3).fill([{ monotonic: 6_000, wall: 3_606_000 }]))
     }))
 
+  it.effect("an entry for which only the monotonic clock counts is not called early", () =>
+    Effect.gen(function*() {
+      const { once, state } = yield* makeTimer
+      const [lease, wait] = [once(60_000), once(60_000, Infinity)]
+      state.wallAhead = 3
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual([lease.calledAt, wait.calledAt], [[1_000], [60_000]])
+    }))
+
   it.effect("entries are called once for each step, not at every tick after it", () =>
     Effect.gen(function*() {
       const { every, state } = yield* makeTimer

@@ -78,7 +78,6 @@ export class Grant implements Hold, TimerEntry {
   readonly part: Part | undefined
   readonly granted: Granted
   readonly renewal: Renewal
-  readonly ttl: number
   dueAt = 0
   heapIndex = -1
   holder: HeldLease | undefined
@@ -103,7 +102,6 @@ export class Grant implements Hold, TimerEntry {
     this.ownerId = granted.ownerId
     this.part = request.part
     this.granted = granted
-    this.ttl = request.options.ttl
     this.options = request.options
     this.context = request.context
     this.heldSince = now
@@ -185,6 +183,11 @@ export class Grant implements Hold, TimerEntry {
   // time
   // ---------------------------------------------------------------------------
 
+  /** Only trust depends on the wall clock. A step of it must not cut short the time that lost work has to stop. */
+  get ttl(): number {
+    return this.isLive ? this.options.ttl : Infinity
+  }
+
   onDue(now: Lease.Stamp): void {
     const { renewal } = this
     if (this.state === "stopping") return this.sendDueRelease(now)
@@ -222,7 +225,7 @@ export class Grant implements Hold, TimerEntry {
     // The work may have ended as soon as it was notified.
     if (this.state !== "stopping") return
     // Release at the latest when our last request can no longer keep the lease alive.
-    this.dueAt = this.renewal.lastSentAt + this.ttl
+    this.dueAt = this.renewal.lastSentAt + this.options.ttl
     this.timer.schedule(this, now)
   }
 

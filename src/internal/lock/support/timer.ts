@@ -21,7 +21,10 @@ export interface TimerEntry {
   dueAt: number
   /** The index in the timer's heap, or −1. Only the timer writes it. */
   heapIndex: number
-  /** A step of the wall clock is noticed within a tenth of this. `Infinity` if only the monotonic clock counts. */
+  /**
+   * `Infinity` if only the monotonic clock counts: the entry is never called early. Otherwise it is also called after a
+   * step of the wall clock, within a tenth of this.
+   */
   readonly ttl: number
   /** Does what is due at `now` and sets a later `dueAt`, or leaves the timer. */
   onDue(now: Lease.Stamp): void
@@ -126,12 +129,12 @@ export class Timer {
     this.ticking = true
     const now = this.readClock()
     // The wall clock was set, or ran ahead of the monotonic one because the machine slept. Trust ends by the larger
-    // difference, but the heap is ordered by monotonic time, so every entry must be rechecked.
+    // difference, but the heap is ordered by monotonic time, so every lease must be rechecked.
     const lead = now.wall - now.monotonic
     if (Math.abs(lead - this.wallLead) > clockNoise) {
       this.wallLead = lead
       for (const entry of this.heap.slice()) {
-        if (entry.heapIndex >= 0) this.due(entry)
+        if (entry.heapIndex >= 0 && entry.ttl < Infinity) this.due(entry)
       }
     }
     let first = this.heap[0]

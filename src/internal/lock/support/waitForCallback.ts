@@ -62,18 +62,14 @@ class Deadline implements TimerEntry {
   heapIndex = -1
   readonly ttl = Infinity
   dueAt: number
+  readonly onDue: () => void
   private readonly timer: Timer
-  private readonly expire: () => void
 
   constructor(timer: Timer, now: Lease.Stamp, millis: number, expire: () => void) {
     this.timer = timer
     this.dueAt = now.monotonic + (millis > 0 ? Math.max(millis, shortestWait) : millis)
-    this.expire = expire
+    this.onDue = expire
     timer.schedule(this, now)
-  }
-
-  onDue(now: Lease.Stamp): void {
-    if (this.dueAt <= now.monotonic + Lease.roundOff) this.expire()
   }
 
   cancel(): void {

@@ -14,7 +14,8 @@ export const generate = (seed: number, backend: Program["backend"]): Program => 
     disorder: draw.oneOf([0, 0.02, 0.1]),
     callers: draw.some(1, 5, () => draw.caller()),
     events: draw.some(0, 3, () => draw.event(backend)),
-    connections: draw.oneOf([0, 0, 1, 2])
+    connections: draw.oneOf([0, 0, 1, 2]),
+    clockStep: draw.oneOf([0, 3, 5])
   }
 }
 
@@ -68,7 +69,7 @@ class Draw {
     if (inScope && drawn > 0.92) return { _tag: "Release" }
     if (inScope && drawn > 0.84) return this.take()
     const millis = this.oneOf([0, 10, 100, this.ttls([0.1, 0.4, 0.7]), this.ttls([1.1, 1.6])])
-    return { _tag: "Work", millis, cleanup: this.oneOf([0, 0, 40]) }
+    return { _tag: "Work", millis, cleanup: this.oneOf([0, 0, 40, 120]) }
   }
 
   private block(depth: number, inScope: boolean): Step {

@@ -108,4 +108,10 @@ export class History {
   readonly interruptedAt = new Map<number, number>()
   /** Violations that need no judge: a defect, a run that never ends, or a leaked fiber. */
   readonly wrongs: Array<string> = []
+  /** By how much a wall clock may be ahead. */
+  readonly clockStep: number
+
+  constructor(clockStep: number) {
+    this.clockStep = clockStep
+  }
 }

@@ -264,7 +264,8 @@ const hasCause = (history: History, holding: Holding): boolean => {
   if (loss!.reason !== "Expired") return history.breaks.some(({ ownerId }) => ownerId === lease.ownerId)
   // One of several keys may have been granted long before the last.
   const held = at - (call.ask.what === "all" ? call.from : holding.from) + tick
-  if (held >= maxHold) return true
+  // Trust ends by the clock that is ahead.
+  if (held + history.clockStep >= maxHold) return true
   if (renewEvery === false) return held >= ttl / 2
   const faults = history.faults.filter((fault) => isOf(fault, call.process, key) && isDuring(fault, at - ttl, at))
   const timeLost = faults.reduce(

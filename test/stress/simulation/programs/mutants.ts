@@ -78,6 +78,12 @@ const others: ReadonlyArray<Mutant> = [
     replace: "return false"
   },
   {
+    name: "a step of the wall clock releases a lost lease while its finalizers run",
+    file: "internal/lock/holding/grant.ts",
+    find: "this.isLive ? this.options.ttl : Infinity",
+    replace: "this.options.ttl"
+  },
+  {
     name: "a lock has no cooldown",
     file: "internal/lock/holding/heldLease.ts",
     find: "Exit.isSuccess(exit) ? this.options.restFor : 0",

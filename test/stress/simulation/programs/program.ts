@@ -70,6 +70,8 @@ export interface Program {
   readonly events: ReadonlyArray<Event>
   /** How many operations each process sends at once; 0 for all. */
   readonly connections: number
+  /** Each process's wall clock steps forward and back by this much, at any moment. A busy process sees the same. */
+  readonly clockStep: number
 }
 
 export const allKeys: ReadonlyArray<string> = ["a", "b", "c"]

@@ -2,6 +2,7 @@
  * Runs a program in virtual time: its processes with their layers, its callers, and what happens to them.
  */
 import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -14,7 +15,7 @@ import { OwnerIds } from "../../../../src/internal/lock/support/ownerId.ts"
 import * as Lock from "../../../../src/Lock.ts"
 import { LockBackend } from "../../../../src/LockBackend.ts"
 import { Process } from "../../../../src/testing/simulation/Process.ts"
-import { World } from "../../../../src/testing/simulation/World.ts"
+import { chance, World } from "../../../../src/testing/simulation/World.ts"
 import { RunningCaller, type Stage } from "./caller.ts"
 import { History } from "./history.ts"
 import { type Caller, type Event, type Program } from "./program.ts"
@@ -27,7 +28,7 @@ const maxSteps = 1_000_000
 /** What happened; in words too, if they are to be kept. */
 export const run = (program: Program, keepHistory = false): Stage => {
   const world = new World(program.seed, { disorder: program.disorder, keepHistory })
-  const stage = { program, world, history: new History() }
+  const stage = { program, world, history: new History(program.clockStep) }
   const { callers, defaults, events } = program
   const operatorId = 1 + Math.max(0, ...[...callers, ...events].map((each) => "process" in each ? each.process : 0))
   const processes = Array.from({ length: operatorId + 1 }, (_, id) => new Process(world, id, program.seed, 1))
@@ -83,7 +84,7 @@ class Host {
   private readonly scope = Scope.makeUnsafe()
   private context: Context.Context<LockBackend>
 
-  constructor(stage: Stage, { context, id }: Process, layer: Layer.Layer<LockBackend, unknown>) {
+  constructor(stage: Stage, { clock, context, id }: Process, layer: Layer.Layer<LockBackend, unknown>) {
     const { history, world } = stage
     const logger = Logger.make(({ message }) => {
       history.lines.push({ at: world.now, process: id, text: String(message) })
@@ -93,6 +94,7 @@ class Host {
     this.stage = stage
     this.id = id
     this.context = context.pipe(
+      Context.add(Clock.Clock, stepping(clock, stage, id)),
       Context.add(References.MinimumLogLevel, "Warn"),
       Context.add(Logger.CurrentLoggers, new Set([logger])),
       Context.add(OwnerIds, () => `p${id}o${ownerIds++}`)
@@ -123,6 +125,20 @@ class Host {
       if (Exit.isFailure(exit) && Cause.hasDies(exit.cause)) this.stage.history.wrongs.push(Cause.pretty(exit.cause))
     })
     return fiber
+  }
+}
+
+/** In each millisecond, the wall clock is either right or one step ahead. */
+const stepping = (clock: Clock.Clock, { program: { clockStep, seed }, world }: Stage, id: number): Clock.Clock => {
+  const isAhead = () => chance(seed, 22, id, Math.floor(world.now))() < 0.5
+  const millis = () => clock.currentTimeMillisUnsafe() + (clockStep > 0 && isAhead() ? clockStep : 0)
+  const nanos = () => BigInt(millis()) * 1_000_000n
+  return {
+    ...clock,
+    currentTimeMillisUnsafe: millis,
+    currentTimeMillis: Effect.sync(millis),
+    currentTimeNanosUnsafe: nanos,
+    currentTimeNanos: Effect.sync(nanos)
   }
 }
 

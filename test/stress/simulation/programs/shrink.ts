@@ -12,9 +12,10 @@ export const shrink = (program: Program, fails: (program: Program) => boolean): 
 }
 
 function* simplerPrograms(program: Program): Generator<Program> {
-  const { backend, callers, connections, defaults, disorder, events, latency } = program
+  const { backend, callers, clockStep, connections, defaults, disorder, events, latency } = program
   for (const each of simplerLists(callers, simplerCallers)) yield { ...program, callers: each }
   for (const each of simplerLists(events, () => [])) yield { ...program, events: each }
+  if (clockStep > 0) yield { ...program, clockStep: 0 }
   if (disorder > 0) yield { ...program, disorder: 0 }
   if (latency > 0) yield { ...program, latency: 0 }
   if (connections > 0) yield { ...program, connections: 0 }
