@@ -1,7 +1,7 @@
 /** More requests than a driver's pool carries: they wait in the core. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
-import { Job, Lock, LockBackendError, Permits, withLock } from "effect-lock"
+import { Duration, Effect, Exit, Fiber, Option, Schedule, Scope } from "effect"
+import { Job, Lock, type LockBackend, LockBackendError, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { backend, hold, start } from "../support/stubBackend.ts"
 import { log, many, pooled, timed } from "./pool.ts"
@@ -124,11 +124,71 @@ describe("a burst of callers", () => {
       const pollers = yield* fork(
         many(100, (n) => Lock.guard(Effect.void, `k${n}`, options)).pipe(provide, log().logged)
       )
-      yield* TestClock.adjust("8 seconds")
+      // By now each has had its first answer.
+      yield* TestClock.adjust("12 seconds")
       const free = yield* fork(Lock.guardIfAvailable(Effect.void, "free", options).pipe(provide))
       yield* TestClock.adjust("200 millis")
       assert.deepStrictEqual(free.pollUnsafe(), Exit.succeed(Option.some(undefined)))
       yield* Effect.andThen(fork(Fiber.interrupt(pollers)), TestClock.adjust("10 seconds"))
+    }))
+
+  for (const backendHas of ["wake-ups", "no wake-ups"]) {
+    it.effect(`callers for free locks do not keep out a waiter, with ${backendHas}`, () =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* pooled({ connections: 1, wakesUp: backendHas === "wake-ups" })
+        const other = yield* hold(real, "k", "other")
+        const waiter = yield* fork(Lock.guard(Effect.void, "k").pipe(provide))
+        const batch = yield* fork(many(10, (n) => Effect.forever(Lock.guard(Effect.void, `k${n}`))).pipe(provide))
+        yield* TestClock.adjust("3 seconds")
+        yield* other.release
+        yield* TestClock.adjust("2200 millis")
+        assert.deepStrictEqual(waiter.pollUnsafe(), Exit.void)
+        yield* Effect.andThen(fork(Fiber.interrupt(batch)), TestClock.adjust("10 seconds"))
+      }))
+  }
+
+  for (const [wasDoing, pause] of [["sleeps", "1 hour"], ["waits to poll", "1 millis"]] as const) {
+    it.effect(`a waiter that is woken while it ${wasDoing} passes the polls and the first attempts of others`, () =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* pooled({ connections: 1 })
+        const quietly = <A, E>(self: Effect.Effect<A, E, LockBackend>) => fork(self.pipe(provide, log().logged))
+        const other = yield* hold(real, "k", "other")
+        yield* many(100, (n) => hold(real, `held${n}`, "other"))
+        const waiter = yield* quietly(Lock.guard(Effect.void, "k", { schedule: Schedule.spaced(pause) }))
+        const pollers = yield* quietly(many(100, (n) => Lock.guard(Effect.void, `held${n}`)))
+        const batch = yield* quietly(many(100, (n) => Effect.forever(Lock.guard(Effect.void, `free${n}`))))
+        yield* TestClock.adjust("20 seconds")
+        yield* other.release
+        // Each of the two other lines takes seconds.
+        yield* TestClock.adjust("200 millis")
+        assert.deepStrictEqual(waiter.pollUnsafe(), Exit.void)
+        yield* Effect.andThen(fork(Fiber.interruptAll([pollers, batch])), TestClock.adjust("1 minute"))
+      }))
+  }
+
+  it.effect("waiters that are woken all the time do not keep out a caller for a free lock", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend((real) => ({
+        connections: 1,
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), "20 millis"),
+        awaitTurn: () => Effect.void
+      }))
+      yield* many(20, (n) => hold(real, `k${n}`, "other"))
+      const waiters = yield* fork(many(20, (n) => Lock.guard(Effect.void, `k${n}`)).pipe(provide))
+      yield* TestClock.adjust("5 seconds")
+      const free = yield* fork(Lock.guard(Effect.void, "free").pipe(provide))
+      yield* TestClock.adjust("100 millis")
+      assert.deepStrictEqual(free.pollUnsafe(), Exit.void)
+      yield* Effect.andThen(fork(Fiber.interrupt(waiters)), TestClock.adjust("10 seconds"))
+    }))
+
+  it.effect("a burst is served by a server that takes more than a quarter of the timeout for each attempt", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 128, roundTrip: 400 })
+      const one = (n: number) => Lock.guardIfAvailable(Effect.void, `k${n}`, { ttl: "5 seconds" })
+      const callers = yield* fork(many(100, one).pipe(provide, log().logged))
+      yield* TestClock.adjust("1 minute")
+      assert.isTrue((yield* Fiber.join(callers)).every(Option.isSome))
     }))
 
   it.effect("a caller with a short wait gets the outcome of the queued attempt before it", () =>
@@ -216,6 +276,17 @@ describe("renewals", () => {
       yield* fork(many(10, (n) => Lock.guard(Effect.void, `k${n}`)).pipe(provide, log().logged, Effect.ignore))
       yield* TestClock.adjust("2 minutes")
       yield* Fiber.join(held)
+    }))
+
+  it.effect("a burst of releases does not hold back renewals", () =>
+    Effect.gen(function*() {
+      const { link, provide } = yield* pooled({ connections: 1, roundTrip: 2 })
+      const held = yield* fork(Lock.guard(Effect.sleep("8 seconds"), "held", { ttl: "2 seconds" }).pipe(provide))
+      yield* fork(many(100, (n) => Lock.guard(Effect.sleep("1 second"), `k${n}`)).pipe(provide, log().logged))
+      yield* TestClock.adjust("500 millis")
+      link.roundTrip = 50
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(held.pollUnsafe(), Exit.void)
     }))
 
   it.effect("a queued renewal is dropped if its lease ends first", () =>

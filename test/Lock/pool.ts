@@ -10,12 +10,14 @@ export interface Driver {
   readonly workers?: number | undefined
   /** Milliseconds. */
   readonly roundTrip?: number | undefined
+  /** Whether it tells waiters of a release. By default it does. */
+  readonly wakesUp?: boolean
 }
 
 export type Operation = "acquire" | "renew" | "release" | "inspect"
 
 /** `link` can be changed while the test runs. `hangs` selects operations that get no answer, and keep no connection. */
-export const pooled = ({ connections, roundTrip = 20, workers = connections }: Driver, of?: Service) =>
+export const pooled = ({ connections, roundTrip = 20, wakesUp = true, workers = connections }: Driver, of?: Service) =>
   Effect.gen(function*() {
     const pool = Semaphore.makeUnsafe(workers ?? Number.MAX_SAFE_INTEGER)
     const link = { roundTrip, hangs: (_operation: Operation, _key: string) => false, inDriver: 0, mostInDriver: 0 }
@@ -34,6 +36,7 @@ export const pooled = ({ connections, roundTrip = 20, workers = connections }: D
       return {
         ...real,
         connections,
+        awaitTurn: wakesUp ? real.awaitTurn : undefined,
         tryAcquire: (request) => carry("acquire", request.key, () => real.tryAcquire(request)),
         renew: (request) => carry("renew", request.key, () => real.renew(request)),
         release: (request) => carry("release", request.key, () => real.release(request)),

@@ -38,7 +38,7 @@ export const traces = ({ service }: World) => {
     queues: Map<string, unknown>
     leases: Set<unknown>
     acquiring: number
-    sendQueue: { others: { load: number } } | undefined
+    sendQueue: { inFlight: Record<string, number> } | undefined
     timers: Array<{ size: number; fiber: unknown; isIdling: boolean }>
   } | undefined
   return state === undefined
@@ -46,7 +46,7 @@ export const traces = ({ service }: World) => {
     : [
       state.queues.size,
       state.leases.size,
-      state.acquiring + (state.sendQueue?.others.load ?? 0),
+      Object.values(state.sendQueue?.inFlight ?? {}).reduce((sum, count) => sum + count, state.acquiring),
       // An idle backend keeps its timer for a moment.
       state.timers.filter(({ isIdling, size, fiber }) => size > 0 || (fiber !== undefined && !isIdling)).length
     ]

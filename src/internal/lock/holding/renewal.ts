@@ -188,7 +188,7 @@ export class Renewal {
         return callWithTimeout(link, call, Effect.suspend(() => backend.renew(request)))
       })
       const until = sentAt.monotonic + Lease.remainingTrust(this.trust, sentAt)
-      return Effect.match(sendQueue?.through(call, { timer, millis: Infinity, part, until }, sent) ?? sent, {
+      return Effect.match(sendQueue?.through(call, { part, timer, until }, Infinity, sent) ?? sent, {
         onSuccess: (reply) => {
           outage.onAnswered(context)
           if (!grant.isLive) return undefined

@@ -32,8 +32,7 @@ export const callForOperator = <A>(
     backendState.isClosed ? Effect.fail(closedError(call.backend, operation, key)) : sent
   )
   const timer = backendState.timerOf(fiber, fiber.getRef(Clock.Clock))
-  const waiting = { millis: leastWaitToSend(call), timer, until: timer.now().monotonic }
-  return backendState.sendQueue?.through(call, waiting, unlessClosed) ?? unlessClosed
+  return backendState.sendQueue?.through(call, { timer }, leastWaitToSend(call), unlessClosed) ?? unlessClosed
 }
 
 /** The error for an operation that the backend does not support. */

@@ -21,9 +21,10 @@ export class AttemptWindow {
 
   /** An attempt that had to wait for its connection has ended, `took` milliseconds after it was sent. */
   onEnded(took: number, budget: number, isAnswered: boolean): void {
-    // A distant server is slow for each attempt, however few there are. But no attempt should come near its timeout.
-    const isSlow = took > Math.min(Math.max(budget / 20, 3 * this.fastest), budget / 4)
-    if (isAnswered) this.fastest = isSlow && this.size === smallest ? took : Math.min(this.fastest, took)
+    // No attempt should come near its timeout. But a distant server is slow for each attempt, however few there are.
+    const { fastest } = this
+    const isSlow = took > Math.min(Math.max(budget / 20, 3 * fastest), Math.max(budget / 4, 1.2 * fastest))
+    if (isAnswered) this.fastest = isSlow && this.size === smallest ? took : Math.min(fastest, took)
     if (isSlow) this.size = Math.max(this.size - 1, smallest)
     else if (isAnswered && this.size < this.largest) this.size++
   }

@@ -2,8 +2,11 @@
  * The operations that wait for one of a backend's connections. They wait here and not in the driver's pool, where they
  * would use up their timeout, count as unanswered, and stand before renewals.
  *
- * Renewals go first, then releases, then everything else. An operation counts only those in flight that are at least as
- * urgent. So attempts that hang never hold back a renewal, and at most three times the limit is in flight.
+ * Renewals go first, by the end of their leases. Releases follow. The rest take turns in three lines, each by arrival:
+ * waiters that were woken, polls, and all other operations. So none of these can keep out another.
+ *
+ * An operation is sent when fewer than `connections` that are at least as urgent are in flight. So attempts that hang
+ * never hold back a renewal, and at most three times that number is in flight.
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -19,6 +22,18 @@ import { signalWithin, type Timers } from "../support/waitForCallback.ts"
 import { AttemptWindow } from "./attemptWindow.ts"
 import type { Call } from "./callTimeout.ts"
 
+/** Why a waiter asks again: something says that the lock may be free, or nothing does. */
+export type Retry = "woken" | "poll"
+
+/** What decides an operation's place. */
+export interface Placing {
+  readonly timer: Timer
+  readonly part?: Part | undefined
+  readonly retry?: Retry | undefined
+  /** For a renewal: when its lease stops being trusted, in monotonic milliseconds. */
+  readonly until?: number
+}
+
 /** One operation, from `enter` on. It must `leave` once, however it ends. Only the queue changes it. */
 export interface Ticket {
   readonly call: Call
@@ -32,10 +47,10 @@ export interface Ticket {
 
 /** Operations that are admitted together, and count as one. */
 interface Group {
-  readonly line: Line
+  line: Line
   /** The key if its members are for parts of a lock, or `anyKey`. Only such a group takes in others. */
   readonly key: string | undefined
-  /** Orders its line, in monotonic milliseconds. For renewals, it is when the first of their leases stops being trusted. */
+  /** For renewals, when the first of their leases stops being trusted. Otherwise 0. */
   readonly until: number
   members: number
   isAdmitted: boolean
@@ -52,9 +67,13 @@ export class SendQueue {
   private readonly limit: number
   private readonly window: AttemptWindow
   private readonly renewsTogether: boolean
-  private readonly renewals = new Line()
-  private readonly releases = new Line(this.renewals)
-  private readonly others: Line
+  /** How many groups of each urgency are in flight. */
+  private readonly inFlight = { renew: 0, release: 0, rest: 0 }
+  private readonly renewals = new Line("renew")
+  private readonly releases = new Line("release")
+  private readonly rest = { woken: new Line("rest"), poll: new Line("rest"), other: new Line("rest") }
+  /** The line that has waited longest for its turn comes first. */
+  private readonly turns = new Set([this.rest.woken, this.rest.other, this.rest.poll])
   private warnedAt = -Infinity
 
   constructor(link: SendQueue["link"], limit: number, renewsTogether: boolean) {
@@ -62,33 +81,40 @@ export class SendQueue {
     this.limit = limit
     this.renewsTogether = renewsTogether
     this.window = new AttemptWindow(limit)
-    this.others = new Line(this.releases, this.window)
   }
 
-  /** Admits an operation, or puts it in line by `until`. */
-  enter(call: Call, timer: Timer, part: Part | undefined, until = 0): Readonly<Ticket> {
+  /** Admits an operation, or puts it in line. */
+  enter(call: Call, { part, retry, timer, until = 0 }: Placing): Readonly<Ticket> {
     const { key, operation } = call
-    const line = operation === "renew" ? this.renewals : operation === "release" ? this.releases : this.others
+    const { releases, renewals, rest } = this
+    const line = operation === "renew" ? renewals : operation === "release" ? releases : rest[retry ?? "other"]
     const shared = part !== undefined ? key : operation === "renew" && this.renewsTogether ? anyKey : undefined
-    const group = line.join(shared, until) ?? line.open(shared, until, this.limit)
+    const group = line.join(shared, until) ?? this.open(line, shared, until)
     return { call, timer, group, unsentSince: group.isAdmitted ? Infinity : timer.now().monotonic, sentAt: undefined }
+  }
+
+  /** A wake-up has come. A poll that still waits is no poll any more. */
+  onWoken({ group }: Ticket): void {
+    if (group.isAdmitted || group.line !== this.rest.poll) return
+    group.line.remove(group)
+    this.rest.woken.add(group)
   }
 
   /** An operation has ended, or will not be sent. */
   leave({ call, group, sentAt, timer }: Ticket, isAnswered: boolean): void {
     if (isAnswered) this.answers++
     if (--group.members > 0) return
-    if (!group.isAdmitted) return group.line.remove(group)
+    if (!group.isAdmitted) return void group.line.remove(group)
     // A group counts as one, for its last member.
     if (call.operation === "acquire" && sentAt !== undefined) {
       this.window.onEnded(timer.now().monotonic - sentAt, call.budget, isAnswered)
     }
-    group.line.inFlight--
+    this.inFlight[group.line.urgency]--
     // Renewals that share a request would fill every connection long before they fall behind. Until then they go last.
-    if (!this.renewals.hasOnly(anyKey)) this.renewals.admitUpTo(this.limit)
-    this.releases.admitUpTo(this.limit)
-    this.others.admitUpTo(this.limit)
-    this.renewals.admitUpTo(this.limit)
+    if (!this.renewals.hasOnly(anyKey)) this.admitFrom(this.renewals)
+    this.admitFrom(this.releases)
+    this.admitInTurns()
+    this.admitFrom(this.renewals)
   }
 
   /**
@@ -122,11 +148,12 @@ export class SendQueue {
   /** Runs `send`, which includes its timeout, once it is admitted. Waiting for that can be interrupted. */
   through<A>(
     call: Call,
-    { millis, part, timer, until }: { millis: number; part?: Part | undefined; timer: Timer; until: number },
+    placing: Placing,
+    millis: number,
     send: Effect.Effect<A, LockBackendError>
   ): Effect.Effect<A, LockBackendError> {
     return Effect.acquireUseRelease(
-      Effect.sync(() => this.enter(call, timer, part, until)),
+      Effect.sync(() => this.enter(call, placing)),
       (ticket) => ticket.group.isAdmitted ? send : Effect.andThen(this.admission(ticket, millis), send),
       (ticket, exit) => Effect.sync(() => this.leave(ticket, Exit.isSuccess(exit)))
     )
@@ -134,7 +161,7 @@ export class SendQueue {
 
   /** The backend closes. Only releases are still sent, so the others need not wait to learn that. */
   close(): void {
-    this.others.admitAll()
+    for (const line of this.turns) while (line.first !== undefined) this.admit(line.remove(line.first))
   }
 
   /** The error of an operation that was not sent within `millis`, although the backend answers. */
@@ -144,6 +171,40 @@ export class SendQueue {
     const error = notSent(call, after, `not sent within ${rounded(after)}: ${why}`)
     overloads.add(error)
     return error
+  }
+
+  private open(line: Line, key: string | undefined, until: number): Group {
+    const links = { sleepers: undefined, previous: undefined, next: undefined }
+    const group: Group = { line, key, until, members: 1, isAdmitted: false, ...links }
+    if (this.hasRoom(line)) this.admit(group)
+    else line.add(group)
+    return group
+  }
+
+  private hasRoom({ urgency }: Line): boolean {
+    const { inFlight: { release, renew, rest }, limit } = this
+    if (urgency === "rest") return renew + release + rest < limit && rest < this.window.size
+    return (urgency === "renew" ? renew : renew + release) < limit
+  }
+
+  private admitFrom(line: Line): void {
+    while (line.first !== undefined && this.hasRoom(line)) this.admit(line.remove(line.first))
+  }
+
+  // A line that was served goes to the end of the set, so the loop comes to it again.
+  private admitInTurns(): void {
+    for (const line of this.turns) {
+      if (line.first === undefined || !this.hasRoom(line)) continue
+      this.admit(line.remove(line.first))
+      this.turns.delete(line)
+      this.turns.add(line)
+    }
+  }
+
+  private admit(group: Group): void {
+    group.isAdmitted = true
+    this.inFlight[group.line.urgency]++
+    group.sleepers?.forEach((wake) => wake())
   }
 
   private admittedWithin(group: Group, millis: number, fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> {
@@ -206,28 +267,16 @@ const overloads = new WeakSet<LockBackendError>()
 const notSent = ({ backend, key, operation }: Call, after: Duration.Duration, detail: string): LockBackendError =>
   backendError(backend, operation, key, new TimedOut({ after, detail, outcome: "none" }))
 
-/** The waiting groups of one urgency, by `until` and then by arrival. A linked list, because any of them may leave. */
+/** Waiting groups, by `until` and then by arrival. A linked list, because any of them may leave. */
 class Line {
-  inFlight = 0
-  private readonly moreUrgent: Line | undefined
-  private readonly window: AttemptWindow | undefined
-  private first: Group | undefined
+  readonly urgency: "renew" | "release" | "rest"
+  first: Group | undefined
   private last: Group | undefined
   /** The latest waiting group of each key. */
   private readonly latest = new Map<string, Group>()
 
-  constructor(moreUrgent?: Line, window?: AttemptWindow) {
-    this.moreUrgent = moreUrgent
-    this.window = window
-  }
-
-  /** How many groups in flight are at least as urgent as this line's. */
-  get load(): number {
-    return this.inFlight + (this.moreUrgent?.load ?? 0)
-  }
-
-  hasRoom(limit: number): boolean {
-    return this.load < limit && this.inFlight < (this.window?.size ?? limit)
+  constructor(urgency: Line["urgency"]) {
+    this.urgency = urgency
   }
 
   /** Whether one group waits, and that is for `key`. */
@@ -244,16 +293,8 @@ class Line {
     return group
   }
 
-  /** A new group, which is admitted if there is room. */
-  open(key: string | undefined, until: number, limit: number): Group {
-    const links = { sleepers: undefined, previous: undefined, next: undefined }
-    const group: Group = { line: this, key, until, members: 1, isAdmitted: false, ...links }
-    if (this.hasRoom(limit)) this.admit(group)
-    else this.add(group)
-    return group
-  }
-
-  private add(group: Group): void {
+  add(group: Group): void {
+    group.line = this
     let before = this.last
     while (before !== undefined && before.until > group.until) before = before.previous
     this.link(group, before === undefined ? this.first : before.next)
@@ -261,29 +302,11 @@ class Line {
     if (group.key !== undefined) this.latest.set(group.key, group)
   }
 
-  remove(group: Group): void {
+  remove(group: Group): Group {
     this.link(group.previous, group.next)
     group.previous = group.next = undefined
     if (group.key !== undefined && this.latest.get(group.key) === group) this.latest.delete(group.key)
-  }
-
-  admit(group: Group): void {
-    group.isAdmitted = true
-    this.inFlight++
-    group.sleepers?.forEach((wake) => wake())
-  }
-
-  admitUpTo(limit: number): void {
-    while (this.first !== undefined && this.hasRoom(limit)) this.admitFirst(this.first)
-  }
-
-  admitAll(): void {
-    while (this.first !== undefined) this.admitFirst(this.first)
-  }
-
-  private admitFirst(first: Group): void {
-    this.remove(first)
-    this.admit(first)
+    return group
   }
 
   private link(earlier: Group | undefined, later: Group | undefined): void {

@@ -62,7 +62,7 @@ export const sendRelease = (release: Release, left = Infinity): Effect.Effect<vo
 
 const sendThrough = (sendQueue: SendQueue, release: Release, call: Call): Effect.Effect<void> => {
   const { link, operationTimeout, part, retryUntil, timer } = release
-  const ticket = sendQueue.enter(call, timer, part)
+  const ticket = sendQueue.enter(call, { part, timer })
   const leave = (isAnswered: boolean) => sendQueue.leave(ticket, isAnswered)
   if (ticket.group.isAdmitted) return send(release, call, leave)
   const since = timer.now().monotonic

@@ -40,7 +40,7 @@ const run = (caller: Caller, step: Step): Outcome => {
     case "Line":
       return Effect.flatMap(waitInLine(caller), next)
     case "Attempt":
-      return Effect.flatMap(attempt(caller, step.at), (answer) => next(decide(caller, answer)))
+      return Effect.flatMap(attempt(caller, step.at, step.retry), (answer) => next(decide(caller, answer)))
     case "Pause":
       return Effect.flatMap(pause(caller, step.reply), next)
     case "BackOff":

@@ -3,7 +3,7 @@
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import { roundOff, type Stamp } from "../../../Lease.ts"
+import type { Stamp } from "../../../Lease.ts"
 import type { Acquired, Held } from "../../../LockBackend.ts"
 import type { LockBackendError } from "../../../LockError.ts"
 import { closedError } from "../backendState.ts"
@@ -11,22 +11,16 @@ import { HandOvers } from "../queueing/handOver.ts"
 import { LocalQueue } from "../queueing/localQueue.ts"
 import { callUninterruptibly, timedOut } from "../sending/callTimeout.ts"
 import { heldByUnknown, isAcquired, isHeld, unknownReply } from "../sending/replyCheck.ts"
-import { isOverload, leastWaitToSend } from "../sending/sendQueue.ts"
+import { isOverload, leastWaitToSend, type Retry } from "../sending/sendQueue.ts"
 import { type Caller, giveUp, type Step } from "./caller.ts"
 import { overBeforeSent, wasRefusedInTime } from "./verdict.ts"
 
 /** A refusal, a failure, or the next step if there is nothing to decide. */
 export type Answer = Held | { readonly _tag: "Failed"; readonly error: LockBackendError } | Step
 
-/**
- * A poll that waits for a connection lets other attempts pass for this many milliseconds. Otherwise the polls for many
- * held locks would keep out callers for free ones, and a reservation would lapse before its waiter is heard.
- */
-const pollDeferral = 30_000
-
 /** Nothing has been sent while it waits for a connection, so that can be interrupted, and needs no release. */
-export const attempt = (caller: Caller, at: Stamp): Effect.Effect<Answer> => {
-  const ticket = caller.beginAttempt(at.monotonic + (at.monotonic + roundOff >= caller.pollAt ? pollDeferral : 0))
+export const attempt = (caller: Caller, at: Stamp, retry: Retry | undefined): Effect.Effect<Answer> => {
+  const ticket = caller.beginAttempt(retry)
   if (ticket === undefined || ticket.group.isAdmitted) return send(caller, at)
   const { backendState: { sendQueue, telemetry }, call, place, request: { fiber, timer } } = caller
   // However short its wait, a caller waits for a first answer.

@@ -15,7 +15,7 @@ import type { BackendState } from "../backendState.ts"
 import type { HeldLease, LockRequest } from "../holding/heldLease.ts"
 import { LocalQueue, type LocalWaiter, Place } from "../queueing/localQueue.ts"
 import type { Call } from "../sending/callTimeout.ts"
-import type { Ticket } from "../sending/sendQueue.ts"
+import type { Retry, Ticket } from "../sending/sendQueue.ts"
 import { sendRelease } from "../sending/sendRelease.ts"
 import { OwnerIds } from "../support/ownerId.ts"
 import type { Restore } from "../support/waitForCallback.ts"
@@ -28,7 +28,7 @@ export type AcquireError = LockContended | LockBackendError
 /** What a caller does next. The steps without data are in `line.ts`. */
 export type Step =
   | { readonly _tag: "Line" | "Rejoin" | "AwaitRelease" | "Listen" }
-  | { readonly _tag: "Attempt"; readonly at: Stamp }
+  | { readonly _tag: "Attempt"; readonly at: Stamp; readonly retry?: Retry | undefined }
   | { readonly _tag: "Pause"; readonly reply: Held }
   | { readonly _tag: "BackOff"; readonly millis: number }
   | { readonly _tag: "Restart"; readonly request: LockRequest }
@@ -62,8 +62,6 @@ export class CallerState implements LocalWaiter {
   ticket: Ticket | undefined
   /** How many parts this process had released when the last attempt was sent. */
   partsEnded = 0
-  /** From this monotonic time on, an attempt is only a poll: nothing says that the lock is free. */
-  pollAt = Infinity
   private refusals = 0
   private failures = 0
   private subscription: WakeUps | undefined
@@ -124,10 +122,6 @@ export class CallerState implements LocalWaiter {
     this.received = lease
   }
 
-  pollFrom(at: number): void {
-    this.pollAt = at
-  }
-
   countRefusal(): void {
     this.refusals++
   }
@@ -139,8 +133,11 @@ export class CallerState implements LocalWaiter {
 
   /** Its subscription to wake-ups, if the backend sends any. */
   wakeUps(): WakeUps | undefined {
-    const { backend } = this.backendState
-    return backend.awaitTurn && (this.subscription ??= new WakeUps(backend, this.request, this.ownerId))
+    const { backend, sendQueue } = this.backendState
+    return backend.awaitTurn && (this.subscription ??= new WakeUps(backend, this.request, this.ownerId, () => {
+      if (this.ticket !== undefined) sendQueue!.onWoken(this.ticket)
+      else this.queue.nudge?.()
+    }))
   }
 
   /** Its schedule's next delay in milliseconds; `undefined` if the schedule has ended. */
@@ -163,9 +160,9 @@ export class CallerState implements LocalWaiter {
   // ---------------------------------------------------------------------------
 
   /** Enters the backend's send queue, if it has one. */
-  beginAttempt(until: number): Ticket | undefined {
+  beginAttempt(retry: Retry | undefined): Ticket | undefined {
     const { backendState: { isClosed, sendQueue }, call, request: { part, timer } } = this
-    return this.ticket = isClosed ? undefined : sendQueue?.enter(call, timer, part, until)
+    return this.ticket = isClosed ? undefined : sendQueue?.enter(call, { part, retry, timer })
   }
 
   onSent(): void {

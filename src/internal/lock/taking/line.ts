@@ -8,7 +8,7 @@ import type { News } from "../queueing/localQueue.ts"
 import { leastWaitToSend } from "../sending/sendQueue.ts"
 import { signalWithin } from "../support/waitForCallback.ts"
 import { type Caller, giveUp, type Step } from "./caller.ts"
-import { attemptNow, retry } from "./pause.ts"
+import { askAgain, attemptNow } from "./pause.ts"
 import { failureOfTurn, unanswered, waitOver, wasRefusedInTime } from "./verdict.ts"
 
 /** The first step. Nothing happens between the call and an attempt that follows at once, so they share a clock reading. */
@@ -34,7 +34,7 @@ export const waitInLine = (caller: Caller): Effect.Effect<Step> =>
     if (place.woken !== undefined && place.woken !== "turn") return Effect.succeed(giveUp(place.woken))
     if (received !== undefined) return accept(caller, received)
     if (place.woken === "turn" || place.isInvited) {
-      return Effect.succeed(place.isInvited || queue.mayFit(place.part) ? attemptNow(caller) : retry(caller))
+      return Effect.succeed(place.isInvited || queue.mayFit(place.part) ? attemptNow(caller) : askAgain(caller))
     }
     const left = place.until - caller.now()
     if (left <= roundOff) return Effect.succeed(leaveLine(caller, "WaitOver"))

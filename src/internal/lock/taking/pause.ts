@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { roundOff, type Stamp } from "../../../Lease.ts"
 import type { Held } from "../../../LockBackend.ts"
+import type { Retry } from "../sending/sendQueue.ts"
 import { signalWithin } from "../support/waitForCallback.ts"
 import { type Caller, giveUp, type Step } from "./caller.ts"
 import { waitOver } from "./verdict.ts"
@@ -23,16 +24,21 @@ export const pause = (caller: Caller, { pollWithin, retryAfter }: Held): Effect.
     const free = Option.match(retryAfter, { onNone: () => Infinity, onSome: (d) => Duration.toMillis(d) + 1 })
     // Each attempt is a step of the schedule, and the caller's own may have few.
     const soon = pollWithin === undefined || options.ownSchedule ? Infinity : Duration.toMillis(pollWithin)
-    const millis = Math.min(delay, free, soon)
-    caller.pollFrom(pollWithin === undefined ? caller.now() + millis : Infinity)
     const wakeUps = caller.wakeUps()
     // If the backend sends no wake-ups, a part released by this process triggers the next attempt.
-    return sleep(caller, millis, wakeUps, () => wakeUps === undefined && queue.partsEnded !== caller.partsEnded)
+    const mayHaveRoom = () => wakeUps === undefined && queue.partsEnded !== caller.partsEnded
+    // With `pollWithin`, the backend keeps room for it, but not for long.
+    return Effect.map(
+      sleep(caller, Math.min(delay, free, soon), wakeUps, mayHaveRoom),
+      (isWoken) => askAgain(caller, isWoken || pollWithin !== undefined ? "woken" : "poll")
+    )
   })
 
 /** After a failure, sleeps for `millis`. */
 export const backOff = (caller: Caller, millis: number): Effect.Effect<Step> => {
-  if (caller.patience === "waits") return sleep(caller, millis, undefined, () => false)
+  if (caller.patience === "waits") {
+    return Effect.map(sleep(caller, millis, undefined, () => false), () => askAgain(caller))
+  }
   const slept = signalWithin<void>(caller.backendState, millis, () => () => {})
   return Effect.map(caller.restore(slept), () => attemptNow(caller))
 }
@@ -41,16 +47,16 @@ export const backOff = (caller: Caller, millis: number): Effect.Effect<Step> => 
 export const attemptNow = ({ request }: Caller, at: Stamp = request.timer.now()): Step => ({ _tag: "Attempt", at })
 
 /** Asks again, unless the wait is over. */
-export const retry = (caller: Caller): Step => {
-  const now = caller.request.timer.now()
-  return caller.isWaitOver(now.monotonic) ? giveUp(waitOver(caller)) : attemptNow(caller, now)
+export const askAgain = (caller: Caller, retry?: Retry): Step => {
+  const at = caller.request.timer.now()
+  return caller.isWaitOver(at.monotonic) ? giveUp(waitOver(caller)) : { _tag: "Attempt", at, retry }
 }
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
-/** Ends early at a wake-up, at the end of the wait, if the caller `mayHaveRoom`, or for the waiters behind it. */
+/** `true` after a wake-up, or if the caller `mayHaveRoom`. It also ends with the wait, or for the waiters behind it. */
 const sleep = Effect.fnUntraced(
   function*(caller: Caller, millis: number, wakeUps: WakeUps | undefined, mayHaveRoom: () => boolean) {
     const { backendState, place, queue } = caller
@@ -61,21 +67,17 @@ const sleep = Effect.fnUntraced(
         listenAt = Infinity
         wakeUps!.start()
       }
-      if (listenAt === Infinity && wakeUps?.take() === true) return retry(caller)
+      if (listenAt === Infinity && wakeUps?.take() === true) return true
       const { parked } = queue
       const until = Math.min(start + millis, place.until, parked === 0 ? Infinity : start + maxPauseWithWaiters)
       if (until <= now + roundOff || backendState.isClosed || mayHaveRoom()) break
       yield* caller.restore(signalWithin<void>(backendState, Math.min(until, listenAt) - now, (signal) => {
         if (wakeUps?.isDue === true || queue.parked !== parked || backendState.isClosed || mayHaveRoom()) signal()
-        const listen = (listener?: () => void) => {
-          queue.onNudge(listener)
-          wakeUps?.onWake(listener)
-        }
-        listen(signal)
-        return listen
+        queue.onNudge(signal)
+        return () => queue.onNudge(undefined)
       }))
     }
     wakeUps?.resetDelay()
-    return retry(caller)
+    return mayHaveRoom() || wakeUps?.isDue === true
   }
 )

@@ -12,14 +12,20 @@ import type { LockRequest } from "../holding/heldLease.ts"
 export class WakeUps {
   isDue = false
   private readonly subscribe: () => Fiber.Fiber<void, unknown>
+  private readonly onWoken: () => void
   private subscription: Fiber.Fiber<void, unknown> | undefined
   /** How many wake-ups in a row have not led to the lock. */
   private wasted = 0
-  private wake: (() => void) | undefined
 
-  constructor(backend: LockBackend["Service"], { fiber, key, part }: LockRequest, ownerId: string) {
+  constructor(
+    backend: LockBackend["Service"],
+    { fiber, key, part }: LockRequest,
+    ownerId: string,
+    onWoken: () => void
+  ) {
     const turn = Effect.suspend(() => backend.awaitTurn!({ key, ownerId, part }))
     this.subscribe = () => Effect.runForkWith(fiber.context)(turn)
+    this.onWoken = onWoken
   }
 
   /** Milliseconds to wait before subscribing: 0 at first, doubling with each wasted wake-up. */
@@ -30,11 +36,6 @@ export class WakeUps {
   /** An attempt was due without a wake-up. */
   resetDelay(): void {
     this.wasted = 0
-  }
-
-  /** Sets what is called when it fires. */
-  onWake(wake: (() => void) | undefined): void {
-    this.wake = wake
   }
 
   /** Takes the wake-up, if there is one. */
@@ -50,16 +51,18 @@ export class WakeUps {
     if (this.subscription !== undefined || this.isDue) return
     this.subscription = this.subscribe()
     this.subscription.addObserver((exit) => {
+      if (this.subscription === undefined) return
       this.subscription = undefined
       if (Exit.isFailure(exit)) return
       this.isDue = true
-      this.wake?.()
+      this.onWoken()
     })
   }
 
   /** Ends it; the backend cleans up on interruption. */
   stop(): void {
-    this.wake = undefined
-    this.subscription?.interruptUnsafe()
+    const { subscription } = this
+    this.subscription = undefined
+    subscription?.interruptUnsafe()
   }
 }
