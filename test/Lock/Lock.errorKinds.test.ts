@@ -40,7 +40,7 @@ describe("a wait that ends in the local queue", () => {
       }
     }))
 
-  it.effect("a waiter fails with TimedOut if the first waiter's attempt is still unanswered", () =>
+  it.effect("a waiter fails with TimedOut when the first waiter's attempt does", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.never }))
       const call = (options: LockOptions) =>
@@ -50,7 +50,7 @@ describe("a wait that ends in the local queue", () => {
       yield* TestClock.adjust("1 minute")
       const error = errorOf(yield* Fiber.join(parked))
       assert.isTrue(error instanceof LockBackendError && error.reason._tag === "TimedOut", String(error))
-      assert.include(String(error), "1s")
+      assert.include(String(error), "5s")
     }))
 
   it.effect("waiters behind a caller in an outage fail with the outage, each after its own limit", () =>

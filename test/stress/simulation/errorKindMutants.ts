@@ -5,10 +5,10 @@ import type { Change } from "./changedSources.ts"
 
 export const mutants: ReadonlyArray<Change & { readonly name: string }> = [
   {
-    name: "a wait that ends just as a holder of the same process leaves is an outage",
+    name: "a caller behind an unanswered attempt reports contention",
     file: "internal/lock/taking/verdict.ts",
-    find: "if (queue.hasBeenHeldSince(place)) return caller.contended()",
-    replace: ""
+    find: "queue.isUndecided && !queue.hasBeenHeldSince(place)",
+    replace: "false"
   },
   {
     name: "a caller that does not wait treats any earlier caller as a holder",
@@ -19,7 +19,7 @@ export const mutants: ReadonlyArray<Change & { readonly name: string }> = [
   {
     name: "an outage is reported although another holder was seen",
     file: "internal/lock/taking/verdict.ts",
-    find: "if (isRefused || queue.grant?.isInUse === true) return caller.contended()",
+    find: "if (grant?.isInUse === true || wasRefusedInTime(caller)) return undefined",
     replace: ""
   }
 ]

@@ -203,11 +203,6 @@ export class LocalQueue {
     return this.turn?.waiter?.ticket?.unsentSince ?? Infinity
   }
 
-  /** The turn's attempt waits for a connection, or had to. */
-  get isTurnDelayed(): boolean {
-    return this.unsentSince < Infinity || this.turn?.waiter?.ticket?.sentAt !== undefined
-  }
-
   /** Whether `part` fits beside the parts that this process holds. */
   hasRoomFor(part: Part | undefined): boolean {
     return part !== undefined && this.permitsHeld + part.permits <= part.limit

@@ -9,7 +9,7 @@ import { leastWaitToSend } from "../sending/sendQueue.ts"
 import { signalWithin } from "../support/waitForCallback.ts"
 import { type Caller, giveUp, type Step } from "./caller.ts"
 import { askAgain, attemptNow } from "./pause.ts"
-import { failureOfTurn, unanswered, waitOver, wasRefusedInTime } from "./verdict.ts"
+import { failureFor, knowsNothing, unanswered } from "./verdict.ts"
 
 /** The first step. Nothing happens between the call and an attempt that follows at once, so they share a clock reading. */
 export const arrive = (caller: Caller): Step => {
@@ -34,7 +34,8 @@ export const waitInLine = (caller: Caller): Effect.Effect<Step> =>
     if (place.woken !== undefined && place.woken !== "turn") return Effect.succeed(giveUp(place.woken))
     if (received !== undefined) return accept(caller, received)
     if (place.woken === "turn" || place.isInvited) {
-      return Effect.succeed(place.isInvited || queue.mayFit(place.part) ? attemptNow(caller) : askAgain(caller))
+      const asksAnyway = place.isInvited || queue.mayFit(place.part) || knowsNothing(caller)
+      return Effect.succeed(asksAnyway ? attemptNow(caller) : askAgain(caller))
     }
     const left = place.until - caller.now()
     if (left <= roundOff) return Effect.succeed(leaveLine(caller, "WaitOver"))
@@ -64,7 +65,8 @@ export const awaitRelease = (caller: Caller): Effect.Effect<Step> =>
 /** Nobody knows yet whether the lock is taken, so a caller that does not wait first hears how the turn's attempt ends. */
 export const listen = (caller: Caller): Effect.Effect<Step> => {
   const { backendState, call, place, queue, request: { fiber } } = caller
-  const heard = signalWithin<News>(backendState, place.since + leastWaitToSend(call) - caller.now(), (signal) => {
+  const until = Math.max(place.since + leastWaitToSend(call), Math.min(place.until, caller.now()) + call.budget)
+  const heard = signalWithin<News>(backendState, until - caller.now(), (signal) => {
     if (!queue.isUndecided) signal(queue.outage?.error ?? (queue.isFree ? "left" : "taken"))
     return queue.listen((news) => fiber.currentDispatcher.scheduleTask(() => signal(news), 0))
   })
@@ -89,15 +91,11 @@ const outOfTurn = (caller: Caller, at?: Stamp): Step => {
   return attemptNow(caller, at)
 }
 
-/** The waiting has ended in the line. Callers that are being served are no contention, so a part still asks once. */
+/** The waiting has ended in the line, and the caller goes on as one that never waited. */
 const leaveLine = (caller: Caller, reason: "WaitOver" | "ScheduleOver"): Step => {
   const { place, queue } = caller
   caller.losePatience(reason)
-  // However short its wait, a caller gets the time that the turn has for finding a connection.
-  const mayHear = reason === "ScheduleOver" || (queue.isUndecided && queue.isTurnDelayed)
-  if (place.state !== "parked" || !(mayHear || queue.mayFit(place.part))) {
-    return giveUp(reason === "WaitOver" ? waitOver(caller) : caller.contended())
-  }
+  if (place.state !== "parked") return { _tag: "Line" }
   queue.leave(place)
   queue.uninvite(place)
   return queue.mayFit(place.part) ? outOfTurn(caller) : refuse(caller)
@@ -105,10 +103,9 @@ const leaveLine = (caller: Caller, reason: "WaitOver" | "ScheduleOver"): Step =>
 
 /** Ends a call that does not wait, and that others are ahead of. */
 const refuse = (caller: Caller): Step => {
-  const { place, queue } = caller
-  const failure = queue.grant?.isInUse === true || wasRefusedInTime(caller) ? undefined : failureOfTurn(caller)
+  const failure = failureFor(caller)
   if (failure !== undefined) return giveUp(failure)
-  return queue.isUndecided && !queue.hasBeenHeldSince(place) ? { _tag: "Listen" } : refused(caller)
+  return knowsNothing(caller) ? { _tag: "Listen" } : refused(caller)
 }
 
 const refused = (caller: Caller): Step =>
