@@ -12,7 +12,7 @@ import * as Requests from "../backends/records/clients/requests.ts"
 import * as StoreLayer from "../backends/records/clients/storeLayer.ts"
 import * as Lapses from "../backends/support/credentialLapses.ts"
 import { azureBlob } from "../backends/support/drivers/azureBlob.ts"
-import { type ConfigDefaults, fromConfig, misconfigured } from "../backends/support/layerOptions.ts"
+import { fromConfig, misconfigured } from "../backends/support/layerOptions.ts"
 import * as Rules from "../backends/support/optionRules.ts"
 import { LockBackend } from "../LockBackend.ts"
 import type { LockBackendError } from "../LockError.ts"
@@ -44,9 +44,7 @@ export interface Options extends StoreLayer.Options {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "client" | "defaults"> {
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
+export interface ConfigOptions extends Omit<Options, "client"> {
 }
 
 // -----------------------------------------------------------------------------

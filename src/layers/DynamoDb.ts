@@ -14,7 +14,7 @@ import * as Requests from "../backends/records/clients/requests.ts"
 import * as StoreLayer from "../backends/records/clients/storeLayer.ts"
 import type { TextStore } from "../backends/records/textStore.ts"
 import { dynamoDb } from "../backends/support/drivers/dynamoDb.ts"
-import { type ConfigDefaults, fromConfig, misconfigured } from "../backends/support/layerOptions.ts"
+import { fromConfig, misconfigured } from "../backends/support/layerOptions.ts"
 import * as Rules from "../backends/support/optionRules.ts"
 import { stamp } from "../backends/support/stamp.ts"
 import * as Lease from "../Lease.ts"
@@ -49,7 +49,7 @@ export interface Options extends StoreLayer.Options {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "client" | "options" | "defaults"> {
+export interface ConfigOptions extends Omit<Options, "client" | "options"> {
   /** Options for the `DynamoDBClient` that the layer makes. The SDK finds what is left out, as usual. */
   readonly options?: {
     /** The AWS region. By default the SDK finds it, as usual. */
@@ -57,8 +57,6 @@ export interface ConfigOptions extends Omit<Options, "client" | "options" | "def
     /** The URL of another server than Amazon's, such as DynamoDB Local. */
     readonly endpoint?: string
   }
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
 }
 
 // -----------------------------------------------------------------------------

@@ -12,7 +12,7 @@ import type * as Scope from "effect/Scope"
 import { backend, implementation, open as openOn } from "../backends/redis/backend.ts"
 import { connect } from "../backends/redis/effectRedis.ts"
 import type * as Operations from "../backends/redis/operations.ts"
-import { build, checkNames, type ConfigDefaults, fromConfig } from "../backends/support/layerOptions.ts"
+import { build, checkNames, fromConfig } from "../backends/support/layerOptions.ts"
 import * as LockBackend from "../LockBackend.ts"
 import type { LockBackendError, Misconfigured } from "../LockError.ts"
 import type * as LockOptions from "../LockOptions.ts"
@@ -43,9 +43,7 @@ export interface Options {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "defaults"> {
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
+export interface ConfigOptions extends Options {
 }
 
 // -----------------------------------------------------------------------------

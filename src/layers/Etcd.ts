@@ -29,7 +29,6 @@ import {
   build,
   check,
   checkNames,
-  type ConfigDefaults,
   defaultConnections,
   fromConfig,
   hasCredentials,
@@ -125,9 +124,7 @@ export interface NodeOptions extends Options {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "defaults"> {
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
+export interface ConfigOptions extends Options {
 }
 
 // -----------------------------------------------------------------------------

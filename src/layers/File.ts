@@ -34,7 +34,6 @@ import {
   checkDefaults,
   checkNames,
   checkNamespace,
-  type ConfigDefaults,
   fromConfig,
   type InnerOperations,
   mergeDefaults,
@@ -93,9 +92,7 @@ export interface Options {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "defaults"> {
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
+export interface ConfigOptions extends Options {
 }
 
 /**

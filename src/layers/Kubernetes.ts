@@ -34,7 +34,6 @@ import {
   build,
   check,
   checkNames,
-  type ConfigDefaults,
   defaultConnections,
   fromConfig,
   hasCredentials,
@@ -107,11 +106,9 @@ export interface Options extends CommonOptions {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "defaults" | "token"> {
+export interface ConfigOptions extends Omit<Options, "token"> {
   /** A bearer token. Without it, none is sent (for `kubectl proxy`). */
   readonly token?: Redacted.Redacted<string> | undefined
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
 }
 
 /**
@@ -291,7 +288,7 @@ const ownDefaults: LockOptions.LockOptions = {
   // A watch wakes the waiters. Polls only detect a dead holder, and put load on the API server.
   schedule: Schedule.min([Schedule.exponential("250 millis"), Schedule.spaced("5 seconds")]).pipe(
     LockOptions.fullJitter,
-    LockOptions.ignoringInput
+    LockOptions.builtIn
   )
 }
 

@@ -20,7 +20,6 @@ import {
   build,
   check,
   checkNames,
-  type ConfigDefaults,
   fromConfig,
   type InnerOperations
 } from "../backends/support/layerOptions.ts"
@@ -89,9 +88,7 @@ export interface Options {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "defaults"> {
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
+export interface ConfigOptions extends Options {
 }
 
 // -----------------------------------------------------------------------------

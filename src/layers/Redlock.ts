@@ -23,7 +23,6 @@ import {
   build,
   check,
   checkNames,
-  type ConfigDefaults,
   fromConfig,
   type InnerOperations,
   mergeDefaults,
@@ -93,11 +92,9 @@ export interface Options {
  *
  * @category options
  */
-export interface ConfigOptions extends Omit<Options, "nodes" | "defaults"> {
+export interface ConfigOptions extends Omit<Options, "nodes"> {
   /** The URLs of the masters. Use an odd number, three or more, and the same list on every client. */
   readonly nodes: ReadonlyArray<string | Redacted.Redacted<string>>
-  /** Defaults for every lock of this backend, without `schedule`. A call's own options and `LockDefaults` win. */
-  readonly defaults?: ConfigDefaults | undefined
 }
 
 export { QuorumNotReached } from "../backends/redlock/errors.ts"

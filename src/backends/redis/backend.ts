@@ -101,4 +101,4 @@ const capabilities = (client: RedisClient): LockBackend.Capabilities => ({
 const safetyPolls: LockOptions.WaitSchedule = Schedule.min([
   Schedule.exponential("1 second"),
   Schedule.spaced("1600 millis")
-]).pipe(Schedule.jittered, LockOptions.ignoringInput)
+]).pipe(Schedule.jittered, LockOptions.builtIn)

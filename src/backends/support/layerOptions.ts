@@ -108,9 +108,6 @@ export const mergeDefaults = (own: LockOptions, given: LockOptions | undefined):
   return { ...own, ...Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined)) }
 }
 
-/** A layer's defaults from configuration, which can't hold a schedule. */
-export type ConfigDefaults = Omit<LockOptions, "schedule">
-
 // -----------------------------------------------------------------------------
 // backends
 // -----------------------------------------------------------------------------

@@ -12,7 +12,7 @@ import type { Holder } from "../../Holder.ts"
 import type * as Lease from "../../Lease.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import type { LockContended } from "../../LockError.ts"
-import { ignoringInput } from "../../LockOptions.ts"
+import { builtIn } from "../../LockOptions.ts"
 import type { HeldLease } from "../lock/holding/heldLease.ts"
 import { isOutage } from "../lock/sending/outage.ts"
 import { retryThroughOutage } from "../lock/sending/retryThroughOutage.ts"
@@ -45,7 +45,7 @@ export interface Ticking<I, O, ES, R> {
 }
 
 /** How often a standby polls. Backends with wake-ups wake it sooner. */
-const standbyPolling = ignoringInput(Schedule.jittered(Schedule.spaced("5 seconds")))
+const standbyPolling = builtIn(Schedule.jittered(Schedule.spaced("5 seconds")))
 /** By this many milliseconds a standby that polls has found a free lock. */
 const takeOverTime = 7000
 

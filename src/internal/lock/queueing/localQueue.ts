@@ -3,6 +3,7 @@
  * the backend. A caller that is granted a part passes the turn on at once, because the next one may fit too. While
  * there may be room, the callers right behind the turn are invited to ask for their parts alongside it.
  */
+import type * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
 import type { Holder } from "../../../Holder.ts"
@@ -69,6 +70,8 @@ export interface LocalWaiter extends Recipient {
   readonly place: Place
   /** Its attempt's place in the backend's send queue, until the attempt has ended. */
   readonly ticket: Ticket | undefined
+  /** For how many milliseconds it would pause now if it had the turn; `undefined` if its schedule does not say. */
+  delayInLine(): Effect.Effect<number | undefined>
   /** Gives it a lease that is handed over, which it takes when its fiber runs. */
   receive(lease: HeldLease): void
 }
@@ -87,6 +90,8 @@ export class LocalQueue {
   private first: Place | undefined
   private last: Place | undefined
   parked = 0
+  /** How many callers have ever been parked here. */
+  arrivals = 0
   private parkedForWhole = 0
   /** How many callers had the turn and a lease, and have passed the turn on. */
   served = 0
@@ -237,6 +242,7 @@ export class LocalQueue {
     else this.last.next = place
     this.last = place
     this.parked++
+    this.arrivals++
     if (place.part === undefined) this.parkedForWhole++
     if (this.parked === 1) this.nudge?.()
     this.invite()

@@ -5,12 +5,9 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import * as Pull from "effect/Pull"
-import * as Schedule from "effect/Schedule"
 import { roundOff, type Stamp } from "../../../Lease.ts"
 import type { Held } from "../../../LockBackend.ts"
 import { type LockBackendError, LockContended } from "../../../LockError.ts"
-import { ignoresInput } from "../../../LockOptions.ts"
 import type { BackendState } from "../backendState.ts"
 import type { HeldLease, LockRequest } from "../holding/heldLease.ts"
 import { LocalQueue, type LocalWaiter, Place } from "../queueing/localQueue.ts"
@@ -20,6 +17,7 @@ import { sendRelease } from "../sending/sendRelease.ts"
 import { OwnerIds } from "../support/ownerId.ts"
 import type { Restore } from "../support/waitForCallback.ts"
 import { trackWaiter } from "./longWaitWarning.ts"
+import { Delays } from "./schedule.ts"
 import { WakeUps } from "./wakeUps.ts"
 
 /** What an acquisition can fail with. */
@@ -65,9 +63,9 @@ export class CallerState implements LocalWaiter {
   private refusals = 0
   private failures = 0
   private subscription: WakeUps | undefined
-  private stepSchedule:
-    | Effect.Success<ReturnType<typeof Schedule.toStep<unknown, LockContended, never, never>>>
-    | undefined
+  private ownDelays: Delays | undefined
+  /** A second run of the layer's schedule, which goes on only while it waits in line. */
+  private delaysInLine: Delays | undefined
   private stopWaiting: (() => void) | undefined
 
   constructor(backendState: BackendState, request: LockRequest, restore: Restore) {
@@ -140,19 +138,19 @@ export class CallerState implements LocalWaiter {
     }))
   }
 
+  get delays(): Delays {
+    return this.ownDelays ??= new Delays(this.request.options.schedule)
+  }
+
   /** Its schedule's next delay in milliseconds; `undefined` if the schedule has ended. */
-  nextDelay(): Effect.Effect<number | undefined> {
-    const { request: { options: { schedule }, timer }, stepSchedule } = this
-    if (stepSchedule === undefined) {
-      return Effect.flatMap(Schedule.toStep(schedule), (step) => {
-        this.stepSchedule = step
-        return this.nextDelay()
-      })
-    }
-    // Creating an error with its stack costs more than the rest of a refusal.
-    const refused = ignoresInput(schedule) ? undefined as never : this.contended("ScheduleOver")
-    const delay = Effect.map(stepSchedule(timer.now().wall, refused), ([, delay]) => Duration.toMillis(delay))
-    return Pull.catchDone(delay, () => Effect.undefined)
+  nextDelay(delays = this.delays): Effect.Effect<number | undefined> {
+    return delays.next(this.request.timer.now(), () => this.contended("ScheduleOver"))
+  }
+
+  // In line it steps only a schedule of its own. The layer's must not end there, or be used up before its turn.
+  delayInLine(): Effect.Effect<number | undefined> {
+    const { ownSchedule, schedule } = this.request.options
+    return ownSchedule ? Effect.succeed(this.delays.last) : this.nextDelay(this.delaysInLine ??= new Delays(schedule))
   }
 
   // ---------------------------------------------------------------------------

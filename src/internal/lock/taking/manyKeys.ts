@@ -10,11 +10,12 @@ import * as Result from "effect/Result"
 import * as Scope from "effect/Scope"
 import { type Lease, monotonic as now, roundOff } from "../../../Lease.ts"
 import { invalid, InvalidLockRequest, LockContended } from "../../../LockError.ts"
-import { type LockOptions, type ResolvedOptions, resolveDuration } from "../../../LockOptions.ts"
+import { isBuiltIn, type LockOptions, type ResolvedOptions, resolveDuration } from "../../../LockOptions.ts"
 import { invalidKey } from "../../contract/names.ts"
 import { isOverload } from "../sending/sendQueue.ts"
 import { IsOneOfSeveral } from "../support/telemetry.ts"
 import type { AcquireError } from "./caller.ts"
+import { continued } from "./schedule.ts"
 
 /** The errors are those of a single lock. */
 export type TakeError = AcquireError | InvalidLockRequest
@@ -66,6 +67,7 @@ export const takeAll = <R>(
 
 /**
  * Takes any one of `keys`. Tries all of them in random order, waits for one for a `slice` if all are held, and repeats.
+ * A user's schedule goes on from slice to slice, and its delay makes the default slice longer.
  */
 export const takeAny = <R>(
   take: Take<R>,
@@ -74,10 +76,13 @@ export const takeAny = <R>(
   options: (LockOptions & { readonly slice?: Duration.Input | undefined }) | undefined
 ): Effect.Effect<Lease, TakeError, R | Scope.Scope> =>
   Effect.gen(function*() {
-    const { slice = "1 second", ...each } = options ?? {}
+    const { slice, ...each } = options ?? {}
     const names = yield* namesOf(keys)
-    const { outageBudget, wait } = yield* resolve("any", names, each)
-    const sliceMillis = yield* Effect.fromResult(resolveDuration("slice", slice, { above: 0 }))
+    const { outageBudget, schedule, wait } = yield* resolve("any", names, each)
+    const sliceMillis = yield* Effect.fromResult(
+      resolveDuration("slice", slice === undefined ? 1000 : slice, { above: 0 })
+    )
+    const shared = isBuiltIn(schedule) ? undefined : continued(schedule)
     const scope = yield* Effect.scope
     const since = yield* now
     const until = since + wait
@@ -104,8 +109,13 @@ export const takeAny = <R>(
         refusals++
       }
       const at = yield* now
-      const left = Math.max(until - at, 0)
-      const waited = yield* attempt(order[0]!, { ...each, wait: Math.min(sliceMillis, left) }, false)
+      const delay = slice === undefined && shared !== undefined ? yield* shared.left : 0
+      const inSlice = Math.min(Math.max(sliceMillis, delay ?? 0), Math.max(until - at, 0))
+      const waited = yield* attempt(
+        order[0]!,
+        { ...each, wait: inSlice, ...shared && { schedule: shared.schedule } },
+        false
+      )
       if (Result.isSuccess(waited)) return waited.success!
       const then = yield* now
       const isDown = waited.failure._tag === "LockBackendError" && !isOverload(waited.failure)

@@ -6,38 +6,38 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { roundOff, type Stamp } from "../../../Lease.ts"
 import type { Held } from "../../../LockBackend.ts"
+import { isBuiltIn } from "../../../LockOptions.ts"
+import type { LocalWaiter } from "../queueing/localQueue.ts"
 import type { Retry } from "../sending/sendQueue.ts"
 import { signalWithin } from "../support/waitForCallback.ts"
 import { type Caller, giveUp, type Step } from "./caller.ts"
 import { waitOver } from "./verdict.ts"
-import type { WakeUps } from "./wakeUps.ts"
 
-/** The longest pause in milliseconds while others wait behind the caller, whatever its own schedule says. */
-const maxPauseWithWaiters = 2000
+/** A caller with a slow schedule asks for those behind it, at most once in this many milliseconds. */
+const forOthersEvery = 2000
 
 /** After a refusal, sleeps for the schedule's next delay, or until something says that the lock may be free. */
-export const pause = (caller: Caller, { pollWithin, retryAfter }: Held): Effect.Effect<Step> =>
-  Effect.flatMap(caller.nextDelay(), (delay) => {
-    if (delay === undefined) return Effect.succeed(giveUp(caller.contended("ScheduleOver")))
-    const { queue, request: { options } } = caller
-    // A lease that is not renewed is free at its expiry: never sleep past that.
-    const free = Option.match(retryAfter, { onNone: () => Infinity, onSome: (d) => Duration.toMillis(d) + 1 })
-    // Each attempt is a step of the schedule, and the caller's own may have few.
-    const soon = pollWithin === undefined || options.ownSchedule ? Infinity : Duration.toMillis(pollWithin)
-    const wakeUps = caller.wakeUps()
-    // If the backend sends no wake-ups, a part released by this process triggers the next attempt.
-    const mayHaveRoom = () => wakeUps === undefined && queue.partsEnded !== caller.partsEnded
-    // With `pollWithin`, the backend keeps room for it, but not for long.
-    return Effect.map(
-      sleep(caller, Math.min(delay, free, soon), wakeUps, mayHaveRoom),
-      (isWoken) => askAgain(caller, isWoken || pollWithin !== undefined ? "woken" : "poll")
-    )
-  })
+export const pause = Effect.fnUntraced(function*(caller: Caller, { pollWithin, retryAfter }: Held) {
+  const delay = yield* caller.nextDelay()
+  if (delay === undefined) return giveUp(caller.contended("ScheduleOver"))
+  const { queue, queue: { arrivals }, request: { options } } = caller
+  // A lease that is not renewed is free at its expiry: never sleep past that.
+  const free = Option.match(retryAfter, { onNone: () => Infinity, onSome: (d) => Duration.toMillis(d) + 1 })
+  // Each attempt is a step of the schedule, and the caller's own may have few.
+  const soon = pollWithin === undefined || options.ownSchedule ? Infinity : Duration.toMillis(pollWithin)
+  const millis = Math.min(delay, free, soon)
+  const shortest = millis > forOthersEvery ? yield* delayOfOthers(caller) : Infinity
+  // One that arrives meanwhile would have asked at once.
+  const end = yield* sleep(caller, millis, () => queue.arrivals > arrivals ? 0 : shortest, "for the lock")
+  if (end === "for others" && !isBuiltIn(options.schedule)) caller.delays.keep()
+  // With `pollWithin`, the backend keeps room for it, but not for long.
+  return askAgain(caller, end === "woken" || pollWithin !== undefined ? "woken" : "poll")
+})
 
 /** After a failure, sleeps for `millis`. */
 export const backOff = (caller: Caller, millis: number): Effect.Effect<Step> => {
   if (caller.patience === "waits") {
-    return Effect.map(sleep(caller, millis, undefined, () => false), () => askAgain(caller))
+    return Effect.map(sleep(caller, millis, () => 0, "for the backend"), () => askAgain(caller))
   }
   const slept = signalWithin<void>(caller.backendState, millis, () => () => {})
   return Effect.map(caller.restore(slept), () => attemptNow(caller))
@@ -56,10 +56,28 @@ export const askAgain = (caller: Caller, retry?: Retry): Step => {
 // internal
 // -----------------------------------------------------------------------------
 
-/** `true` after a wake-up, or if the caller `mayHaveRoom`. It also ends with the wait, or for the waiters behind it. */
+/** The shortest pause of the waiters behind it. Of those that share the layer's schedule, that is the newest one's. */
+const delayOfOthers = Effect.fnUntraced(function*(caller: Caller) {
+  let shortest = Infinity
+  let newest: LocalWaiter | undefined
+  for (const waiter of caller.queue.waiters ?? []) {
+    const { place, request: { options: { ownSchedule, schedule } } } = waiter
+    if (place.state !== "parked") continue
+    if (isBuiltIn(schedule)) return 0
+    if (ownSchedule) shortest = Math.min(shortest, (yield* waiter.delayInLine()) ?? 0)
+    else newest = waiter
+  }
+  return newest === undefined ? shortest : Math.min(shortest, (yield* newest.delayInLine()) ?? 0)
+})
+
+/** Sleeps for `millis`, and says why it has ended. It also ends with the wait, or after the delay `ofOthers`. */
 const sleep = Effect.fnUntraced(
-  function*(caller: Caller, millis: number, wakeUps: WakeUps | undefined, mayHaveRoom: () => boolean) {
+  function*(caller: Caller, millis: number, ofOthers: () => number, waits: "for the lock" | "for the backend") {
     const { backendState, place, queue } = caller
+    const wakeUps = waits === "for the lock" ? caller.wakeUps() : undefined
+    // If the backend sends no wake-ups, a part released by this process triggers the next attempt.
+    const mayHaveRoom = () =>
+      waits === "for the lock" && wakeUps === undefined && queue.partsEnded !== caller.partsEnded
     const start = caller.now()
     let listenAt = start + (wakeUps?.delay ?? Infinity)
     for (let now = start;; now = caller.now()) {
@@ -67,17 +85,21 @@ const sleep = Effect.fnUntraced(
         listenAt = Infinity
         wakeUps!.start()
       }
-      if (listenAt === Infinity && wakeUps?.take() === true) return true
+      if (listenAt === Infinity && wakeUps?.take() === true) return "woken"
       const { parked } = queue
-      const until = Math.min(start + millis, place.until, parked === 0 ? Infinity : start + maxPauseWithWaiters)
-      if (until <= now + roundOff || backendState.isClosed || mayHaveRoom()) break
-      yield* caller.restore(signalWithin<void>(backendState, Math.min(until, listenAt) - now, (signal) => {
+      const forOthers = parked === 0 ? Infinity : Math.max(ofOthers(), forOthersEvery)
+      const until = Math.min(start + Math.min(millis, forOthers), place.until)
+      if (until <= now + roundOff || backendState.isClosed || mayHaveRoom()) {
+        wakeUps?.resetDelay()
+        return mayHaveRoom() || wakeUps?.isDue === true ? "woken" : forOthers < millis ? "for others" : "due"
+      }
+      // Only the first to arrive nudges it.
+      const left = Math.min(until - now, listenAt - now, parked === 0 ? Infinity : forOthersEvery)
+      yield* caller.restore(signalWithin<void>(backendState, left, (signal) => {
         if (wakeUps?.isDue === true || queue.parked !== parked || backendState.isClosed || mayHaveRoom()) signal()
         queue.onNudge(signal)
         return () => queue.onNudge(undefined)
       }))
     }
-    wakeUps?.resetDelay()
-    return mayHaveRoom() || wakeUps?.isDue === true
   }
 )

@@ -1,0 +1,67 @@
+/**
+ * A caller's schedule, step by step.
+ */
+import * as Cause from "effect/Cause"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Pull from "effect/Pull"
+import * as Schedule from "effect/Schedule"
+import { roundOff, type Stamp, stamp } from "../../../Lease.ts"
+import type { LockContended } from "../../../LockError.ts"
+import { ignoresInput, type WaitSchedule } from "../../../LockOptions.ts"
+
+type Step = (now: number, input: LockContended) => Pull.Pull<[unknown, Duration.Duration], never, unknown>
+
+/** One run of a schedule. Times are milliseconds. */
+export class Delays {
+  /** The last delay. */
+  last = 0
+  private readonly schedule: WaitSchedule
+  private step: Step | undefined
+  private dueAt = -Infinity
+  private isKept = false
+
+  constructor(schedule: WaitSchedule) {
+    this.schedule = schedule
+  }
+
+  /** An attempt comes early, and is no step of the schedule: `next` gives the rest of the last delay. */
+  keep(): this {
+    this.isKept = true
+    return this
+  }
+
+  /** The next delay; `undefined` if the schedule has ended. */
+  next(now: Stamp, refusal: () => LockContended): Effect.Effect<number | undefined> {
+    const { dueAt, isKept, schedule, step } = this
+    this.isKept = false
+    if (isKept && dueAt > now.monotonic + roundOff) return Effect.succeed(dueAt - now.monotonic)
+    if (step === undefined) {
+      return Effect.flatMap(Schedule.toStep(schedule), (step) => {
+        this.step = step
+        return this.next(now, refusal)
+      })
+    }
+    // Creating an error with its stack costs more than the rest of a refusal.
+    const delay = Effect.map(step(now.wall, ignoresInput(schedule) ? undefined as never : refusal()), ([, delay]) => {
+      this.last = Duration.toMillis(delay)
+      this.dueAt = now.monotonic + this.last
+      return this.last
+    })
+    return Pull.catchDone(delay, () => Effect.undefined)
+  }
+}
+
+/** One run of a schedule that goes on through several calls. `left` is the time until its next attempt. */
+export const continued = (of: WaitSchedule): { schedule: WaitSchedule; left: Effect.Effect<number | undefined> } => {
+  const delays = new Delays(of)
+  let refused: LockContended | undefined
+  const left = Effect.clockWith((clock) =>
+    refused === undefined ? Effect.succeed(0) : delays.keep().next(stamp(clock), () => refused!)
+  )
+  const step: Step = (_, refusal) => {
+    refused = refusal
+    return Effect.flatMap(left, (ms) => ms === undefined ? Cause.done(0) : Effect.succeed([0, Duration.millis(ms)]))
+  }
+  return { schedule: Schedule.fromStep(Effect.succeed(step)), left }
+}
