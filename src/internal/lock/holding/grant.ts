@@ -131,7 +131,9 @@ export class Grant implements Hold, TimerEntry {
     this.successors.onLeased(request.scope)
     this.schedule(now)
     link.telemetry.onAcquired(lease, now.monotonic - place.since)
-    if (link.isNewlyDegraded(reply)) lease.warn(`${this.label} was granted, but degraded: ${reply.degraded}`)
+    if (link.isNewlyDegraded(reply)) {
+      lease.warn(`lock ${JSON.stringify(this.key)} was granted, but degraded: ${reply.degraded}`)
+    }
     return lease
   }
 
