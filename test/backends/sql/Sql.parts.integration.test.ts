@@ -358,7 +358,10 @@ const withRowLocks = (database: Database) => {
       const grants = dialect === "pg"
         ? ["GRANT CREATE ON SCHEMA public TO starter", "GRANT SELECT, INSERT, UPDATE ON effect_lock TO starter"]
         : ["GRANT CREATE, SELECT, INSERT, UPDATE ON effect_lock TO starter"]
-      const statements = [...releases[0]![1].locks[dialect], `CREATE ${dialect === "pg" ? "ROLE" : "USER"} starter`]
+      const statements = [
+        ...releases.find(([version]) => isEarly(version))![1].locks[dialect],
+        `CREATE ${dialect === "pg" ? "ROLE" : "USER"} starter`
+      ]
       for (const statement of [...statements, ...grants]) yield* root.unsafe(statement).unprepared
       if (dialect === "pg") yield* onEveryConnection(client, "SET ROLE starter")
       const starter = dialect === "pg" ? client : yield* as("starter", root)
