@@ -191,6 +191,27 @@ describe("a burst of callers", () => {
       assert.isTrue((yield* Fiber.join(callers)).every(Option.isSome))
     }))
 
+  // The timeout is 750 ms, and the server answers about 70 requests a second.
+  for (const [roundTrip, workers, pollers] of [[200, 14, 0], [200, 14, 30], [240, 16, 0], [300, 20, 0]] as const) {
+    it.effect(`a burst beside ${pollers} waiters costs no lease on a slow server ${roundTrip} ms away`, () =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* pooled({ connections: 128, roundTrip, wakesUp: false, workers })
+        const guard = (work: Effect.Effect<void>, key: string) =>
+          Lock.guard(work, key, { ttl: "3 seconds" }).pipe(provide, log().logged)
+        const standing: Array<Fiber.Fiber<void, unknown>> = []
+        yield* many(pollers, (n) => hold(real, `k${n}`, "other"))
+        for (let n = 0; n < pollers + 25; n++) {
+          standing.push(yield* fork(guard(Effect.never, `k${n}`)))
+          yield* TestClock.adjust("100 millis")
+        }
+        const burst = yield* fork(many(300, (n) => guard(Effect.sleep(50), `free${n}`)))
+        yield* TestClock.adjust("1 minute")
+        assert.isEmpty(standing.filter((fiber) => fiber.pollUnsafe() !== undefined))
+        yield* Fiber.join(burst)
+        yield* Effect.andThen(fork(Fiber.interruptAll(standing)), TestClock.adjust("10 seconds"))
+      }))
+  }
+
   it.effect("a caller with a short wait gets the outcome of the queued attempt before it", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({ connections: 1 })

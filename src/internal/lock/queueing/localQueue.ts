@@ -205,7 +205,8 @@ export class LocalQueue {
 
   /** Since when the turn's attempt has been waiting for a connection; `Infinity` if it is not. */
   get unsentSince(): number {
-    return this.turn?.waiter?.ticket?.unsentSince ?? Infinity
+    const ticket = this.turn?.waiter?.ticket
+    return ticket?.isSent === false ? ticket.since : Infinity
   }
 
   /** Whether `part` fits beside the parts that this process holds. */

@@ -39,10 +39,10 @@ export interface Ticket {
   readonly call: Call
   readonly timer: Timer
   readonly group: Group
-  /** Since when it has been waiting for a connection, in monotonic milliseconds; `Infinity` if it is not. */
-  unsentSince: number
-  /** When it was sent, if it had to wait. */
-  sentAt: number | undefined
+  readonly hasWaited: boolean
+  /** Monotonic milliseconds: when it was sent, or until then, when it began to wait. */
+  since: number
+  isSent: boolean
 }
 
 /** Operations that are admitted together, and count as one. */
@@ -90,7 +90,7 @@ export class SendQueue {
     const line = operation === "renew" ? renewals : operation === "release" ? releases : rest[retry ?? "other"]
     const shared = part !== undefined ? key : operation === "renew" && this.renewsTogether ? anyKey : undefined
     const group = line.join(shared, until) ?? this.open(line, shared, until)
-    return { call, timer, group, unsentSince: group.isAdmitted ? Infinity : timer.now().monotonic, sentAt: undefined }
+    return { call, timer, group, hasWaited: !group.isAdmitted, since: timer.now().monotonic, isSent: group.isAdmitted }
   }
 
   /** A wake-up has come. A poll that still waits is no poll any more. */
@@ -101,19 +101,22 @@ export class SendQueue {
   }
 
   /** An operation has ended, or will not be sent. */
-  leave({ call, group, sentAt, timer }: Ticket, isAnswered: boolean): void {
+  leave({ call, group, hasWaited, isSent, since, timer }: Ticket, isAnswered: boolean): void {
     if (isAnswered) this.answers++
     if (--group.members > 0) return
     if (!group.isAdmitted) return void group.line.remove(group)
     // A group counts as one, for its last member.
-    if (call.operation === "acquire" && sentAt !== undefined) {
-      this.window.onEnded(timer.now().monotonic - sentAt, call.budget, isAnswered)
+    if (call.operation === "acquire" && isSent) {
+      const took = timer.now().monotonic - since
+      if (hasWaited) this.window.onEnded(took, call.budget, isAnswered)
+      if (group.line === this.rest.other) this.window.onBurst(took, call.budget, isAnswered)
     }
     this.inFlight[group.line.urgency]--
     // Renewals that share a request would fill every connection long before they fall behind. Until then they go last.
     if (!this.renewals.hasOnly(anyKey)) this.admitFrom(this.renewals)
     this.admitFrom(this.releases)
     this.admitInTurns()
+    if (this.rest.other.first === undefined) this.window.onBurstOver()
     this.admitFrom(this.renewals)
   }
 
@@ -130,8 +133,8 @@ export class SendQueue {
         return Effect.flatMap(this.admittedWithin(group, Math.min(call.budget, left), fiber), () => {
           const now = timer.now().monotonic
           if (group.isAdmitted) {
-            ticket.unsentSince = Infinity
-            ticket.sentAt = now
+            ticket.isSent = true
+            ticket.since = now
             return Effect.void
           }
           if (left + roundOff >= call.budget) {
