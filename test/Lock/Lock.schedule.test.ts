@@ -5,8 +5,8 @@ import { Lock, LockBackend, type LockContended, type LockOptions, type WaitSched
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { builtIn } from "../../src/LockOptions.ts"
-import { backend, hold, start } from "../support/stubBackend.ts"
-import { log, timed } from "./pool.ts"
+import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { log, many, timed } from "./pool.ts"
 
 const fork = Effect.forkChild(start)
 
@@ -78,6 +78,21 @@ describe("several waiters of one process", () => {
       assert.strictEqual((yield* Fiber.join(first)).took, 30_000)
     }))
 
+  it.effect("a first waiter that is woken often does not consult those behind it each time", () =>
+    Effect.gen(function*() {
+      let steps = 0
+      const schedule = Schedule.tap(Schedule.spaced("30 seconds"), () => Effect.sync(() => steps++))
+      const { count, provide, real } = yield* backend(() => ({
+        awaitTurn: () => Effect.sleep("100 millis"),
+        defaults: { schedule }
+      }))
+      yield* hold(real, "a", "other")
+      yield* fork(many(3, () => Lock.guard(Effect.void, "a")).pipe(provide))
+      yield* TestClock.adjust("10 seconds")
+      assert.isAbove(steps, 50)
+      assert.strictEqual(steps, count("acquire"))
+    }))
+
   it.effect("waiting in line does not use up the layer's schedule", () =>
     Effect.gen(function*() {
       const { run } = yield* taken({ schedule: Schedule.upTo(Schedule.spaced("10 seconds"), { times: 3 }) })
@@ -116,6 +131,36 @@ describe("withLockOfAny", () => {
         yield* Effect.andThen(TestClock.adjust("1 minute"), b.release)
         yield* TestClock.adjust("1 second")
         assert.isTrue(Exit.isSuccess(caller.pollUnsafe()!))
+      }))
+  }
+
+  it.effect("it tries all keys once more before a wait ends that is shorter than the schedule's delay", () =>
+    Effect.gen(function*() {
+      const { b, run } = yield* taken(every(30))
+      const caller = yield* run(any({ wait: "20 seconds" }))
+      yield* Effect.andThen(TestClock.adjust("5 seconds"), b.release)
+      yield* TestClock.adjust("15 seconds")
+      assert.isTrue(Exit.isSuccess(caller.pollUnsafe()!))
+    }))
+
+  for (const [lasts, fails] of [["12 seconds", false], ["62 seconds", true]] as const) {
+    it.effect(`an outage of ${lasts} that begins late in a long slice ${fails ? "fails" : "does not fail"} it`, () =>
+      Effect.gen(function*() {
+        let isDown = false
+        const { provide } = yield* backend((real) => ({
+          defaults: every(30),
+          tryAcquire: (request) => Effect.suspend(() => isDown ? unreachable("acquire") : real.tryAcquire(request))
+        }))
+        // It waits behind callers of its own process, so it hears no refusal from the backend.
+        const ahead = many(2, (n) => Lock.guard(Effect.sleep(n === 0 ? "25 seconds" : 0), "a"))
+        yield* fork(ahead.pipe(provide, log().logged))
+        const caller = yield* fork(Effect.scoped(Lock.withLockOfAny(["a"])).pipe(provide, log().logged))
+        yield* TestClock.adjust("24 seconds")
+        isDown = true
+        yield* TestClock.adjust(lasts)
+        isDown = false
+        yield* TestClock.adjust("1 minute")
+        assert.strictEqual(Exit.isFailure(caller.pollUnsafe()!), fails)
       }))
   }
 

@@ -109,8 +109,10 @@ export const takeAny = <R>(
         refusals++
       }
       const at = yield* now
-      const delay = slice === undefined && shared !== undefined ? yield* shared.left : 0
-      const inSlice = Math.min(Math.max(sliceMillis, delay ?? 0), Math.max(until - at, 0))
+      const left = Math.max(until - at, 0)
+      const delay = slice === undefined && shared !== undefined && downSince === Infinity ? yield* shared.left : 0
+      // It hears of one key only, so a long delay leaves time for a last round.
+      const inSlice = Math.min(Math.max(sliceMillis, Math.min(delay ?? 0, left - sliceMillis)), left)
       const waited = yield* attempt(
         order[0]!,
         { ...each, wait: inSlice, ...shared && { schedule: shared.schedule } },
@@ -119,7 +121,9 @@ export const takeAny = <R>(
       if (Result.isSuccess(waited)) return waited.success!
       const then = yield* now
       const isDown = waited.failure._tag === "LockBackendError" && !isOverload(waited.failure)
-      downSince = isDown ? Math.min(downSince, at) : Infinity
+      // A slice that ends early has spent its outage budget. In a long one, the outage may have only just begun.
+      const failsSince = then < at + inSlice - roundOff ? at : Math.max(at, then - sliceMillis)
+      downSince = isDown ? Math.min(downSince, failsSince) : Infinity
       // The end of a slice is not the end of the wait, and "no answer yet" is an outage only if it lasts.
       if (until - then <= roundOff || then - downSince >= outageBudget) {
         return yield* failSince(since, waited.failure, refusals)

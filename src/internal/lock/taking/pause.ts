@@ -20,15 +20,12 @@ const forOthersEvery = 2000
 export const pause = Effect.fnUntraced(function*(caller: Caller, { pollWithin, retryAfter }: Held) {
   const delay = yield* caller.nextDelay()
   if (delay === undefined) return giveUp(caller.contended("ScheduleOver"))
-  const { queue, queue: { arrivals }, request: { options } } = caller
+  const { options } = caller.request
   // A lease that is not renewed is free at its expiry: never sleep past that.
   const free = Option.match(retryAfter, { onNone: () => Infinity, onSome: (d) => Duration.toMillis(d) + 1 })
   // Each attempt is a step of the schedule, and the caller's own may have few.
   const soon = pollWithin === undefined || options.ownSchedule ? Infinity : Duration.toMillis(pollWithin)
-  const millis = Math.min(delay, free, soon)
-  const shortest = millis > forOthersEvery ? yield* delayOfOthers(caller) : Infinity
-  // One that arrives meanwhile would have asked at once.
-  const end = yield* sleep(caller, millis, () => queue.arrivals > arrivals ? 0 : shortest, "for the lock")
+  const end = yield* sleep(caller, Math.min(delay, free, soon), "for the lock")
   if (end === "for others" && !isBuiltIn(options.schedule)) caller.delays.keep()
   // With `pollWithin`, the backend keeps room for it, but not for long.
   return askAgain(caller, end === "woken" || pollWithin !== undefined ? "woken" : "poll")
@@ -37,7 +34,7 @@ export const pause = Effect.fnUntraced(function*(caller: Caller, { pollWithin, r
 /** After a failure, sleeps for `millis`. */
 export const backOff = (caller: Caller, millis: number): Effect.Effect<Step> => {
   if (caller.patience === "waits") {
-    return Effect.map(sleep(caller, millis, () => 0, "for the backend"), () => askAgain(caller))
+    return Effect.map(sleep(caller, millis, "for the backend"), () => askAgain(caller))
   }
   const slept = signalWithin<void>(caller.backendState, millis, () => () => {})
   return Effect.map(caller.restore(slept), () => attemptNow(caller))
@@ -70,36 +67,39 @@ const delayOfOthers = Effect.fnUntraced(function*(caller: Caller) {
   return newest === undefined ? shortest : Math.min(shortest, (yield* newest.delayInLine()) ?? 0)
 })
 
-/** Sleeps for `millis`, and says why it has ended. It also ends with the wait, or after the delay `ofOthers`. */
-const sleep = Effect.fnUntraced(
-  function*(caller: Caller, millis: number, ofOthers: () => number, waits: "for the lock" | "for the backend") {
-    const { backendState, place, queue } = caller
-    const wakeUps = waits === "for the lock" ? caller.wakeUps() : undefined
-    // If the backend sends no wake-ups, a part released by this process triggers the next attempt.
-    const mayHaveRoom = () =>
-      waits === "for the lock" && wakeUps === undefined && queue.partsEnded !== caller.partsEnded
-    const start = caller.now()
-    let listenAt = start + (wakeUps?.delay ?? Infinity)
-    for (let now = start;; now = caller.now()) {
-      if (now + roundOff >= listenAt) {
-        listenAt = Infinity
-        wakeUps!.start()
-      }
-      if (listenAt === Infinity && wakeUps?.take() === true) return "woken"
-      const { parked } = queue
-      const forOthers = parked === 0 ? Infinity : Math.max(ofOthers(), forOthersEvery)
-      const until = Math.min(start + Math.min(millis, forOthers), place.until)
-      if (until <= now + roundOff || backendState.isClosed || mayHaveRoom()) {
-        wakeUps?.resetDelay()
-        return mayHaveRoom() || wakeUps?.isDue === true ? "woken" : forOthers < millis ? "for others" : "due"
-      }
-      // Only the first to arrive nudges it.
-      const left = Math.min(until - now, listenAt - now, parked === 0 ? Infinity : forOthersEvery)
-      yield* caller.restore(signalWithin<void>(backendState, left, (signal) => {
-        if (wakeUps?.isDue === true || queue.parked !== parked || backendState.isClosed || mayHaveRoom()) signal()
-        queue.onNudge(signal)
-        return () => queue.onNudge(undefined)
-      }))
+/** Sleeps for `millis`, and says why it has ended. It also ends with the wait, or for the waiters behind it. */
+const sleep = Effect.fnUntraced(function*(caller: Caller, millis: number, waits: "for the lock" | "for the backend") {
+  const { backendState, place, queue, queue: { arrivals } } = caller
+  const isRefused = waits === "for the lock"
+  const wakeUps = isRefused ? caller.wakeUps() : undefined
+  // If the backend sends no wake-ups, a part released by this process triggers the next attempt.
+  const mayHaveRoom = () => isRefused && wakeUps === undefined && queue.partsEnded !== caller.partsEnded
+  const start = caller.now()
+  let listenAt = start + (wakeUps?.delay ?? Infinity)
+  let ofOthers = isRefused ? undefined : 0
+  for (let now = start;; now = caller.now()) {
+    if (now + roundOff >= listenAt) {
+      listenAt = Infinity
+      wakeUps!.start()
     }
+    if ((listenAt === Infinity && wakeUps?.take() === true) || mayHaveRoom()) return "woken"
+    if (now + roundOff >= Math.min(start + millis, place.until) || backendState.isClosed) break
+    const { parked } = queue
+    let othersAt = parked === 0 ? Infinity : start + forOthersEvery
+    if (now + roundOff >= othersAt) {
+      // One that has arrived would have asked at once. Only now is it worth going through the line, which may be long.
+      ofOthers = queue.arrivals > arrivals ? 0 : ofOthers ?? (yield* delayOfOthers(caller))
+      if (now + roundOff >= start + ofOthers) return "for others"
+      // It looks again soon, because only the first to arrive nudges it.
+      othersAt = Math.min(start + ofOthers, now + forOthersEvery)
+    }
+    const left = Math.min(start + millis, place.until, listenAt, othersAt) - now
+    yield* caller.restore(signalWithin<void>(backendState, left, (signal) => {
+      if (wakeUps?.isDue === true || queue.parked !== parked || backendState.isClosed || mayHaveRoom()) signal()
+      queue.onNudge(signal)
+      return () => queue.onNudge(undefined)
+    }))
   }
-)
+  wakeUps?.resetDelay()
+  return wakeUps?.isDue === true ? "woken" : "due"
+})
