@@ -13,17 +13,14 @@ import { roundOff } from "../../../Lease.ts"
 import type { Held } from "../../../LockBackend.ts"
 import type { LockBackendError } from "../../../LockError.ts"
 import type { BackendState } from "../backendState.ts"
-import type { HeldLease, LockRequest } from "../holding/heldLease.ts"
+import type { LockRequest } from "../holding/heldLease.ts"
 import { isRefusal, pauseAfter } from "../sending/outage.ts"
 import type { Restore } from "../support/waitForCallback.ts"
 import { type Answer, attempt } from "./attempt.ts"
-import { type AcquireError, type Caller, CallerState, giveUp, type Step } from "./caller.ts"
+import { type Caller, CallerState, giveUp, type Outcome, type Step } from "./caller.ts"
 import { arrive, awaitRelease, listen, rejoin, waitInLine } from "./line.ts"
 import { backOff, pause } from "./pause.ts"
 import { waitOver } from "./verdict.ts"
-
-/** The lease, which is `undefined` only with `ifAvailable`. */
-export type Outcome = Effect.Effect<HeldLease | undefined, AcquireError>
 
 /** Calling this already enters the queue, so run its effect at once, in the uninterruptible region of `restore`. */
 export const acquire = (backendState: BackendState, request: LockRequest, restore: Restore): Outcome => {
@@ -40,7 +37,7 @@ const run = (caller: Caller, step: Step): Outcome => {
     case "Line":
       return Effect.flatMap(waitInLine(caller), next)
     case "Attempt":
-      return Effect.flatMap(attempt(caller, step.at, step.retry), (answer) => next(decide(caller, answer)))
+      return attempt(caller, step, (answer) => next(decide(caller, answer)))
     case "Pause":
       return Effect.flatMap(pause(caller, step.reply), next)
     case "BackOff":

@@ -11,29 +11,32 @@ import { HandOvers } from "../queueing/handOver.ts"
 import { LocalQueue } from "../queueing/localQueue.ts"
 import { callUninterruptibly, timedOut } from "../sending/callTimeout.ts"
 import { heldByUnknown, isAcquired, isHeld, unknownReply } from "../sending/replyCheck.ts"
-import { isOverload, leastWaitToSend, type Retry } from "../sending/sendQueue.ts"
-import { type Caller, giveUp, type Step } from "./caller.ts"
+import { isOverload, leastWaitToSend } from "../sending/sendQueue.ts"
+import { type Caller, giveUp, type Outcome, type Step } from "./caller.ts"
 import { overBeforeSent, wasRefusedInTime } from "./verdict.ts"
 
 /** A refusal, a failure, or the next step if there is nothing to decide. */
 export type Answer = Held | { readonly _tag: "Failed"; readonly error: LockBackendError } | Step
 
+/** Goes on with the answer. It is a callback, because a further effect would slow each free lock. */
+type Next = (answer: Answer) => Outcome
+
 /** Nothing has been sent while it waits for a connection, so that can be interrupted, and needs no release. */
-export const attempt = (caller: Caller, at: Stamp, retry: Retry | undefined): Effect.Effect<Answer> => {
+export const attempt = (caller: Caller, { at, retry }: Step & { _tag: "Attempt" }, next: Next): Outcome => {
   const ticket = caller.beginAttempt(retry)
-  if (ticket === undefined || ticket.group.isAdmitted) return send(caller, at)
+  if (ticket === undefined || ticket.group.isAdmitted) return send(caller, at, next)
   const { backendState: { sendQueue, telemetry }, call, place, request: { fiber, timer } } = caller
   // However short its wait, a caller waits for a first answer.
   const until = Math.max(place.until, wasRefusedInTime(caller) ? 0 : place.since + leastWaitToSend(call))
   if (caller.patience === "waits") caller.startWaiting()
   return Effect.matchEffect(caller.restore(sendQueue!.admission(ticket, until - at.monotonic)), {
-    onSuccess: () => send(caller, timer.now()),
+    onSuccess: () => send(caller, timer.now(), next),
     onFailure: (error) => {
       caller.endAttempt(false)
-      if (!isOverload(error)) return failed(error)
+      if (!isOverload(error)) return next(failed(error))
       const verdict = overBeforeSent(caller)
       if (verdict._tag === "LockBackendError") telemetry.onBackendError(fiber.context, verdict)
-      return Effect.succeed(giveUp(verdict))
+      return next(giveUp(verdict))
     }
   })
 }
@@ -42,14 +45,14 @@ export const attempt = (caller: Caller, at: Stamp, retry: Retry | undefined): Ef
 // internal
 // -----------------------------------------------------------------------------
 
-const send = (caller: Caller, sentAt: Stamp): Effect.Effect<Answer> => {
+const send = (caller: Caller, sentAt: Stamp, next: Next): Outcome => {
   const { backendState, call, place, queue, request: { fiber, key, options, part, trace } } = caller
-  if (backendState.isClosed) return closed(caller)
+  if (backendState.isClosed) return next(closed(caller))
   // Since its invitation it may have got the turn, or the turn may have been refused.
   if (place.state === "turn") queue.uninvite(place)
   if (place.isInvited && (place.state === "left" || queue.isTurnStuck)) {
     caller.endAttempt(false)
-    return Effect.succeed({ _tag: "Rejoin" })
+    return next({ _tag: "Rejoin" })
   }
   const hadRoom = queue.hasRoomFor(part)
   caller.onSent()
@@ -68,35 +71,34 @@ const send = (caller: Caller, sentAt: Stamp): Effect.Effect<Answer> => {
     // A fair backend has queued a caller that will wait.
     caller.onReply(!isRefused || request.willWait)
     backendState.outage.onAnswered(fiber.context)
-    if (!isRefused) return isAcquired(reply) ? hold(caller, reply, sentAt) : failed(unknownReply(call))
+    if (!isRefused) return isAcquired(reply) ? hold(caller, reply, sentAt, next) : next(failed(unknownReply(call)))
     queue.onRefused(place, hadRoom)
-    return Effect.succeed(reply)
+    return next(reply)
   }, (error) => {
     caller.onNoReply(error)
-    return failed(error)
+    return next(failed(error))
   })
 }
 
-const hold = (caller: Caller, reply: Acquired, sentAt: Stamp): Effect.Effect<Answer> => {
+const hold = (caller: Caller, reply: Acquired, sentAt: Stamp, next: Next): Outcome => {
   const { backendState, ownerId, place, request: { key, timer } } = caller
   // The backend began to close while the attempt was in flight: no work may start now.
-  if (backendState.isClosed) return closed(caller)
+  if (backendState.isClosed) return next(closed(caller))
   const now = timer.now()
   const queue = place.state === "turn" ? caller.queue : LocalQueue.of(backendState.queues, key)
   const granted = { reply, ownerId, sentAt, unanswered: caller.footprint === "unanswered" }
   const { grant } = new HandOvers(backendState, queue, caller, granted, now)
-  const done = (now: Stamp) => Effect.succeed<Step>({ _tag: "Done", lease: grant.leaseTo(caller, now) })
+  const done = (now: Stamp) => next({ _tag: "Done", lease: grant.leaseTo(caller, now) })
   if (grant.renewal.isFresh(now)) return done(now)
   // It has arrived with too little trust left. If a renewal does not help, it is dropped without a release.
   return Effect.flatMap(grant.refresh(caller.restore), () => {
-    if (grant.isTaken) return Effect.succeed(heldByUnknown)
+    if (grant.isTaken) return next(heldByUnknown)
     if (grant.isLive && grant.renewal.isFresh(timer.now())) return done(timer.now())
     grant.forget()
-    return failed(timedOut(caller.call))
+    return next(failed(timedOut(caller.call)))
   })
 }
 
-const failed = (error: LockBackendError): Effect.Effect<Answer> => Effect.succeed({ _tag: "Failed", error })
+const failed = (error: LockBackendError): Answer => ({ _tag: "Failed", error })
 
-const closed = ({ call }: Caller): Effect.Effect<Answer> =>
-  Effect.succeed(giveUp(closedError(call.backend, "acquire", call.key)))
+const closed = ({ call }: Caller): Answer => giveUp(closedError(call.backend, "acquire", call.key))

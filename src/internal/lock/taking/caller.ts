@@ -23,6 +23,9 @@ import { WakeUps } from "./wakeUps.ts"
 /** What an acquisition can fail with. */
 export type AcquireError = LockContended | LockBackendError
 
+/** The lease, which is `undefined` only with `ifAvailable`. */
+export type Outcome = Effect.Effect<HeldLease | undefined, AcquireError>
+
 /** What a caller does next. The steps without data are in `line.ts`. */
 export type Step =
   | { readonly _tag: "Line" | "Rejoin" | "AwaitRelease" | "Listen" }

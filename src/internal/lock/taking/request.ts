@@ -30,8 +30,8 @@ import type { HeldLease, LockRequest } from "../holding/heldLease.ts"
 import { LeaseHandle } from "../holding/leaseHandle.ts"
 import { attributesOf, isTraced, spanned, WaitTrace } from "../support/spans.ts"
 import type { Restore } from "../support/waitForCallback.ts"
-import { acquire, type Outcome } from "./acquire.ts"
-import type { AcquireError } from "./caller.ts"
+import { acquire } from "./acquire.ts"
+import type { AcquireError, Outcome } from "./caller.ts"
 import { inRegion, isOn, isSelf, refuseHolderOfAll, refuseSelf } from "./selfWait.ts"
 
 /** What a caller wants: a part or the whole lock, and whether to give up at the first refusal. */
