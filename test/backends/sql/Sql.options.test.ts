@@ -28,6 +28,8 @@ describe("the options of locks in SQL", () => {
     [{ connections: 0 }, /connections is 0; allowed: a whole number of 1 or more/],
     [{ connections: 1.5 }, /connections is 1.5; allowed/],
     [{ connections: "2" }, /connections is "2"; allowed/],
+    [{ spare: true }, /spare is true; allowed: false, or the function layer of the client's driver/],
+    [{ spare: () => 7 }, /spare is .*; allowed: false, or/],
     [{ defaults: { ttl: -1 } }, /the layer's defaults: ttl/]
   ]
   it.live("an unknown option of a layer or a guard logs a warning and has no effect, and prune refuses it", () =>

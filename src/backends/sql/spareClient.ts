@@ -1,0 +1,105 @@
+/**
+ * A second client with the configuration of the user's. It connects only when it is needed, and closes when it is idle.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as RcMap from "effect/RcMap"
+import * as Result from "effect/Result"
+import type * as Scope from "effect/Scope"
+import { SqlClient } from "effect/sql/SqlClient"
+import { isSqlError } from "effect/sql/SqlError"
+import { monotonic } from "../../Lease.ts"
+import { Misconfigured } from "../../LockError.ts"
+import { pgClient } from "../support/drivers/pgClient.ts"
+import { unbundledMysqlClient } from "../support/drivers/unbundledMysqlClient.ts"
+import { misconfigured } from "../support/layerOptions.ts"
+import type { Rule } from "../support/optionRules.ts"
+import { hasOneConnection } from "./client.ts"
+import type { Failure } from "./errors.ts"
+
+/** A driver's `layer`. */
+export type LayerOf = (config: never) => Layer.Layer<SqlClient, unknown>
+
+/** The allowed values of the option `spare`. */
+export const rule: Rule = {
+  allowed: "false, or the function layer of the client's driver, such as MysqlClient.layer",
+  test: (value) => value === false || (typeof value === "function" && makesLayer(value as LayerOf)),
+  isPublic: true
+}
+
+/** The size of a spare's pool. */
+export const connections = 2
+
+/** A new spare takes over after this many milliseconds. So none has to be checked, and an outage opens few. */
+export const period = 5000
+
+/** The spare of one layer. */
+export interface Spare<A> {
+  /** Lends it until the scope closes. */
+  readonly lend: Effect.Effect<A, Failure, Scope.Scope>
+  /** Whether it is known that none can be made. `lend` says why. */
+  readonly isMissing: () => boolean
+}
+
+/** Lends what `use` makes of a spare client. `undefined` if it is turned off, or the database has no server. */
+export const make = <A>(
+  client: SqlClient,
+  given: LayerOf | false | undefined,
+  use: (sql: SqlClient) => A
+): Effect.Effect<Spare<A> | undefined, never, Scope.Scope> => {
+  if (given === false || hasOneConnection(client)) return Effect.undefined
+  const driver = driverOf(client)
+  if (driver === undefined) return Effect.succeed({ lend: unknownClient, isMissing: () => true })
+  let isMissing = false
+  const config = { ...(client as Configured).config, maxConnections: connections, minConnections: 0 }
+  const lookup = (_period: number) =>
+    (given === undefined ? driver : Effect.succeed(given)).pipe(
+      Effect.flatMap((layerOf) => clientOf(Layer.suspend(() => layerOf(config as never)))),
+      Effect.tapError((failure) => Effect.sync(() => isMissing ||= failure._tag === "Misconfigured")),
+      Effect.map((sql) => use(sql.withoutTransforms()))
+    )
+  return Effect.map(RcMap.make({ lookup, idleTimeToLive: 250 }), (spares) => ({
+    lend: Effect.flatMap(monotonic, (now) => RcMap.get(spares, Math.floor(now / period))),
+    isMissing: () => isMissing
+  }))
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+interface Configured {
+  readonly config?: { readonly poolConfig?: { readonly stream?: unknown } }
+}
+
+// A function that throws may only miss its configuration, which it gets when a spare is needed.
+const makesLayer = (layerOf: LayerOf): boolean =>
+  Result.getOrElse(Result.try(() => Layer.isLayer(layerOf({} as never))), () => true)
+
+const driverOf = (client: SqlClient): Effect.Effect<LayerOf, Misconfigured> | undefined => {
+  // A wrapper may send its statements elsewhere than `config` says. A `stream` that is no function is one open socket.
+  if (client.safe !== client || typeof (client as Configured).config?.poolConfig?.stream === "object") return undefined
+  if ("~@effect/sql-pg/PgClient" in client) return Effect.map(pgClient, ({ layer }) => layer)
+  if (!("~@effect/sql-mysql2/MysqlClient" in client)) return undefined
+  return Effect.mapBoth(unbundledMysqlClient, { onSuccess: ({ layer }) => layer, onFailure: () => noDriver })
+}
+
+const clientOf = (layer: Layer.Layer<SqlClient, unknown>): Effect.Effect<SqlClient, Failure, Scope.Scope> =>
+  Layer.build(Layer.fresh(layer)).pipe(
+    Effect.mapError((error): Failure => isSqlError(error) ? error : noClient),
+    Effect.catchDefect(() => Effect.fail(noClient)),
+    Effect.flatMap((built) => {
+      const sql = Context.getOption(built, SqlClient)
+      return Option.isSome(sql) ? Effect.succeed(sql.value) : Effect.fail(noClient)
+    })
+  )
+
+const unknownClient = misconfigured("the client is wrapped, has its own socket, or is of another package")
+
+const noDriver = new Misconfigured({
+  detail: "the driver can't be loaded; in a bundle, give the layer the option spare: MysqlClient.layer"
+})
+
+const noClient = new Misconfigured({ detail: "the driver's layer, or that of the option spare, made no SqlClient" })

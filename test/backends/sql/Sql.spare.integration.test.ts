@@ -1,0 +1,112 @@
+/**
+ * Leases are renewed while the program has taken every connection of the pool that it shares with its locks.
+ */
+import { MysqlClient } from "@effect/sql-mysql2"
+import { assert, it } from "@effect/vitest"
+import { Config, Effect, Layer, Result } from "effect"
+import { Lock, LockBackend, withLock } from "effect-lock"
+import * as Sql from "effect-lock/layers/Sql"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { logged } from "../../support/logged.ts"
+import { hasPostgres } from "../../support/servers/PostgresServer.ts"
+import { until } from "../redis/redisLocks.ts"
+import { locksOn, on, onEveryConnection, rewriting } from "./clients.ts"
+import { mysqlDatabase, mysqls, postgresDatabase } from "./databases.ts"
+import { describeDatabase } from "./describeDatabase.ts"
+
+const options = { ttl: "10 minutes", operationTimeout: "1 second" } as const
+
+const fill = (client: SqlClient) => Effect.replicateEffect(client.reserve, 4)
+
+/** Holds a lock and a read lock, and renews each three times while the pool is full. Tells if any worked. */
+const renewInFullPool = (client: SqlClient, locks: LockBackend["Service"]) =>
+  Effect.gen(function*() {
+    const patient = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.retry(self, { times: 20 })
+    const leases = [yield* patient(withLock("k", options)), yield* patient(Lock.withReadLock("r", options))]
+    const all = Effect.forEach(leases, ({ renew }) => Effect.isSuccess(renew), { concurrency: "unbounded" })
+    const rounds = yield* Effect.scoped(Effect.andThen(fill(client), Effect.replicateEffect(all, 3)))
+    return leases.map((_, n) => rounds.some((round) => round[n]))
+  }).pipe(
+    Effect.scoped,
+    Effect.provideService(LockBackend, locks),
+    logged,
+    Effect.map(({ lines, result }) => ({
+      renewed: Result.getOrThrow(result),
+      lines: lines.filter((line) => line.includes("spare"))
+    }))
+  )
+
+const databases = [
+  { name: "PostgreSQL", isThere: hasPostgres, database: postgresDatabase() },
+  ...mysqls.map((each) => ({ ...each, database: mysqlDatabase(each) }))
+]
+
+for (const { database, isThere, name } of databases) {
+  const migrated = Effect.tap(Effect.flatten(database), (client) => on(client)(Sql.migrate()))
+
+  describeDatabase(`the spare client on ${name}`, isThere, () => {
+    it.live("renews beside a full pool, is logged once, and leaves no lock or connection behind", () =>
+      Effect.gen(function*() {
+        const client = yield* migrated
+        const locks = yield* locksOn(client)
+        const { lines, renewed } = yield* renewInFullPool(client, locks)
+        assert.deepStrictEqual(renewed, [true, true])
+        assert.lengthOf(lines, 1)
+        assert.match(lines[0]!, /renewals needed a spare client.*give the locks a client of their own/)
+        const holders = Effect.forEach(["k", "r"], (key) => Lock.inspect(key))
+        assert.deepStrictEqual(yield* Effect.provideService(holders, LockBackend, locks), [[], []])
+        const sessions = client.onDialectOrElse({
+          pg: () => client`SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND usename IS NOT NULL`,
+          orElse: () => client`SELECT 1 FROM information_schema.processlist WHERE db = DATABASE()`
+        })
+        yield* until("only the pool is connected", Effect.map(sessions, ({ length }) => length <= 4))
+      }))
+
+    it.live("uses the table that the user's client has located", () =>
+      Effect.gen(function*() {
+        const client = yield* migrated
+        const schema = `other${name.toLowerCase()}`
+        yield* client.unsafe(`CREATE SCHEMA ${schema}`)
+        yield* on(client)(Sql.migrate({ table: `${schema}.effect_lock` }))
+        yield* onEveryConnection(client, name === "PostgreSQL" ? `SET search_path = ${schema}` : `USE ${schema}`)
+        assert.deepStrictEqual((yield* renewInFullPool(client, yield* locksOn(client))).renewed, [true, true])
+      }))
+
+    it.live("is not made if it is turned off, and the log says why if it can't be made", () =>
+      Effect.gen(function*() {
+        const cases: ReadonlyArray<readonly [Sql.Options["spare"], boolean, RegExp]> = [
+          [false, false, /^$/],
+          [undefined, true, /^renewals have no spare client \(the client is wrapped[^\n]*$/],
+          [
+            () => Layer.effectContext(Effect.fail("no")),
+            false,
+            /^renewals have no spare client .*made no SqlClient[^\n]*$/
+          ]
+        ]
+        yield* Effect.forEach(cases, ([spare, isWrapped, line]) =>
+          Effect.gen(function*() {
+            const client = yield* migrated
+            const locks = yield* locksOn(isWrapped ? rewriting(client, (text) => text) : client, { spare })
+            const { lines, renewed } = yield* renewInFullPool(client, locks)
+            assert.deepStrictEqual(renewed, [false, false])
+            assert.match(lines.join("\n"), line)
+          }), { concurrency: "unbounded" })
+      }))
+  })
+}
+
+for (const mysql of mysqls) {
+  const database = mysqlDatabase(mysql, { poolConfig: { waitForConnections: false } })
+
+  it.live.skipIf(!mysql.isThere)(
+    `on ${mysql.name}, a spare from configuration renews beside a full pool that does not wait`,
+    () =>
+      Effect.gen(function*() {
+        const client = yield* Effect.flatten(database)
+        yield* on(client)(Sql.migrate())
+        const built = yield* on(client)(Layer.build(Sql.layerConfig({ spare: Config.succeed(MysqlClient.layer) })))
+        const locks = yield* Effect.provide(LockBackend, built)
+        assert.deepStrictEqual((yield* renewInFullPool(client, locks)).renewed, [true, true])
+      })
+  )
+}
