@@ -37,6 +37,15 @@ export const moreConnectionsOf = (client: SqlClient, given: number | undefined):
     ? "give the client a larger pool (in a URL, with the option connections)"
     : withOwnPool
 
+/**
+ * The size of a pool that replaces a connection that was ended, and shares none between queries. Otherwise 0.
+ */
+export const replaceableConnections = (client: SqlClient): Effect.Effect<number> => {
+  const { config = {}, poolStats } = client as Pooled
+  const mayBeNoPool = "~@effect/sql-pg/PgClient" in client && (poolStats ?? config.maxConnections) === undefined
+  return Effect.map(poolSize(client), (size) => size === 1 || mayBeNoPool || config.multiplex === true ? 0 : size)
+}
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------

@@ -1,0 +1,99 @@
+/**
+ * Ends the connections of the user's pool that a failover has left on a read-only server.
+ *
+ * A pool keeps them, because "read-only" is an ordinary answer. They may serve the program's reads, so they are ended
+ * only once the spare client shows that a new connection can write. A session needs no right to end itself.
+ */
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { Unreachable } from "../../LockError.ts"
+import type { Dialect, Send } from "./client.ts"
+import { replaceableConnections } from "./connections.ts"
+import { type Failure, isReadOnly, reasonOf } from "./errors.ts"
+import { period, type Spare } from "./spareClient.ts"
+
+/** Fails again with the failure of a write. After "read-only", it starts to leave that server, or names the remedy. */
+export type OnFailure = (failure: Failure) => Effect.Effect<never, Failure>
+
+/** One fiber at a time does the work, in the layer's scope. */
+export const leavingReplica = Effect.fnUntraced(function*(
+  client: SqlClient,
+  dialect: Dialect,
+  spare: Spare<{ readonly send: Send }> | undefined
+): Effect.fn.Return<OnFailure, never, Scope.Scope> {
+  const scope = yield* Effect.scope
+  const size = yield* replaceableConnections(client)
+  let isRunning = false
+  return (failure) => {
+    if (!isReadOnly(failure)) return Effect.fail(failure)
+    if (spare === undefined || spare.isMissing() || size === 0) return Effect.fail(withRemedy(failure))
+    if (isRunning) return Effect.fail(failure)
+    isRunning = true
+    const run = leave(client, dialect === "pg" ? postgres : mysql, spare, Math.min(size, mostConnections)).pipe(
+      Effect.timeout(period),
+      Effect.orElseSucceed(() => false),
+      Effect.flatMap((hasEnded) => hasEnded ? Effect.void : Effect.sleep("1 second")),
+      Effect.ensuring(Effect.sync(() => isRunning = false))
+    )
+    return Effect.andThen(Effect.forkIn(run, scope), Effect.fail(failure))
+  }
+})
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** For a pool that has no limit. */
+const mostConnections = 100
+
+interface Statements {
+  /** Has a row if the session is read-only. */
+  readonly ask: string
+  /** Checks again, because a pooler may send it to another server. */
+  readonly end: string
+}
+
+const postgresIsReadOnly = "current_setting('transaction_read_only') = 'on'"
+
+const postgres: Statements = {
+  ask: `SELECT 1 WHERE ${postgresIsReadOnly}`,
+  end: `SELECT pg_terminate_backend(pg_backend_pid()) WHERE ${postgresIsReadOnly}`
+}
+
+// A number, or from MariaDB 12 on a word.
+const mysqlIsReadOnly = "CAST(@@read_only AS CHAR) NOT IN ('0', 'OFF')"
+
+const mysql: Statements = {
+  ask: `SELECT 1 FROM DUAL WHERE ${mysqlIsReadOnly}`,
+  end: `KILL IF(${mysqlIsReadOnly}, CONNECTION_ID(), 0)`
+}
+
+/** Whether it has ended a connection. It takes one at a time, so the program keeps the others. */
+const leave = Effect.fnUntraced(function*(
+  client: SqlClient,
+  statements: Statements,
+  spare: Spare<{ readonly send: Send }>,
+  size: number
+) {
+  const readOnly = yield* Effect.scoped(Effect.flatMap(spare.lend, ({ send }) => send(statements.ask, [])))
+  if (readOnly.length > 0) return false
+  return (yield* Effect.replicateEffect(endIfReadOnly(client, statements), size)).includes(true)
+})
+
+const endIfReadOnly = (client: SqlClient, { ask, end }: Statements): Effect.Effect<boolean, Failure> =>
+  Effect.scoped(Effect.gen(function*() {
+    const connection = yield* client.reserve
+    const send = (text: string) => connection.executeUnprepared(text, [], undefined)
+    if ((yield* send(ask)).length === 0) return false
+    yield* Effect.ignore(send(end))
+    // The driver must see the connection close before it goes back to the pool, or it would fail the program's query.
+    return yield* Effect.isFailure(send(ask))
+  }))
+
+const withRemedy = (failure: Failure): Failure =>
+  new Unreachable({
+    detail: `${reasonOf(failure, "the lock table").detail}. The layer can't replace this client's connections: after a `
+      + "failover, make the client again, or give the locks a pool of two or more that has a spare and no multiplex",
+    outcome: "none"
+  })
