@@ -280,8 +280,7 @@ const leaders = on(LockBackend)
  *
  * **Gotchas**
  *
- * Work that needs longer than `stopWithin` to stop runs alongside the next leader. So does a promise without the abort
- * signal, which keeps running after its interruption.
+ * Work that needs longer than `stopWithin` to stop runs alongside the next leader. Run promises with `Lock.tryPromise`.
  *
  * @category leading
  */

@@ -317,6 +317,22 @@ export class InvalidLockRequest
 }
 
 /**
+ * Any of the four errors of a lock.
+ *
+ * @category errors
+ */
+export type LockError = LockContended | LockBackendError | LockLost | InvalidLockRequest
+
+/**
+ * Whether a value is one of the four errors of a lock, for `Effect.catchIf` or a `catch` block. Its `_tag` says which.
+ *
+ * @category errors
+ */
+export const isLockError = <E>(error: E): error is Extract<LockError, E> =>
+  error instanceof LockContended || error instanceof LockBackendError || error instanceof LockLost ||
+  error instanceof InvalidLockRequest
+
+/**
  * How long the backend asked to wait before a retry, if it did.
  *
  * @category getters

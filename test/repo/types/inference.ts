@@ -2,6 +2,7 @@
  * What the public functions infer, exactly. Checked by the compiler (`npm run check`); never run.
  */
 import {
+  type Cause,
   type Config,
   Context,
   type DateTime,
@@ -18,6 +19,8 @@ import {
   fullJitter,
   Holder,
   type InvalidLockRequest,
+  isLockError,
+  Job,
   type Lease,
   type LeaseState,
   Lock,
@@ -25,6 +28,7 @@ import {
   type LockBackendError,
   type LockContended,
   LockDefaults,
+  type LockError,
   type LockLost,
   type LockOptions,
   type Misconfigured,
@@ -130,6 +134,44 @@ exactly<Effect.Effect<Lease, LockContended | Ask, Invoices | Scope.Scope>>()(
   Permits.on(Invoices).make("k", 5).takeScoped(1)
 )
 exactly<typeof Lock.guard>()(Lock.guardRead)
+
+// `isLockError` catches those of the four errors that an effect has, and leaves the others.
+type Caught<A> = Effect.Effect<A | LockError["_tag"], "failed", Work | LockBackend>
+type CaughtAtOnce<A> = Effect.Effect<
+  Option.Option<A> | Exclude<LockError["_tag"], "LockContended">,
+  "failed",
+  Work | LockBackend
+>
+exactly<Caught<Uint8Array>>()(
+  work.pipe(Lock.guard("k"), Effect.catchIf(isLockError, ({ _tag }) => Effect.succeed(_tag)))
+)
+const all = Effect.catchIf(Lock.guardAll(work, ["k"]), isLockError, ({ _tag }) => Effect.succeed(_tag))
+exactly<Caught<Uint8Array>>()(all)
+exactly<Caught<Uint8Array>>()(
+  work.pipe(five.withPermit, Effect.catchIf(isLockError, ({ _tag }) => Effect.succeed(_tag)))
+)
+exactly<CaughtAtOnce<Uint8Array>>()(
+  work.pipe(Lock.guardIfAvailable("k"), Effect.catchIf(isLockError, ({ _tag }) => Effect.succeed(_tag)))
+)
+const read = Effect.catchIf(Lock.guardReadIfAvailable(work, "k"), isLockError, ({ _tag }) => Effect.succeed(_tag))
+exactly<CaughtAtOnce<Uint8Array>>()(read)
+exactly<Effect.Effect<Lease | void, never, LockBackend | Scope.Scope>>()(
+  withLock("k").pipe(Effect.catchIf(isLockError, ({ message }) => Effect.log(message)))
+)
+exactly<Effect.Effect<Option.Option<Lease> | void, never, LockBackend | Scope.Scope>>()(
+  withLockIfAvailable("k").pipe(Effect.catchIf(isLockError, ({ message }) => Effect.log(message)))
+)
+exactly<Effect.Effect<number | void>>()(
+  Lock.scoped(pure).pipe(Effect.catchIf(isLockError, ({ message }) => Effect.log(message)))
+)
+exactly<Effect.Effect<Option.Option<number> | void, Job.JobOverran, LockBackend>>()(
+  pure.pipe(Job.guard("k", { atMostFor: 1 }), Effect.catchIf(isLockError, ({ message }) => Effect.log(message)))
+)
+compiles((error: unknown) => isLockError(error) && exactly<LockError>()(error))
+compiles((error: Error) => isLockError(error) && exactly<LockError>()(error))
+
+exactly<Effect.Effect<number, Cause.UnknownError>>()(Lock.tryPromise(async () => 1))
+exactly<Effect.Effect<number, "failed">>()(Lock.tryPromise({ try: async () => 1, catch: () => "failed" as const }))
 
 exactly<{
   readonly ownerId: string

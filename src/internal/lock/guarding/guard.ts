@@ -29,6 +29,7 @@ export const guarded = <A, E, R>(
         if (exit !== undefined) return result(exit, trusted, false)
         let stopped = false
         const unwatch = trusted.watch(() => {
+          region.stoppedBy ??= trusted.loss()
           stopped = true
           child.interruptUnsafe()
         })

@@ -3,7 +3,8 @@
  * caller that would wait for itself.
  */
 import * as Context from "effect/Context"
-import type * as Fiber from "effect/Fiber"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
 import type { LockLost } from "../../../LockError.ts"
 
@@ -36,6 +37,10 @@ export interface Region {
   /** The region of the innermost `Lock.detached` around it. */
   detached: Region | undefined
   isOver: boolean
+  /** Why its code was interrupted, if this library did that. */
+  stoppedBy: Error | undefined
+  /** For the region of a `Lock.detached`: the one around it, whose guard still interrupts it. */
+  stopsWith: WeakRef<Region> | undefined
 }
 
 /** The leases of a region. No step depends on their number. Most regions have one, which needs no map. */
@@ -81,10 +86,21 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
  * all.
  */
 export const regionIn = (fiber: AnyFiber, scope?: Scope.Scope): Region => {
-  const outer = fiber.getRef(CurrentRegion)
+  const outer = regionOf(fiber)
   const [fiberId, callerId, leases] = [fiber.id, callerOf(fiber, outer), new LeasesByKey()]
   const depth = (outer?.depth ?? 0) + 1
-  const region: Region = { outer, depth, scope, leases, fiberId, callerId, detached: outer?.detached, isOver: false }
+  const region: Region = {
+    outer,
+    depth,
+    scope,
+    leases,
+    fiberId,
+    callerId,
+    detached: outer?.detached,
+    isOver: false,
+    stoppedBy: undefined,
+    stopsWith: undefined
+  }
   // Look beyond the next one: a scope begins before it waits for a lease, and outer regions may have ended since.
   for (let each: Region | undefined = region, left = 100; each !== undefined && left > 0; each = each.outer, left--) {
     while (each.outer?.isOver === true) each.outer = each.outer.outer
@@ -95,6 +111,7 @@ export const regionIn = (fiber: AnyFiber, scope?: Scope.Scope): Region => {
 /** A region that holds nothing of what `fiber` holds. */
 export const detachedFrom = (fiber: AnyFiber): Region => {
   const region = regionIn(fiber)
+  region.stopsWith = region.outer && new WeakRef(region.outer)
   region.outer = undefined
   region.detached = region
   return region
@@ -106,11 +123,56 @@ export const leave = (region: Region): void => {
   region.leases.clear()
 }
 
-/** The innermost region that the running code is in. */
+/** The region in a fiber's context. Read it with `regionOf`. */
 export const CurrentRegion: Context.Reference<Region | undefined> = Context.Reference<Region | undefined>(
   "effect-lock/CurrentRegion",
   { defaultValue: () => undefined }
 )
+
+interface PromiseStorage {
+  getStore(): Region | undefined
+  run<A>(region: Region, work: () => A): A
+}
+
+// Made by the first promise work under a lock: in Node 22, an `AsyncLocalStorage` in use slows all promises.
+let ofPromises: PromiseStorage | undefined
+
+/** Calls `work`. Its promises, and the fibers that they start, are in `region`. */
+export const inPromises = <A>(region: Region | undefined, work: () => A): A => {
+  if (region === undefined) return work()
+  if (ofPromises === undefined) {
+    const hooks = globalThis.process?.getBuiltinModule?.("node:async_hooks")
+    if (hooks === undefined) return work()
+    ofPromises = new hooks.AsyncLocalStorage<Region>()
+  }
+  return ofPromises.run(region, work)
+}
+
+/** The innermost region of the running code: that of its fiber, or of the promise work that it belongs to. */
+export const runningRegion = (): Region | undefined => {
+  const [own, around] = [Fiber.getCurrent()?.getRef(CurrentRegion), ofPromises?.getStore()]
+  return (around?.depth ?? 0) > (own?.depth ?? 0) ? around : own
+}
+
+/** The innermost region of `fiber`. The promise work around a fiber is known only while that fiber runs. */
+export const regionOf = (fiber: AnyFiber): Region | undefined =>
+  ofPromises !== undefined && fiber === Fiber.getCurrent() ? runningRegion() : fiber.getRef(CurrentRegion)
+
+/** Fails with the error for which the rest of the running code's region is about to be interrupted. */
+export const failAndStop = <E extends Error>(error: E): Effect.Effect<never, E> =>
+  Effect.withFiber((fiber) => {
+    const region = regionOf(fiber)
+    if (region !== undefined) region.stoppedBy ??= error
+    return Effect.fail(error)
+  })
+
+/** Why `region`, or one around it, was stopped. */
+export const whyStopped = (region: Region | undefined): Error | undefined => {
+  for (let each = region; each !== undefined; each = each.outer ?? each.stopsWith?.deref()) {
+    if (each.stoppedBy !== undefined) return each.stoppedBy
+  }
+  return undefined
+}
 
 /**
  * The id of the fiber as its user sees it. A guard runs its effect in a child fiber and waits for it, so the two are one
@@ -125,7 +187,7 @@ export const findHeld = <A>(
   pick: (region: Region) => A | undefined,
   most = Infinity
 ): A | undefined => {
-  for (let each = fiber.getRef(CurrentRegion), left = most; each !== undefined && left > 0; each = each.outer, left--) {
+  for (let each = regionOf(fiber), left = most; each !== undefined && left > 0; each = each.outer, left--) {
     const lease = pick(each)
     if (lease !== undefined) return lease
   }

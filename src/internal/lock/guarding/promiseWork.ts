@@ -1,0 +1,37 @@
+/**
+ * Work that is a promise: the mechanism of `Lock.tryPromise` and of `effect-lock/promises`.
+ */
+import * as Effect from "effect/Effect"
+import { type Region, regionOf, whyStopped } from "./region.ts"
+
+/**
+ * Starts promise work, and fails with what that throws. An interruption aborts `controller`, and waits until the work
+ * has settled. `reasonOf` makes the signal's reason of the error for which this library interrupted, if it did.
+ */
+export const promiseWork = <A>(
+  start: (region: Region | undefined) => PromiseLike<A>,
+  controller: AbortController,
+  reasonOf: (why: Error | undefined) => Error
+): Effect.Effect<A, unknown> =>
+  Effect.withFiber((fiber) =>
+    Effect.callback<A, unknown>((resume) => {
+      const region = regionOf(fiber)
+      const promise = new Promise<A>((resolve) => resolve(start(region)))
+      promise.then((value) => resume(Effect.succeed(value)), (error) => resume(Effect.fail(error)))
+      return Effect.suspend(() => {
+        controller.abort(reasonOf(whyStopped(region)))
+        // The caller gets the cause of the interruption. Another error, as from a rollback, must not vanish.
+        return Effect.catch(
+          Effect.tryPromise(() => promise),
+          ({ cause }) =>
+            isAbortOf(controller.signal, cause)
+              ? Effect.void
+              : Effect.logWarning("work that was aborted has failed:", cause)
+        )
+      })
+    })
+  )
+
+/** Whether `error` only says that `signal` was aborted. Node's own functions wrap the reason in an `AbortError`. */
+export const isAbortOf = (signal: AbortSignal, error: unknown): boolean =>
+  signal.aborted && (error === signal.reason || Object(error).name === "AbortError")
