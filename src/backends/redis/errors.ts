@@ -175,8 +175,8 @@ const ofServer = (code: string, message: string, endpoint: string, sent: Sent): 
       )
     case "READONLY":
       return new Unreachable({
-        detail:
-          `${prefix}: it is a replica, or was demoted. Locks need the master; with Sentinel, the client finds it automatically`,
+        detail: `${prefix}: it is a replica, or was demoted, and locks need the master. An ioredis client of your own `
+          + "leaves a replica only if its reconnectOnError returns true for READONLY",
         outcome
       })
     case "LOADING":

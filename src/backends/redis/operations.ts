@@ -12,8 +12,8 @@ import { shared } from "../../internal/contract/parts.ts"
 import { monotonicOf } from "../../Lease.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
-import { BoundedSet } from "../support/bounded.ts"
 import { heldByUnknown } from "../support/heldByUnknown.ts"
+import { reportingUnanswered } from "../support/retryOnDeadConnection.ts"
 import type { RedisClient, RedisScript } from "./client.ts"
 import { renewOnCluster } from "./clusterRenewal.ts"
 import { foreignData, notUnderstood } from "./errors.ts"
@@ -50,8 +50,6 @@ export interface Locks {
   readonly inbox: Inbox | undefined
   /** Only on a cluster, in place of the queue. */
   readonly reservations: Reservations | undefined
-  /** Owner ids with an attempt that was answered, but of which a second copy may still arrive. */
-  readonly duplicated: BoundedSet
   /** The layer's scope. Background work ends with it. */
   readonly scope: Scope.Scope
 }
@@ -80,8 +78,6 @@ export const make = (
     queues,
     inbox: client.kind === "cluster" ? undefined : new Inbox(client, names.channels, context, decline),
     reservations: client.kind === "cluster" ? new Reservations(client, names, clock) : undefined,
-    // The limit drops owner ids whose release never got through.
-    duplicated: new BoundedSet(10_000),
     scope: Context.get(context, Scope.Scope)
   }
 }
@@ -97,9 +93,9 @@ export const tryAcquire = (
   self: Locks,
   request: LockBackend.AcquireRequest
 ): Effect.Effect<LockBackend.Acquired | LockBackend.Held, BackendReason> =>
-  Effect.suspend(() => {
+  reportingUnanswered((onUnknown) => {
     const run = (budget: Duration.Duration) =>
-      self.queues.use(budget, (channels, budget) => attempt(self, request, channels, budget))
+      self.queues.use(budget, (channels, budget) => attempt(self, request, channels, budget, onUnknown))
     const ask = (budget: Duration.Duration) => {
       if (self.check.isDone) return run(budget)
       const third = thirdOf(budget)
@@ -108,7 +104,7 @@ export const tryAcquire = (
     // A waiter that must subscribe first needs several requests. It gets no retry here, because it asks again anyway.
     return request.willWait && self.inbox?.isOpen === false
       ? ask(request.budget)
-      : withRetry(self.client, request.budget, ask, () => self.duplicated.remember(escapeOwner(request.ownerId)))
+      : withRetry(self.client, request.budget, ask, onUnknown)
   })
 
 // At most three requests in a row, within `budget` in total.
@@ -116,19 +112,20 @@ const attempt = (
   self: Locks,
   request: LockBackend.AcquireRequest,
   channels: string,
-  budget: Duration.Duration
+  budget: Duration.Duration,
+  onUnknown: () => void
 ): Effect.Effect<LockBackend.Acquired | LockBackend.Held, BackendReason> => {
   const { inbox } = self
-  if (!request.willWait || inbox === undefined || channels === noChannels) {
-    return sendAcquire(self, request, undefined, channels, budget)
-  }
-  if (inbox.isOpen) return sendAcquire(self, request, inbox, channels, budget)
+  const send = (inbox: Inbox | undefined, timeout: Duration.Duration) =>
+    sendAcquire(self, request, inbox, channels, timeout, onUnknown)
+  if (!request.willWait || inbox === undefined || channels === noChannels) return send(undefined, budget)
+  if (inbox.isOpen) return send(inbox, budget)
   // Most locks are free, so subscribe only after a refusal.
   const third = thirdOf(budget)
-  return Effect.flatMap(sendAcquire(self, request, undefined, channels, third), (reply) => {
+  return Effect.flatMap(send(undefined, third), (reply) => {
     if (reply._tag === "Acquired") return Effect.succeed(reply)
     return Effect.matchEffect(within(inbox.open, third), {
-      onSuccess: (opened) => opened ? sendAcquire(self, request, inbox, channels, third) : Effect.succeed(reply),
+      onSuccess: (opened) => opened ? send(inbox, third) : Effect.succeed(reply),
       // Without a place in the queue the waiter polls. Its next try subscribes again.
       onFailure: () => Effect.succeed(reply)
     })
@@ -146,6 +143,7 @@ const sendAcquire = (
   inbox: Inbox | undefined,
   channels: string,
   timeout: Duration.Duration,
+  onUnknown: () => void,
   asked = 1
 ): Effect.Effect<LockBackend.Acquired | LockBackend.Held, BackendReason> => {
   const { key, ownerId, part } = request
@@ -164,12 +162,12 @@ const sendAcquire = (
       runWaking(self.client, scripts.acquire, keysOf(self.names, key, owner), args, timeout),
     (answer): Effect.Effect<LockBackend.Acquired | LockBackend.Held, BackendReason> => {
       if (!Array.isArray(answer)) return notUnderstood(self.client)
-      if (self.client.resends() !== resends) self.duplicated.remember(owner)
+      if (self.client.resends() !== resends) onUnknown()
       const [verdict, second, third, fourth, soonest] = answer
       const granted = integerOf(verdict)
       if (granted === 2) {
         if (asked >= maxQueueSteps) return Effect.succeed(heldByUnknown)
-        const next = sendAcquire(self, request, inbox, channels, timeout, asked + 1)
+        const next = sendAcquire(self, request, inbox, channels, timeout, onUnknown, asked + 1)
         // The first repetition sets the deadline for all later ones. The next try continues with the rest of the queue.
         return asked > 1 ? next : Effect.timeoutOrElse(next, {
           duration: Duration.times(timeout, 0.1),
@@ -178,10 +176,6 @@ const sendAcquire = (
       }
       if (granted === 0 && integerOf(second) !== undefined) {
         const refusal = refusalOf(third, second, soonest)
-        // The core sends no release after a refusal without waiting, so block the second copy here.
-        if (self.duplicated.has(owner) && !request.willWait) {
-          return Effect.as(release(self, { ...request, handle: Option.none(), unanswered: true }), refusal)
-        }
         if (integerOf(fourth) === 1) inbox?.deaf(owner)
         else inbox?.refused(owner, isShared(third) || refusal.holders[0]?.part !== undefined)
         return reservations?.refused(request, answer, refusal, until) ?? Effect.succeed(refusal)
@@ -263,16 +257,14 @@ export const release = (
     const owner = escapeOwner(request.ownerId)
     const which = Option.isSome(request.handle) ? request.handle.value : ""
     const member = self.inbox?.leave(owner)
-    const mayArrive = request.unanswered || self.duplicated.has(owner)
-    const { budget, closedFor, key, part } = request
+    const { budget, closedFor, key, part, unanswered } = request
     // The plain script lets nobody in while parts are held.
     const scripts = scriptsFor(part !== undefined || (member !== undefined && self.inbox!.waitsBehindParts(owner)))
     const answered = Effect.flatMap(
       closedFor === undefined
-        ? sendRelease(self, scripts, key, owner, which, member ?? "", mayArrive, budget)
-        : sendClose(self, key, owner, which, closedFor, mayArrive, budget),
+        ? sendRelease(self, scripts, key, owner, which, member ?? "", unanswered, budget)
+        : sendClose(self, key, owner, which, closedFor, unanswered, budget),
       (answer) => {
-        self.duplicated.delete(owner)
         const code = integerOf(answer) ?? -1
         const reply = released[code]
         if (reply === undefined) return notUnderstood(self.client)

@@ -1,5 +1,5 @@
 /**
- * Retries once over a new connection, and remembers the owner ids whose first attempt may still arrive.
+ * Retries once over a new connection.
  */
 import * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"

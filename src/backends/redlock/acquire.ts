@@ -18,6 +18,7 @@ import * as Lease from "../../Lease.ts"
 import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
 import { type BackendReason, TimedOut } from "../../LockError.ts"
 import { unapplied, unsent } from "../support/errorOutcome.ts"
+import { reportingUnanswered } from "../support/retryOnDeadConnection.ts"
 import { askAll, inBackground, type Vote } from "./askAllNodes.ts"
 import { Claim } from "./claim.ts"
 import { decide, type Verdict } from "./countVotes.ts"
@@ -26,7 +27,6 @@ import { holderOf, leadingOwner } from "./holder.ts"
 import type { Take, TakeReply } from "./node.ts"
 import type { NodeState } from "./nodeState.ts"
 import * as Quorum from "./quorum.ts"
-import { release } from "./renewAndRelease.ts"
 import { withRetry } from "./retry.ts"
 
 /** One try. */
@@ -40,17 +40,7 @@ export const tryAcquire = (
     // A caller that waits asks again anyway.
     if (request.willWait) return new Try(quorum, request, clock).run
     const ask = (budget: Duration.Duration) => Effect.suspend(() => new Try(quorum, { ...request, budget }, clock).run)
-    return withRetry(
-      quorum,
-      request.budget,
-      clock,
-      (budget, before) =>
-        before === undefined || before.outcome === "none" ? ask(budget) : Effect.tap(ask(budget), (reply) => {
-          // The first try's requests may still arrive, and the core sends no release after a refusal.
-          const last = { ...request, budget, handle: Option.none<string>(), unanswered: true }
-          return reply._tag === "Held" ? release(quorum, last) : Effect.void
-        })
-    )
+    return reportingUnanswered((onUnknown) => withRetry(quorum, request.budget, clock, ask, onUnknown))
   })
 
 // The first round may only learn the time, and the second may meet a node that knows a larger token.

@@ -15,13 +15,14 @@ import type { Quorum } from "./quorum.ts"
 
 /**
  * Runs `ask`. If too few nodes were reachable, retries once as soon as a majority answers again, all within `budget`.
- * In a lasting outage, only the first caller waits for that.
+ * In a lasting outage, only the first caller waits for that. `onUnknown` is that of `retryOnDeadConnection`.
  */
 export const withRetry = <A>(
   quorum: Quorum,
   budget: Duration.Duration,
   clock: Clock.Clock,
-  ask: (budget: Duration.Duration, before?: BackendReason) => Effect.Effect<A, BackendReason>
+  ask: (budget: Duration.Duration) => Effect.Effect<A, BackendReason>,
+  onUnknown: () => void = () => {}
 ): Effect.Effect<A, BackendReason> => {
   const end = monotonicOf(clock) + Duration.toMillis(budget)
   const left = () => end - monotonicOf(clock)
@@ -34,7 +35,9 @@ export const withRetry = <A>(
       if (!isConnectionError(reason) || down.has(quorum) || left() <= 1) return Effect.fail(reason)
       return Effect.flatMap(awaitMajority(quorum, left()), (isBack) => {
         if (!isBack) down.add(quorum)
-        return isBack && left() > 1 ? ask(Duration.millis(left()), reason) : Effect.fail(reason)
+        if (!isBack || left() <= 1) return Effect.fail(reason)
+        if (reason.outcome !== "none") onUnknown()
+        return ask(Duration.millis(left()))
       })
     }
   })

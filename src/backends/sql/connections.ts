@@ -1,7 +1,8 @@
 /**
- * How many statements the locks can have in flight, before the client's pool queues them.
+ * How many connections the client's pool has, and how many statements the locks can have in flight on them.
  */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { type Misconfigured, shape } from "../../LockError.ts"
@@ -45,6 +46,25 @@ export const replaceableConnections = (client: SqlClient): Effect.Effect<number>
   const mayBeNoPool = "~@effect/sql-pg/PgClient" in client && (poolStats ?? config.maxConnections) === undefined
   return Effect.map(poolSize(client), (size) => size === 1 || mayBeNoPool || config.multiplex === true ? 0 : size)
 }
+
+/**
+ * Counts the pool's idle connections, the program's too: they are those that it hands out at once. `undefined` for a
+ * client that is not known to have such a pool.
+ */
+export const countIdle = (client: SqlClient): Effect.Effect<number> | undefined => {
+  const isKnown = "~@effect/sql-pg/PgClient" in client || "~@effect/sql-mysql2/MysqlClient" in client
+  if (!isKnown || client.safe !== client) return undefined
+  const takeOne = Effect.orElseSucceed(Effect.timeoutOption(client.reserve, "1 millis"), Option.none)
+  return Effect.scoped(Effect.gen(function*() {
+    const size = Math.min(yield* replaceableConnections(client), mostConnections)
+    let idle = 0
+    while (idle < size && Option.isSome(yield* takeOne)) idle++
+    return idle
+  }))
+}
+
+/** How many connections count for a pool that has no limit. */
+export const mostConnections = 100
 
 // -----------------------------------------------------------------------------
 // internal

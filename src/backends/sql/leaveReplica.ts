@@ -9,7 +9,7 @@ import type * as Scope from "effect/Scope"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { Unreachable } from "../../LockError.ts"
 import type { Dialect, Send } from "./client.ts"
-import { replaceableConnections } from "./connections.ts"
+import { mostConnections, replaceableConnections } from "./connections.ts"
 import { type Failure, isReadOnly, reasonOf } from "./errors.ts"
 import { period, type Spare } from "./spareClient.ts"
 
@@ -44,9 +44,6 @@ export const leavingReplica = Effect.fnUntraced(function*(
 // internal
 // -----------------------------------------------------------------------------
 
-/** For a pool that has no limit. */
-const mostConnections = 100
-
 interface Statements {
   /** Has a row if the session is read-only. */
   readonly ask: string
@@ -61,8 +58,8 @@ const postgres: Statements = {
   end: `SELECT pg_terminate_backend(pg_backend_pid()) WHERE ${postgresIsReadOnly}`
 }
 
-// A number, or from MariaDB 12 on a word.
-const mysqlIsReadOnly = "CAST(@@read_only AS CHAR) NOT IN ('0', 'OFF')"
+// The first is a number, or from MariaDB 12 on a word. Aurora sets only the second.
+const mysqlIsReadOnly = "(CAST(@@read_only AS CHAR) NOT IN ('0', 'OFF') OR @@innodb_read_only = 1)"
 
 const mysql: Statements = {
   ask: `SELECT 1 FROM DUAL WHERE ${mysqlIsReadOnly}`,

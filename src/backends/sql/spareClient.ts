@@ -53,7 +53,10 @@ export const make = <A>(
   const driver = driverOf(client)
   if (driver === undefined) return Effect.succeed({ lend: unknownClient, isMissing: () => true })
   let isMissing = false
-  const config = { ...(client as Configured).config, maxConnections: connections, minConnections: 0 }
+  const own = (client as Configured).config
+  // Renewals queue for its two connections, whatever the user's pool does when it is full.
+  const poolConfig = own?.poolConfig && { ...own.poolConfig, waitForConnections: true, queueLimit: 0 }
+  const config = { ...own, poolConfig, maxConnections: connections, minConnections: 0 }
   const lookup = (_period: number) =>
     (given === undefined ? driver : Effect.succeed(given)).pipe(
       Effect.flatMap((layerOf) => clientOf(Layer.suspend(() => layerOf(config as never)))),

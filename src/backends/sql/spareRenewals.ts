@@ -20,11 +20,13 @@ export const renewing = (onPool: Renew, spare: Spare<{ readonly renew: Renew }>,
   const silence = new Silence()
   const log = logOf(backend)
   const useThePool = Effect.sync(() => silence.end())
+  let answeredOnSpare = 0
   return (request) =>
     Effect.clockWith((clock) => {
+      // The core's timer starts a moment before this one.
+      const timeoutAt = monotonicOf(clock) + 0.99 * Duration.toMillis(request.budget)
       const throughPool = () => {
-        // The core's timer starts a moment before this one.
-        const sent = silence.onSent(monotonicOf(clock) + 0.99 * Duration.toMillis(request.budget))
+        const sent = silence.onSent(timeoutAt)
         return Effect.onExit(onPool(request), (exit) =>
           Effect.sync(() => {
             if (Exit.hasInterrupts(exit)) silence.onInterrupted(sent, monotonicOf(clock))
@@ -33,8 +35,19 @@ export const renewing = (onPool: Renew, spare: Spare<{ readonly renew: Renew }>,
           }))
       }
       if (!silence.isTooLong(monotonicOf(clock))) return throughPool()
-      return Effect.matchEffect(Effect.scoped(Effect.flatMap(spare.lend, ({ renew }) => renew(request))), {
-        onSuccess: (reply) => Effect.as(log.used, reply),
+      const before = answeredOnSpare
+      const onSpare = Effect.flatMap(spare.lend, ({ renew }) => renew(request)).pipe(
+        // A slow server may answer on an open connection, and take too long for a new one.
+        Effect.onInterrupt(() =>
+          monotonicOf(clock) >= timeoutAt && answeredOnSpare === before ? useThePool : Effect.void
+        ),
+        Effect.scoped
+      )
+      return Effect.matchEffect(onSpare, {
+        onSuccess: (reply) => {
+          answeredOnSpare++
+          return Effect.as(log.used, reply)
+        },
         // Why a spare fails says nothing about the user's client.
         onFailure: (failure) => Effect.flatMap(Effect.andThen(useThePool, log.failed(failure)), throughPool)
       })

@@ -83,54 +83,26 @@ describe("the operations of the Redis backend", () => {
       for (let index = 0; index < 128; index++) {
         yield* Operations.tryAcquire(locks, { ...asked, ownerId: `alongside ${index}`, willWait: false })
       }
-      assert.deepStrictEqual([server.asked.length, locks.inbox?.size, locks.duplicated.size], [128, 1, 0])
+      assert.deepStrictEqual([server.asked.length, locks.inbox?.size], [128, 1])
     }))
 
-  const tombOf = ([script, args]: readonly [RedisScript, ReadonlyArray<string>]) => {
-    assert.strictEqual(script, Scripts.release)
-    return args[3]
-  }
-
-  it.effect("after an attempt was sent twice, its releases ask for a tombstone until one is answered", () =>
+  it.effect("a grant and a refusal tell the core if the client has sent the attempt twice", () =>
     Effect.gen(function*() {
-      let down = false
-      const { locks, server } = yield* start((script) => {
-        if (script === Scripts.release) return down ? new Unreachable({ detail: "down" }) : 1
-        server.resends++
-        return [1, "7", 0]
-      })
-      yield* Operations.tryAcquire(locks, { ...request, willWait: false })
-      down = true
-      yield* Effect.flip(Operations.release(locks, release))
-      down = false
+      for (const [answer, resends] of [[[1, "7", 0], 1], [held, 1], [[1, "7", 0], 0], [held, 0]] as const) {
+        const { locks, server } = yield* start(() => {
+          server.resends += resends
+          return answer
+        })
+        const { unanswered = false } = yield* Operations.tryAcquire(locks, { ...request, willWait: false })
+        assert.deepStrictEqual([unanswered, server.asked.length], [resends === 1, 1])
+      }
+    }))
+
+  it.effect("a release asks for a tombstone if the core says that an attempt may still arrive", () =>
+    Effect.gen(function*() {
+      const { locks, server } = yield* start(() => 1)
+      yield* Operations.release(locks, { ...release, unanswered: true })
       yield* Operations.release(locks, release)
-      yield* Operations.release(locks, release)
-      const life = String(Scripts.tombstoneLife)
-      assert.deepStrictEqual(server.asked.slice(1).map(tombOf), [life, life, ""])
-      assert.strictEqual(locks.duplicated.size, 0)
-    }))
-
-  it.effect("after an attempt was sent twice, a release with a cooldown asks for a tombstone too", () =>
-    Effect.gen(function*() {
-      const { locks, server } = yield* start((script) => {
-        if (script === Scripts.close) return 1
-        server.resends++
-        return [1, "7", 0]
-      })
-      yield* Operations.tryAcquire(locks, { ...request, willWait: false })
-      yield* Operations.release(locks, { ...release, handle: Option.some("7"), closedFor: Duration.minutes(1) })
-      const [script, args] = server.asked.at(-1)!
-      assert.deepStrictEqual([script, args[3]], [Scripts.close, String(Scripts.tombstoneLife)])
-    }))
-
-  it.effect("a refused caller that does not wait gets its tombstone at once, because no release follows", () =>
-    Effect.gen(function*() {
-      const { locks, server } = yield* start((script) => {
-        if (script === Scripts.release) return 0
-        server.resends++
-        return held
-      })
-      assert.strictEqual((yield* Operations.tryAcquire(locks, { ...request, willWait: false }))._tag, "Held")
-      assert.deepStrictEqual(server.asked.slice(1).map(tombOf), [String(Scripts.tombstoneLife)])
+      assert.deepStrictEqual(server.asked.map(([, args]) => args[3]), [String(Scripts.tombstoneLife), ""])
     }))
 })

@@ -4,25 +4,30 @@
 import { MysqlClient } from "@effect/sql-mysql2"
 import { assert, it } from "@effect/vitest"
 import { Config, Effect, Layer, Result } from "effect"
-import { Lock, LockBackend, withLock } from "effect-lock"
+import { Lock, LockBackend, Permits, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { logged } from "../../support/logged.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../redis/redisLocks.ts"
 import { locksOn, on, onEveryConnection, rewriting } from "./clients.ts"
-import { mysqlDatabase, mysqls, postgresDatabase } from "./databases.ts"
+import { mysqlDatabase, mysqls, pgbouncerDatabase, postgresDatabase } from "./databases.ts"
 import { describeDatabase } from "./describeDatabase.ts"
 
 const options = { ttl: "10 minutes", operationTimeout: "1 second" } as const
 
 const fill = (client: SqlClient) => Effect.replicateEffect(client.reserve, 4)
 
-/** Holds a lock and a read lock, and renews each three times while the pool is full. Tells if any worked. */
+/** Holds a lock, a read lock and a permit, and renews each three times while the pool is full. Tells if any worked. */
 const renewInFullPool = (client: SqlClient, locks: LockBackend["Service"]) =>
   Effect.gen(function*() {
     const patient = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.retry(self, { times: 20 })
-    const leases = [yield* patient(withLock("k", options)), yield* patient(Lock.withReadLock("r", options))]
+    const leases = [
+      yield* patient(withLock("k", options)),
+      yield* patient(Lock.withReadLock("r", options)),
+      yield* patient(Permits.make("p", 2, options).takeScoped(1))
+    ]
     const all = Effect.forEach(leases, ({ renew }) => Effect.isSuccess(renew), { concurrency: "unbounded" })
     const rounds = yield* Effect.scoped(Effect.andThen(fill(client), Effect.replicateEffect(all, 3)))
     return leases.map((_, n) => rounds.some((round) => round[n]))
@@ -50,11 +55,11 @@ for (const { database, isThere, name } of databases) {
         const client = yield* migrated
         const locks = yield* locksOn(client)
         const { lines, renewed } = yield* renewInFullPool(client, locks)
-        assert.deepStrictEqual(renewed, [true, true])
+        assert.deepStrictEqual(renewed, [true, true, true])
         assert.lengthOf(lines, 1)
         assert.match(lines[0]!, /renewals needed a spare client.*give the locks a client of their own/)
-        const holders = Effect.forEach(["k", "r"], (key) => Lock.inspect(key))
-        assert.deepStrictEqual(yield* Effect.provideService(holders, LockBackend, locks), [[], []])
+        const holders = Effect.forEach(["k", "r", "p"], (key) => Lock.inspect(key))
+        assert.deepStrictEqual(yield* Effect.provideService(holders, LockBackend, locks), [[], [], []])
         const sessions = client.onDialectOrElse({
           pg: () => client`SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND usename IS NOT NULL`,
           orElse: () => client`SELECT 1 FROM information_schema.processlist WHERE db = DATABASE()`
@@ -69,7 +74,7 @@ for (const { database, isThere, name } of databases) {
         yield* client.unsafe(`CREATE SCHEMA ${schema}`)
         yield* on(client)(Sql.migrate({ table: `${schema}.effect_lock` }))
         yield* onEveryConnection(client, name === "PostgreSQL" ? `SET search_path = ${schema}` : `USE ${schema}`)
-        assert.deepStrictEqual((yield* renewInFullPool(client, yield* locksOn(client))).renewed, [true, true])
+        assert.deepStrictEqual((yield* renewInFullPool(client, yield* locksOn(client))).renewed, [true, true, true])
       }))
 
     it.live("is not made if it is turned off, and the log says why if it can't be made", () =>
@@ -88,12 +93,24 @@ for (const { database, isThere, name } of databases) {
             const client = yield* migrated
             const locks = yield* locksOn(isWrapped ? rewriting(client, (text) => text) : client, { spare })
             const { lines, renewed } = yield* renewInFullPool(client, locks)
-            assert.deepStrictEqual(renewed, [false, false])
+            assert.deepStrictEqual(renewed, [false, false, false])
             assert.match(lines.join("\n"), line)
           }), { concurrency: "unbounded" })
       }))
   })
 }
+
+const pooled = pgbouncerDatabase({ prepare: false })
+
+it.live.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
+  "a spare renews through PgBouncer",
+  () =>
+    Effect.gen(function*() {
+      const client = yield* Effect.flatten(pooled)
+      yield* on(client)(Sql.migrate())
+      assert.deepStrictEqual((yield* renewInFullPool(client, yield* locksOn(client))).renewed, [true, true, true])
+    })
+)
 
 for (const mysql of mysqls) {
   const database = mysqlDatabase(mysql, { poolConfig: { waitForConnections: false } })
@@ -106,7 +123,7 @@ for (const mysql of mysqls) {
         yield* on(client)(Sql.migrate())
         const built = yield* on(client)(Layer.build(Sql.layerConfig({ spare: Config.succeed(MysqlClient.layer) })))
         const locks = yield* Effect.provide(LockBackend, built)
-        assert.deepStrictEqual((yield* renewInFullPool(client, locks)).renewed, [true, true])
+        assert.deepStrictEqual((yield* renewInFullPool(client, locks)).renewed, [true, true, true])
       })
   )
 }

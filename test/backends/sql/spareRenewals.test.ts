@@ -70,3 +70,11 @@ it.effect("renewals go back to the pool if the spare fails", () =>
     yield* Effect.andThen(send("k"), send("k"))
     assert.deepStrictEqual(ways, ["spare", "pool", "pool"])
   }))
+
+it.effect("renewals go back to the pool if the spare is as silent", () =>
+  Effect.gen(function*() {
+    const { send, silentFor, ways } = setUp(Effect.never)
+    yield* Effect.andThen(silentFor(1000), silentFor(1000))
+    yield* Effect.forkChild(send("k"), { startImmediately: true })
+    assert.deepStrictEqual(ways, ["spare", "pool"])
+  }))

@@ -25,7 +25,6 @@ import { ServerCheck } from "../../../src/backends/redis/serverCheck.ts"
 import { status as redisStatus } from "../../../src/backends/redis/status.ts"
 import * as quorumHolder from "../../../src/backends/redlock/holder.ts"
 import * as redlockNode from "../../../src/backends/redlock/redisNode.ts"
-import { BoundedSet } from "../../../src/backends/support/bounded.ts"
 import { isPart } from "../../../src/internal/contract/parts.ts"
 import { statusOf } from "../../../src/internal/lock/inspecting/status.ts"
 import type { BackendReason } from "../../../src/LockError.ts"
@@ -206,7 +205,6 @@ describe("redis: replies to scripts", () => {
       queues: new QueueRights(given, names.channels, Context.get(Context.empty(), Clock.Clock)),
       inbox: undefined,
       reservations: undefined,
-      duplicated: new BoundedSet(10_000),
       scope: Scope.makeUnsafe()
     }
     const about = { key: "k", ownerId: "o", budget: Duration.seconds(1), ttl: Duration.seconds(1) }

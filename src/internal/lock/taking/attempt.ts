@@ -76,7 +76,7 @@ const send = (caller: Caller, sentAt: Stamp, next: Next): Outcome => {
   return callUninterruptibly(backendState, call, () => backendState.backend.tryAcquire(request), (reply) => {
     const isRefused = isHeld(reply)
     // A fair backend has queued a caller that will wait.
-    caller.onReply(!isRefused || request.willWait)
+    caller.onReply(!isRefused || request.willWait, reply?.unanswered === true)
     backendState.outage.onAnswered(fiber.context, sentAt)
     if (isAcquired(reply)) return hold(caller, reply, sentAt, next)
     if (!isRefused) return next(failed(unknownReply(call), sentAt))

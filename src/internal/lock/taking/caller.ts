@@ -171,8 +171,9 @@ export class CallerState implements LocalWaiter {
     this.partsEnded = this.queue.partsEnded
   }
 
-  onReply(leavesEntry: boolean): void {
-    if (this.footprint !== "unanswered") this.footprint = leavesEntry ? "entry" : "none"
+  onReply(leavesEntry: boolean, copyMayArrive: boolean): void {
+    if (copyMayArrive) this.footprint = "unanswered"
+    else if (this.footprint !== "unanswered") this.footprint = leavesEntry ? "entry" : "none"
     this.endAttempt(true)
   }
 
