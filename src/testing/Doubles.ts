@@ -7,7 +7,9 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import type { Holder } from "../Holder.ts"
+import { BackendState } from "../internal/lock/backendState.ts"
 import { LockBackend, type Lost } from "../LockBackend.ts"
+import { invalid, type InvalidLockRequest } from "../LockError.ts"
 import { elapsed } from "./Law.ts"
 
 /**
@@ -54,7 +56,8 @@ export const alwaysContended = (holder?: Partial<Holder>): Layer.Layer<LockBacke
  *
  * **When to use**
  *
- * To test what a program does when it loses its lock. The holder notices the loss at its next renewal.
+ * To test long work that loses its lock. The holder notices the loss at its next renewal. For shorter work, use
+ * `loseNow`.
  *
  * @category layers
  */
@@ -88,3 +91,29 @@ export const loseAfter = <E, R>(
       })
     })
   ).pipe(Layer.provide(inner))
+
+/**
+ * Makes this process lose the lock `key` at once, with all its permits and readers, on any backend. The reason is `Gone`
+ * (default) or `Taken`. Fails with `InvalidLockRequest` if nobody in this process holds the lock.
+ *
+ * **When to use**
+ *
+ * To test what a program does when it loses its lock at a certain step. Run it beside the work, or inside it, as in the
+ * stub of a service that the work calls.
+ *
+ * @category faults
+ */
+export const loseNow = (
+  key: string,
+  reason: Lost["reason"] = "Gone"
+): Effect.Effect<void, InvalidLockRequest, LockBackend> =>
+  Effect.flatMap(LockBackend, (backend) => {
+    if (reason !== "Gone" && reason !== "Taken") return Effect.fail(invalid("reason", reason, "\"Gone\" or \"Taken\""))
+    const backendState = BackendState.of(backend, "break")
+    const leases = backendState instanceof BackendState ? backendState.queues.get(key)?.leases ?? [] : []
+    const held = leases.filter((lease) => lease.remainingMillis() > 0)
+    if (held.length === 0) return Effect.fail(invalid("key", key, "the key of a lock that this process holds now"))
+    for (const { grant } of held) grant.lose(reason)
+    // A guard begins to watch its work when that first waits.
+    return Effect.yieldNow
+  })

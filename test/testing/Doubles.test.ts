@@ -1,6 +1,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option } from "effect"
-import { Lock, withLock, withLockIfAvailable } from "effect-lock"
+import { Lock, Permits, withLock, withLockIfAvailable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { Doubles } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
@@ -32,4 +32,49 @@ describe("Doubles", () => {
         assert.strictEqual((yield* Lock.inspect("key")).length, 0)
       }).pipe(Effect.provide(Doubles.loseAfter(Memory.layer(), "25 seconds", reason))))
   }
+
+  it.effect("loseNow interrupts work that is shorter than a renewal, at the chosen moment", () =>
+    Effect.gen(function*() {
+      const work = yield* Effect.forkChild(Effect.flip(Effect.sleep("5 seconds").pipe(Lock.guard("key"))))
+      yield* TestClock.adjust("1 second")
+      assert.isUndefined(work.pollUnsafe())
+      yield* Doubles.loseNow("key")
+      assert.deepInclude(yield* Fiber.join(work), { _tag: "LockLost", reason: "Gone" })
+      assert.isTrue(Option.isSome(yield* Lock.guardIfAvailable(Effect.void, "key")))
+    }).pipe(Effect.provide(Memory.layer())))
+
+  it.effect("loseNow inside the work stops it before its next step", () =>
+    Effect.gen(function*() {
+      const steps: Array<string> = []
+      const work = Effect.gen(function*() {
+        steps.push("read")
+        yield* Doubles.loseNow("key", "Taken")
+        steps.push("write")
+      })
+      assert.deepInclude(yield* Effect.flip(Lock.guard(work, "key")), { _tag: "LockLost", reason: "Taken" })
+      assert.deepStrictEqual(steps, ["read"])
+    }).pipe(Effect.provide(Memory.layer())))
+
+  it.effect("loseNow ends every permit of the key, but not the lease of the next holder or of another key", () =>
+    Effect.gen(function*() {
+      const [two, second] = [Permits.make("key", 2), Effect.sleep("1 second")]
+      const callers = [
+        two.withPermit(second),
+        two.withPermit(second),
+        Lock.guard(second, "key"),
+        Lock.guard(second, "x")
+      ]
+      const all = yield* Effect.forkChild(Effect.forEach(callers, Effect.isSuccess, { concurrency: "unbounded" }))
+      yield* TestClock.adjust("500 millis")
+      yield* Doubles.loseNow("key")
+      yield* TestClock.adjust("5 seconds")
+      assert.deepStrictEqual(yield* Fiber.join(all), [false, false, true, true])
+    }).pipe(Effect.provide(Memory.layer())))
+
+  it.effect("loseNow refuses a key that is not held, so that a test can't pass without a loss", () =>
+    Effect.gen(function*() {
+      yield* withLock("key")
+      assert.strictEqual((yield* Effect.flip(Doubles.loseNow("kye"))).field, "key")
+      assert.strictEqual((yield* Effect.flip(Doubles.loseNow("key", "Expired" as never))).field, "reason")
+    }).pipe(Effect.provide(Memory.layer())))
 })
