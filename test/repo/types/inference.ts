@@ -43,6 +43,7 @@ import {
   withLockIfAvailable
 } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
+import * as Promises from "effect-lock/promises"
 
 // Neither `any` nor a wider or narrower type is equal.
 type Equal<A, B> = (<T>() => T extends A ? 1 : 2) extends (<T>() => T extends B ? 1 : 2) ? true : false
@@ -301,3 +302,16 @@ compiles(
   waited.pipe(Effect.catchReason("LockBackendError", "Throttled", ({ retryAfter }) => Effect.succeed(retryAfter)))
 )
 compiles(waited.pipe(Effect.catchReasons("LockBackendError", { TimedOut: ({ after }) => Effect.succeed(after) })))
+
+// -----------------------------------------------------------------------------
+// promises
+// -----------------------------------------------------------------------------
+
+declare const promised: Promises.Locks
+exactly<Promise<number>>()(promised.withLock("k", async () => 1))
+exactly<Promise<bigint | undefined>>()(promised.withLock(["k"], { wait: "2s" }, ({ fencingToken }) => fencingToken))
+exactly<Promise<number | undefined>>()(promised.withLockIfAvailable("k", () => 1).then(({ value }) => value))
+// A new option of a lock needs its sentence there too.
+exactly<Exclude<keyof LockOptions, "schedule">>()(null as unknown as keyof Promises.Defaults)
+compiles((error: unknown) => error instanceof Promises.LockLost && exactly<Promises.LockLost>()(error))
+compiles((error: unknown) => Promises.isLockError(error) && exactly<LockError["_tag"]>()(error._tag))

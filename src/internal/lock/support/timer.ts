@@ -53,6 +53,7 @@ export class Timer {
   /** The timer is armed, but has no entries. */
   private isIdling = false
   private isArmPending = false
+  private isClosed = false
   private ticking = false
   private tickEvery = Infinity
   private wallLead = -Infinity
@@ -175,6 +176,7 @@ export class Timer {
   private arm(): void {
     const now = this.readClock()
     const [first] = this.heap
+    if (first === undefined && this.isClosed) return this.disarm()
     this.isIdling = first === undefined
     const at = now.monotonic + (first === undefined ? idleFor : Math.min(first.dueAt - now.monotonic, this.tickEvery))
     if (at >= this.timerAt) return
@@ -193,8 +195,13 @@ export class Timer {
     if (fiber.pollUnsafe() === undefined) this.fiber = fiber
   }
 
-  /** Stops the timer. */
-  disarm(): void {
+  /** From now on it stops as soon as it is empty, so that it does not keep the process alive. */
+  close(): void {
+    this.isClosed = true
+    if (this.heap.length === 0) this.disarm()
+  }
+
+  private disarm(): void {
     const fiber = this.fiber
     this.fiber = undefined
     this.timerAt = Infinity

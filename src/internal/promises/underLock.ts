@@ -1,0 +1,62 @@
+/**
+ * A request of `effect-lock/promises`, as an effect of the core.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import { guardAll } from "../../Lock.ts"
+import { LockBackend } from "../../LockBackend.ts"
+import { BackendState } from "../lock/backendState.ts"
+import { CurrentRegion, runningRegion } from "../lock/guarding/region.ts"
+import { checkRequest, guardedLease } from "../lock/taking/request.ts"
+import { inRegion, isSelf } from "../lock/taking/selfWait.ts"
+import type { Request } from "./request.ts"
+
+/** Runs `effect` under the request's lock, inside the locks that the calling code holds. `None` only if `ifAvailable`. */
+export const underLock = <A>(
+  effect: Effect.Effect<A, unknown>,
+  request: Request<A>
+): Effect.Effect<Option.Option<A>, unknown, LockBackend> => {
+  const { ifAvailable, key, options } = request
+  const guarded = Array.isArray(key)
+    ? Effect.asSome(guardAll(effect, key, options))
+    : guardedLease(LockBackend, effect, key as string, options, request)
+  const region = runningRegion()
+  if (region === undefined) return guarded
+  return Effect.provideService(
+    ifAvailable ? guarded : Effect.andThen(afterHolder(request), guarded),
+    CurrentRegion,
+    region
+  )
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/**
+ * The core refuses a call that would wait for a lock around it. But nothing tells whether the holder awaits this call, so
+ * the holder first gets a second to end. An invalid request is left to the call itself.
+ */
+const afterHolder = ({ key, options, part }: Request<unknown>): Effect.Effect<void, never, LockBackend> => {
+  const keys = [key].flat()
+  const waited = Effect.flatMap(
+    checkRequest(LockBackend, keys[0]!, options),
+    (resolved) =>
+      Effect.withFiber((fiber) => {
+        const backendState = BackendState.of(Context.getUnsafe(fiber.context, LockBackend), "acquire")
+        if (!(backendState instanceof BackendState)) return Effect.void
+        const ownKey = () => keys.find((key) => isSelf(backendState, key, resolved, fiber, part, false))
+        const released: Effect.Effect<void> = Effect.suspend(() => {
+          const key = ownKey()
+          if (key === undefined) return Effect.void
+          const lease = inRegion(backendState, key, fiber, ({ hasEnded }) => !hasEnded)
+          // A lost lease has ended while its work goes on.
+          if (lease === undefined) return Effect.never
+          return Effect.ignore(lease.lost).pipe(Effect.andThen(Effect.yieldNow), Effect.andThen(released))
+        })
+        return ownKey() === undefined ? Effect.void : Effect.timeoutOption(released, "1 second")
+      })
+  )
+  return Effect.ignore(waited)
+}

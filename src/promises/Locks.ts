@@ -1,0 +1,146 @@
+/**
+ * The types of `effect-lock/promises`.
+ */
+
+/**
+ * Milliseconds, or a text such as `"30s"` or `"30 seconds"`.
+ *
+ * @category options
+ */
+export type Time =
+  | number
+  | `${number}${"ms" | "s" | "m" | "h"}`
+  | `${number} ${"milli" | "second" | "minute" | "hour" | "day"}${"" | "s"}`
+
+/**
+ * The options that can have a default for all calls. An unknown option is refused.
+ *
+ * @category options
+ */
+export interface Defaults {
+  /** How long to wait for the lock, before the call rejects with `LockContended`. Default `"forever"`. */
+  readonly wait?: Time | "forever" | undefined
+  /** How long others wait after a crash. Default 30 seconds. The work may take longer, because the lock is renewed. */
+  readonly ttl?: Time | undefined
+  /** The lock is lost after this time, despite renewals. Default: no limit. */
+  readonly maxHold?: Time | undefined
+  /** How long the lock stays closed after a success, so that a later machine does not repeat the work. Default 0. */
+  readonly restFor?: Time | undefined
+  /** Strings that operators and refused callers see, so no secrets. Default: `host` and `pid`. `false` sends none. */
+  readonly metadata?: Readonly<Record<string, string>> | false | undefined
+  /**
+   * The time limit of one request. Default: a quarter of the `ttl`, at most 5 seconds. A server that does not answer
+   * makes a call last two of them longer than its `wait`.
+   */
+  readonly operationTimeout?: Time | undefined
+  /** How long a waiting call retries an unreachable server. Default: the `ttl`. It never exceeds `wait`. */
+  readonly outageBudget?: Time | undefined
+  /** The time between renewals. Default: a third of the `ttl`. `false` never renews. */
+  readonly renewEvery?: Time | false | undefined
+  /** If renewals fail, the work's `signal` is aborted this long before the lock expires. Default: 5 % of the `ttl`. */
+  readonly safetyMargin?: Time | undefined
+  /** How long calls of this process may pass the lock on without a request. Default: 250 ms, or `false`, by server. */
+  readonly handOver?: Time | false | undefined
+  /** With `false`, the call does not wait for the reply to its release, which saves a round trip. Default `true`. */
+  readonly awaitRelease?: boolean | undefined
+  /** How many calls of this process may wait for one key. Default 100,000. */
+  readonly maxWaiters?: number | undefined
+}
+
+/**
+ * Options of one call. An unknown option is refused.
+ *
+ * @category options
+ */
+export interface Options extends Defaults {
+  /** Ends the waiting, and the call rejects with its `reason`. Once the work runs, it aborts the work's `signal`. */
+  readonly signal?: AbortSignal | undefined
+  /** `"shared"` takes a read lock, alongside other readers. Default `"exclusive"`. */
+  readonly mode?: "exclusive" | "shared" | undefined
+  /** Makes the key a semaphore with this many permits. */
+  readonly limit?: number | undefined
+  /** How many permits of the `limit` the call takes. Default 1. */
+  readonly permits?: number | undefined
+}
+
+/**
+ * What the work gets.
+ *
+ * @category models
+ */
+export interface Held {
+  /**
+   * Aborted when the work must stop. Its `reason` is `LockLost`, the reason of the call's own `signal`, or the error of
+   * `close`. To stop, throw it with `signal.throwIfAborted()`: work that returns has succeeded, unless its lock is lost.
+   */
+  readonly signal: AbortSignal
+  /** Larger for every later holder. `undefined` for readers, permits, a list of keys, and servers without tokens. */
+  readonly fencingToken: bigint | undefined
+}
+
+/**
+ * The code that runs under a lock. The lock is released after its promise has settled.
+ *
+ * @category models
+ */
+export type Work<A> = (held: Held) => A | PromiseLike<A>
+
+/**
+ * The result of `withLockIfAvailable`.
+ *
+ * @category models
+ */
+export type Attempt<A> =
+  | {
+    /** The work has run. */
+    readonly acquired: true
+    /** What it returned. */
+    readonly value: A
+  }
+  | {
+    /** The lock was taken, and the work has not run. */
+    readonly acquired: false
+    /** There is none. */
+    readonly value?: undefined
+  }
+
+/**
+ * The locks of one server. Make one for the whole process.
+ *
+ * @category models
+ */
+export interface Locks extends AsyncDisposable {
+  /**
+   * Waits for the lock, or for all of several, runs the work, and releases it. If the lock is lost, the work's `signal`
+   * is aborted, and the call rejects with `LockLost` whatever the work returns.
+   */
+  withLock<A>(key: string | ReadonlyArray<string>, work: Work<A>): Promise<A>
+  /**
+   * Waits for the lock, or for all of several, runs the work, and releases it. If the lock is lost, the work's `signal`
+   * is aborted, and the call rejects with `LockLost` whatever the work returns.
+   */
+  withLock<A>(key: string | ReadonlyArray<string>, options: Options, work: Work<A>): Promise<A>
+  /** Runs the work if the lock is free, and does not wait. An outage rejects with `LockBackendError`. */
+  withLockIfAvailable<A>(key: string, work: Work<A>): Promise<Attempt<A>>
+  /** Runs the work if the lock is free, and does not wait. An outage rejects with `LockBackendError`. */
+  withLockIfAvailable<A>(key: string, options: Omit<Options, "wait">, work: Work<A>): Promise<Attempt<A>>
+  /**
+   * Rejects waiting and later calls, aborts the `signal` of running work, waits for that work, and disconnects. Until
+   * then, an open connection keeps the process alive.
+   */
+  close(): Promise<void>
+}
+
+/**
+ * Gets the library's lines, such as the warning that a lock was lost. `console`, pino and winston fit.
+ *
+ * @category options
+ */
+export interface Logger {
+  /** Gets news that needs no action. */
+  info(line: string): void
+  /** Gets warnings. */
+  warn(line: string): void
+  /** Gets errors. */
+  error(line: string): void
+}

@@ -1,0 +1,127 @@
+/**
+ * The errors of `effect-lock/promises`. They are the classes of `effect-lock`, with types that show only plain values.
+ */
+import * as Errors from "../LockError.ts"
+
+/**
+ * A class for `instanceof`.
+ *
+ * @category errors
+ */
+export type ErrorClass<E> = abstract new(...fields: never) => E
+
+/**
+ * Another holder has the lock, and the work has not run. The message names that holder, so don't send it to clients.
+ *
+ * @category errors
+ */
+export interface LockContended extends Error {
+  /** Which error this is. */
+  readonly _tag: "LockContended"
+  /** The lock's key. */
+  readonly key: string
+  /**
+   * `WaitOver`: `wait` has passed. `QueueFull`: `maxWaiters` callers already wait. `Self`: the caller holds the lock
+   * itself. `ScheduleOver`: the backend's own limit of attempts was reached.
+   */
+  readonly reason: "WaitOver" | "QueueFull" | "Self" | "ScheduleOver"
+  /** Who had the lock at the last attempt. Empty if that is unknown. */
+  readonly holders: ReadonlyArray<{
+    /** Names this holder, for `effect-lock break`. */
+    readonly ownerId: string
+    /** The holder's `metadata`. */
+    readonly metadata: Readonly<Record<string, string>>
+  }>
+}
+
+/**
+ * Another holder has the lock, and the work has not run. The message names that holder, so don't send it to clients.
+ *
+ * @category errors
+ */
+export const LockContended: ErrorClass<LockContended> = Errors.LockContended
+
+/**
+ * The server is unreachable or refused the request, or the locks are closed.
+ *
+ * @category errors
+ */
+export interface LockBackendError extends Error {
+  /** Which error this is. */
+  readonly _tag: "LockBackendError"
+  /** The kind of server, such as `"redis"`. */
+  readonly backend: string
+  /** Whether a retry can help. */
+  readonly isRetryable: boolean
+  /** Why it failed. */
+  readonly reason: {
+    /** The first three are retryable. */
+    readonly _tag: "Unreachable" | "TimedOut" | "Throttled" | "Unauthorized" | "Misconfigured" | "Protocol"
+  }
+}
+
+/**
+ * The server is unreachable or refused the request, or the locks are closed.
+ *
+ * @category errors
+ */
+export const LockBackendError: ErrorClass<LockBackendError> = Errors.LockBackendError
+
+/**
+ * The lock was lost while the work ran. The work may be incomplete, and may have run beside the next holder.
+ *
+ * @category errors
+ */
+export interface LockLost extends Error {
+  /** Which error this is. */
+  readonly _tag: "LockLost"
+  /** The lock's key. */
+  readonly key: string
+  /**
+   * `Expired`: no renewal was confirmed in time, or `maxHold` ran out. `Taken`: another holder has the lock. `Gone`:
+   * somebody broke it, or the server lost its data. `Released`, `BackendClosed`: this process ended it too early.
+   */
+  readonly reason: "Expired" | "Taken" | "Gone" | "Released" | "BackendClosed"
+}
+
+/**
+ * The lock was lost while the work ran. The work may be incomplete, and may have run beside the next holder.
+ *
+ * @category errors
+ */
+export const LockLost: ErrorClass<LockLost> = Errors.LockLost
+
+/**
+ * A key or an option is invalid. Nothing was sent to the server.
+ *
+ * @category errors
+ */
+export interface InvalidLockRequest extends Error {
+  /** Which error this is. */
+  readonly _tag: "InvalidLockRequest"
+  /** The argument or option that is wrong. */
+  readonly field: string
+  /** What is valid there. */
+  readonly allowed: string
+}
+
+/**
+ * A key or an option is invalid. Nothing was sent to the server.
+ *
+ * @category errors
+ */
+export const InvalidLockRequest: ErrorClass<InvalidLockRequest> = Errors.InvalidLockRequest
+
+/**
+ * Any of the four errors of a lock.
+ *
+ * @category errors
+ */
+export type LockError = LockContended | LockBackendError | LockLost | InvalidLockRequest
+
+/**
+ * Whether a value is one of the four errors of a lock. Its `_tag` says which.
+ *
+ * @category errors
+ */
+export const isLockError: (error: unknown) => error is LockError = Errors.isLockError

@@ -1,0 +1,40 @@
+/**
+ * Locks for `async` code, on the server that a URL names. It is a module of its own, because a bundle gets every
+ * installed driver with it.
+ */
+import { layer, type LockUrl } from "../fromUrl.ts"
+import { checkNames, defaultsOf } from "../internal/promises/request.ts"
+import { fromLayer } from "./index.ts"
+import type { Defaults, Locks, Logger } from "./Locks.ts"
+
+/**
+ * Options of `fromUrl`. They override those in the URL.
+ *
+ * @category options
+ */
+export interface UrlOptions {
+  /** Separates applications that share a server. */
+  readonly namespace?: string | undefined
+  /** Options for every call. A call's own options override them. */
+  readonly defaults?: Defaults | undefined
+  /** Gets the library's lines, such as the warning that a lock was lost. Default `console`. */
+  readonly logger?: Logger | undefined
+}
+
+/**
+ * Locks on the server that a URL names, such as `redis://host`. The first call reads the URL and connects, and rejects
+ * with `LockBackendError` if the URL is missing or wrong. An unknown option throws `InvalidLockRequest` at once.
+ *
+ * @category constructors
+ */
+export const fromUrl = (url: string | undefined, options: UrlOptions = {}): Locks => {
+  checkNames(options, optionNames)
+  const { defaults = {}, logger, namespace } = options
+  return fromLayer(layer((url ?? "") as LockUrl, { namespace, defaults: defaultsOf(defaults) }), { logger })
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const optionNames: ReadonlySet<string> = new Set<keyof UrlOptions>(["namespace", "defaults", "logger"])

@@ -1,0 +1,68 @@
+/**
+ * Locks for code that uses `async` and `await`. They are the same locks as those of the rest of this package.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Layer from "effect/Layer"
+import type * as ManagedRuntime from "effect/ManagedRuntime"
+import type * as Scope from "effect/Scope"
+import * as Tracer from "effect/Tracer"
+import { CurrentRegion } from "../internal/lock/guarding/region.ts"
+import { locksOn } from "../internal/promises/calls.ts"
+import { checkNames } from "../internal/promises/request.ts"
+import { ofLayer, ofRuntime } from "../internal/promises/runners.ts"
+import type { LockBackend } from "../LockBackend.ts"
+import type { Locks, Logger } from "./Locks.ts"
+
+export { InvalidLockRequest, isLockError, LockBackendError, LockContended, LockLost } from "./errors.ts"
+export type { ErrorClass, LockError } from "./errors.ts"
+export type { Attempt, Defaults, Held, Locks, Logger, Options, Time, Work } from "./Locks.ts"
+
+/**
+ * Options of `fromLayer`.
+ *
+ * @category options
+ */
+export interface LayerOptions {
+  /** Gets the library's lines, such as the warning that a lock was lost. Default `console`. */
+  readonly logger?: Logger | undefined
+}
+
+/**
+ * Locks on a backend of `effect-lock/layers/…`. The first call connects. If that fails, the next call tries again.
+ *
+ * @category constructors
+ */
+export const fromLayer = <E>(layer: Layer.Layer<LockBackend, E>, options: LayerOptions = {}): Locks => {
+  checkNames(options, optionNames)
+  return locksOn(ofLayer(layer, options.logger))
+}
+
+/**
+ * The locks of a runtime that Effect code uses too: one connection, one queue, and the runtime's logger. `close` does
+ * not dispose of the runtime.
+ *
+ * @category constructors
+ */
+export const fromRuntime = <E>(runtime: ManagedRuntime.ManagedRuntime<LockBackend, E>): Locks =>
+  locksOn(ofRuntime(runtime))
+
+/**
+ * The locks of the running Effect program, to pass to its promise code. They are closed with the scope.
+ *
+ * @category constructors
+ */
+export const make: Effect.Effect<Locks, never, LockBackend | Scope.Scope> = Effect.acquireRelease(
+  Effect.map(Effect.context<LockBackend>(), (context) => {
+    // Later callers hold nothing of what the maker holds, and are not part of its trace.
+    const own = Context.add(Context.omit(Tracer.ParentSpan)(context), CurrentRegion, undefined)
+    return locksOn({ fork: Effect.runForkWith(own) })
+  }),
+  (locks) => Effect.promise(locks.close)
+)
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const optionNames: ReadonlySet<string> = new Set<keyof LayerOptions>(["logger"])

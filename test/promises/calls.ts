@@ -1,0 +1,46 @@
+/** Steps that the tests of `effect-lock/promises` share. */
+import { assert } from "@effect/vitest"
+import { isLockError, type Locks, type Logger, type Options } from "effect-lock/promises"
+
+/** What a promise rejects with. */
+export const failure = (promise: Promise<unknown>): Promise<unknown> =>
+  promise.then(() => assert.fail("it resolved"), (error: unknown) => error)
+
+/** Work that must not run. */
+export const never = (): never => assert.fail("the work ran")
+
+export const isFree = async (locks: Locks, key = "k", options: Options = {}): Promise<boolean> =>
+  (await locks.withLockIfAvailable(key, options, () => {})).acquired
+
+/** Holds a lock until the function that it gives is called. */
+export const hold = (locks: Locks, key: string | Array<string>, options: Options = {}) =>
+  new Promise<() => Promise<void>>((resolve, reject) => {
+    const end = Promise.withResolvers<void>()
+    const call: Promise<void> = locks.withLock(key, options, () => {
+      resolve(() => {
+        end.resolve()
+        return call
+      })
+      return end.promise
+    })
+    call.catch(reject)
+  })
+
+/** The signal's reason, once it has one. */
+export const aborted = (signal: AbortSignal): Promise<unknown> =>
+  new Promise((resolve) => {
+    if (signal.aborted) resolve(signal.reason)
+    else signal.addEventListener("abort", () => resolve(signal.reason))
+  })
+
+/** Such as `LockContended(Self)`. */
+export const nameOf = (error: unknown): string =>
+  !isLockError(error) || error._tag === "InvalidLockRequest"
+    ? String(error)
+    : `${error._tag}(${error._tag === "LockBackendError" ? error.reason._tag : error.reason})`
+
+export const linesAndLogger = (): { readonly lines: ReadonlyArray<string>; readonly logger: Logger } => {
+  const lines: Array<string> = []
+  const at = (level: string) => (line: string) => void lines.push(`${level}: ${line}`)
+  return { lines, logger: { info: at("info"), warn: at("warn"), error: at("error") } }
+}
