@@ -44,7 +44,6 @@ export const plan: Readonly<Record<string, Readonly<Record<string, string>>>> = 
     "docs/adding-a-backend.md": "Add a backend"
   },
   "Project": {
-    "docs/glossary.md": "Glossary",
     "bench/README.md": "Performance",
     "bench/results/README.md": "Benchmark results",
     "SECURITY.md": "Security",

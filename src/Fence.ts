@@ -56,7 +56,8 @@ export class RegisterError extends Schema.TaggedError<RegisterError>("effect-loc
  * - `within`: records a token, and blocks other claims until `effect` has ended.
  * - `reset`: replaces `seen` with `to`, if `seen` is still the resource's token.
  *
- * Your own register must store the whole `Token`, compare with `isLater`, and refuse with `reject`.
+ * Your own register must store the whole `Token`, compare with `isLater`, and refuse with `reject`. A token has up to 19
+ * digits, too many for a JavaScript, JSON or Lua number.
  *
  * @category registers
  */
@@ -186,12 +187,20 @@ export const reset = (
  * - `claim(lease, resource)`: records the token, and returns a `ClaimedValue` that reads and updates the value.
  * - `reset(resource, { seen, to })`: as `Fence.reset`.
  *
+ * | Store | Condition | Return `false` on | Keep the mark in |
+ * |---|---|---|---|
+ * | Cloud Storage | `ifGenerationMatch`; 0 to create | 412 | custom metadata |
+ * | S3, HTTP | `If-Match`; `If-None-Match: *` to create | 412, 409 | `x-amz-meta-fence`, a header |
+ * | Kubernetes | `resourceVersion` | 409 | an annotation |
+ * | DynamoDB | `ConditionExpression` | `ConditionalCheckFailedException` | an attribute |
+ *
  * Each write has its own id. So a write whose reply was lost counts once, and retries by the store's client are
  * harmless.
  *
  * **Gotchas**
  *
- * A version is not a fencing token: it grows with every write, including a late one.
+ * - A version is not a fencing token: it grows with every write, including a late one.
+ * - With Google's client, pass `validation: false` to `save`. Otherwise a missing checksum makes it delete the object.
  *
  * @category fencing
  */

@@ -264,6 +264,8 @@ const flights = on(LockBackend)
  * **Gotchas**
  *
  * - Unnamed flights share their locks. One that asks another for the same key waits for itself: `LockContended(Self)`.
+ * - While you deploy a new `name`, old and new processes take different locks, so a value can be computed twice.
+ * - Provide the lock layer around all uses of the flight. Around `Flight.make` alone, the backend closes too early.
  * - It is not a cache: `read` is called every time, and decides what is stale.
  * - The lock can be lost. Then `compute` and `write` are interrupted, all waiters in this process get `LockLost`, and
  *   another process may compute the value too.

@@ -1,8 +1,8 @@
 /**
  * Leader election: one process does the work, and another takes over when it can't.
  *
- * A term is a lease. It is released only after the work and its finalizers have ended, so that two processes never lead
- * at once.
+ * A term is a lease. It is released only after the work and its finalizers have ended, so that the next leader does not
+ * start beside them.
  */
 import type * as Context from "effect/Context"
 import * as DateTime from "effect/DateTime"
@@ -38,7 +38,13 @@ import { invalid, InvalidLockRequest, type LockBackendError, LockLost, shown } f
 import { type LockOptions, resolveDuration } from "./LockOptions.ts"
 
 /**
- * Options of an election: those of its lock, plus `stopWithin`, `retry` and `away`.
+ * Options of an election: those of its lock, plus `stopWithin`, `retry` and `away`. `maxHold` ends each term after a
+ * fixed time.
+ *
+ * **Details**
+ *
+ * A standby asks for the lock by the `schedule` in the layer's `defaults`. With a slower one it sends fewer requests,
+ * and nobody may lead for one of its pauses after a leader has stopped.
  *
  * @category models
  */
@@ -53,8 +59,11 @@ export interface LeaderOptions
   /** The pauses after an outage. Default: from 200 ms up to 10 s, with jitter, forever. */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /**
-   * How long this process yields to others after a term, however the term ended. It doubles with each failure in a row,
-   * up to 30 s. Default 1 second, at most 24 hours.
+   * After a term, this process yields to others for between half and all of this time. It doubles with each failure in a
+   * row, up to 30 s. Default 1 second, at most 24 hours.
+   *
+   * If the layer has a slow `schedule`, set it to twice that pause. Otherwise a process that steps down usually leads
+   * again, before a standby has asked.
    */
   readonly away?: Duration.Input | undefined
 }
@@ -276,7 +285,8 @@ const leaders = on(LockBackend)
  * refuses it ends the term, and this process yields for longer each time.
  *
  * Fails with `InvalidLockRequest` if an option is invalid, and with `LockBackendError` if no retry can help (credentials,
- * options). Both are logged too, in case nobody joins the fiber. A failure of `body` is only returned.
+ * options). Both are logged too, in case nobody joins the fiber. A failure of `body` is only returned. Credentials that
+ * have worked and are then refused count as an outage: the process logs a warning, and keeps trying.
  *
  * **Gotchas**
  *

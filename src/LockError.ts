@@ -2,7 +2,8 @@
  * The four errors of a lock: another holder has it (`LockContended`), the backend failed (`LockBackendError`), the
  * lease ended while in use (`LockLost`), or the request is invalid (`InvalidLockRequest`).
  *
- * An outage is never reported as contention, and contention never as an outage.
+ * `LockContended` means that the caller has seen a holder or waiter in its way. If it has seen only failures, it gets
+ * `LockBackendError`.
  */
 import * as Duration from "effect/Duration"
 import { NodeInspectSymbol } from "effect/Inspectable"

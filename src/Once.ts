@@ -131,6 +131,7 @@ const once = on(LockBackend)
  *   be `None`, and must cope with incomplete work.
  * - A dead holder may leave work running: a statement in a database, or a request in flight. The ttl does not wait for
  *   that. Make steps transactional or repeatable.
+ * - A holder that was frozen can write late. To refuse that, let `work` claim a fence, and then check `done` again.
  *
  * @category running
  */

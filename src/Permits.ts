@@ -58,7 +58,10 @@ export interface Permits<R> {
   readonly withPermitsIfAvailable: (permits: number) => <A, E, R2>(
     self: Effect.Effect<A, E, R2>
   ) => Effect.Effect<Option.Option<A>, E | LockBackendError | InvalidLockRequest | LockLost, R | R2>
-  /** Waits for this many permits, and holds them until the surrounding `Scope` closes. */
+  /**
+   * Waits for this many permits, and holds them until the surrounding `Scope` closes. Use `Lock.scoped`, which
+   * interrupts the work if they are lost. Permits that are taken into one scope add up.
+   */
   readonly takeScoped: (
     permits: number
   ) => Effect.Effect<Lease, LockContended | LockBackendError | InvalidLockRequest, R | Scope.Scope>
@@ -132,6 +135,9 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): PermitsOn<I>
  * Each caller passes its own limit. If the limits differ, as during a deployment, the smallest one among the holders
  * applies.
  *
+ * While permits are free, up to 128 callers of one process ask at the same time. If another process takes those permits
+ * meanwhile, these callers can overtake each other once.
+ *
  * **Gotchas**
  *
  * - Permits have no fencing token: several holders run at once, so they have no order.
@@ -139,7 +145,12 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): PermitsOn<I>
  * - A nested `withPermits` of the same key fails with `LockContended`. Two `takeScoped` in one scope don't, and can
  *   deadlock. Take all permits in one call.
  * - The semaphore and the lock with the same key are one thing: `Lock.guard` takes all permits.
- * - A backend without permits fails with `Misconfigured`. `Lock.withLockOfAny` works on every backend.
+ * - A backend without permits fails with `Misconfigured`. `Lock.withLockOfAny` works on every backend. Its slots and
+ *   permits don't count each other, so twice as many can run while you switch from one to the other.
+ * - On S3, DynamoDB, MongoDB, NATS and Azure Blob Storage, all holders write one record. With more than about 20 busy
+ *   processes, callers can fail with `Throttled`, and holders can miss their renewals. Spread them over several keys.
+ * - On a distant PostgreSQL, keep the default polling for many permits. With `wakeUp: "listen"`, waiters get them one
+ *   after another, about one for every two round trips.
  *
  * @category constructors
  */

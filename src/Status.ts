@@ -48,6 +48,13 @@ export const Waiter = Schema.Struct({
  * Callers of one process line up in that process, and only the first of them waits at the server. So a server's queue
  * has one waiter for each waiting process. `waitingHere` counts the others of this process.
  *
+ * Redis without Cluster has a queue, and so has PostgreSQL for waiters with `wakeUp: "listen"`. Redis Cluster, other
+ * SQL, S3, DynamoDB, MongoDB, NATS, Azure Blob Storage and memory know one `reservation`. The others know no waiters.
+ *
+ * A waiter that has crashed still shows for some seconds. `withLockOfAny` and a job's standby leave the queue and join
+ * it again, so they can be missing, or show too short a wait. On PostgreSQL, so can a waiter whose `schedule` pauses
+ * for more than 10 seconds.
+ *
  * It works with `JSON.stringify`, as holders do: unknown values are null, and `waited` is `waitedMillis`. To read it
  * back, use the schema instead.
  *

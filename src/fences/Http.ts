@@ -37,6 +37,11 @@ export const header = "fencing-token"
 /**
  * The problem type of a refused request. Its status is 412.
  *
+ * **Details**
+ *
+ * A server in another language sends this type with `resource` and `seen: { value, ownerId, backend }`, all strings. It
+ * answers a write without the header with 428. The `key` in the header is percent-encoded.
+ *
  * @category protocol
  */
 export const problemType = "urn:effect-lock:fence-rejected"

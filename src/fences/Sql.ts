@@ -33,6 +33,8 @@ export interface Options {
  * `FenceRejected` if a later holder has claimed the resource. A later holder that arrives meanwhile waits for the
  * transaction. Inside the caller's transaction, it becomes part of that.
  *
+ * To reset all fences, stop every process and delete all rows of the table.
+ *
  * **Gotchas**
  *
  * - `claim` commits at once, except inside a transaction, where a ROLLBACK undoes it. Claim before the transaction

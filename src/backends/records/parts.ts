@@ -22,7 +22,10 @@ import { change } from "./writeBatch.ts"
 /** How many callers can hold parts of one lock. The next one is refused, as if no permit were free. */
 export const maxHolders = 100
 
-/** How many bytes of metadata one record keeps. With `maxHolders`, its text stays below 64,000 bytes. */
+/**
+ * How many bytes of metadata one record keeps. With `maxHolders`, its text stays below 64,000 bytes. A holder whose
+ * metadata does not fit is listed without it.
+ */
 export const maxMetadata = 24_000
 
 /** One attempt to take a part. */

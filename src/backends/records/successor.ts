@@ -3,7 +3,10 @@
  *
  * A waiter that starves (`freePermits.ts`) names itself in the holder's record, once for each grant. That keeps nobody
  * out, so it needs no renewal. It becomes a reservation when the holder releases, or when its cooldown ends. A takeover
- * and a break ignore it, and so does an older version.
+ * and a break ignore it, and so does an older version. A caller that tries only once takes a free lock that is reserved.
+ *
+ * To name itself, the waiter needs one read and one write between two writes of the holder. So a process that holds the
+ * lock for less than a round trip each time, or is much nearer to the store, can still starve it.
  */
 import * as Duration from "effect/Duration"
 import * as Schema from "effect/Schema"

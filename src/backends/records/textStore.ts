@@ -50,12 +50,19 @@ export type Written = Omit<StoredText, "text">
  *
  * **Details**
  *
- * Each request is interrupted after `timeout`. Pass it on to a driver that cannot be interrupted.
+ * Each request is interrupted after `timeout`, a third of the `operationTimeout`. Pass it on to a driver that cannot be
+ * interrupted.
+ *
+ * An acquisition takes two requests, or one while only this process uses the key. A poll, a renewal or a release takes
+ * one. Taking an expired lock takes three more, to check its age against the namespace's record `clock`.
  *
  * @category models
  */
 export interface TextStore {
-  /** The latest text, from the primary copy; `undefined` if there is none. */
+  /**
+   * The latest text, from the primary copy; `undefined` if there is none. If the store keeps refusing to replace a
+   * version that its reads still show, the call fails with `Misconfigured`.
+   */
   readonly read: (name: string, timeout: Duration.Duration) => Effect.Effect<StoredText | undefined, BackendReason>
   /**
    * In one atomic step: writes the text if `version` is the present one, or if it is `undefined` and there is no text.
@@ -67,7 +74,10 @@ export interface TextStore {
     version: string | undefined,
     timeout: Duration.Duration
   ) => Effect.Effect<Written | undefined, BackendReason>
-  /** Whether `read` reports the age. If not, a caller must observe a dead holder for a whole ttl to replace it. */
+  /**
+   * Whether `read` reports the age. If not, a caller must observe a dead holder for a whole ttl to replace it, and a
+   * crashed waiter can hold back callers with a short `wait` for up to a minute.
+   */
   readonly tellsAge: boolean
   /**
    * Set it if `read` reports `writtenAt`: by how many milliseconds the difference of two such times can be too large. For
