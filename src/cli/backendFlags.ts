@@ -150,12 +150,15 @@ export const withBackend =
   ({ namespace, url, where }: Selection) => <A, E extends Failure, R>(self: Effect.Effect<A, E, R | LockBackend>) =>
     self.pipe(
       Effect.provide(FromUrl.layer(Redacted.make(url), { namespace })),
-      Effect.mapError((error) => {
-        const [driver] = missingDrivers
-        return driver === undefined ? toCommandLineError(error, where) : new CommandLineError({
-          code: codes.misconfigured,
-          text: `this URL needs the package ${driver}: run npm install ${toInstall(driver)} in the project that `
-            + `has effect-lock, or npm install -g ${toInstall(driver)} if effect-lock is installed globally`
-        })
-      })
+      Effect.mapError((error) => missingDriver() ?? toCommandLineError(error, where))
     )
+
+/** The error for a driver that was wanted and is not installed, if there is one. */
+export const missingDriver = (): CommandLineError | undefined => {
+  const [driver] = missingDrivers
+  return driver === undefined ? undefined : new CommandLineError({
+    code: codes.misconfigured,
+    text: `this URL needs the package ${driver}: run npm install ${toInstall(driver)} in the project that `
+      + `has effect-lock, or npm install -g ${toInstall(driver)} if effect-lock is installed globally`
+  })
+}

@@ -6,7 +6,7 @@ import * as Runtime from "effect/Runtime"
 import * as Schema from "effect/Schema"
 import * as Holder from "../Holder.ts"
 import { isMarkedVariable } from "../internal/contract/variables.ts"
-import type { InvalidLockRequest, LockBackendError, LockContended, LockLost } from "../LockError.ts"
+import type { BackendReason, InvalidLockRequest, LockBackendError, LockContended, LockLost } from "../LockError.ts"
 import { partsSummary } from "./format.ts"
 import { breakCommand, operands, printed } from "./shellCommands.ts"
 
@@ -73,8 +73,7 @@ export const toCommandLineError = (error: Failure, where: ReadonlyArray<string>)
     case "LockContended":
       return new CommandLineError({ code: codes.waitOver, text: contended(error, where) })
     case "LockBackendError":
-      if (isMarkedVariable(error.reason)) return usage(error.message)
-      return new CommandLineError({ code: backendCodes[error.reason._tag] ?? codes.unavailable, text: error.message })
+      return new CommandLineError({ code: codeOf(error.reason), text: error.message })
     case "LockLost":
       return new CommandLineError({ code: codes.lost, text: error.message })
     case "InvalidLockRequest":
@@ -83,6 +82,13 @@ export const toCommandLineError = (error: Failure, where: ReadonlyArray<string>)
       return error
   }
 }
+
+/** The same for a task that takes no lock. */
+export const taskFailed = (task: string, reason: BackendReason): CommandLineError =>
+  new CommandLineError({ code: codeOf(reason), text: `${task} failed: ${reason._tag}: ${reason.detail}` })
+
+const codeOf = (reason: BackendReason): number =>
+  isMarkedVariable(reason) ? codes.usage : backendCodes[reason._tag] ?? codes.unavailable
 
 const backendCodes: Partial<Record<LockBackendError["reason"]["_tag"], number>> = {
   Unauthorized: codes.unauthorized,

@@ -19,13 +19,14 @@ import { rerun } from "./jobs.ts"
 import { printError } from "./output.ts"
 import { run } from "./run.ts"
 import { runMain } from "./signals.ts"
+import { migrate, prune } from "./upkeep.ts"
 import { verify } from "./verify.ts"
 
 const { ours, ...command } = splitArguments(process.argv.slice(2))
 
 const root = Cli.make("effect-lock").pipe(
   Cli.withDescription("Distributed locks for shell scripts, cron jobs, CI and operators."),
-  Cli.withSubcommands([run(command), inspect, list, breakLock, rerun, verify, drill])
+  Cli.withSubcommands([run(command), inspect, list, breakLock, rerun, migrate, prune, verify, drill])
 )
 
 /** Defined by the bundler. */

@@ -21,6 +21,10 @@ export interface Column extends Readonly<Record<Dialect, string>> {
 /** The column's definition in a statement. */
 export const definition = (dialect: Dialect, column: Column): string => `${column.name} ${column[dialect]}`
 
+/** The statement that adds it to the quoted `table`. */
+export const addition = (dialect: Dialect, table: string, column: Column): string =>
+  `ALTER TABLE ${table} ADD COLUMN ${definition(dialect, column)}`
+
 /** A table in all its versions. */
 export interface Versions {
   /** Quoted. */
@@ -54,7 +58,7 @@ export const migrate = (
   )
   const add = Effect.flatMap(
     missing,
-    Effect.forEach((column) => run(`ALTER TABLE ${table} ADD COLUMN ${definition(dialect, column)}`), { discard: true })
+    Effect.forEach((column) => run(addition(dialect, table, column)), { discard: true })
   )
   const change = Effect.flatMap(
     run(tryLock),

@@ -33,6 +33,14 @@ export const ddl = (dialect: Dialect, table: Table, later = laterColumns): Reado
   return [tables[dialect](quote(dialect, table), columns)]
 }
 
+/** The same as a script. Which columns an existing table lacks is unknown here, so their statements are comments. */
+export const script = (dialect: Dialect, table: Table): string =>
+  [
+    ...ddl(dialect, table).map((statement) => `${statement};`),
+    "-- If the table exists and lacks one of these columns, run its statement:",
+    ...laterColumns.map((column) => `-- ${AddedColumns.addition(dialect, quote(dialect, table), column)};`)
+  ].join("\n")
+
 /** Creates or updates the table, in the caller's transaction if there is one. */
 export const migrate = (
   sql: SqlClient,

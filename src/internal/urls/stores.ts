@@ -5,6 +5,9 @@ import * as Config from "effect/Config"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
+import type { Options as AzureBlobOptions } from "../../layers/AzureBlob.ts"
+import type { Options as DynamoDbOptions } from "../../layers/DynamoDb.ts"
+import type { Options as MongoDbOptions } from "../../layers/MongoDb.ts"
 import type { Options as S3Options } from "../../layers/S3.ts"
 import { Misconfigured } from "../../LockError.ts"
 import { refuseMarked } from "../contract/variables.ts"
@@ -30,12 +33,22 @@ export const s3: Open = (address, common) =>
 export const dynamodb: Open = (address, common) =>
   Effect.map(
     Effect.promise(() => import("../../layers/DynamoDb.ts")),
-    (DynamoDb) => DynamoDb.layer({ table: nameOf(address), options: awsOf(address), ...common })
+    (DynamoDb) => DynamoDb.layer({ ...dynamodbOptions(address), ...common })
   )
+
+export const dynamodbOptions = (address: Address): DynamoDbOptions => ({
+  table: nameOf(address),
+  options: awsOf(address)
+})
 
 export const mongodb: Open = (address, common) =>
   Effect.gen(function*() {
     const MongoDb = yield* Effect.promise(() => import("../../layers/MongoDb.ts"))
+    return MongoDb.layer({ ...yield* mongodbOptions(address), ...common })
+  })
+
+export const mongodbOptions = (address: Address): Effect.Effect<MongoDbOptions, Misconfigured> =>
+  Effect.gen(function*() {
     const { options, password, path, scheme, user } = address
     const credentials = password === undefined ? [user ?? ""] : [user ?? "", Redacted.value(password)]
     const login = credentials.map(encodeURIComponent).join(":")
@@ -58,7 +71,7 @@ export const mongodb: Open = (address, common) =>
       && says("rejectUnauthorized") === undefined
     const pem = yield* pemOf(address, { ca: spelled("tlsCAFile"), cert, key: cert }, !hasPassword, isVerified)
     const files = Object.keys(pem).length === 0 ? undefined : inLists(pem)
-    return MongoDb.layer({ url, options: files, collection: text(address, "collection"), ...common })
+    return { url, options: files, collection: text(address, "collection") }
   })
 
 export const nats: Open = (address, common) =>
@@ -78,14 +91,18 @@ export const nats: Open = (address, common) =>
 export const azblob: Open = (address, common) =>
   Effect.gen(function*() {
     const AzureBlob = yield* Effect.promise(() => import("../../layers/AzureBlob.ts"))
+    return AzureBlob.layer({ ...yield* azblobOptions(address), ...common })
+  })
+
+export const azblobOptions = (address: Address): Effect.Effect<AzureBlobOptions, Misconfigured> =>
+  Effect.gen(function*() {
     const variable = "AZURE_STORAGE_CONNECTION_STRING"
     if (!("connectionString" in address.options)) yield* refuseMarked([variable])
     const connectionString = secret(address, "connectionString") ?? (yield* Effect.mapError(
       Config.Redacted(variable),
       () => new Misconfigured({ detail: `azblob: needs the variable ${variable}, or the option connectionString` })
     ))
-    const objectPrefix = address.path.slice(1)
-    return AzureBlob.layer({ container: nameOf(address), objectPrefix, connectionString, ...common })
+    return { container: nameOf(address), objectPrefix: address.path.slice(1), connectionString }
   })
 
 // -----------------------------------------------------------------------------
