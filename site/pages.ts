@@ -27,7 +27,7 @@ export const plan: Readonly<Record<string, Readonly<Record<string, string>>>> = 
     "docs/compare.md": "Compare"
   },
   "Backends": {
-    "docs/drivers.md": "Drivers",
+    "docs/backends/README.md": "All backends",
     "docs/backends/redis.md": "Redis, Valkey",
     "docs/backends/redlock.md": "Redlock",
     "docs/backends/sql.md": "PostgreSQL, MySQL, SQLite",

@@ -5,6 +5,8 @@ const padlock = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'>"
   + "<path d='M5 7V5a3 3 0 0 1 6 0v2' fill='none' stroke='%231a7f64' stroke-width='2'/>"
   + "<rect x='3' y='7' width='10' height='8' rx='2' fill='%231a7f64'/></svg>"
 
+const { version } = JSON.parse(read("package.json"))
+
 const item = (text: string, place: string) => ({ text, link: `/${place.replace(/(index)?\.md$/, "")}` })
 
 /** Gives each cell the heading of its column. On a phone, style.css then shows each row as a card. */
@@ -53,7 +55,8 @@ export default defineConfig({
     nav: [
       { text: "Manual", link: "/", activeMatch: "^/(?!api/|examples/)" },
       { text: "Examples", link: "/examples/", activeMatch: "^/examples/" },
-      { text: "API", link: "/api/", activeMatch: "^/api/" }
+      { text: "API", link: "/api/", activeMatch: "^/api/" },
+      { text: `v${version}`, link: "/changelog" }
     ],
     sidebar: {
       "/": Object.entries(plan).map(([text, pages]) => ({

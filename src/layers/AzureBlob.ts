@@ -33,7 +33,11 @@ export interface Options extends StoreLayer.Options {
   readonly objectPrefix?: string | undefined
   /** The storage account's connection string, with its key or a shared access signature. */
   readonly connectionString?: StoreLayer.Secret | undefined
-  /** Your own `BlobServiceClient`, instead of `connectionString`; for example for Microsoft Entra ID. */
+  /**
+   * Your own `BlobServiceClient`, instead of `connectionString`; for example for Microsoft Entra ID.
+   *
+   * Give it `retryOptions: { maxTries: 2 }`, or outages appear as `TimedOut` without their cause.
+   */
   readonly client?: BlobServiceClient | undefined
   /** How many operations are sent at once. Further ones wait in the process, renewals first. Default 64. */
   readonly connections?: number | undefined
@@ -60,6 +64,8 @@ export interface ConfigOptions extends Omit<Options, "client"> {
  * - A lock is free at once if its blob is deleted, or an unplanned failover of the account loses the last writes. The
  *   holder finds out at its next renewal.
  * - A crashed holder's lock is free up to 3 seconds after its ttl.
+ * - If a proxy writes its own `Date` header and its clock is behind, a caller that tries only once gets a crashed
+ *   holder's lock that much later.
  *
  * @category layers
  */

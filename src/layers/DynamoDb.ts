@@ -35,7 +35,12 @@ export interface Options extends StoreLayer.Options {
   readonly table: string
   /** Options for the `DynamoDBClient` that the layer makes. The SDK finds what is left out, as usual. */
   readonly options?: DynamoDBClientConfig | undefined
-  /** Your own client, instead of `options`; not a document client. It is never changed or closed. */
+  /**
+   * Your own client, instead of `options`; not a document client. It is never changed or closed.
+   *
+   * When the service refuses the credentials, the layer makes the SDK look them up again. To read the shared
+   * credentials file again too, your client needs `credentials: fromIni({ ignoreCache: true })`.
+   */
   readonly client?: DynamoDBClient | undefined
   /**
    * How many operations are sent at once. Further ones wait in the process, renewals first. Default 50. With your own
@@ -72,6 +77,8 @@ export interface ConfigOptions extends Omit<Options, "client" | "options"> {
  * - Deleting an item frees its lock at once. The holder finds out at its next renewal.
  * - If your program's requests keep all sockets of a shared `client` busy, renewals wait, and locks are lost.
  * - A crashed holder's lock is free up to 3 seconds after its ttl.
+ * - All permits and readers of a key share one item. Each holder adds about 200 bytes and its metadata to every write,
+ *   and AWS also bills the writes that it refuses.
  *
  * @category layers
  */

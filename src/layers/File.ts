@@ -82,7 +82,12 @@ export interface Options {
    * `operationTimeout` can't end the call. Processes with and without it can share a directory.
    */
   readonly blocking?: boolean | undefined
-  /** How many operations run at once. Further ones wait in the process, renewals first. Default 32. */
+  /**
+   * How many operations run at once. Further ones wait in the process, renewals first. Default 32.
+   *
+   * They share Node's four threads with your program's file, DNS, `zlib` and `crypto` calls, which can delay renewals.
+   * For more threads, set `UV_THREADPOOL_SIZE`.
+   */
   readonly connections?: number | undefined
   /** Default options for every lock of this backend. A call's own options and `LockDefaults` override them. */
   readonly defaults?: LockOptions | undefined
@@ -131,6 +136,8 @@ export interface PruneOptions extends Pick<Options, "directory" | "namespace"> {
  * - Each key leaves a small directory that keeps its fencing token. If the number of keys is unbounded, call `prune`
  *   regularly.
  * - Provide the layer once, around the whole program, or make a `ManagedRuntime` of it. Each run builds it again.
+ * - With `node --permission`, create the directory first, and pass `--allow-fs-read` and `--allow-fs-write` for all
+ *   that is in it. Allow reading `/proc` too, or a holder's death can't be detected. `durable` does not work there.
  *
  * @category layers
  */

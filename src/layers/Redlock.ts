@@ -65,6 +65,8 @@ export interface Options {
   /**
    * The longest ttl of any client; set the same value on all of them. A longer ttl fails with `Misconfigured`. Default
    * 5 minutes, at most a day.
+   *
+   * If it is below 30 seconds, it is also the default ttl.
    */
   readonly maxTtl?: Duration.Input | undefined
   /**
@@ -80,7 +82,7 @@ export interface Options {
   readonly perNodeTimeout?: Duration.Input | undefined
   /**
    * The fraction of a ttl by which the clocks of masters and clients may drift apart during a lease. Masters keep a
-   * lease that much longer. Default 0.01.
+   * lease that much longer. Default 0.01, at most 0.1.
    */
   readonly drift?: number | undefined
   /** Default options for every lock of this backend. A call's own options and `LockDefaults` override them. */

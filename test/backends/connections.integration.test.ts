@@ -7,6 +7,7 @@ import * as File from "effect-lock/layers/File"
 import * as Records from "effect-lock/layers/Records"
 import { Doubles, FaultyBackend } from "effect-lock/testing"
 import { writeFileSync } from "node:fs"
+import { backends, sectionOf } from "../repo/documentation/pages.ts"
 import { assertInFlight, type Gate, gateTo } from "../support/inFlight.ts"
 import { closedPort } from "../support/servers/closedPort.ts"
 import { etcdServer } from "../support/servers/EtcdServer.ts"
@@ -14,7 +15,7 @@ import { GcsServer } from "../support/servers/GcsServer.ts"
 import { kubeconfigFor, kubernetesServer } from "../support/servers/KubernetesServer.ts"
 import { memcachedServer } from "../support/servers/MemcachedServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
-import { azurite, dynalite, minio, mongodb, nats, pageOf } from "../support/servers/stores.ts"
+import { azurite, dynalite, minio, mongodb, nats } from "../support/servers/stores.ts"
 import { backendAt, tried } from "./records/clients/locks.ts"
 import { MemoryRecords } from "./records/memoryRecords.ts"
 
@@ -52,7 +53,7 @@ const localGate = () => {
 }
 
 describe("the number of operations at once", () => {
-  it.live("a backend has the number of connections that its page states, unless its URL sets one", () =>
+  it.live("a backend has the number of connections that the manual states, unless its URL sets one", () =>
     Effect.gen(function*() {
       const port = yield* closedPort
       const urls = {
@@ -66,7 +67,8 @@ describe("the number of operations at once", () => {
         file: `file://${yield* folder}/locks`
       }
       for (const [page, url] of Object.entries(urls)) {
-        const stated = /(\d+)(?= operations \[at once)|(?<=`maxPoolSize`, by default )\d+/.exec(pageOf(page))?.[0]
+        const stated = new RegExp(`^\\|.*\\(${page}\\.md\\)[^|]*\\| (\\d+)`, "m").exec(sectionOf(backends, "Capacity"))
+          ?.[1]
         assert.strictEqual((yield* backendAt(url)).connections, Number(stated), page)
         assert.strictEqual((yield* backendAt(withConnections(url, 700))).connections, 700, page)
         assert.match(yield* tried(backendAt(withConnections(url, 0))), /connections.*1 to 9999/, page)

@@ -1,9 +1,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Layer, Redacted, Result, Schema } from "effect"
 import * as FromUrl from "effect-lock/fromUrl"
-import { readFileSync } from "node:fs"
 import { type Address, optionNames, parse } from "../../../src/internal/urls/parse.ts"
 import { type Form, forms } from "../../../src/internal/urls/schemes.ts"
+import { backends, sectionOf } from "../../repo/documentation/pages.ts"
 import { logged } from "../../support/logged.ts"
 
 const secret = "s3cr3t"
@@ -250,8 +250,8 @@ describe("the URL of a lock server", () => {
       if (Result.isFailure(read)) assert.notInclude(read.failure.detail, secret)
     }), seeded)
 
-  it("docs/cli.md lists every scheme and every option, and no others", () => {
-    const page = readFileSync("docs/cli.md", "utf8").split("\n## URLs\n")[1] ?? ""
+  it("the table of URLs lists every scheme and every option, and no others", () => {
+    const page = sectionOf(backends, "URLs")
     const options = new Set(Object.values<Form>(forms).flatMap(optionNames))
     for (const name of options) assert.match(page, new RegExp(`\`${name}[\`=]`))
     for (const scheme of Object.keys(forms)) assert.match(page, new RegExp(`\`${scheme.replace("+", "\\+")}:`), scheme)

@@ -2,12 +2,12 @@ import { assert, it } from "@effect/vitest"
 import { readdirSync } from "node:fs"
 import * as path from "node:path"
 import { type Name, supported, toInstall, versionsOf } from "../../../src/backends/support/drivers/versions.ts"
-import { read, root } from "./pages.ts"
+import { backends, read, root, sectionOf } from "./pages.ts"
 
 const names = Object.keys(supported) as Array<Name>
 
-it("docs/drivers.md has the supported versions of every driver", () => {
-  const rows = [...read("docs/drivers.md").matchAll(/^\| `(\S+)` \| ([^|]+) \|/gm)]
+it("the table of drivers has the supported versions of every driver", () => {
+  const rows = [...sectionOf(backends, "Drivers").matchAll(/^\| `(\S+)` \| ([^|]+) \|/gm)]
   assert.sameMembers(rows.map(([, name, versions]) => `${name} ${versions}`), names.map(versionsOf))
 })
 

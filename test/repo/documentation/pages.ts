@@ -11,6 +11,16 @@ export const root = path.join(import.meta.dirname, "../../..")
 /** A file, by its path from the root of this repository. */
 export const read = (file: string): string => readFileSync(path.join(root, file), "utf8")
 
+/** The page of what the backends share. */
+export const backends = "docs/backends/README.md"
+
+/** The text of a page from `## title` to the next such heading. */
+export const sectionOf = (page: string, title: string): string => {
+  const found = read(page).split("\n## ").find((section) => section.startsWith(`${title}\n`))
+  if (found === undefined) throw new Error(`${page} has no section "${title}"`)
+  return found
+}
+
 /** The files below a folder, from the root of the checkout. */
 export const filesIn = (checkout: string, folder: string, ending: string): ReadonlyArray<string> =>
   existsSync(path.join(checkout, folder))

@@ -1,5 +1,5 @@
 /**
- * Counts what a holder, a standby and `Leader.watch` send in a month, and compares that with a page. Half an hour
+ * Counts what a holder, a standby and `Leader.watch` send in a month, and compares that with the manual. Half an hour
  * passes in virtual time.
  */
 import { assert } from "@effect/vitest"
@@ -10,7 +10,7 @@ import { setImmediate } from "node:timers/promises"
 import { Process } from "../../../src/testing/simulation/Process.ts"
 import { World } from "../../../src/testing/simulation/World.ts"
 import { MemoryRecords } from "../../backends/records/memoryRecords.ts"
-import { read } from "./pages.ts"
+import { backends, sectionOf } from "./pages.ts"
 
 /** Numbers of requests. */
 export interface Sent {
@@ -85,13 +85,17 @@ const rows: Readonly<Record<keyof Rates, string>> = {
   watch: "`Leader.watch`"
 }
 
-/** The page has a row `| a holder | writes | reads |` and so on, such as "270,000" or "2.6 million", right within a tenth. */
-export const assertRates = (page: string, rates: Rates): void => {
+/** The table has a column for `server`, with cells such as "270,000 writes, 2.6 million reads". What a cell omits is 0. */
+export const assertRates = (server: string, rates: Rates): void => {
+  const [heads = [], ...table] = sectionOf(backends, "Requests").split("\n").filter((line) => line.startsWith("|"))
+    .map((line) => line.split("|").slice(1).map((cell) => cell.trim()))
+  const column = heads.findIndex((head) => head.split(", ").includes(server))
   for (const [role, row] of Object.entries(rows) as Array<[keyof Rates, string]>) {
-    const line = read(page).split("\n").find((line) => line.startsWith(`| ${row} |`))
-    const [writes, reads] = (line ?? assert.fail(`${page} has no row for ${row}`)).split("|").slice(2)
-    assertAbout(writes!, rates[role].writes, `${page}: the writes of ${row}`)
-    assertAbout(reads!, rates[role].reads, `${page}: the reads of ${row}`)
+    const cell = table.find(([name]) => name === row)?.[column] ?? assert.fail(`no cell for ${row} on ${server}`)
+    for (const kind of ["writes", "reads"] as const) {
+      const [, figure = "0"] = new RegExp(`(\\d[\\d,.]*(?: million)?) ${kind}`).exec(cell) ?? []
+      assertAbout(figure, rates[role][kind], `${server}: the ${kind} of ${row}`)
+    }
   }
 }
 
