@@ -6,6 +6,7 @@ import type * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import { createHash } from "node:crypto"
 import type { BackendReason } from "../../LockError.ts"
+import type { Backlog } from "./backlog.ts"
 
 /** A script and its hash. */
 export interface RedisScript {
@@ -41,6 +42,7 @@ export interface RedisClient {
   readonly kind: "standalone" | "cluster"
   /** What the client puts before every key (ioredis `keyPrefix`), but not before channels or patterns. */
   readonly keyPrefix: string
+  readonly backlog?: Backlog
   /** The connection can take a command now. */
   readonly isReady: () => boolean
   /** How many connections were made so far. A new connection may lead to a restarted server, or to another node. */

@@ -6,11 +6,13 @@ import * as Effect from "effect/Effect"
 import type { BackendReason } from "../../LockError.ts"
 import { judged, type Standing } from "../support/credentialLapses.ts"
 import type { Timed } from "../support/deadlines.ts"
+import type { Backlog } from "./backlog.ts"
 import { isRefusedLogin, timedOut } from "./errors.ts"
 
 /** The client that sends commands. */
 export interface Sender extends Standing {
   readonly endpoint: string
+  readonly backlog: Backlog
   /** The connection uses TLS. */
   readonly isEncrypted: boolean
   /** The blocking command of other code that occupies the connection, if any. */
@@ -69,9 +71,10 @@ export class Command implements Timed {
   expire(): void {
     if (this.isOver) return
     const { sentAfter, sender, timeout } = this
-    const { endpoint, isEncrypted } = sender
+    const { backlog, endpoint, isEncrypted } = sender
     this.abandon()
-    this.resume(Effect.fail(timedOut(endpoint, timeout, sentAfter !== undefined, sender.blockedBy(), isEncrypted)))
+    const reason = timedOut(endpoint, timeout, sentAfter !== undefined, sender.blockedBy(), isEncrypted)
+    this.resume(Effect.fail(backlog.explain(reason, this.deadline)))
   }
 
   /** Nobody waits for the answer any more. */

@@ -18,6 +18,7 @@ import * as Scope from "effect/Scope"
 import { monotonicOf } from "../../Lease.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { judged, type Standing } from "../support/credentialLapses.ts"
+import { Backlog } from "./backlog.ts"
 import { maxSilence, type RedisClient, type RedisScript } from "./client.ts"
 import { isNoScript, isRefusedLogin, reasonOf, timedOut } from "./errors.ts"
 
@@ -51,6 +52,7 @@ class ServiceClient implements RedisClient {
   readonly endpoint = endpoint
   readonly kind = "standalone"
   readonly keyPrefix = ""
+  readonly backlog = new Backlog(() => this.now())
   subscriptionError: string | undefined
   private readonly redis: Redis.Redis["Service"]
   /** The layer's context. Background work ends with its scope. */
@@ -147,7 +149,7 @@ class ServiceClient implements RedisClient {
       })
       return Effect.timeoutOrElse(Effect.onInterrupt(asked, () => Effect.sync(() => this.onSilence(reservation))), {
         duration: timeout,
-        orElse: () => Effect.fail(timedOut(endpoint, timeout, reservation !== undefined))
+        orElse: () => Effect.fail(this.backlog.explain(timedOut(endpoint, timeout, reservation !== undefined)))
       })
     })
   }
@@ -160,10 +162,13 @@ class ServiceClient implements RedisClient {
   ): Effect.Effect<unknown, Redis.RedisError> {
     return Effect.suspend(() => {
       reservation.silentSince ??= this.now()
+      const { answers } = this.backlog
       const sending = Effect.onExit(reservation.connection.send(name, ...args), (exit) =>
         Effect.sync(() => {
           reservation.silentSince = undefined
-          this.credentials.hasWorked ||= Exit.isSuccess(exit)
+          if (Exit.isFailure(exit)) return
+          this.credentials.hasWorked = true
+          this.backlog.onAnswer(answers)
         }))
       return Effect.flatMap(Effect.forkDetach(sending, { startImmediately: true }), Fiber.join)
     })

@@ -11,6 +11,7 @@ import * as Scope from "effect/Scope"
 import type { Cluster, Redis } from "ioredis"
 import { type BackendReason, Misconfigured } from "../../LockError.ts"
 import { Deadlines } from "../support/deadlines.ts"
+import { Backlog } from "./backlog.ts"
 import { maxSilence, type RedisClient, type RedisScript } from "./client.ts"
 import { Command, type Sender } from "./command.ts"
 import { CommandConnection, type ConnectionUser } from "./commandConnection.ts"
@@ -84,6 +85,7 @@ const open = (
 
 class IoredisClient implements RedisClient, ConnectionUser, Sender {
   hasWorked = false
+  readonly backlog = new Backlog(() => this.deadlines.now())
   readonly isEncrypted: boolean
   readonly kind: "standalone" | "cluster"
   readonly keyPrefix: string
@@ -228,10 +230,12 @@ class IoredisClient implements RedisClient, ConnectionUser, Sender {
     this.silentSince ??= command.startedAt
     command.sentAfter ??= resends
     const { nodeFailure } = this.connection
+    const { answers } = this.backlog
     this.gather()
     command.write(known).then(
       (answer) => {
         this.silentSince = undefined
+        this.backlog.onAnswer(answers)
         if (answer === "QUEUED") return command.fail(inTransaction())
         command.succeed(answer)
       },
@@ -277,7 +281,8 @@ class IoredisClient implements RedisClient, ConnectionUser, Sender {
     const now = this.deadlines.now()
     // In a cluster, the other nodes go on answering.
     if (now >= Math.min(deadline, startedAt + maxSilence)) this.connection.lookForFailover()
-    if (this.silentSince !== undefined && now - this.silentSince >= maxSilence) this.connection.drop()
+    // After the deadline, this process was too busy to read answers.
+    if ((this.silentSince ?? Infinity) + maxSilence <= Math.min(now, deadline)) this.connection.drop()
   }
 
   blockedBy(): string | undefined {

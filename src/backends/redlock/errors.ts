@@ -67,7 +67,8 @@ export const failuresOf = (
   members.flatMap((member, index): ReadonlyArray<NodeFailure> => {
     const vote = votes[index]
     if (vote === undefined || vote._tag === "Answered" || (vote._tag === "Pending" && !missed(member))) return []
-    return [{ node: member.node.name, reason: vote._tag === "Failed" ? vote.reason : member.silent }]
+    const reason = vote._tag === "Failed" ? vote.reason : member.silent
+    return [{ node: member.node.name, reason: member.node.backlog?.explain(reason) ?? reason }]
   })
 
 /**

@@ -7,6 +7,7 @@ import type * as Effect from "effect/Effect"
 import type * as Stream from "effect/Stream"
 import type { HeldName } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
+import type { Backlog } from "../redis/backlog.ts"
 
 /**
  * An attempt to become the holder on one node.
@@ -107,6 +108,7 @@ export interface NodeInfo {
  * long as a connection lives, requests take effect in the order in which they were sent.
  */
 export interface QuorumNode {
+  readonly backlog?: Backlog | undefined
   /** For errors; never with credentials. */
   readonly name: string
   /** The connection can take a request now. */

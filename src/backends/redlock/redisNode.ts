@@ -49,6 +49,7 @@ export const make = (client: RedisClient, namespace: string): QuorumNode => {
 
   return {
     name: endpoint,
+    backlog: client.backlog,
     isReady: () => client.isReady(),
     connections: () => client.connections(),
     identify: (timeout) =>

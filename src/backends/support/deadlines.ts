@@ -65,7 +65,9 @@ export class Deadlines<T extends Timed> {
     this.timer?.interruptUnsafe()
     this.next = at
     const sleep = this.clock.sleep(Duration.millis(Math.max(Math.ceil(at - this.now()), 1)))
-    this.timer = Effect.runForkWith(Context.empty())(Effect.andThen(sleep, Effect.sync(() => this.sweep())))
+    // In a busy process the timer fires before the answers that have arrived are read. They get one turn.
+    const read = Effect.andThen(sleep, Effect.yieldNow)
+    this.timer = Effect.runForkWith(Context.empty())(Effect.andThen(read, Effect.sync(() => this.sweep())))
   }
 
   private sweep(): void {

@@ -8,6 +8,7 @@ import * as Random from "effect/Random"
 import { rounded } from "../../../Holder.ts"
 import type * as Lease from "../../../Lease.ts"
 import { LockBackendError, retryAfter } from "../../../LockError.ts"
+import { behindBurst } from "../../contract/burst.ts"
 import { tryOr } from "../support/catchThrows.ts"
 import { reasonText, type Telemetry } from "../support/telemetry.ts"
 import type { Timer } from "../support/timer.ts"
@@ -34,6 +35,7 @@ interface Ongoing {
 export class Outage {
   ongoing: Ongoing | undefined
   private loggedAt = -Infinity
+  private burstLoggedAt = -Infinity
   private readonly name: string
   private readonly telemetry: Telemetry
 
@@ -50,6 +52,9 @@ export class Outage {
     millis: number
   ): void {
     const now = timer.now()
+    if (error.reason._tag === "TimedOut" && error.reason.detail.includes(behindBurst)) {
+      return this.onBurst(context, key, now.monotonic)
+    }
     const { first = sentAt.monotonic, isLogged = false, since = now } = this.ongoing ?? {}
     // A single failure is not an outage: a connection was closed, or a row was briefly locked.
     const shouldLog = this.ongoing !== undefined && !isLogged && now.monotonic - this.loggedAt >= logInterval
@@ -84,6 +89,18 @@ export class Outage {
       isRefusal(error)
         ? `${this.name} accepts requests again, after it failed ${failed}`
         : `${this.name} is reachable again, after it failed ${failed}`
+    )
+  }
+
+  private onBurst(context: Context.Context<never>, key: string, now: number): void {
+    if (now - this.burstLoggedAt < logInterval) return
+    this.burstLoggedAt = now
+    this.telemetry.logIn(
+      context,
+      "Warning",
+      { key },
+      `${this.name} answers, but this process has more requests than it and the server can handle in time. Renewals `
+        + "wait behind this burst, so held locks can be lost. Limit its concurrency"
     )
   }
 }

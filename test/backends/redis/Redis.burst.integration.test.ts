@@ -1,0 +1,79 @@
+/** A process sends more at once than it, or the way to its server, can handle in time. */
+import { NodeRedis } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Fiber, Layer, Logger } from "effect"
+import { Lock } from "effect-lock"
+import * as EffectRedis from "effect-lock/layers/EffectRedis"
+import * as Redis from "effect-lock/layers/Redis"
+import * as Redlock from "effect-lock/layers/Redlock"
+import { execFileSync } from "node:child_process"
+import { redisServer } from "../../support/servers/RedisServer.ts"
+import { relay } from "../../support/servers/relay.ts"
+import { isInstalled, until, verbs, verbsWithin, visitor } from "./redisLocks.ts"
+
+const layers = [
+  { name: "Redis", servers: 1, layer: ([url]: Array<string>) => Redis.layer({ url: url! }) },
+  {
+    name: "EffectRedis",
+    servers: 1,
+    layer: ([url]: Array<string>) => Layer.provide(EffectRedis.layer(), NodeRedis.layer({ url: url! }))
+  },
+  { name: "Redlock", servers: 3, layer: (urls: Array<string>) => Redlock.layer({ nodes: urls, restartGuard: false }) }
+]
+
+const options = { ttl: "10 seconds", operationTimeout: "1 second", outageBudget: "5 minutes" } as const
+
+describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
+  for (const { layer, name, servers } of layers) {
+    const linesUntil = (text: string, faults: { readonly drip: number } | { readonly withholdRequests: true }) =>
+      Effect.gen(function*() {
+        const ways = yield* Effect.replicateEffect(Effect.flatMap(redisServer(), ({ port }) => relay(port)), servers)
+        const lines: Array<string> = []
+        yield* Effect.gen(function*() {
+          yield* Lock.guard(Effect.void, "first", options)
+          lines.length = 0
+          for (const way of ways) way.set(faults)
+          for (let n = 0; n < 1000; n++) yield* Effect.forkScoped(Lock.guard(Effect.void, `order/${n}`, options))
+          yield* until(text, Effect.sync(() => lines.some((line) => line.includes(text))))
+          for (const way of ways) way.heal("arrives")
+        }).pipe(
+          Effect.scoped,
+          Effect.provide(Layer.orDie(layer(ways.map(({ port }) => `redis://127.0.0.1:${port}`)))),
+          Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))]))
+        )
+        return lines
+      })
+
+    it.live(`${name} names it once while the server answers`, () =>
+      Effect.gen(function*() {
+        const lines = yield* linesUntil("Limit its concurrency", { drip: 100 })
+        assert.lengthOf(lines.filter((line) => line.includes("answers, but this process has more requests")), 1)
+      }), 180_000)
+
+    it.live(`${name} does not blame it for a silent server`, () =>
+      Effect.gen(function*() {
+        const lines = yield* linesUntil("is unreachable", { withholdRequests: true })
+        const before = lines.slice(0, lines.findIndex((line) => line.includes("is unreachable")) + 1)
+        assert.notMatch(before.join("\n"), /burst/)
+      }), 180_000)
+  }
+
+  it.live("a process that was too busy to read an answer takes it, and keeps its connection", () =>
+    Effect.gen(function*() {
+      const { port, url } = yield* redisServer()
+      const backend = yield* Redis.make({ url })
+      yield* verbs(backend).acquire("a", { key: "first" })
+      const { call } = yield* visitor(port)
+      const ids = Effect.map(call("CLIENT", "LIST"), (text) => String(text).match(/^id=\d+/gm))
+      const before = yield* ids
+      const asked = verbsWithin(Duration.seconds(1), backend).acquire("b", { key: "second" })
+      // It starts after the sockets were read, so timers come next.
+      yield* Effect.callback<void>((resume) => void setImmediate(() => resume(Effect.void)))
+      const fiber = yield* Effect.forkChild(asked, { startImmediately: true })
+      const end = performance.now() + 1100
+      const keys = () => execFileSync("redis-cli", ["-p", String(port), "KEYS", "*second*"], { encoding: "utf8" })
+      while (!keys().includes("second") || performance.now() < end) execFileSync("sleep", ["0.1"])
+      yield* Fiber.join(fiber)
+      assert.deepStrictEqual(yield* ids, before)
+    }))
+})
