@@ -1,7 +1,7 @@
 /** Measures locks without contention. A contestant and its floors alternate in slices, in one child process. */
 import { type Reference, resolveContestant, type Session } from "./Contestant.ts"
 import { ownKey } from "./ownKey.ts"
-import { processorTime } from "./processorTime.ts"
+import { processorTime, serverTimeAt } from "./processorTime.ts"
 import { quantile, sorted } from "./statistics.ts"
 import type { Slice, SlicesAnswer, SlicesTask } from "./tasks.ts"
 import { restOfWarmUp, warmUpNearby } from "./warmUp.ts"
@@ -13,15 +13,18 @@ export const isMissing = (error: unknown): boolean =>
 class Sliced {
   readonly session: Session
   readonly keys: ReadonlyArray<string>
+  readonly serverTime: () => Promise<number>
   violations = 0
 
-  constructor(session: Session, keys: ReadonlyArray<string>) {
+  constructor(session: Session, keys: ReadonlyArray<string>, serverTime: () => Promise<number>) {
+    this.serverTime = serverTime
     this.session = session
     this.keys = keys
   }
 
   async slice(milliseconds: number): Promise<Slice> {
     const times: Array<number> = []
+    const serverSince = await this.serverTime()
     const since = processorTime()
     const begin = performance.now()
     const end = begin + milliseconds
@@ -45,16 +48,17 @@ class Sliced {
     }))
     const took = performance.now() - begin
     const cpu = (processorTime() - since) / times.length
+    const serverCpu = (await this.serverTime() - serverSince) / times.length
     const all = sorted(times)
-    return { perSecond: times.length / took * 1000, p50: quantile(all, 0.5), p99: quantile(all, 0.99), cpu }
+    return { perSecond: times.length / took * 1000, p50: quantile(all, 0.5), p99: quantile(all, 0.99), cpu, serverCpu }
   }
 }
 
 const opened = async (task: SlicesTask, reference: Reference, index: number): Promise<Sliced> => {
   const contestant = await resolveContestant(reference)
   const keys = Array.from({ length: task.keys }, (_, key) => ownKey(`${index}-${key}`))
-  await warmUpNearby(contestant, task.place, keys, 3 * task.warmUp)
-  return new Sliced(await contestant.open(task.place), keys)
+  await warmUpNearby(contestant, task.place, keys, 4 * task.warmUp)
+  return new Sliced(await contestant.open(task.place), keys, await serverTimeAt(task.place))
 }
 
 export const slices = async (task: SlicesTask): Promise<SlicesAnswer> => {

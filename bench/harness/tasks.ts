@@ -25,6 +25,8 @@ export interface Slice {
   readonly p99: number
   /** Processor time of a lock, in microseconds. */
   readonly cpu: number
+  /** The same in the server. `NaN` if it does not tell. */
+  readonly serverCpu: number
 }
 
 export interface SlicesAnswer {

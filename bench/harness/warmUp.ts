@@ -1,8 +1,8 @@
 /** Behind a relay, a contestant takes too few locks to get its code compiled. So it warms up without the relay. */
 import type { Contestant, Place } from "./Contestant.ts"
 
-/** No contestant gets faster after this many locks. */
-const enough = 5000
+/** No contestant gets faster after this many locks. effect-lock needs about 20,000 for that. */
+const enough = 30_000
 
 /** Ends early once the contestant has taken enough locks. Does nothing without a relay. */
 export const warmUpNearby = async (

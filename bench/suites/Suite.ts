@@ -107,7 +107,8 @@ export const sliceValues = (
     perSecond: measure(slices.map(({ perSecond }) => perSecond)),
     p50: measure(slices.map(({ p50 }) => p50).filter(Number.isFinite)),
     p99: measure(slices.map(({ p99 }) => p99).filter(Number.isFinite)),
-    cpu: measure(slices.map(({ cpu }) => cpu).filter(Number.isFinite))
+    cpu: measure(slices.map(({ cpu }) => cpu).filter(Number.isFinite)),
+    serverCpu: measure(slices.map(({ serverCpu }) => serverCpu).filter(Number.isFinite))
   })
 
 /** Each slice over the mean of the floor's slices before and after it. */

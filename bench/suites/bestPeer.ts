@@ -9,6 +9,8 @@ import { attempt, type Entry, inShape, reference, sliceColumns, sliceValues } fr
 
 const ratio: Column = { id: "ratio0", title: "× the best peer", unit: "", digits: 2, best: "highest" }
 
+const serverCpu: Column = { id: "serverCpu", title: "server's CPU per lock", unit: "µs", digits: 1 }
+
 const rate = (row: Row): number => row.values["perSecond"]?.median ?? 0
 
 /** The fastest peer that never had two holders. */
@@ -88,6 +90,7 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
   const turns = `All take turns in one process, in ${effort.slices} slices of ${effort.slice} ms.`
   return {
     ...table,
+    columns: [...table.columns, ...(best?.values["serverCpu"] === undefined ? [] : [serverCpu])],
     about: [about, turns, ...(beside === undefined ? [naming(best)] : [])].join(" "),
     rows: rowsBeside(beside ?? [best?.name])
   }

@@ -33,8 +33,20 @@ const free = (id: string, title: string, keys: number, trips: number, about: str
   id,
   title,
   measure: ({ effort, ...run }, distance) =>
-    inTurns({ ...run, about, keys, effort: { ...effort, slice: Math.max(2 * effort.slice, trips * distance) } })
+    inTurns({
+      ...{ ...run, about, keys },
+      effort: { ...effort, slice: Math.max(2 * effort.slice, trips * distance, keys / 2) }
+    })
 })
+
+const ofKeys = (id: string, keys: number): Shape =>
+  free(id, `${keys} keys at once`, keys, 12, `${keys} callers of one process, each with a lock of its own.`)
+
+const cold: Shape = {
+  id: "cold",
+  title: "100 keys at once, in a new process",
+  measure: (run, distance) => ofKeys("cold", 100).measure({ ...run, effort: { ...run.effort, warmUp: 0 } }, distance)
+}
 
 const crowd = (id: string, title: string, waiters: number, limit: number, work: number): Shape => ({
   id,
@@ -47,11 +59,9 @@ const crowd = (id: string, title: string, waiters: number, limit: number, work: 
 })
 
 const alone = free("sequential", "one caller after another", 1, 5, "Take it and give it back, again and again.")
-const ofLocks = [
-  alone,
-  free("keys", "100 keys at once", 100, 12, "100 callers of one process, each with a lock of its own."),
-  crowd("crowd", "8 processes × 10 waiters", 10, 1, 1)
-]
+const waiters = crowd("crowd", "8 processes × 10 waiters", 10, 1, 1)
+const ofLocks = [alone, ofKeys("keys", 100), waiters]
+const ofRedis = [alone, ofKeys("ten", 10), ofKeys("keys", 100), cold, ofKeys("thousand", 1000), waiters]
 const ofPermits = [alone, crowd("crowd", `200 callers for ${permits} permits`, 25, permits, 50)]
 
 type Servers = Effect.Effect<Place, never, Scope.Scope>
@@ -69,7 +79,7 @@ const postgres: Servers = Effect.map(
 
 /** `file` is the name of its contestants' files. */
 const grounds = [
-  { id: "redis", title: "Redis", file: "redis", servers: redis, shapes: ofLocks },
+  { id: "redis", title: "Redis", file: "redis", servers: redis, shapes: ofRedis },
   { id: "permits", title: "Permits on Redis", file: "permits", servers: redis, shapes: ofPermits },
   { id: "redlock", title: "Redlock on five masters", file: "redlock", servers: masters, shapes: ofLocks },
   { id: "postgres", title: "PostgreSQL", file: "postgres", servers: postgres, shapes: ofLocks },
