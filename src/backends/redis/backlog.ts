@@ -5,15 +5,14 @@ import * as Duration from "effect/Duration"
 import { behindBurst } from "../../internal/contract/burst.ts"
 import { type BackendReason, TimedOut } from "../../LockError.ts"
 
-/** A command that waits for so many others stands behind a burst. */
+/** So many commands that wait for their answers are a burst. */
 const burst = 100
 
 /** What the answers to one client show of the commands that wait for its server. */
 export class Backlog {
-  /** How many commands were answered, in time or not. */
-  answers = 0
+  private waiting = 0
   private readonly now: () => number
-  /** When the last command was answered that stood behind a burst. */
+  /** When the last answer came that a burst was waiting behind. */
   private seenAt = -Infinity
 
   /** `now` is in monotonic milliseconds. */
@@ -21,9 +20,13 @@ export class Backlog {
     this.now = now
   }
 
-  /** `before` is what `answers` was when the command was sent. */
-  onAnswer(before: number): void {
-    if (this.answers++ - before >= burst) this.seenAt = this.now()
+  onSent(): void {
+    this.waiting++
+  }
+
+  /** A command has its result, in time or not. */
+  onEnd(isAnswered: boolean): void {
+    if (this.waiting-- >= burst && isAnswered) this.seenAt = this.now()
   }
 
   /** Names the burst in a timeout, if the server was working through one at its `deadline`. */

@@ -162,13 +162,12 @@ class ServiceClient implements RedisClient {
   ): Effect.Effect<unknown, Redis.RedisError> {
     return Effect.suspend(() => {
       reservation.silentSince ??= this.now()
-      const { answers } = this.backlog
+      this.backlog.onSent()
       const sending = Effect.onExit(reservation.connection.send(name, ...args), (exit) =>
         Effect.sync(() => {
           reservation.silentSince = undefined
-          if (Exit.isFailure(exit)) return
-          this.credentials.hasWorked = true
-          this.backlog.onAnswer(answers)
+          this.credentials.hasWorked ||= Exit.isSuccess(exit)
+          this.backlog.onEnd(Exit.isSuccess(exit))
         }))
       return Effect.flatMap(Effect.forkDetach(sending, { startImmediately: true }), Fiber.join)
     })

@@ -230,17 +230,18 @@ class IoredisClient implements RedisClient, ConnectionUser, Sender {
     this.silentSince ??= command.startedAt
     command.sentAfter ??= resends
     const { nodeFailure } = this.connection
-    const { answers } = this.backlog
+    this.backlog.onSent()
     this.gather()
     command.write(known).then(
       (answer) => {
         this.silentSince = undefined
-        this.backlog.onAnswer(answers)
+        this.backlog.onEnd(true)
         if (answer === "QUEUED") return command.fail(inTransaction())
         command.succeed(answer)
       },
       (error) => {
         this.silentSince = undefined
+        this.backlog.onEnd(false)
         if (known && isNoScript(error)) {
           if (!command.isOver) this.transmit(command, false)
           return

@@ -33,7 +33,10 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
           yield* Lock.guard(Effect.void, "first", options)
           lines.length = 0
           for (const way of ways) way.set(faults)
-          for (let n = 0; n < 1000; n++) yield* Effect.forkScoped(Lock.guard(Effect.void, `order/${n}`, options))
+          let orders = 0
+          const order = Effect.suspend(() => Lock.guard(Effect.void, `order/${orders++}`, { ...options, wait: 2000 }))
+          const burst = Effect.replicateEffect(Effect.ignore(order), 300, { concurrency: "unbounded" })
+          yield* Effect.forkScoped(Effect.forever(burst))
           yield* until(text, Effect.sync(() => lines.some((line) => line.includes(text))))
           for (const way of ways) way.heal("arrives")
         }).pipe(
@@ -46,7 +49,7 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
 
     it.live(`${name} names it once while the server answers`, () =>
       Effect.gen(function*() {
-        const lines = yield* linesUntil("Limit its concurrency", { drip: 100 })
+        const lines = yield* linesUntil("Limit its concurrency", { drip: 20 })
         assert.lengthOf(lines.filter((line) => line.includes("answers, but this process has more requests")), 1)
       }), 180_000)
 

@@ -10,9 +10,13 @@ import { backend } from "../../support/stubBackend.ts"
 
 const timedOut = new TimedOut({ detail: "no answer", after: Duration.seconds(1) })
 
-const after = (answers: number, sentTogether: boolean) => {
+const after = (commands: number, sentTogether: boolean, areAnswered = true) => {
   const backlog = new Backlog(() => 0)
-  for (let n = 0; n < answers; n++) backlog.onAnswer(sentTogether ? 0 : n)
+  for (let n = 0; n < commands; n++) {
+    backlog.onSent()
+    if (!sentTogether) backlog.onEnd(areAnswered)
+  }
+  if (sentTogether) backlog.onEnd(areAnswered)
   return backlog
 }
 
@@ -21,6 +25,7 @@ it("a timeout names a burst only if the server was working through one in its se
   assert.strictEqual(after(200, true).explain(timedOut, 600), timedOut)
   assert.strictEqual(after(50, true).explain(timedOut, 0), timedOut)
   assert.strictEqual(after(200, false).explain(timedOut, 0), timedOut)
+  assert.strictEqual(after(200, true, false).explain(timedOut, 0), timedOut)
 })
 
 it.effect("such timeouts are logged once, and not as an outage", () =>
