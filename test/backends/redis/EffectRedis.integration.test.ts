@@ -61,9 +61,8 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       yield* locks.release("warm", { handle: some((yield* locks.acquire("warm")).handle) })
       yield* balancer.holdUpOne
       // The layer resends it over another connection.
-      const { handle } = yield* locks.acquire("a")
+      yield* Effect.provideService(Lock.guard(Effect.void, "k"), LockBackend, locks.backend)
       assert.strictEqual(balancer.heldUp(), 1)
-      yield* locks.release("a", { handle: some(handle) })
       const before = yield* visitor.scripts
       yield* balancer.arrive
       yield* until("the late copy arrives", Effect.map(visitor.scripts, (count) => count > before))

@@ -47,10 +47,10 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
       yield* proxy.heal
       yield* proxy.reset
       const [, , fence] = String(yield* visitor.call("GET", "lock::{k}")).split("|")
-      const { handle } = granted(yield* Fiber.join(asking))
+      const { handle, unanswered = false } = granted(yield* Fiber.join(asking))
       assert.strictEqual(handle, fence)
       // The first copy may still arrive, and would take a lock that no holder releases.
-      yield* locks.release("a", { handle: some(handle) })
+      yield* locks.release("a", { handle: some(handle), unanswered })
       assert.include(yield* visitor.keys, "lock::{k}:d:a")
     }))
 
@@ -61,10 +61,10 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
       const { backend, ...locks } = verbs(yield* Redis.make({ url: `redis://127.0.0.1:${proxy.port}` }))
       yield* ready({ backend, ...locks })
       yield* proxy.silenceMarked
-      const { handle } = yield* locks.acquire("a", { budget: Duration.minutes(1) })
+      const { handle, unanswered = false } = yield* locks.acquire("a", { budget: Duration.minutes(1) })
       yield* proxy.silenceMarked
       assert.strictEqual((yield* backend.inspect({ key: "k", budget: Duration.minutes(1) }))[0]?.ownerId, "a")
-      yield* locks.release("a", { handle: some(handle), budget: Duration.minutes(1) })
+      yield* locks.release("a", { handle: some(handle), unanswered, budget: Duration.minutes(1) })
       assert.include(yield* visitor.keys, "lock::{k}:d:a")
     }))
 

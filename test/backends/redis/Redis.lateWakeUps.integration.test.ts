@@ -198,12 +198,8 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       const connections = balancer.connections()
       yield* round
       yield* until("the layer reconnects", Effect.sync(() => balancer.connections() > connections))
-      const listening = Effect.map(
-        visitor.call("PUBSUB", "CHANNELS", "*"),
-        (channels) => (channels as ReadonlyArray<string>).length
-      )
-      yield* until("the layer subscribes", Effect.map(listening, (count) => count > 0))
-      assert.strictEqual(yield* round, 1)
+      // The server still lists the dead subscription, so only a message shows the new one.
+      yield* until("the layer is woken again", Effect.map(round, (messages) => messages === 1))
     }))
 
   it.live("a wake-up that arrives after its reservation has expired grants nothing", () =>
@@ -407,9 +403,9 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
     Effect.gen(function*() {
       const { balancer, locks, other, visitor } = yield* resent
       yield* balancer.holdUpOne
-      const grant = yield* locks.acquire("a")
+      const { handle, unanswered = false } = yield* locks.acquire("a")
       assert.strictEqual(balancer.heldUp(), 1)
-      yield* locks.release("a", { handle: some(grant.handle) })
+      yield* locks.release("a", { handle: some(handle), unanswered })
       assert.isAtLeast(Number(yield* visitor.call("PTTL", "lock::{k}:d:a")), 60_000)
       const before = yield* visitor.scripts
       yield* balancer.arrive
@@ -425,8 +421,9 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
       for (const ownerId of ["looks", "waiter"]) {
         yield* balancer.holdUpOne
         const willWait = ownerId === "waiter"
-        assert.strictEqual((yield* locks.tryAcquire(ownerId, { willWait }))._tag, "Held")
-        if (willWait) yield* locks.release(ownerId)
+        const { _tag, unanswered = false } = yield* locks.tryAcquire(ownerId, { willWait })
+        assert.strictEqual(_tag, "Held")
+        yield* locks.release(ownerId, { unanswered })
         assert.isAtLeast(Number(yield* visitor.call("PTTL", `lock::{k}:d:${ownerId}`)), 60_000, ownerId)
       }
       yield* other.release("holder", { handle: some(holder.handle) })
@@ -440,8 +437,8 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
   it.live("an attempt that was sent only once leaves no tombstone", () =>
     Effect.gen(function*() {
       const { locks, visitor } = yield* resent
-      const { handle } = yield* locks.acquire("a")
-      yield* locks.release("a", { handle: some(handle) })
+      const { handle, unanswered = false } = yield* locks.acquire("a")
+      yield* locks.release("a", { handle: some(handle), unanswered })
       assert.deepStrictEqual((yield* visitor.keys).filter((key) => key.includes(":d:")), [])
     }))
 })

@@ -281,7 +281,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* release(backend, "k", "a", handle)
       // The cut would lose a release that is still on its way to the last master.
       yield* allFree(all)
-      const cut = Effect.forEach(all, ({ proxy }) => Effect.andThen(proxy.refuse, proxy.listen))
+      const cut = Effect.forEach(all, ({ proxy }) => proxy.reset)
       yield* cut
       const held = grantOf(yield* Effect.retry(once("b"), { while: ({ reason }) => reason._tag === "TimedOut" }))
       yield* cut
@@ -309,14 +309,16 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       for (const { proxy } of all) yield* proxy.set({ loseReplies: true })
       const before = sent()
       const asked = yield* Effect.forkChild(
-        backend.tryAcquire({ key: "k", ownerId: "b", ttl, metadata: {}, willWait: false, budget: Duration.minutes(1) }),
+        Lock.guardIfAvailable(Effect.void, "k", { ttl, operationTimeout: "1 minute" }).pipe(
+          Effect.provideService(LockBackend, backend)
+        ),
         { startImmediately: true }
       )
       yield* until("all were asked", Effect.sync(() => sent().every((bytes, index) => bytes > before[index]!)))
       for (const { proxy } of all) yield* Effect.andThen(proxy.heal, proxy.reset)
-      assert.strictEqual((yield* Fiber.join(asked))._tag, "Held")
-      const dead = yield* Effect.promise(() => Promise.all(all.map(({ client }) => client.keys("*:t:{k}:b"))))
-      assert.isAtLeast(dead.flat().length, 2)
+      assert.isTrue(Option.isNone(yield* Fiber.join(asked)))
+      const dead = Effect.promise(() => Promise.all(all.map(({ client }) => client.keys("*:t:{k}:*"))))
+      yield* until("a majority has a tombstone", Effect.map(dead, (keys) => keys.flat().length >= 2))
       yield* release(backend, "k", "a", handle)
     }))
 
