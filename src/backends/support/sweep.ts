@@ -7,7 +7,8 @@
  * idle.
  *
  * There is at most one sweep a second, and none until a request has been answered since the last. So an outage gets one
- * sweep, and after it no further tries.
+ * sweep, and after it no further tries. A read that fails opens at most one connection, or on etcd one for each member
+ * that it tries.
  */
 import type * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -65,15 +66,18 @@ export class Pool {
   }
 
   /**
-   * Asks again if an open connection breaks, and a third time after the sweep. A timeout gets no further try, so that a
-   * caller hears of an outage no later. `onUnknown` is that of `retryOnDeadConnection`.
+   * Asks again if an open connection breaks, and a third time after the sweep. A broken connection fails at once. A
+   * failure after a quarter of the budget is a timeout, ours or the driver's, and gets no further try, so that a caller
+   * hears of an outage no later. `onUnknown` is that of `retryOnDeadConnection`.
    */
   sendWithRetries<A>(request: Asked, ask: Ask<A>, onUnknown?: () => void): Effect.Effect<A, BackendReason> {
     const { budget, key } = request
     const send: Ask<A> = (budget) => this.send({ key, budget }, ask)
-    return Effect.suspend(() =>
-      retryOnDeadConnection(budget, budget, send, onUnknown, { isDead: isBroken, retries: this.hasWorked ? 2 : 0 })
-    )
+    return Effect.clockWith((clock) => {
+      const late = monotonicOf(clock) + Duration.toMillis(budget) / 4
+      const isDead = (reason: BackendReason) => isBroken(reason) && monotonicOf(clock) < late
+      return retryOnDeadConnection(budget, budget, send, onUnknown, { isDead, retries: this.hasWorked ? 2 : 0 })
+    })
   }
 
   private counted<A>(ask: Ask<A>, budget: Duration.Duration, clock: Clock.Clock): Effect.Effect<A, BackendReason> {

@@ -7,7 +7,9 @@ import { Effect, Exit, Layer, Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Reactivity from "effect/reactivity/Reactivity"
 import type { SqlClient } from "effect/sql/SqlClient"
+import { writeFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
+import { join } from "node:path"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../support/servers/PostgresServer.ts"
@@ -46,37 +48,44 @@ const postgresPair = Effect.gen(function*() {
   return { primary: port, replica: (yield* postgresServerIn({ PRIMARY: String(port) })).port }
 })
 
-const mariadb = (readOnly: 0 | 1) =>
+const mariadb = (flags?: string) =>
   Effect.gen(function*() {
-    const { port } = yield* mariadbServer()
+    const { directory, port, start, stop } = yield* mariadbServer()
     const root = yield* mysqlClient(port)
     yield* on(root)(Sql.migrate())
     yield* root`CREATE USER app@'127.0.0.1'`
     yield* root`GRANT SELECT, INSERT, UPDATE ON effect_lock TO app@'127.0.0.1'`
-    yield* root.unsafe(`SET GLOBAL read_only = ${readOnly}`)
+    if (flags === undefined) return port
+    writeFileSync(join(directory, "flags"), flags)
+    yield* Effect.andThen(stop, start)
     return port
   })
 
-const databases = [{
-  name: "PostgreSQL",
-  isThere: hasPostgres,
-  pair: oncePerFile(Effect.orDie(postgresPair)),
-  open: (port: number): Open => postgresClient(port, { username: "app" }),
-  session: "SELECT pg_backend_pid() AS id",
-  unfit: (port: number): ReadonlyArray<Open> => [
-    postgresClient(port, { multiplex: true }),
-    PgClient.makeClient({ host: "127.0.0.1", port, username: "app", database: "postgres" }).pipe(
-      Effect.provide(Reactivity.layer)
-    )
-  ]
-}, {
-  name: "MariaDB",
-  isThere: isInstalled("mariadbd"),
-  pair: oncePerFile(Effect.orDie(Effect.all({ primary: mariadb(0), replica: mariadb(1) }, { concurrency: 2 }))),
-  open: (port: number): Open => mysqlClient(port, { username: "app" }),
-  session: "SELECT CONNECTION_ID() AS id",
-  unfit: (port: number): ReadonlyArray<Open> => [mysqlClient(port, { maxConnections: 1 })]
-}]
+const databases = [
+  {
+    name: "PostgreSQL",
+    isThere: hasPostgres,
+    pair: oncePerFile(Effect.orDie(postgresPair)),
+    open: (port: number): Open => postgresClient(port, { username: "app" }),
+    session: "SELECT pg_backend_pid() AS id",
+    unfit: (port: number): ReadonlyArray<Open> => [
+      postgresClient(port, { multiplex: true }),
+      PgClient.makeClient({ host: "127.0.0.1", port, username: "app", database: "postgres" }).pipe(
+        Effect.provide(Reactivity.layer)
+      )
+    ]
+  },
+  ...["read-only", "innodb-read-only"].map((flag) => ({
+    name: `MariaDB (${flag})`,
+    isThere: isInstalled("mariadbd"),
+    pair: oncePerFile(
+      Effect.orDie(Effect.all({ primary: mariadb(), replica: mariadb(`--${flag}`) }, { concurrency: 2 }))
+    ),
+    open: (port: number): Open => mysqlClient(port, { username: "app" }),
+    session: "SELECT CONNECTION_ID() AS id",
+    unfit: (port: number): ReadonlyArray<Open> => [mysqlClient(port, { maxConnections: 1 })]
+  }))
+]
 
 for (const { isThere, name, open, pair, session, unfit } of databases) {
   /** The ids of the pool's four sessions. */

@@ -97,6 +97,13 @@ describe("a pool's further tries", () => {
       assert.deepStrictEqual(sent, { reads: 4, requests: 2 })
     }))
 
+  it.effect("a driver that has looked for its server for a while gets no second try", () =>
+    Effect.gen(function*() {
+      const { send, sent, within } = yield* grown
+      assert.strictEqual(yield* within("5 seconds", send(Effect.delay(reset, "1500 millis"), Effect.void)), "Failure")
+      assert.deepStrictEqual(sent, { reads: 0, requests: 1 })
+    }))
+
   it.effect("a slow answer, a refusal and an interrupted request cost nothing", () =>
     Effect.gen(function*() {
       const { send, sent, within } = yield* grown

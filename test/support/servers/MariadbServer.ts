@@ -13,9 +13,10 @@ test -d data || {
   mv "data.$$" data
 }
 exec mariadbd --no-defaults --datadir="$PWD/data" --socket="$PWD/socket" --pid-file="$PWD/pid" --bind-address=127.0.0.1 \\
-  --skip-name-resolve "$@"
+  --skip-name-resolve "$@" $(cat flags 2> /dev/null)
 `
 
+/** A file `flags` in its directory adds to `args` at the next start. */
 export const mariadbServer = (...args: ReadonlyArray<string>) =>
   serverProcess({
     name: "mariadb",
