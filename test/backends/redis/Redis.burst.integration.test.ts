@@ -28,7 +28,9 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
     const linesUntil = (text: string, faults: { readonly drip: number } | { readonly withholdRequests: true }) =>
       Effect.gen(function*() {
         const ways = yield* Effect.replicateEffect(Effect.flatMap(redisServer(), ({ port }) => relay(port)), servers)
+        const urls = ways.map(({ port }) => `redis://127.0.0.1:${port}`)
         const lines: Array<string> = []
+        const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
         yield* Effect.gen(function*() {
           yield* Lock.guard(Effect.void, "first", options)
           lines.length = 0
@@ -41,8 +43,7 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
           for (const way of ways) way.heal("arrives")
         }).pipe(
           Effect.scoped,
-          Effect.provide(Layer.orDie(layer(ways.map(({ port }) => `redis://127.0.0.1:${port}`)))),
-          Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))]))
+          Effect.provide(Layer.provideMerge(Layer.orDie(layer(urls)), logger))
         )
         return lines
       })
