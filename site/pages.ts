@@ -13,6 +13,8 @@ export const plan: Readonly<Record<string, Readonly<Record<string, string>>>> = 
   "Guides": {
     "README.md": "Introduction",
     "docs/locks.md": "Locks",
+    "docs/http.md": "In a request handler",
+    "docs/promises.md": "In async code",
     "docs/permits.md": "At most n at once",
     "docs/job.md": "Scheduled jobs",
     "docs/leader.md": "Leader election",

@@ -18,7 +18,7 @@ import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
-import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { freePort, isInstalled } from "../../support/servers/ServerProcess.ts"
 import { type CodeBlock, printsOf, withoutComments } from "./CodeBlock.ts"
 
 type Environment = Readonly<Record<string, string>>
@@ -40,6 +40,7 @@ const redisUrl = Effect.map(redisServer(), ({ url }) => url)
 
 const servers: ReadonlyArray<Server> = [
   variable("REDIS_URL", isInstalled("redis-server"), redisUrl),
+  variable("PORT", true, Effect.map(freePort, String)),
   variable("REDLOCK_NODES", isInstalled("redis-server"), Effect.map(Effect.replicateEffect(redisUrl, 3), String)),
   variable(
     "DATABASE_URL",

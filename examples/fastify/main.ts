@@ -1,0 +1,38 @@
+/**
+ * A Fastify service without Effect. Any number of its processes take deposits, and each account has its lock.
+ *
+ *     REDIS_URL=redis://127.0.0.1 PORT=3000 node --conditions=effect-lock-source examples/fastify/main.ts
+ *     curl --json '{"amount": 5}' 127.0.0.1:3000/accounts/7/deposits
+ */
+import { isLockError } from "effect-lock/promises"
+import { fromUrl } from "effect-lock/promises/fromUrl"
+import Fastify from "fastify"
+import { deposit } from "./accounts.ts"
+
+const { PORT = 3000, REDIS_URL, WAIT_MILLIS = 2000 } = process.env
+
+const locks = fromUrl(REDIS_URL, { defaults: { wait: Number(WAIT_MILLIS), operationTimeout: "500ms" } })
+const app = Fastify({ logger: true }).addHook("onClose", () => locks.close())
+
+// Never send a lock's error: its message names hosts and holders.
+app.setErrorHandler((error, request, reply) => {
+  if (!isLockError(error)) throw error
+  request.log.warn(error)
+  return reply.code(error._tag === "LockContended" ? 409 : error._tag === "LockBackendError" ? 503 : 500).send()
+})
+
+const integer = (name: string) => ({ type: "object", required: [name], properties: { [name]: { type: "integer" } } })
+
+app.post<{ Params: { id: number }; Body: { amount: number } }>(
+  "/accounts/:id/deposits",
+  { schema: { params: integer("id"), body: integer("amount") } },
+  ({ body: { amount }, params: { id } }, reply) => {
+    // Fastify's own `request.signal` is aborted as soon as a body has been read.
+    const hangUp = new AbortController()
+    reply.raw.once("close", () => hangUp.abort())
+    return locks.withLock(`account/${id}`, { signal: hangUp.signal }, ({ signal }) => deposit(id, amount, signal))
+  }
+)
+
+for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => void app.close())
+await app.listen({ host: "127.0.0.1", port: Number(PORT) })

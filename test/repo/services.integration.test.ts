@@ -1,0 +1,124 @@
+/** The two example services, each as two processes on one Redis. One process is patient, and the other waits briefly. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Option, Schedule } from "effect"
+import { Lock, type LockBackend } from "effect-lock"
+import * as RedisLock from "effect-lock/layers/Redis"
+import { execFileSync, spawn } from "node:child_process"
+import { existsSync, readFileSync, rmSync } from "node:fs"
+import { open } from "node:fs/promises"
+import { tmpdir } from "node:os"
+import * as path from "node:path"
+import { temporaryFolder } from "../../src/cli/drill/temporaryFolder.ts"
+import { ask, redisServer } from "../support/servers/RedisServer.ts"
+import { freePort, isInstalled } from "../support/servers/ServerProcess.ts"
+
+const until = <A, E, R>(effect: Effect.Effect<A, E, R>, is: (value: A) => boolean) =>
+  Effect.repeat(effect, { until: is, schedule: Schedule.spaced("10 millis") })
+
+const service = (example: string, env: Readonly<Record<string, string>>) =>
+  Effect.gen(function*() {
+    const port = yield* freePort
+    const file = path.join(import.meta.dirname, "../../examples", example, "main.ts")
+    const child = spawn(process.execPath, ["--conditions=effect-lock-source", file], {
+      env: { ...env, PORT: `${port}` }
+    })
+    let output = ""
+    for (const stream of [child.stdout, child.stderr]) stream.on("data", (bytes) => output += bytes)
+    const ended = new Promise((resolve) => child.once("close", (code, signal) => resolve(code ?? signal)))
+    const stop = (signal: NodeJS.Signals) => Effect.promise(() => (child.kill(signal), ended))
+    yield* Effect.addFinalizer(() => stop("SIGKILL"))
+    const logs = (text: RegExp) =>
+      until(Effect.sync(() => assert.isNull(child.exitCode, output)), () => text.test(output))
+    yield* logs(/listening/i)
+
+    /** Deposits 1, and gives the status. An interruption hangs up. */
+    const deposit = (account: number) =>
+      Effect.promise(async (signal) => {
+        const response = await fetch(`http://127.0.0.1:${port}/accounts/${account}/deposits`, {
+          method: "POST",
+          headers: { "content-type": "application/json" },
+          body: JSON.stringify({ amount: 1 }),
+          signal
+        })
+        // So no answer shows a host, a pid or an owner id.
+        assert.match(await response.text(), response.ok ? /^\d+$/ : /^(|\{"_tag":"[A-Za-z]+"\})$/)
+        for (const name of response.headers.keys()) {
+          assert.match(name, /^(content-.*|transfer-encoding|date|connection|keep-alive)$/)
+        }
+        return response.status
+      })
+    return { deposit, logs, stop }
+  })
+
+const bank = (example: string) =>
+  Effect.gen(function*() {
+    const [redis, folder] = [yield* redisServer(), yield* temporaryFolder("accounts", tmpdir())]
+    const start = (WAIT_MILLIS: string) => service(example, { REDIS_URL: redis.url, ACCOUNTS: folder, WAIT_MILLIS })
+    const [patient, hasty] = yield* Effect.all([start("600000"), start("200")], { concurrency: 2 })
+    const fileOf = (account: number) => path.join(folder, `account-${account}`)
+    const balanceOf = (account: number) =>
+      existsSync(fileOf(account)) ? Number(readFileSync(fileOf(account), "utf8")) : 0
+    const locks = yield* Layer.build(RedisLock.layer({ url: redis.url }))
+    const waiting = (account: number, count: number) =>
+      until(Lock.status(`account/${account}`), ({ waiting }) => Option.contains(waiting, count))
+    return { redis, patient, hasty, fileOf, balanceOf, locks, waiting }
+  })
+
+for (const example of ["fastify", "http-api"]) {
+  describe.skipIf(!isInstalled("redis-server"))(`the example ${example}`, () => {
+    const test = (
+      title: string,
+      body: (started: Effect.Success<ReturnType<typeof bank>>) => Effect.Effect<void, unknown, LockBackend>
+    ) => it.live(title, () => Effect.flatMap(bank(example), (started) => Effect.provide(body(started), started.locks)))
+
+    test("concurrent deposits lose nothing, and both processes end at SIGTERM", ({ balanceOf, hasty, patient }) =>
+      Effect.gen(function*() {
+        const deposits = [patient, hasty].flatMap(({ deposit }) =>
+          Array.from({ length: 60 }, (_, index) => until(deposit(index % 3), (status) => ![409, 503].includes(status)))
+        )
+        assert.deepStrictEqual(new Set(yield* Effect.all(deposits, { concurrency: "unbounded" })), new Set([200]))
+        assert.deepStrictEqual([0, 1, 2].map(balanceOf), [40, 40, 40])
+        for (const { stop } of [patient, hasty]) assert.oneOf(yield* stop("SIGTERM"), [0, 130])
+      }))
+
+    test("a taken lock gives 409, and a frozen or stopped server 503", ({ balanceOf, hasty, redis }) =>
+      Effect.gen(function*() {
+        // A busy machine can make the server seem down.
+        const answered = (account: number) => until(hasty.deposit(account), (status) => status !== 503)
+        assert.strictEqual(yield* Lock.guard(answered(1), "account/1"), 409)
+        yield* redis.signal("SIGSTOP")
+        assert.strictEqual(yield* Effect.ensuring(hasty.deposit(2), redis.signal("SIGCONT")), 503)
+        yield* redis.kill
+        assert.strictEqual(yield* hasty.deposit(3), 503)
+        yield* redis.start
+        assert.strictEqual(yield* answered(4), 200)
+        assert.deepStrictEqual([1, 2, 3, 4].map(balanceOf), [0, 0, 0, 1])
+      }))
+
+    test("a client that hangs up frees its place", ({ balanceOf, patient, waiting }) =>
+      Effect.gen(function*() {
+        yield* Effect.gen(function*() {
+          const request = yield* Effect.forkChild(patient.deposit(1))
+          yield* waiting(1, 1)
+          yield* Fiber.interrupt(request)
+          yield* waiting(1, 0)
+        }).pipe(Lock.guard("account/1"))
+        assert.strictEqual(yield* patient.deposit(1), 200)
+        assert.strictEqual(balanceOf(1), 1)
+      }))
+
+    test("a lost lock stops the work, and gives 500", ({ balanceOf, fileOf, patient, redis }) =>
+      Effect.gen(function*() {
+        // The work reads its balance from a pipe, so it stands still until the test closes that.
+        execFileSync("mkfifo", [fileOf(1)])
+        const request = yield* Effect.forkChild(patient.deposit(1))
+        const pipe = yield* Effect.promise(() => open(fileOf(1), "w"))
+        rmSync(fileOf(1))
+        yield* ask(redis.port, "FLUSHALL")
+        yield* patient.logs(/was lost/)
+        yield* Effect.promise(() => pipe.close())
+        assert.strictEqual(yield* Fiber.join(request), 500)
+        assert.strictEqual(balanceOf(1), 0)
+      }))
+  })
+}
