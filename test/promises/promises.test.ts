@@ -2,7 +2,7 @@
  * `effect-lock/promises`, on locks in memory.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber, Layer, ManagedRuntime, Metric, Scope } from "effect"
+import { Deferred, Effect, Exit, Fiber, Layer, ManagedRuntime, Metric, Scope } from "effect"
 import * as Root from "effect-lock"
 import { Lock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
@@ -126,6 +126,17 @@ describe("a call", () => {
     await Promise.all([effect(1), locks.withLock("k", () => order.push(2)), effect(3), release()])
     assert.deepStrictEqual(order, [1, 2, 3])
   })
+})
+
+describe("the time limit of a request handler", () => {
+  for (const [_tag, limit] of [["Outage", 2000], ["Hang", 2000 + 2 * 500]] as const) {
+    test(`a call that meets ${_tag} rejects within ${limit} ms`, async (locks, { pass, run }) => {
+      await run(Effect.flatMap(FaultyBackend.FaultyBackend, (network) => network.inject({ _tag })))
+      const state = watched(locks.withLock("k", { wait: "2s", operationTimeout: "500ms" }, never))
+      await pass(limit)
+      assert.match(state(), /^LockBackendError/)
+    })
+  }
 })
 
 describe("a signal", () => {
@@ -311,6 +322,45 @@ describe("a call inside the work", () => {
     outer.resolve()
     await pass(0)
     assert.strictEqual(state(), "served")
+  })
+
+  const guardA = Lock.guard(Effect.succeed("served"), "a")
+  const wakers: Record<string, (locks: Locks, tools: Tools, until: Promise<void>) => Promise<unknown>> = {
+    promise: (locks, _, until) => locks.withLock("b", () => until),
+    Effect: (_, { run }, until) => run(Lock.guard(Effect.promise(() => until), "b"))
+  }
+  for (const [name, holdB] of Object.entries(wakers)) {
+    test(`of ${name} code does not pass them to the fiber that gets its lock next`, async (locks, tools) => {
+      const [inner, outer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+      watched(locks.withLock("a", () => holdB(locks, tools, inner.promise).then(() => outer.promise)))
+      await tools.pass(0)
+      const state = watched(tools.run(Effect.andThen(Lock.guard(Effect.void, "b"), guardA)))
+      inner.resolve()
+      await tools.pass(5000)
+      outer.resolve()
+      await tools.pass(0)
+      assert.strictEqual(state(), "served")
+    })
+  }
+
+  test("does not pass them to a worker that it wakes", async (locks, { pass, run }) => {
+    const wake = Deferred.makeUnsafe<void>()
+    const current = Effect.map(Lock.current("a"), ({ _tag }) => _tag)
+    const state = watched(run(Effect.andThen(Deferred.await(wake), Effect.all([current, guardA]))))
+    await locks.withLock("a", () => run(Deferred.succeed(wake, undefined)).then(() => pass(5000)))
+    await pass(0)
+    assert.strictEqual(state(), "None,served")
+  })
+
+  test("is refused in Effect code that a stranger has woken", async (locks, { pass, run }) => {
+    const stranger = Promise.withResolvers<void>()
+    watched(locks.withLock("b", () => stranger.promise))
+    await pass(0)
+    const state = watched(locks.withLock("a", () => run(Effect.andThen(Lock.guard(Effect.void, "b"), guardA))))
+    await pass(0)
+    stranger.resolve()
+    await pass(0)
+    assert.strictEqual(state(), "LockContended(Self)")
   })
 })
 

@@ -15,6 +15,7 @@ import * as Permits from "../../../../src/Permits.ts"
 import type { World } from "../../../../src/testing/simulation/World.ts"
 import type { Call, History, Holding, Work } from "./history.ts"
 import { type Ask, callOf, partOf, type Program, type Step, type Wrapper } from "./program.ts"
+import type { Failure, Promises, Running } from "./promises.ts"
 
 export interface Stage {
   readonly program: Program
@@ -22,13 +23,11 @@ export interface Stage {
   readonly history: History
 }
 
-type Failure = { readonly _tag: string }
-type Running = Effect.Effect<unknown, Failure, LockBackend>
-
-/** Where a step stands: in which scope, and under which `Lock.detached`. */
+/** Where a step stands: in which scope, under which `Lock.detached`, and in which fiber that a promise has started. */
 interface Place {
   readonly scope?: { readonly scope: Scope.Scope; readonly isWatched: boolean; readonly calls: Array<Call> }
   readonly detached?: symbol
+  readonly fiber?: symbol
 }
 
 /** A holding that has not ended: where it was taken, and where `lease.guard` runs under it. */
@@ -44,12 +43,14 @@ export class RunningCaller {
   private readonly stage: Stage
   private readonly index: number
   private readonly process: number
+  private readonly promises: Promises
   private held: ReadonlyArray<Held> = []
 
-  constructor(stage: Stage, index: number, process: number) {
+  constructor(stage: Stage, index: number, process: number, promises: Promises) {
     this.stage = stage
     this.index = index
     this.process = process
+    this.promises = promises
   }
 
   run(body: ReadonlyArray<Step>, place: Place = {}): Running {
@@ -127,12 +128,17 @@ export class RunningCaller {
         }
         return Effect.acquireUseRelease(
           Effect.sync(() => holdings = this.granted(call, leases, true, place)),
-          () => Effect.andThen(this.work(0, 0), this.run(body, place)),
+          () => Effect.andThen(this.work(0, 0), this.run(body, ask.isPromise ? inNewFiber(place) : place)),
           (_, exit) => Effect.sync(() => this.end(holdings, Exit.isSuccess(exit), false))
         )
       })
     return Effect.onExit(
-      this.call(ask, true, place, (call) => guarding(ask, under(call))),
+      this.call(
+        ask,
+        true,
+        place,
+        (call) => ask.isPromise ? this.promises.guarding(ask, under(call)) : guarding(ask, under(call))
+      ),
       (exit) =>
         Effect.sync(() => {
           for (const holding of holdings) holding.hasSucceeded = Exit.isSuccess(exit)
@@ -174,6 +180,7 @@ export class RunningCaller {
   private wrap(wrapper: Wrapper, body: ReadonlyArray<Step>, place: Place): Running {
     if (wrapper === "Effect.ignore") return Effect.ignore(this.run(body, place))
     if (wrapper === "Lock.detached") return Lock.detached(this.run(body, { ...place, detached: Symbol() }))
+    if (wrapper === "Lock.tryPromise of runPromise") return this.promises.through(this.run(body, inNewFiber(place)))
     if (wrapper === "lease.guard") return this.underLease(body, place)
     if (wrapper === "2,000 nested Lock.scoped") {
       const innermost = place.scope ? Scope.provide(this.run(body, place), place.scope.scope) : this.run(body, place)
@@ -208,6 +215,7 @@ export class RunningCaller {
       const those = (is: typeof isKnown) => this.held.filter((held) => is(held, place)).map(({ holding }) => holding)
       const own = {
         all: those(() => true),
+        ofFiber: those((held) => !ask.isPromise && held.place.fiber === place.fiber),
         known: those(isKnown),
         ofScope: those(isOfScope),
         guarded: those(isGuarded),
@@ -255,6 +263,8 @@ export class RunningCaller {
     return this.stage.world.now
   }
 }
+
+const inNewFiber = ({ detached }: Place): Place => ({ ...detached && { detached }, fiber: Symbol() })
 
 const guarding = ({ ifAvailable, keys, options, part, what }: Ask, work: Running): Running => {
   const key = keys[0]!

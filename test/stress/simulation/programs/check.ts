@@ -2,11 +2,11 @@
  * From a seed to a verdict: generates a program, runs it, judges it, and shrinks it if it fails.
  */
 import type { Stage } from "./caller.ts"
-import { generate } from "./generate.ts"
+import { generate, withPromises } from "./generate.ts"
 import { judge, type Violation } from "./judge.ts"
 import { type Program, textOf } from "./program.ts"
-import { run } from "./run.ts"
-import { shrink } from "./shrink.ts"
+import { run, runWithPromises } from "./run.ts"
+import { shrink, simplerPrograms } from "./shrink.ts"
 
 /** A run and the first rule that it breaks. If there is one, the run is that of the smallest program that breaks it. */
 export interface Verdict extends Stage {
@@ -20,6 +20,22 @@ export const check = (seed: number, backend: Program["backend"], keepHistory = f
   const violationOf = ({ history }: Stage) => judge(history).find(({ rule }) => rule === first.rule)
   const smallest = run(shrink(stage.program, (each) => violationOf(run(each)) !== undefined), true)
   return { ...smallest, violation: violationOf(smallest) }
+}
+
+/** The same for the seed's program with promises in it. */
+export const checkWithPromises = async (seed: number, backend: Program["backend"]): Promise<Verdict> => {
+  const stage = await runWithPromises(withPromises(generate(seed, backend)))
+  const [violation] = judge(stage.history)
+  return violation === undefined ? { ...stage, violation } : smallestOf({ ...stage, violation })
+}
+
+const smallestOf = async (verdict: Verdict): Promise<Verdict> => {
+  for (const simpler of simplerPrograms(verdict.program)) {
+    const stage = await runWithPromises(simpler, true)
+    const violation = judge(stage.history).find(({ rule }) => rule === verdict.violation?.rule)
+    if (violation !== undefined) return smallestOf({ ...stage, violation })
+  }
+  return verdict
 }
 
 /** The program, and what happened in it, as far as that was kept. */

@@ -19,6 +19,20 @@ export const generate = (seed: number, backend: Program["backend"]): Program => 
   }
 }
 
+/** The same program, in which half of the guards are promises, and other code goes through one. */
+export const withPromises = (program: Program): Program => {
+  const next = chance(program.seed, 24)
+  const changed = (step: Step): Step => {
+    // The leases of a plain scope belong to one fiber, which a promise leaves.
+    if (!("body" in step) || (step._tag === "Wrap" && step.wrapper === "Effect.scoped")) return step
+    const body = step.body.map(changed)
+    if (step._tag === "Wrap") return { ...step, body }
+    if (next() < 0.5) return { ...step, ask: { ...step.ask, isPromise: true }, body }
+    return { ...step, body: next() < 0.5 ? [{ _tag: "Wrap", wrapper: "Lock.tryPromise of runPromise", body }] : body }
+  }
+  return { ...program, callers: program.callers.map((caller) => ({ ...caller, body: caller.body.map(changed) })) }
+}
+
 const nested = (body: ReadonlyArray<Step>): Step => ({ _tag: "Wrap", wrapper: "2,000 nested Lock.scoped", body })
 
 class Draw {

@@ -19,10 +19,10 @@ export interface Call {
   /** `granted`, `None`, `interrupted`, a reason of `LockContended`, or the tag of another error. */
   outcome: string
   /**
-   * What its caller holds: at all, under the guards and the `Lock.scoped` around it, in the scope that it asks from,
+   * What its caller holds: at all, in this fiber, under the guards and the `Lock.scoped` around it, in the scope that it asks from,
    * under a `lease.guard`, and what it has given to a worker.
    */
-  readonly own: Readonly<Record<"all" | "known" | "ofScope" | "guarded" | "given", ReadonlyArray<Holding>>>
+  readonly own: Readonly<Record<"all" | "ofFiber" | "known" | "ofScope" | "guarded" | "given", ReadonlyArray<Holding>>>
   /** When the scope closed that it asked in. */
   scopeClosedAt?: number
 }

@@ -189,7 +189,7 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       if (outcome === "Self") return !isStuck(keys, () => true, (own) => outlasts(own, until))
       // It learns of a later key when it gets there.
       return isStuck(what === "any" ? keys : keys.slice(0, 1), (own) => lostAt(own) > from, () => true) &&
-        (outcome === "granted" || until > from)
+        (call.ask.isPromise ? until > from + holderMayEnd + tick : outcome === "granted" || until > from)
     }).map(textOf),
 
   "the log warns of a caller that waits for itself, and of no other": (history) => {
@@ -198,7 +198,7 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       process === call.process && call.ask.keys.some((key) => text.includes(`"${key}"`))
     const holds = (call: Call, counts: Test) =>
       (call.ask.what === "all" ? call.ask.keys.slice(0, 1) : call.ask.keys).every((key) => {
-        const own = call.own.all.filter((each) => each.key === key && isOpenEnded(each) && counts(each))
+        const own = call.own.ofFiber.filter((each) => each.key === key && isOpenEnded(each) && counts(each))
         return own.length > 0 && (call.ask.what === "read" || !fit([partOf(call), ...own.map(({ part }) => part)]))
       })
     const unwarned = history.calls.filter((call) => {
@@ -233,6 +233,9 @@ const tick = 2
 const promptly = 600
 /** The longest pause of a waiter, a reservation that it may meet, and its attempt. */
 const patience = 2000 + 5000 + promptly
+
+/** A promise call gives the holder around it this long to end. */
+const holderMayEnd = 1000
 
 const waitOf = ({ ask, options }: Call): number => ask.ifAvailable ? 0 : options.wait ?? Infinity
 const timeoutOf = ({ options }: Call): number => Math.min(options.ttl / 4, 5000)

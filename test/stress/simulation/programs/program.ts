@@ -20,6 +20,8 @@ export interface Ask {
   readonly part?: Part
   readonly ifAvailable: boolean
   readonly options: Options
+  /** A guard of `effect-lock/promises`, which Effect code calls, and whose work runs Effect code. */
+  readonly isPromise?: boolean
 }
 
 export type Wrapper =
@@ -28,6 +30,7 @@ export type Wrapper =
   | "Lock.detached"
   | "lease.guard"
   | "Effect.ignore"
+  | "Lock.tryPromise of runPromise"
   | "2,000 nested Lock.scoped"
 
 /**
@@ -94,9 +97,13 @@ export const textOf = ({ callers, events, ...setting }: Program): string =>
   ].join("\n")
 
 /** The call of the public function, without the effect that it guards. */
-export const callOf = ({ ifAvailable, keys, options, part, what }: Ask, isGuard: boolean): string => {
+export const callOf = ({ ifAvailable, isPromise, keys, options, part, what }: Ask, isGuard: boolean): string => {
   const given = Object.keys(options).length === 0 ? "" : `, ${plain(options)}`
   const suffix = ifAvailable ? "IfAvailable" : ""
+  if (isPromise) {
+    const all = { ...options, ...part, ...what === "read" ? { mode: "shared" } : {} }
+    return `locks.withLock${suffix}(${JSON.stringify(keys.length === 1 ? keys[0] : keys)}, ${plain(all)})`
+  }
   if (what === "permits") {
     const method = isGuard ? `withPermits${suffix}` : "takeScoped"
     return `Permits.make("${keys[0]}", ${part!.limit}${given}).${method}(${part!.permits})`

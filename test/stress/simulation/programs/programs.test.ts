@@ -2,22 +2,28 @@
  * The features together, in generated programs. More of them: `npm run stress -- sim --mix programs --seeds 50000`.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { check, storyOf } from "./check.ts"
+import { sized } from "../../../support/size.ts"
+import { check, checkWithPromises, storyOf, type Verdict } from "./check.ts"
+import type { Ask } from "./program.ts"
 
 const seeds = 250
 
 Error.stackTraceLimit = 0
+
+const passed = (verdict: Verdict): Verdict["history"] => {
+  const { history, program: { seed }, violation } = verdict
+  if (violation === undefined) return history
+  return assert.fail([`seed ${seed} breaks: ${violation.rule}`, violation.detail, ...storyOf(verdict)].join("\n"))
+}
+
+const kindOf = ({ isPromise }: Ask): string => isPromise ? "promise" : "Effect"
 
 describe("generated programs", () => {
   for (const backend of ["memory", "records"] as const) {
     it(`generated programs keep the manual's promises on ${backend}`, () => {
       const seen = new Set<string>()
       for (let seed = 0; seed < seeds; seed++) {
-        const verdict = check(seed, backend)
-        const { history: { calls, holdings }, violation } = verdict
-        if (violation !== undefined) {
-          assert.fail([`seed ${seed} breaks: ${violation.rule}`, violation.detail, ...storyOf(verdict)].join("\n"))
-        }
+        const { calls, holdings } = passed(check(seed, backend))
         for (const { outcome } of calls) seen.add(outcome)
         for (const { loss } of holdings) seen.add(loss?.reason ?? "Released")
         if (new Set(holdings.map(({ lease }) => lease.ownerId)).size < holdings.length) seen.add("handed over")
@@ -33,6 +39,20 @@ describe("generated programs", () => {
           "handed over"
         ]]
       )
+    })
+
+    it(`so do those that go through promises on ${backend}`, async () => {
+      const seen = new Set<string>()
+      for (let seed = 0; seed < sized({ whole: 2000, sample: seeds }); seed++) {
+        const { calls, holdings } = passed(await checkWithPromises(seed, backend))
+        for (const { ask, outcome, own } of calls) {
+          if (ask.isPromise) seen.add(outcome)
+          for (const outer of own.known) seen.add(`${kindOf(ask)} in ${kindOf(outer.call.ask)}`)
+        }
+        for (const { call, loss } of holdings) if (call.ask.isPromise && loss) seen.add("lost")
+      }
+      assert.includeMembers([...seen], ["granted", "None", "WaitOver", "Self", "interrupted", "lost"])
+      assert.includeMembers([...seen], ["promise in promise", "promise in Effect", "Effect in promise"])
     })
   }
 })

@@ -19,6 +19,7 @@ import { chance, World } from "../../../../src/testing/simulation/World.ts"
 import { RunningCaller, type Stage } from "./caller.ts"
 import { History } from "./history.ts"
 import { type Caller, type Event, type Program } from "./program.ts"
+import { Promises } from "./promises.ts"
 import { serverOf } from "./server.ts"
 
 /** Callers that wait for each other are interrupted after so many ttls. */
@@ -27,16 +28,37 @@ const maxSteps = 1_000_000
 
 /** What happened; in words too, if they are to be kept. */
 export const run = (program: Program, keepHistory = false): Stage => {
-  const world = new World(program.seed, { disorder: program.disorder, keepHistory })
-  const stage = { program, world, history: new History(program.clockStep) }
+  const stage = stageOf(program, keepHistory)
+  for (const world of acts(stage)) if (!world.run(maxSteps)) stage.history.wrongs.push("the program does not end")
+  return stage
+}
+
+/** The same for a program with promises, which all settle between two steps of the world. */
+export const runWithPromises = async (program: Program, keepHistory = false): Promise<Stage> => {
+  const stage = stageOf(program, keepHistory)
+  for (const world of acts(stage)) {
+    while (!world.run(1) && world.steps < maxSteps) await new Promise((resolve) => process.nextTick(resolve))
+    if (world.steps >= maxSteps) stage.history.wrongs.push("the program does not end")
+  }
+  return stage
+}
+
+const stageOf = (program: Program, keepHistory: boolean): Stage => ({
+  program,
+  world: new World(program.seed, { disorder: program.disorder, keepHistory }),
+  history: new History(program.clockStep)
+})
+
+/** Yields the world whenever that must run until nothing is left to do. */
+function* acts(stage: Stage): Generator<World> {
+  const { program, world } = stage
   const { callers, defaults, events } = program
   const operatorId = 1 + Math.max(0, ...[...callers, ...events].map((each) => "process" in each ? each.process : 0))
   const processes = Array.from({ length: operatorId + 1 }, (_, id) => new Process(world, id, program.seed, 1))
   const layerOf = serverOf(stage, processes[operatorId]!.clock)
   const hosts = processes.map((process) => new Host(stage, process, layerOf(process.id)))
   const operator = hosts[operatorId]!
-  const runOut = () => void (world.run(maxSteps) || stage.history.wrongs.push("the program does not end"))
-  runOut()
+  yield world
 
   let running = callers.length
   const whenAllHaveEnded = () => {
@@ -61,12 +83,11 @@ export const run = (program: Program, keepHistory = false): Stage => {
     if (event._tag === "Close") world.after(event.at, () => hosts[event.process]!.close())
     if (event._tag === "Break") world.after(event.at, () => operator.fork(breaking(stage, event)))
   }
-  runOut()
+  yield world
 
   if (running > 0) stage.history.wrongs.push(`${running} callers never end`)
   if (processes.some(({ alive }) => alive.length > 0)) stage.history.wrongs.push("a fiber outlives its layer")
   noteLosses(stage.history)
-  return stage
 }
 
 /** A last caller checks that every lock without a holder is free. */
@@ -82,6 +103,7 @@ class Host {
   private readonly stage: Stage
   private readonly id: number
   private readonly scope = Scope.makeUnsafe()
+  private readonly promises = new Promises(() => this.context)
   private context: Context.Context<LockBackend>
 
   constructor(stage: Stage, { clock, context, id }: Process, layer: Layer.Layer<LockBackend, unknown>) {
@@ -106,7 +128,7 @@ class Host {
   }
 
   call(index: number, { body }: Caller): Fiber.Fiber<unknown, unknown> {
-    return this.fork(new RunningCaller(this.stage, index, this.id).run(body))
+    return this.fork(new RunningCaller(this.stage, index, this.id, this.promises).run(body))
   }
 
   close(): void {

@@ -11,7 +11,7 @@ export const shrink = (program: Program, fails: (program: Program) => boolean): 
   return program
 }
 
-function* simplerPrograms(program: Program): Generator<Program> {
+export function* simplerPrograms(program: Program): Generator<Program> {
   const { backend, callers, clockStep, connections, defaults, disorder, events, latency } = program
   for (const each of simplerLists(callers, simplerCallers)) yield { ...program, callers: each }
   for (const each of simplerLists(events, () => [])) yield { ...program, events: each }
@@ -52,10 +52,13 @@ function* simplerSteps(step: Step): Generator<ReadonlyArray<Step>> {
 }
 
 function* simplerAsks(ask: Ask): Generator<Ask> {
-  const { ifAvailable, keys, options, what } = ask
+  const { ifAvailable, isPromise, keys, options, what } = ask
+  if (isPromise) yield { ...ask, isPromise: false }
   for (const each of simplerLists(Object.entries(options), () => [])) {
     yield { ...ask, options: Object.fromEntries(each) }
   }
-  if (what !== "lock") { for (const key of keys) yield { what: "lock", keys: [key], ifAvailable, options } }
+  if (what !== "lock") {
+    for (const key of keys) yield { what: "lock", keys: [key], ifAvailable, options, ...isPromise && { isPromise } }
+  }
   if (ifAvailable) yield { ...ask, ifAvailable: false }
 }
