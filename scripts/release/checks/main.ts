@@ -15,6 +15,7 @@ import { hover } from "./hover.ts"
 import { installs } from "./installs.ts"
 import { managers } from "./managers.ts"
 import { type Complaints, root, tarball } from "./project.ts"
+import { promises } from "./promises.ts"
 import { required } from "./required.ts"
 import { runtimes } from "./runtimes.ts"
 
@@ -55,6 +56,7 @@ const checks: Readonly<Record<string, () => Complaints | Promise<Complaints>>> =
   bundles,
   hover,
   require: required,
+  promises,
   ...managers,
   command,
   runtimes,
