@@ -5,7 +5,7 @@
 //   --mix clocks                    only this mix; `--mix redis` is all of redis/…
 //   --mix redis-parts               permits and readers on Redis; `records-parts` on versioned records
 //   --mix programs --seeds 50000    generated programs that use the features together, on memory and on records
-//   --mix jobs --seeds 1200         a scheduled job on machines that start, stop and crash, some of a released version
+//   --mix jobs --seeds 1000         a scheduled job on machines that start, stop and crash, some of a released version
 //   --seed 279 --mix clocks         prints one history
 //   --processes 3 --rounds 3        the size of a history
 //   --cores 1

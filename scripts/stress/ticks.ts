@@ -7,7 +7,9 @@
 //   --seed S             repeats the same faults in the same order
 //   --rounds 30          rounds of each of the first four faults; the others get a third
 //   --jobs 1             jobs that share a backend's rounds, side by side
+//   --beside 46b5c37     some machines run the version in this folder of test/released, and all after a rollback
 import { Cause, Effect, Exit } from "effect"
+import { isBeforeStatus, released } from "../../test/released/versions.ts"
 import { aimed, faults, showReport } from "../../test/stress/ticks/report.ts"
 import { trial } from "../../test/stress/ticks/trial.ts"
 import { furtherTestbeds, testbeds } from "../../test/stress/torture/testbeds.ts"
@@ -15,6 +17,8 @@ import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "../flags.ts"
 
 const known = ["redis", "postgresql", "file"]
+// The judge needs the record of a job.
+const commits = released("effect-lock.tgz").map(([commit]) => commit).filter((commit) => !isBeforeStatus(commit))
 
 const main = async (): Promise<number> => {
   const values = flagsOf(import.meta.filename, {
@@ -22,6 +26,7 @@ const main = async (): Promise<number> => {
     jobs: { type: "string", default: "1" },
     backend: { type: "string", default: known.join() },
     fault: { type: "string", default: faults.join() },
+    beside: { type: "string" },
     seed: { type: "string", default: String(Math.floor(Math.random() * 1e9)) }
   })
   const names = values.backend.split(",")
@@ -33,6 +38,10 @@ const main = async (): Promise<number> => {
   }
   if (kinds.length < values.fault.split(",").length || names.some((name) => !known.includes(name))) {
     console.error(`--backend takes one or more of: ${known.join(", ")}; --fault of: ${faults.join(", ")}`)
+    return 2
+  }
+  if (values.beside !== undefined && !commits.includes(values.beside)) {
+    console.error(`--beside is one of: ${commits.join(", ")}`)
     return 2
   }
   const chosen = [...testbeds, ...furtherTestbeds].filter(({ name }) => names.includes(name))
@@ -54,6 +63,7 @@ const main = async (): Promise<number> => {
       Effect.scoped(trial({
         testbed,
         seed,
+        beside: values.beside,
         every: 6,
         jobs: Number(jobs),
         faults: kinds.flatMap((fault) =>

@@ -107,7 +107,7 @@ export const inspect = Cli.make(
 ).pipe(
   Cli.withDescription(
     "Shows who holds a lock, since when, and how much of its ttl is left, and who waits if the server knows that. "
-      + "For a scheduled job it also says how the last tick ended. "
+      + "For a scheduled job it also says how the last tick ended, and when a run last succeeded. "
       + "With --quiet, the exit code is 0 if the lock is held and 1 if it is free. The answer can be "
       + "out of date at once: to act on a free lock, use run --try."
   ),

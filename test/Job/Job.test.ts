@@ -275,7 +275,9 @@ describe("Job.layer", () => {
       yield* on(Scope.provide(Layer.build(job), scope)).pipe(Effect.provide(layer))
       for (let i = 0; i < 25; i++) yield* TestClock.adjust("5 seconds")
       assert.deepStrictEqual(log, ["begins", "ends", "begins"])
-      assert.deepStrictEqual(lines, ["Error: job \"k\" failed; the next tick runs as planned"])
+      assert.deepStrictEqual(lines, [
+        "Error: job \"k\" failed at its tick of 1970-01-01T00:01:00.000Z; the next tick runs as planned"
+      ])
       yield* Scope.close(scope, Exit.void)
       assert.deepStrictEqual(log, ["begins", "ends", "begins", "ends"])
       assert.deepStrictEqual(yield* on(Lock.inspect("k")), [])
@@ -294,6 +296,24 @@ describe("Job.layer", () => {
       assert.strictEqual(never._tag === "InvalidLockRequest" && never.field, "schedule")
       assert.match(never.message, /without a next tick \(Unable to find cron date\); allowed: a schedule with a future/)
       assert.strictEqual((yield* errorOf("at two"))._tag, "CronParseError")
+    }))
+
+  it.effect("an error about bad input names the job, and says what is allowed", () =>
+    Effect.gen(function*() {
+      const { on } = yield* machine(Memory.makeStoreUnsafe())
+      const wrong: ReadonlyArray<readonly [Schedule.Schedule<unknown, unknown, Error>, number, RegExp]> = [
+        [Job.every(0), 0, /^InvalidLockRequest: interval is .*; allowed: /],
+        [Job.every(1.5), 0, /^InvalidLockRequest: interval is .*; allowed: a whole number/],
+        [Job.every("1 hour", { offset: -1 }), 0, /^InvalidLockRequest: offset is .*; allowed: /],
+        [Job.every("1 hour"), -1, /^InvalidLockRequest: gracePeriod is .*; allowed: /],
+        [Schedule.cron("at two", "UTC"), 0, /^CronParseError: .*; allowed: five fields/]
+      ]
+      for (const [schedule, gracePeriod, expected] of wrong) {
+        const job = Job.layer(Effect.void, "report", schedule, { atMostFor, gracePeriod })
+        const error = String(yield* Effect.flip(on(Effect.scoped(Layer.build(job)))))
+        assert.match(error, expected)
+        assert.include(error, "(job \"report\")")
+      }
     }))
 })
 

@@ -7,8 +7,7 @@ import { clockFrom } from "../Job/clockFrom.ts"
 import { files, run, until } from "./commandLine.ts"
 
 const hour = 3_600_000
-// File locks expire by the reader's clock, and a record lasts a day. So the machines are ahead of the command line, but
-// by less than a day.
+// File locks expire by the reader's clock. So the machines are ahead of the command line.
 const due = new Date(Math.ceil(Date.now() / hour + 2) * hour)
 const daily = Schedule.cron(`0 ${due.getUTCHours()} * * *`, "UTC")
 
@@ -46,7 +45,13 @@ describe("a job on the command line", () => {
       )
       assert.include(words.said, `${tick} failed at ${due.toISOString().slice(0, 15)}`)
       assert.include(words.said, `again: effect-lock rerun --url ${env.EFFECT_LOCK_URL} --namespace '' 'a job'\n`)
-      assert.include(JSON.parse(json.said).job, { tick: due.toISOString(), state: "failed", starts: 1 })
+      assert.include(JSON.parse(json.said).job, {
+        tick: due.toISOString(),
+        state: "failed",
+        starts: 1,
+        lastSuccess: null
+      })
+      assert.include(words.said, "No success is recorded")
       assert.strictEqual(JSON.parse(list.said).key, "a job")
       const asked = yield* ask("rerun", "--json", "a job")
       assert.deepStrictEqual([asked.code, JSON.parse(asked.said)], [0, { key: "a job", answer: "Requested" }])
@@ -63,5 +68,13 @@ describe("a job on the command line", () => {
         assert.deepStrictEqual([refused.code, refused.said], [1, "job \"a job\" is running: nothing was done\n"])
       }))
       assert.include((yield* ask("inspect", "a job")).said, `is free\n${tick} was cut short`)
+
+      yield* ask("rerun", "a job")
+      const job = Effect.map(ask("inspect", "--json", "a job"), ({ said }) => JSON.parse(said).job)
+      const { lastSuccess, recordedAt } = yield* Effect.scoped(Effect.andThen(
+        machine(8 * hour, Effect.void),
+        Effect.repeat(job, { until: ({ state }) => state === "succeeded" })
+      ))
+      assert.strictEqual(lastSuccess, recordedAt)
     }))
 })

@@ -30,6 +30,7 @@ export class Watch<R> {
   /** The starts that it knows of without the record. */
   starts = 0
   isStandingBy = false
+  hasAwaitedOthers = false
   private readonly job: Job
   private readonly times: DueTimes<unknown, unknown, R>
   private isTimed = false
@@ -49,18 +50,22 @@ export class Watch<R> {
       const { arrivedAt, due, job, runner, seenAt } = this
       const at = asOf ?? (yield* now)
       const age = seenAt === undefined ? Infinity : Lease.elapsedForTrust(seenAt, at)
-      if (age > prompt) yield* this.learnTiming
+      if (age > prompt || (found !== undefined && found.upTo > due)) yield* this.learnTiming
       const isOverrun = found !== undefined && found.tick < due && due <= found.upTo
       const record = isOverrun && !(yield* this.times.has(found.tick)) ? forOthers(found) : found
+      const isLater = found !== undefined && found.tick > due && found.state !== "since"
       return {
         job,
         record,
         timing: this.timing,
         now: at.wall,
-        wasUp: arrivedAt !== undefined,
+        isRecordOfLaterTick: isLater && (yield* this.times.has(found.tick)),
+        late: arrivedAt && arrivedAt.wall - due,
         seenRun: runOf(runner),
         trustLeft: patienceOf(this.timing) - age,
-        starts: Math.max(this.starts, says(record, "open", due) ? record!.starts : 0)
+        starts: Math.max(this.starts, says(record, "open", due) ? record!.starts : 0),
+        isStandingBy: this.isStandingBy,
+        hasAwaitedOthers: this.hasAwaitedOthers
       }
     })
   }

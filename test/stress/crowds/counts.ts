@@ -85,6 +85,10 @@ export interface Jobs {
   readonly never: number
   readonly once: number
   readonly moreOften: number
+  /** The runs of each machine. */
+  readonly byMachine: ReadonlyArray<number>
+  /** Milliseconds after the tick. */
+  readonly lastBegan: number
 }
 
 export type Counts = Keys | Permits | Flood | Busy | Jobs

@@ -15,7 +15,7 @@ const withLongTimeouts = (testbed: Testbed): Testbed =>
     start: Effect.map(testbed.start, ({ port, url }) => ({ port, url: `${url}?ttl=3m&operationTimeout=1m` }))
   }
 
-// The scenario of jobs is left out: the standby takes long to see that the jobs have run.
+// The scenario of jobs is left out: it takes over a minute, and is timed.
 const short = scenarios.filter((name) => name !== "jobs")
 
 describe.concurrent("crowds on a server that is 20 ms away", () => {

@@ -1,4 +1,4 @@
-/** The rules that the counts must keep. None of them reads a clock. */
+/** The rules that the counts must keep. Only that of jobs has a time, and no test runs it. */
 import { type Calls, type Counts, type HeldLock, mostPassing, type Played } from "./counts.ts"
 
 /** A line of the table. */
@@ -12,6 +12,8 @@ export interface Verdict {
 export interface Server {
   /** Whether its backend sends each attempt as a separate request, without waiting for the replies before it. */
   readonly isPipelined: boolean
+  /** The seconds within which the last of the jobs begins, up to 30 ms away. */
+  readonly jobsBeginWithin?: number | undefined
 }
 
 export const judge = ({ counts, problem, scenario, warnings }: Played, server: Server): ReadonlyArray<Verdict> => {
@@ -27,7 +29,7 @@ export const judge = ({ counts, problem, scenario, warnings }: Played, server: S
   return verdicts.map((each, index) => index === 0 ? { ...each, broken: [...each.broken, ...logged] } : each)
 }
 
-const verdictOf = (counts: Counts, { isPipelined }: Server): Verdict => {
+const verdictOf = (counts: Counts, { isPipelined, jobsBeginWithin = Infinity }: Server): Verdict => {
   switch (counts.scenario) {
     case "keys": {
       const { calls, held } = counts
@@ -78,13 +80,17 @@ const verdictOf = (counts: Counts, { isPipelined }: Server): Verdict => {
       }
     }
     case "jobs": {
-      const { moreOften, never, once } = counts
+      const { byMachine, lastBegan, moreOften, never, once } = counts
       return {
         what: `${never + once + moreOften} jobs on one tick`,
-        counted: `${once} ran once, ${moreOften} more often, ${never} never`,
+        counted:
+          `${once} ran once, ${moreOften} more often, ${never} never; ${byMachine.join(" and ")} on each machine; `
+          + `the last began after ${(lastBegan / 1000).toFixed(1)} s`,
         broken: broken([
           moreOften > 0 && `${moreOften} jobs ran more than once`,
-          never > 0 && `${never} jobs did not run`
+          never > 0 && `${never} jobs did not run`,
+          Math.min(...byMachine) < once / 10 && "a machine ran less than a tenth of the jobs",
+          lastBegan > 1000 * jobsBeginWithin && `the last job did not begin within ${jobsBeginWithin} s`
         ])
       }
     }

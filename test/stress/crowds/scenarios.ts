@@ -80,32 +80,30 @@ const flood: Play = Effect.fnUntraced(function*({ size, url }) {
   return [{ scenario: "flood", calls: tally.calls, held: yield* held, limit, mostInUse, servedAtTheEnd }]
 })
 
-/** Two machines are ready for the same 400 jobs, which are all due at one tick. */
+/**
+ * Two machines are ready for the same 400 jobs, which are all due at one tick. They start so early that each job has a
+ * record by then, as at every tick but its first.
+ */
 const jobs: Play = Effect.fnUntraced(function*({ url }) {
   const machines = [yield* machine(url), yield* machine(url)]
-  for (let lead = 2000;; lead *= 2) {
-    const tick = new Date(Math.ceil((Date.now() + lead) / 1000) * 1000)
-    const hourly = Schedule.cron(`${tick.getUTCSeconds()} ${tick.getUTCMinutes()} * * * *`, "UTC")
-    const runs = Array.replicate(0, 400)
-    const job = (n: number) =>
-      Effect.andThen(Effect.sync(() => runs[n]!++), Effect.sleep("100 millis")).pipe(
-        Job.schedule(`job ${lead} ${n}`, Schedule.upTo(hourly, { times: 1 }), { atMostFor: "5 minutes" })
-      )
-    const ready = yield* Effect.forEach(
-      machines.flatMap((on) => runs.map((_, n) => on(job(n)))),
-      (self) => Effect.forkScoped(self, { startImmediately: true })
+  const tick = new Date(Math.ceil(Date.now() / 1000 + 45) * 1000)
+  const hourly = Schedule.cron(`${tick.getUTCSeconds()} ${tick.getUTCMinutes()} * * * *`, "UTC")
+  const runs = Array.replicate(0, 400)
+  const byMachine = machines.map(() => 0)
+  let lastBegan = 0
+  const job = (nth: number, n: number) =>
+    Effect.sync(() => {
+      runs[n]!++
+      byMachine[nth]!++
+      lastBegan = Date.now() - tick.getTime()
+    }).pipe(
+      Effect.andThen(Effect.sleep("100 millis")),
+      Job.schedule(`job ${n}`, Schedule.upTo(hourly, { times: 1 }), { atMostFor: "5 minutes" })
     )
-    yield* Effect.sleep("100 millis")
-    // A slow machine was not ready in time, and some of its jobs wait for the next hour.
-    if (Date.now() >= tick.getTime()) {
-      yield* Fiber.interruptAll(ready)
-      continue
-    }
-    yield* Fiber.joinAll(ready)
-    const count = (is: (times: number) => boolean) => runs.filter(is).length
-    const [never, once, moreOften] = [count((n) => n === 0), count((n) => n === 1), count((n) => n > 1)]
-    return [{ scenario: "jobs", never, once, moreOften }]
-  }
+  yield* Effect.all(machines.flatMap((on, nth) => runs.map((_, n) => on(job(nth, n)))), atOnce)
+  const count = (is: (times: number) => boolean) => runs.filter(is).length
+  const [never, once, moreOften] = [count((n) => n === 0), count((n) => n === 1), count((n) => n > 1)]
+  return [{ scenario: "jobs", never, once, moreOften, byMachine, lastBegan }]
 })
 
 export const plays: Readonly<Record<Scenario, Play>> = { keys, permits, flood, busy, jobs }

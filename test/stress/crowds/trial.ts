@@ -48,7 +48,7 @@ export const testbeds: ReadonlyArray<Testbed> = [
       )
   },
   {
-    ...{ name: "postgresql", program: postgresProgram, isPipelined: false },
+    ...{ name: "postgresql", program: postgresProgram, isPipelined: false, jobsBeginWithin: 35 },
     start: Effect.gen(function*() {
       const { port } = yield* postgresServer()
       yield* Effect.orDie(Effect.scoped(Effect.flatMap(postgresClient(port), (client) => on(client)(Sql.migrate()))))
@@ -88,6 +88,7 @@ export const trial = ({ distance, testbed, onVerdict, released, ...rest }: Optio
       : path.join(yield* releasedCopy(released, "test/stress/crowds", "test/support/servers"), "test/stress/crowds")
     const verdicts: Array<Verdict> = []
     let standstill = 0
+    const promised = distance <= 30 ? testbed : { isPipelined: testbed.isPipelined }
     const worker = yield* startWorker(
       [process.execPath, "--conditions=effect-lock-source", path.join(folder, "worker.ts"), JSON.stringify(setup)],
       {
@@ -95,7 +96,7 @@ export const trial = ({ distance, testbed, onVerdict, released, ...rest }: Optio
         onLine: (line) => {
           const played: Played = JSON.parse(line)
           standstill = played.standstill
-          for (const verdict of judge(played, testbed)) {
+          for (const verdict of judge(played, promised)) {
             verdicts.push(verdict)
             onVerdict?.(verdict)
           }

@@ -1,6 +1,8 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Option } from "effect"
+import { Job } from "effect-lock"
+import * as RedisLock from "effect-lock/layers/Redis"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
@@ -36,4 +38,18 @@ describe.skipIf(!isInstalled("redis-server"))("a process that gets SIGTERM", () 
         }).pipe(Effect.scoped, Effect.provide(NodeServices.layer))
     )
   }
+
+  it.live("a run with a gracePeriod finishes, and counts as done", () =>
+    Effect.gen(function*() {
+      const { url } = yield* redisServer()
+      const child = yield* start("graceWorker.ts", [url])
+      yield* child.expect("begins")
+      yield* child.signal("SIGTERM")
+      yield* child.expect("terminated")
+      yield* child.say("finish")
+      yield* child.expect("finishes")
+      yield* child.ended
+      const { lastTick, running } = yield* Effect.provide(Job.status("report"), RedisLock.layer({ url }))
+      assert.deepStrictEqual([Option.getOrThrow(lastTick).state, running], ["succeeded", Option.none()])
+    }).pipe(Effect.scoped, Effect.provide(NodeServices.layer)))
 })

@@ -29,9 +29,14 @@ export const showReport = ({ again, testbed, outcomes, rounds, wrong }: Report):
       `  ${names[fault]}: ${of.length} rounds, ${count("isTakenOver")} ${how}, ${count("isTwice")} done twice`
     ]
   })
+  const takeOvers = (from: string, to: string) =>
+    rounds.flatMap(({ versions }) => versions.filter((each, nth) => each === from && versions[nth + 1] === to)).length
+  const beside = `  ${takeOvers("released", "present")} take-overs from the released version, `
+    + `${takeOvers("present", "released")} by it, ${rounds.filter(({ isRollback }) => isRollback).length} rollbacks`
   return [
     `${testbed.name}: ${done} of ${outcomes.length} ticks done, ${outcomes.length - done} missed`,
     ...lines,
+    ...rounds.some(({ versions }) => versions.includes("released")) ? [beside] : [],
     `  done again, because the machine was too slow: ${again.length}`,
     ...again.map((why) => `    ${why}`),
     wrong.length === 0 ? "  nothing is wrong" : `  WRONG: ${wrong.length}`,

@@ -2,6 +2,7 @@
 import { Effect, type Scope } from "effect"
 import * as path from "node:path"
 import { hostTime } from "../../../src/cli/drill/time.ts"
+import { releasedCopy } from "../torture/packageCopies.ts"
 import { randomOf } from "../torture/plan.ts"
 import type { Testbed } from "../torture/testbeds.ts"
 import { type WorkerPool, workerPool } from "../torture/workerPool.ts"
@@ -26,6 +27,8 @@ export interface Options {
   readonly jobs: number
   /** Seconds from tick to tick. */
   readonly every: number
+  /** A commit of `test/released`. Some machines run it, and each fourth replacement is a rollback to it. */
+  readonly beside?: string | undefined
   readonly onProgress?: (progress: { readonly left: number; readonly again: number }) => void
   readonly onWrong?: (what: string) => void
 }
@@ -34,6 +37,10 @@ export interface Round {
   readonly fault: Fault
   readonly isTakenOver: boolean
   readonly isTwice: boolean
+  /** The versions of the tick's runs, in order. */
+  readonly versions: ReadonlyArray<"present" | "released">
+  /** Machines of the released version have replaced all of this one. */
+  readonly isRollback: boolean
 }
 
 export interface Report {
@@ -54,8 +61,9 @@ const mostMissedRounds = 30
 
 export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scope> =>
   Effect.gen(function*() {
-    const { every, faults, testbed, jobs, onProgress, onWrong = () => {}, seed } = options
+    const { beside, every, faults, testbed, jobs, onProgress, onWrong = () => {}, seed } = options
     const { direct: backend } = yield* testbed.open(0)
+    const copy = beside === undefined ? undefined : yield* releasedCopy(beside, "test/stress/ticks")
     const random = randomOf(`${seed} ${testbed.name}`)
     const order = faults.map((fault) => ({ fault, place: random() })).sort((a, b) => a.place - b.place)
     let [left, again] = [order.length, 0]
@@ -64,6 +72,7 @@ export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scop
       (job) =>
         Effect.scoped(play({
           setup: { backend, key: `job ${job}`, every, lasts: 200 * every },
+          releasedWorker: copy && path.join(copy, "test/stress/ticks/worker.ts"),
           random: randomOf(`${seed} ${testbed.name} ${job}`),
           faults: order.filter((_, nth) => nth % jobs === job).map(({ fault }) => fault),
           onRound: (counts) => {
@@ -86,6 +95,7 @@ export const trial = (options: Options): Effect.Effect<Report, never, Scope.Scop
 
 interface Play {
   readonly setup: MachineSetup
+  readonly releasedWorker: string | undefined
   readonly random: () => number
   readonly faults: ReadonlyArray<Fault>
   readonly onRound: (counts: boolean) => void
@@ -96,7 +106,7 @@ type Begun = Extract<Note, { readonly tag: "begins" }>
 
 /** One job: a round begins with a run, and is over when the next tick's begins. */
 const play = (
-  { faults, onRound, onWrong, random, setup }: Play
+  { faults, onRound, onWrong, random, releasedWorker, setup }: Play
 ): Effect.Effect<Omit<Report, "testbed">, never, Scope.Scope> =>
   Effect.gen(function*() {
     const notes: Array<Note> = []
@@ -104,14 +114,20 @@ const play = (
     const rounds: Array<Round> = []
     const again: Array<string> = []
     const wrong: Array<string> = []
-    const fleet: Fleet = { machines: [0, 1, 2], spares: [3, 4, 5], catchesUp: false }
+    const fleet: Fleet = { machines: [0, 1, 2], spares: [3, 4, 5], catchesUp: false, generation: 0 }
+    const releasedLives = new Set<string>()
+    const isReleased = (machine: number) =>
+      releasedWorker !== undefined
+      && generations[(fleet.generation + Number(fleet.spares.includes(machine))) % generations.length]![machine % 3]!
     const left = [...faults]
     const pool = yield* workerPool<Order>(
-      () => worker,
-      (machine): MachineSetup =>
-        fleet.spares.includes(machine)
+      (machine) => isReleased(machine) ? releasedWorker! : worker,
+      (machine, life): MachineSetup => {
+        if (isReleased(machine)) releasedLives.add(life)
+        return fleet.spares.includes(machine)
           ? { ...setup, isSpare: true, catchesUp: left[0] === "down" }
-          : { ...setup, catchesUp: fleet.catchesUp },
+          : { ...setup, catchesUp: fleet.catchesUp }
+      },
       (line, life) => notes.push({ ...JSON.parse(line), life })
     )
     for (const each of fleet.machines) pool.start(each)
@@ -161,7 +177,13 @@ const play = (
         continue
       }
       missedRounds = 0
-      rounds.push({ fault, isTakenOver: hit !== undefined && isTakenOver(outcome, hit), isTwice: outcome.done > 1 })
+      rounds.push({
+        fault,
+        isTakenOver: hit !== undefined && isTakenOver(outcome, hit),
+        isTwice: outcome.done > 1,
+        versions: outcome.runs.map(({ life }) => releasedLives.has(life) ? "released" : "present"),
+        isRollback: needsSpares(fault) && fleet.machines.every(isReleased)
+      })
       onRound(true)
       for (const each of wrong) onWrong(show(each))
     }
@@ -178,7 +200,12 @@ interface Fleet {
   machines: ReadonlyArray<number>
   spares: ReadonlyArray<number>
   catchesUp: boolean
+  /** How often they were replaced. */
+  generation: number
 }
+
+/** Which machines have the released version: some, none, and all. Most rounds should have both versions. */
+const generations = [[true, false, true], [false, true, false], [false, false, false], [true, true, true]]
 
 const needsSpares = (fault: Fault | undefined): boolean => fault === "deploy" || fault === "down"
 
@@ -227,6 +254,7 @@ const inject = (
       const replacement: Replacement = { from: tick, until, lives: spares.map(pool.nameOf), period }
       hits.push({ ...hit, replacement })
       Object.assign(fleet, { machines: spares, spares: machines, catchesUp: fault === "down" })
+      fleet.generation++
       return hit
     }
 

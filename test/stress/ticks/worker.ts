@@ -97,17 +97,20 @@ const reporting = (backend: LockBackend["Service"]) =>
 
 const lastDue = (wall = Date.now()) => wall - wall % (1000 * every)
 
+/** A released version names only the first of the ticks that it misses, and none after an outage. */
+const isReleased = Job.every === undefined
+
 const logger = Logger.make(({ cause, logLevel, message }) => {
   const what = [message].flat().map(String).join(" ")
-  const missed = /(?:misses|gives up) its tick of (\S+Z): (.*)/.exec(what)
+  const missed = /(?:misses|missed|gives up) its tick of (\S+Z)(?: and \d+ more, up to (\S+Z))?: (.*)/.exec(what)
   const error = Option.getOrUndefined(Cause.findErrorOption(cause))
   if (missed !== null) {
-    const [tick, why] = [Date.parse(missed[1]!), missed[2]!]
-    const isBehind = /reached it|still going|got an answer only/.test(why)
-    return report({ tag: "misses", tick, upTo: isBehind ? lastDue() : tick, why })
+    const [tick, upTo, why] = [Date.parse(missed[1]!), Date.parse(missed[2] ?? missed[1]!), missed[3]!]
+    const isBehind = isReleased && /reached it|still going|got an answer only/.test(why)
+    return report({ tag: "misses", tick, upTo: isBehind ? lastDue() : upTo, why })
   }
   // A busy machine's server may not answer in time: then there is no run at all.
-  if (logLevel !== "Error" || !(error instanceof LockBackendError)) {
+  if (!isReleased || logLevel !== "Error" || !(error instanceof LockBackendError)) {
     return report({ tag: "says", what: `${logLevel}: ${what}${error === undefined ? "" : ` (${error})`}` })
   }
   // The line names no tick, and may come ticks after the request. With `catchUp`, a machine tries until the next tick.

@@ -68,6 +68,11 @@ export class LeasesByKey {
     this.last = this.others = undefined
   }
 
+  get all(): ReadonlyArray<Member> {
+    const others = [...this.others?.values() ?? []].flatMap((ofKey) => [...ofKey])
+    return this.last === undefined ? others : [this.last, ...others]
+  }
+
   /** A lease of `key` for which `is` is true. */
   find<A extends Member>(key: string, is: (lease: Member) => lease is A): A | undefined {
     const { last, others } = this
@@ -166,9 +171,12 @@ export const failAndStop = <E extends Error>(error: E): Effect.Effect<never, E> 
     return Effect.fail(error)
   })
 
+/** The next region whose guard interrupts this one. */
+const around = (region: Region): Region | undefined => region.outer ?? region.stopsWith?.deref()
+
 /** Why `region`, or one around it, was stopped. */
 export const whyStopped = (region: Region | undefined): Error | undefined => {
-  for (let each = region; each !== undefined; each = each.outer ?? each.stopsWith?.deref()) {
+  for (let each = region; each !== undefined; each = around(each)) {
     if (each.stoppedBy !== undefined) return each.stoppedBy
   }
   return undefined
@@ -193,6 +201,15 @@ export const findHeld = <A>(
   }
   return undefined
 }
+
+/** Succeeds when one of the leases ends whose loss interrupts the running code; at once if one has. */
+export const endOfAnyHeld: Effect.Effect<void> = Effect.withFiber((fiber) => {
+  const held: Array<Member> = []
+  for (let each = regionOf(fiber); each !== undefined; each = around(each)) held.push(...each.leases.all)
+  const endOf = (lease: Member) =>
+    Effect.callback<void>((resume) => Effect.sync(lease.watch(() => resume(Effect.void))))
+  return Effect.raceAllFirst([...held.map(endOf), Effect.never])
+})
 
 /** The region that holds a lease which code in `region` has acquired into the scope of a `Lock.scoped`. */
 export const ofScope = (region: Region | undefined, scope: Scope.Scope): Region | undefined => {

@@ -45,6 +45,11 @@ export const IsStandingBy: Context.Reference<boolean> = Context.Reference<boolea
   defaultValue: () => false
 })
 
+/** Whether the lease only writes a job's record. The program has not taken it, so the metrics of leases omit it. */
+export const IsRecord: Context.Reference<boolean> = Context.Reference<boolean>("effect-lock/IsRecord", {
+  defaultValue: () => false
+})
+
 /** The telemetry of one backend instance. The series that every lease updates are looked up once. */
 export class Telemetry {
   private readonly slot: LockBackend["Service"]["slot"]
@@ -77,6 +82,7 @@ export class Telemetry {
   // ---------------------------------------------------------------------------
 
   onAcquired({ context, nth, part }: CountedLease, waitedMillis: number): void {
+    if (Context.get(context, IsRecord)) return
     ignoreThrows(() => {
       this.held.modifyUnsafe(1, context)
       this.acquired.modifyUnsafe(1, context)
@@ -86,12 +92,14 @@ export class Telemetry {
     if (part !== undefined) this.onPart(context, part, 1)
   }
   onJeopardy(context: Context.Context<never>, begins: boolean): void {
+    if (Context.get(context, IsRecord)) return
     ignoreThrows(() => {
       this.inJeopardy.modifyUnsafe(begins ? 1 : -1, context)
       this.held.modifyUnsafe(begins ? -1 : 1, context)
     })
   }
   onEnded({ context, inJeopardy, part }: CountedLease, heldMillis: number): void {
+    if (Context.get(context, IsRecord)) return
     ignoreThrows(() => {
       const count = inJeopardy ? this.inJeopardy : this.held
       count.modifyUnsafe(-1, context)
@@ -103,6 +111,7 @@ export class Telemetry {
     this.add(context, sign * part.permits, isReading(part) ? "effect_lock.reader.count" : "effect_lock.permit.count")
   }
   onWaiting(context: Context.Context<never>, change: 1 | -1): void {
+    if (Context.get(context, IsRecord)) return
     const count = Context.get(context, IsStandingBy) ? this.standingBy : this.waiting
     ignoreThrows(() => count.modifyUnsafe(change, context))
   }
@@ -113,6 +122,7 @@ export class Telemetry {
     this.add(context, 1, "effect_lock.contended", { "error.type": error?.reason ?? "WaitOver" })
   }
   onLost(context: Context.Context<never>, reason: LockLost["reason"]): void {
+    if (Context.get(context, IsRecord)) return
     this.add(context, 1, "effect_lock.lost", { "error.type": reason })
   }
   onRefused(context: Context.Context<never>, reason: string): void {
@@ -143,9 +153,9 @@ export class Telemetry {
   onTakenOver(context: Context.Context<never>): void {
     this.add(context, 1, "effect_lock.job.taken_over")
   }
-  /** A tick was not run here, and is not known to have run elsewhere. */
-  onMissed(context: Context.Context<never>): void {
-    this.add(context, 1, "effect_lock.job.missed")
+  /** Ticks were not run here, and are not known to have run elsewhere. */
+  onMissed(context: Context.Context<never>, count: number): void {
+    this.add(context, count, "effect_lock.job.missed")
   }
   /** This process has become leader, or has stopped leading. */
   onLeading(context: Context.Context<never>, change: 1 | -1): void {

@@ -25,8 +25,20 @@ export interface Mix {
   readonly catchesUp?: boolean
   /** Some ticks kill each machine that runs them. */
   readonly isDeadly?: boolean
-  /** It begins with machines of the released version, which are replaced. */
+  /** It begins with machines of version 0.3, which keep no record, and are replaced. */
   readonly isMixed?: boolean
+  /** Each machine that starts may be of version 0.4, as in upgrades and rollbacks. */
+  readonly hasRollbacks?: boolean
+  /** Machines are only replaced in order: the new one starts before the old one stops. */
+  readonly isHealthy?: boolean
+  /** Some clocks are wrong by several ticks, and may be set right later. */
+  readonly hasWrongClocks?: boolean
+  /** From some time on, machines start with a schedule whose ticks lie between those of the first. */
+  readonly isMoved?: boolean
+  /** Some runs end by an interruption from inside. */
+  readonly interruptsItself?: boolean
+  /** The job has `ifCrashed: "skip"`. */
+  readonly skips?: boolean
   /** The server is down at times. */
   readonly hasOutages?: boolean
 }
@@ -34,9 +46,12 @@ export interface Mix {
 /** A machine, as the judge sees it. */
 export interface Life {
   readonly name: string
-  readonly isOld: boolean
+  readonly version: "0.3" | "0.4" | "present"
+  /** Its ticks are at the whole numbers plus this. */
+  readonly shift: 0 | 0.5
   readonly startedAt: number
-  /** How far its clock is ahead. */
+  endedAt: number
+  /** How far its clock is ahead at its start. */
   readonly ahead: number
   /** `Infinity` while it is frozen, and when it has ended. */
   awakeSince: number
@@ -46,7 +61,12 @@ export interface Life {
   readonly hits: Array<number>
   /** When it last sent a write for the job's record. */
   lastRecordWrite: number
+  /** Its metric of missed ticks. */
+  readonly missed: () => number
 }
+
+/** Whether it is of the version that keeps no record. */
+export const isOld = ({ version }: Life): boolean => version === "0.3"
 
 /** One start of a tick. */
 export interface Run {
@@ -54,6 +74,8 @@ export interface Run {
   readonly machine: Life
   readonly begunAt: number
   end?: { readonly how: "finished" | "interrupted" | "crashed"; readonly at: number }
+  /** It has finished by an interruption from inside. */
+  hasFailed?: boolean
   /** A machine that keeps a record was awake while its cooldown began. */
   isSeen?: boolean
 }
@@ -63,7 +85,15 @@ export interface Alarm {
   readonly tick: number
   readonly machine: Life
   readonly isGivenUp: boolean
+  /** It does not say "may have". */
+  readonly isCertain: boolean
   readonly line: string
+}
+
+/** A warning or an error. */
+export interface Line {
+  readonly machine: Life
+  readonly text: string
 }
 
 export class History {
@@ -74,6 +104,8 @@ export class History {
   readonly alarms: Array<Alarm> = []
   /** When a machine was hit halfway through a write of the record, which may leave none. */
   readonly tornWrites: Array<number> = []
+  readonly recordWrites: Array<number> = []
+  readonly lines: Array<Line> = []
   readonly keys = new Set<string>()
   readonly defects: Array<string> = []
   readonly outages: Array<{ readonly from: number; readonly until: number }> = []
@@ -97,7 +129,7 @@ export class History {
   end(run: Run, how: NonNullable<Run["end"]>["how"]): void {
     if (run.end !== undefined) return
     run.end = { how, at: this.world.now }
-    this.world.after(4 * skew, () => run.isSeen = this.awakeFor(5 * skew).some(({ isOld }) => !isOld))
+    this.world.after(4 * skew, () => run.isSeen = this.awakeFor(5 * skew).some((machine) => !isOld(machine)))
     this.world.note(`${run.machine.name} has ${how} tick ${run.tick}`)
   }
 

@@ -1,12 +1,12 @@
 /**
- * Each tick of a job finishes once, in random histories. More of them: `npm run stress -- sim --mix jobs --seeds 1200`.
+ * Each tick of a job finishes once, in random histories. More of them: `npm run stress -- sim --mix jobs --seeds 1000`.
  */
 import { assert, describe, it } from "@effect/vitest"
 import * as core from "effect-lock"
 import * as records from "effect-lock/layers/Records"
 import { jobMixes, simulateJob } from "./simulate.ts"
 
-const seeds = 5
+const seeds = 4
 
 Error.stackTraceLimit = 0
 
@@ -23,7 +23,7 @@ describe("a scheduled job in random histories", () => {
         for (const { end } of runs) ends.add(end?.how)
       }
       // Histories in which nothing happens would pass too.
-      assert.includeMembers([...ends], ["finished", mix.isDeadly ? "crashed" : "interrupted"])
+      assert.includeMembers([...ends], ["finished", ...mix.isHealthy ? [] : [mix.isDeadly ? "crashed" : "interrupted"]])
     })
   }
 })

@@ -35,8 +35,8 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "a deployment counts as a crash",
     file: "internal/job/tick.ts",
-    find: "starts: facts.starts }",
-    replace: "starts }",
+    find: "tick: due, starts: facts.starts }",
+    replace: "tick: due, starts: facts.starts + 1 }",
     ...{ mix: "jobs/covered", oracle: "a tick is given up only after three crashes or lost locks" }
   },
   {
@@ -56,8 +56,50 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "a run of the released version is not recorded by those that see it end",
     file: "internal/job/rule.ts",
-    find: "\"openCooldown\" : \"recordEnd\"",
-    replace: "\"openCooldown\" : \"nothing\"",
+    find: "leave : { _tag: \"RecordEnd\" }",
+    replace: "leave : leave",
     ...{ mix: "jobs/upgrade-catch-up", oracle: "a finished tick does not begin again" }
+  },
+  {
+    name: "ticks between the record and the present are not reported",
+    file: "internal/job/misses.ts",
+    find: "if (after < last)",
+    replace: "if (false)",
+    ...{ mix: "jobs/down", oracle: "a tick that does not finish is warned of" }
+  },
+  {
+    name: "a gap after a change of schedule is reported as certain",
+    file: "internal/job/misses.ts",
+    find: "last, \"notBegun\")",
+    replace: "last, \"notCaughtUp\")",
+    ...{ mix: "jobs/moved", oracle: "a machine that can't be sure says so" }
+  },
+  {
+    name: "a machine that starts does not wait for a slower clock to begin the tick",
+    file: "internal/job/ticks.ts",
+    find: "wall - Math.min(Math.max(half, beginning.least), beginning.most)",
+    replace: "wall",
+    ...{ mix: "jobs/healthy", oracle: "a healthy system logs no warning" }
+  },
+  {
+    name: "a row of missed ticks counts as one",
+    file: "internal/job/misses.ts",
+    find: "fiber.context, row.count",
+    replace: "fiber.context, 1",
+    ...{ mix: "jobs/wrong-clocks", oracle: "the metric counts each tick that a warning names" }
+  },
+  {
+    name: "a record that is ahead is ignored in silence",
+    file: "internal/job/record.ts",
+    find: "if (isBroken && trusted === undefined)",
+    replace: "if (false)",
+    ...{ mix: "jobs/wrong-clocks", oracle: "a finished tick does not begin again" }
+  },
+  {
+    name: "an interruption from inside counts as a shutdown",
+    file: "internal/job/tick.ts",
+    find: "onSuccess: () => \"failed\"",
+    replace: "onSuccess: () => \"stopped\"",
+    ...{ mix: "jobs/inner-interruptions", oracle: "a run that is interrupted from inside is logged as an error" }
   }
 ]

@@ -44,7 +44,9 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
             yield* travel
             if (history.world.now < history.outageUntil) return yield* failure("the server is down")
             history.keys.add(key)
-            if (key !== "k" && operation !== "inspect") machine.lastRecordWrite = history.world.now
+            if (key !== "k" && operation !== "inspect") {
+              history.recordWrites.push(machine.lastRecordWrite = history.world.now)
+            }
             const reply = yield* call(request)
             yield* travel
             return chance() < lostReplies ? yield* failure("the reply is lost") : reply

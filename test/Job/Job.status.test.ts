@@ -1,0 +1,113 @@
+/** What a run and an operator can know of a job, and what a run costs. */
+import { assert, describe, it } from "@effect/vitest"
+import { DateTime, Effect, Fiber, Metric, Option, References, Tracer } from "effect"
+import { Job } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { backend } from "../support/stubBackend.ts"
+import { machines, pass } from "./machines.ts"
+
+const minute = 60_000
+const minuteOf = (time: DateTime.Utc) => Math.round(DateTime.toEpochMillis(time) / minute)
+
+describe("Job.tick", () => {
+  it.effect("a run and its log lines know their tick, and why it starts", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const seen: Array<string> = []
+      const work = Effect.gen(function*() {
+        const { due, kind } = yield* Job.tick
+        const annotations = yield* References.CurrentLogAnnotations
+        const isLogged = annotations["effect_lock.tick"] === DateTime.formatIso(due) &&
+          annotations["effect_lock.tick_kind"] === kind
+        seen.push(`${kind} ${minuteOf(due)} ${isLogged}`)
+        yield* Effect.sleep("2 minutes")
+      })
+      const options = { catchUp: "1 hour" } as const
+      const a = yield* begin("a", work, options)
+      yield* pass(65)
+      yield* Fiber.interrupt(a.fiber)
+      yield* TestClock.setTime(125 * minute)
+      const b = yield* begin("b", work, options)
+      yield* pass(1)
+      yield* Fiber.interrupt(b.fiber)
+      const c = yield* begin("c", work, options)
+      yield* pass(5)
+      yield* c.on(Job.rerun("k"))
+      yield* pass(20)
+      assert.deepStrictEqual(seen, ["scheduled 60 true", "catchUp 120 true", "restart 120 true", "rerun 120 true"])
+    }))
+
+  it.effect("the span of a run has its tick, and outside a run there is none", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const spans: Array<Tracer.Span> = []
+      const tracer = Tracer.make({ span: (options) => spans[spans.push(new Tracer.NativeSpan(options)) - 1]! })
+      yield* TestClock.setTime(minute)
+      yield* provide(Job.guard(Effect.void, "k", { atMostFor: "1 minute" })).pipe(
+        Effect.withSpan("outer"),
+        Effect.withTracer(tracer)
+      )
+      const { attributes } = spans.find(({ name }) => name === "Lock.hold")!
+      assert.strictEqual(attributes.get("effect_lock.tick"), "1970-01-01T00:01:00.000Z")
+      assert.strictEqual((yield* Effect.flip(Job.tick))._tag, "NoSuchElementError")
+    }))
+})
+
+describe("Job.every", () => {
+  it.effect("machines that start at different times share the ticks", () =>
+    Effect.gen(function*() {
+      const { begin, begun, lines } = yield* machines
+      for (const name of ["a", "b", "c"]) {
+        yield* begin(name, Effect.void, { schedule: Job.every("90 minutes", { offset: "5 minutes" }) })
+        yield* pass(7)
+      }
+      yield* pass(170)
+      assert.deepStrictEqual([begun().map((run) => run.split(" ")[2]), lines], [["5", "95", "185"], []])
+    }))
+})
+
+describe("Job.status", () => {
+  it.effect("the last success outlasts later runs, failures and the machine that had it", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const a = yield* begin("a", Effect.void)
+      const status = Effect.map(a.on(Job.status("k")), ({ lastSuccess, lastTick, running }) => [
+        Option.getOrUndefined(Option.map(lastTick, ({ due, state }) => `${state} ${minuteOf(due)}`)),
+        Option.getOrUndefined(Option.map(lastSuccess, minuteOf)),
+        Option.isSome(running)
+      ])
+      yield* pass(1)
+      assert.deepStrictEqual(yield* status, [undefined, undefined, false])
+      yield* pass(60)
+      assert.deepStrictEqual(yield* status, ["succeeded 60", 60, false])
+      yield* Fiber.interrupt(a.fiber)
+      yield* begin("b", Effect.delay(Effect.fail("no"), "2 minutes"))
+      yield* pass(60)
+      assert.deepStrictEqual(yield* status, ["running 120", 60, true])
+      yield* pass(64)
+      assert.deepStrictEqual(yield* status, ["failed 180", 60, false])
+    }))
+})
+
+describe("what a run costs", () => {
+  it.effect("a run on three machines takes at most 13 requests, and counts as one acquisition", () =>
+    Effect.gen(function*() {
+      const { begin, begun } = yield* machines
+      let requests = 0
+      const counted = <Q, A, E>(call: (request: Q) => Effect.Effect<A, E>) => (request: Q) =>
+        Effect.andThen(Effect.sync(() => requests++), Effect.delay(call(request), 5))
+      for (const name of ["a", "b", "c"]) {
+        yield* begin(name, Effect.sleep("100 millis"), {}, (real) => ({
+          ...{ tryAcquire: counted(real.tryAcquire), renew: counted(real.renew), release: counted(real.release) },
+          ...{ inspect: counted(real.inspect), break: counted(real.break!) }
+        }))
+      }
+      yield* TestClock.setTime(120 * minute - 1)
+      requests = 0
+      yield* pass(1)
+      assert.isAtMost(requests, 13)
+      assert.lengthOf(begun(), 2)
+      const acquired = (yield* Metric.snapshot).find(({ id }) => id === "effect_lock.acquired")
+      assert.include(acquired?.state, { count: 2 })
+    }).pipe(Effect.provideService(Metric.MetricRegistry, new Map())))
+})
