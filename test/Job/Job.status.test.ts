@@ -37,6 +37,22 @@ describe("Job.tick", () => {
       assert.deepStrictEqual(seen, ["scheduled 60 true", "catchUp 120 true", "restart 120 true", "rerun 120 true"])
     }))
 
+  it.effect("a machine does not take a crashed run for its own start, if both clocks showed the same time", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const kinds: Array<string> = []
+      const work = Effect.andThen(Effect.map(Job.tick, ({ kind }) => kinds.push(kind)), Effect.never)
+      const a = yield* begin("a", work)
+      const b = yield* begin("b", work)
+      a.clock.set(40_000)
+      yield* TestClock.setTime(60 * minute - 39_000)
+      yield* a.awake.close
+      yield* pass(1)
+      const [seen, { lastTick }] = [[...kinds], yield* b.on(Job.status("k"))]
+      yield* a.awake.open
+      assert.deepStrictEqual([seen, Option.getOrThrow(lastTick).starts], [["scheduled", "restart"], 2])
+    }))
+
   it.effect("the span of a run has its tick, and outside a run there is none", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()

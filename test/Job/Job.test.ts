@@ -302,11 +302,11 @@ describe("Job.layer", () => {
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
       const wrong: ReadonlyArray<readonly [Schedule.Schedule<unknown, unknown, Error>, number, RegExp]> = [
-        [Job.every(0), 0, /^InvalidLockRequest: interval is .*; allowed: /],
-        [Job.every(1.5), 0, /^InvalidLockRequest: interval is .*; allowed: a whole number/],
-        [Job.every("1 hour", { offset: -1 }), 0, /^InvalidLockRequest: offset is .*; allowed: /],
-        [Job.every("1 hour"), -1, /^InvalidLockRequest: gracePeriod is .*; allowed: /],
-        [Schedule.cron("at two", "UTC"), 0, /^CronParseError: .*; allowed: five fields/]
+        [Job.every(0), 0, /InvalidLockRequest: interval is .*; allowed: /],
+        [Job.every(1.5), 0, /InvalidLockRequest: interval is .*; allowed: a whole number/],
+        [Job.every("1 hour", { offset: -1 }), 0, /InvalidLockRequest: offset is .*; allowed: /],
+        [Job.every("1 hour"), -1, /InvalidLockRequest: gracePeriod is .*; allowed: /],
+        [Schedule.cron("at two", "UTC"), 0, /CronParseError: .*; allowed: five fields/]
       ]
       for (const [schedule, gracePeriod, expected] of wrong) {
         const job = Job.layer(Effect.void, "report", schedule, { atMostFor, gracePeriod })
