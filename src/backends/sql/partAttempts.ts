@@ -4,11 +4,12 @@
  *
  * No caller in line passes an earlier one that does not fit. A round grants to some, or refuses all.
  */
+import * as Arr from "effect/Array"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Random from "effect/Random"
-import { type Part, shared } from "../../internal/contract/parts.ts"
+import { isSamePart, type Part, shared } from "../../internal/contract/parts.ts"
 import { monotonic } from "../../Lease.ts"
 import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
 import { fits, tallyOf } from "../support/freePermits.ts"
@@ -22,6 +23,7 @@ import { afterUntil, beforeUntil, headOfReservation, maxHolders } from "./partLi
 import { isWhole, readParts, refusal, type Snapshot, sweep } from "./partRead.ts"
 import type { Run } from "./partStatements.ts"
 import { takeOrRead } from "./partTake.ts"
+import { placesOf } from "./places.ts"
 import * as Row from "./record.ts"
 
 /** An attempt for a part. */
@@ -192,12 +194,25 @@ const fitting = (members: ReadonlyArray<Attempt>, found: Snapshot): ReadonlyArra
       isBlocked ||= member.follows
       continue
     }
+    if (first === owner) return fitting([member, ...followers(members, found)], { ...found, first: "", reservation })
     taken.push(member)
     held = { permits: held.permits + part.permits, least: Math.min(held.least, part.limit) }
     // A write takes only one waiter out of the queue.
     if (first !== "") break
   }
   return taken
+}
+
+/**
+ * The members that go with the queue's first waiter, because they stand behind it in its process. They pass only
+ * waiters that want the same part, and no reservation. So they never delay a writer, or a caller that needs more.
+ */
+const followers = (members: ReadonlyArray<Attempt>, { first, queue, reservation }: Snapshot): Array<Attempt> => {
+  const others = placesOf(queue).filter(({ owner }) => owner !== first)
+  return Arr.takeWhile(
+    members.filter(({ follows, owner }) => follows && owner !== first),
+    ({ part }) => reservation === undefined && others.every((place) => isSamePart(place.part, part))
+  )
 }
 
 const grant = Effect.fnUntraced(function*(

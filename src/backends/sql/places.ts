@@ -1,9 +1,8 @@
 /**
  * The format of PostgreSQL's column `queue`, and the SQL that reads and changes one place in it.
  *
- * A place is `|owner%-until-since-permits-limit|`. Only the owner decides anything: the rest is for a status. `since` is
- * the millisecond of its arrival. `until` is the second until which the waiter counts as alive, and its attempts move
- * that forward.
+ * A place is `|owner%-until-since-permits-limit|`. The times are only for a status. `since` is the millisecond of its
+ * arrival. `until` is the second until which the waiter counts as alive, and its attempts move that forward.
  *
  * Earlier versions write `|owner|`, and read a whole place as the id of some other owner. No owner id encodes to a text
  * with `%-`.

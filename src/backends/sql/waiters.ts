@@ -1,8 +1,9 @@
 /**
  * This process's callers that wait. Neither callers that need few permits nor a busy process must starve them.
  *
- * A waiter that gets wake-ups joins PostgreSQL's queue, and nobody gets a part before it. For a waiter that polls, the
- * row reserves its part, or the whole lock, by the rule of `freePermits.ts`. Both end 5 seconds after its last attempt.
+ * A waiter that gets wake-ups joins PostgreSQL's queue, and no later process gets a part before it. For a waiter that
+ * polls, the row reserves its part, or the whole lock, by the rule of `freePermits.ts`. Both end 5 seconds after its
+ * last attempt.
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"

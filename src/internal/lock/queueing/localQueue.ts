@@ -36,6 +36,8 @@ export class Place {
   readonly part: Part | undefined
   /** The backend has refused it. */
   wasRefused = false
+  /** The backend has woken it since that refusal, and may serve those behind it too. */
+  leads = false
   /** An attempt for its key has ended while it had the turn. */
   hasNews = false
   /** It asks alongside the turn, once and without waiting, and keeps its place meanwhile. */
@@ -164,7 +166,7 @@ export class LocalQueue {
 
   /** Whether the last word on the turn's attempts was a refusal or a failure. */
   get isTurnStuck(): boolean {
-    return this.turn?.wasRefused === true || this.outage !== undefined
+    return (this.turn?.wasRefused === true && !this.turn.leads) || this.outage !== undefined
   }
 
   /** The turn is asking, and this process knows of no holder and no failure. */
@@ -188,7 +190,20 @@ export class LocalQueue {
   /** The backend has refused a caller. If its part `hadRoom` beside those of this process, other processes have the room. */
   onRefused(place: Place, hadRoom: boolean): void {
     place.wasRefused = !place.isInvited
+    place.leads = false
     if (hadRoom || place.isInvited) this.invitations = 0
+  }
+
+  /** The backend has woken the turn, and would serve those behind it in the same request. */
+  lead(turn: Place): void {
+    turn.leads = true
+    this.invitations = maxInvited
+    this.invite()
+  }
+
+  /** The ticket of the turn's attempt, if invited callers must be sent with it. */
+  get leadingTicket(): Ticket | undefined {
+    return this.turn?.leads === true ? this.turn.waiter?.ticket : undefined
   }
 
   /** A caller has found the lock taken. */

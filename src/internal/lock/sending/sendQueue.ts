@@ -31,6 +31,8 @@ export interface Placing {
   readonly timer: Timer
   readonly part?: Part | undefined
   readonly retry?: Retry | undefined
+  /** It shares its request with this operation, so the two count as one. */
+  readonly beside?: Ticket | undefined
   /** For a renewal: when its lease stops being trusted, in monotonic milliseconds. */
   readonly until?: number
 }
@@ -85,12 +87,13 @@ export class SendQueue {
   }
 
   /** Admits an operation, or puts it in line. */
-  enter(call: Call, { part, retry, timer, until = 0 }: Placing): Readonly<Ticket> {
+  enter(call: Call, { beside, part, retry, timer, until = 0 }: Placing): Readonly<Ticket> {
     const { key, operation } = call
     const { releases, renewals, rest } = this
     const line = operation === "renew" ? renewals : operation === "release" ? releases : rest[retry ?? "other"]
     const shared = part !== undefined ? key : operation === "renew" && this.renewsTogether ? anyKey : undefined
-    const group = line.join(shared, until) ?? this.open(line, shared, until)
+    if (beside !== undefined) beside.group.members++
+    const group = beside?.group ?? line.join(shared, until) ?? this.open(line, shared, until)
     return { call, timer, group, hasWaited: !group.isAdmitted, since: timer.now().monotonic, isSent: group.isAdmitted }
   }
 

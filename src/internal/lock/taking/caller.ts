@@ -163,7 +163,8 @@ export class CallerState implements LocalWaiter {
   /** Enters the backend's send queue, if it has one. */
   beginAttempt(retry: Retry | undefined): Ticket | undefined {
     const { backendState: { isClosed, sendQueue }, call, request: { part, timer } } = this
-    return this.ticket = isClosed ? undefined : sendQueue?.enter(call, { part, retry, timer })
+    const beside = this.place.isInvited ? this.queue.leadingTicket : undefined
+    return this.ticket = isClosed ? undefined : sendQueue?.enter(call, { beside, part, retry, timer })
   }
 
   onSent(): void {

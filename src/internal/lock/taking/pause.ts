@@ -29,7 +29,9 @@ export const pause = Effect.fnUntraced(function*(caller: Caller, { pollWithin, r
   if (end === "for others" && !isBuiltIn(options.schedule)) caller.delays.keep()
   // With `pollWithin`, the backend keeps room for it, but not for long.
   const step = askAgain(caller, end === "woken" || pollWithin !== undefined ? "woken" : "poll")
-  if (isDone === undefined || step._tag !== "Attempt") return step
+  if (step._tag !== "Attempt") return step
+  if (end === "woken" && caller.backendState.backend.capabilities.servesFollowers) caller.queue.lead(caller.place)
+  if (isDone === undefined) return step
   return (yield* caller.restore(isDone)) ? { _tag: "Done", lease: undefined } as const : { ...step, at: timer.now() }
 })
 
