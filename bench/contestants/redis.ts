@@ -1,10 +1,23 @@
 import { Effect } from "effect"
 import { type LockOptions, withLock } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
-import type { Contestant, Place } from "../harness/Contestant.ts"
+import { fromLayer } from "effect-lock/promises"
+import type { Contestant, Place, Session } from "../harness/Contestant.ts"
 import { guarded, ours, scoped, variants } from "./effectLoop.ts"
 
 const layer = ({ url = "" }: Place, defaults: LockOptions) => RedisLock.layer({ url, defaults })
+
+const promises = async (place: Place): Promise<Session> => {
+  const locks = fromLayer(layer(place, { ttl: "10 seconds" }))
+  const loop: Session["loop"] = async (key, steps) => {
+    for (;;) {
+      const more = steps.more()
+      if (!(typeof more === "boolean" ? more : await more)) return
+      await locks.withLock(key, steps.held)
+    }
+  }
+  return { loop, close: locks.close }
+}
 
 export const contestants: ReadonlyArray<Contestant> = [
   ...variants(layer, true),
@@ -20,5 +33,6 @@ export const contestants: ReadonlyArray<Contestant> = [
     shapes: ["alone"],
     open: ours(layer, (key, body) => Effect.scoped(Effect.andThen(withLock(key, { ttl: "10 seconds" }), body)))
   },
-  { name: "effect-lock, Lock.guard", role: "effect-lock", shapes: ["alone", "keys"], open: ours(layer, guarded) }
+  { name: "effect-lock, Lock.guard", role: "effect-lock", shapes: ["alone", "keys"], open: ours(layer, guarded) },
+  { name: "effect-lock/promises", role: "effect-lock", shapes: ["alone", "keys"], open: promises }
 ]

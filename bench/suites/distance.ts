@@ -86,7 +86,7 @@ const grounds = [
   { id: "pgpermits", title: "Permits on PostgreSQL", file: "postgresPermits", servers: postgres, shapes: ofPermits }
 ]
 
-const shown = new Set(["effect-lock", "effect-lock, polls"])
+const shown = new Set(["effect-lock", "effect-lock, polls", "effect-lock/promises"])
 
 /** Of effect-lock's contestants, only those with default options, unless the user names others. */
 const contestantsOf = async (file: string): Promise<ReadonlyArray<Entry>> =>
