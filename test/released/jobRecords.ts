@@ -26,8 +26,11 @@ export const captureJobStates = ({ ask }: Version): Effect.Effect<JobStates> =>
     const open = yield* record(since, 10, hangs)
     const second = yield* record(open, 12, hangs)
     const third = yield* record(second, 14, hangs)
+    const success = yield* record([], -61)
     return {
       since,
+      "open, after a success": yield* record(success, 10, hangs),
+      "failed, after a success": yield* record(success, -1, { work: "fails" }),
       open,
       "open, second start": second,
       "open, third start": third,
@@ -92,17 +95,20 @@ const isRecord = ({ key }: Closed): boolean => key !== "hourly"
 
 // Without a record a machine catches up nothing. So each state has a tick that must run.
 const isOver: Meaning = [[20, []], [65, [60]], [20, [0], { rerun: true }]]
+// It was written at minute 10. Without `catchUp`, only a fresh record is evidence.
+const isOpen: Meaning = [[20, [0]], [12, [0], { catchUp: false }], [25, [], { catchUp: false }]]
 
 const meanings: Readonly<Record<string, Meaning>> = {
   since: [[-20, []], [5, [0]]],
-  // It was written at minute 10. Without `catchUp`, only a fresh record is evidence.
-  open: [[20, [0]], [12, [0], { catchUp: false }], [25, [], { catchUp: false }]],
+  open: isOpen,
+  "open, after a success": isOpen,
   "open, second start": [[20, [0]]],
   "open, third start": isOver,
   gaveup: isOver,
   done: isOver,
   "done after the next tick": [[75, []], [125, [120]]],
   failed: isOver,
+  "failed, after a success": isOver,
   once: isOver,
   over: isOver,
   again: [[20, [0], { catchUp: false }]],
