@@ -54,7 +54,7 @@ const threeOf = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.all([self, sel
 const programs: Readonly<Record<string, Effect.Effect<unknown, unknown, LockBackend>>> = {
   "Once.run": Effect.suspend(() => Once.run("k", step())),
   "Job.guard": Job.guard(work, "k", job),
-  "Job.schedule": Job.schedule(work, "k", Schedule.recurs(2), job),
+  "Job.schedule": Job.schedule(work, "k", Schedule.recurs(2), { ...job, atLeastFor: 0 }),
   "Flight.get": Effect.scoped(Effect.flatMap(flight, ({ get }) => get("k"))),
   "Flight.invalidate": Effect.scoped(Effect.flatMap(flight, ({ invalidate }) => invalidate("k", work))),
   "Leader.run": Leader.run("k", () => work),
