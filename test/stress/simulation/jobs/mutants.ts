@@ -55,9 +55,9 @@ export const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "a run of the released version is not recorded by those that see it end",
-    file: "internal/job/rule.ts",
-    find: "leave : { _tag: \"RecordEnd\" }",
-    replace: "leave : leave",
+    file: "internal/job/record.ts",
+    find: "Effect.matchEffect(this.write(entry), {",
+    replace: "Effect.matchEffect(entry.state === \"over\" ? Effect.void : this.write(entry), {",
     ...{ mix: "jobs/upgrade-catch-up", oracle: "a finished tick does not begin again" }
   },
   {
