@@ -27,6 +27,25 @@ const known: Readonly<Record<string, Definition>> = definitions
 const collectorName = (name: string): string =>
   known[name]!.type === "gauge" ? prometheusName(name) : prometheusName(name).replace(/_ratio$/, "")
 
+/** A warning with one of these words says itself what to do, and needs no row on the page. */
+const remedies = [
+  "Write the namespace as ?namespace=",
+  "Pass the option to the layer instead",
+  "Set maxmemory-policy noeviction",
+  "run migrate as the table's owner",
+  "take the lock first",
+  "give the locks a client of their own",
+  "To keep it, set EFFECT_LOCK_ACCEPT_SPELLING",
+  "set gracePeriod, or raise it",
+  "set atLeastFor: 0",
+  "Work must stop when its signal is aborted",
+  "use NodeHttpClient.layerUndici",
+  "Use layerNode",
+  "use Lock.scoped instead of Effect.scoped",
+  "Take all of them in one withLocks or guardAll",
+  "Take the lock, or all its permits, in one call"
+]
+
 describe("the tables in docs/operations.md", () => {
   it("the page lists every metric, with its unit, its labels and its name in Prometheus", () => {
     const rows = table("Metrics").map(([name = "", inPrometheus = "", , unit = "", labels = ""]) => [
@@ -45,7 +64,7 @@ describe("the tables in docs/operations.md", () => {
   it("the page lists every span", () =>
     assert.deepStrictEqual(table("Spans").flatMap(([name = ""]) => code(name)), [...spanNames]))
 
-  it("the page lists every log line, with its level", () => {
+  it("every warning and error in the log says what to do, or the page lists it with its level", () => {
     const files = readdirSync(path.join(root, "src"), { recursive: true, encoding: "utf8" })
       .filter((file) => file.endsWith(".ts") && !/^(cli|testing)/.test(file))
       .map((file) => `src/${file.replaceAll(path.sep, "/")}`)
@@ -58,7 +77,11 @@ describe("the tables in docs/operations.md", () => {
     assert.isAbove(lines.length, 20)
     // The page lists each line by its beginning.
     const listed = table("Log lines").flatMap(([level, cell = ""]) => code(cell).map((start) => `${level}: ${start}`))
-    assert.deepStrictEqual(lines.filter((line) => !listed.some((start) => line.startsWith(start))), [], "not listed")
+    const unlisted = lines.filter((line) =>
+      /^(Warning|Error): /.test(line) && !listed.some((start) => line.startsWith(start))
+    )
+    assert.deepStrictEqual(unlisted.filter((line) => !remedies.some((words) => line.includes(words))), [], "not listed")
+    assert.deepStrictEqual(remedies.filter((words) => !unlisted.some((line) => line.includes(words))), [], "unused")
     assert.deepStrictEqual(listed.filter((start) => !lines.some((line) => line.startsWith(start))), [], "never logged")
     assert.deepStrictEqual(listed.filter((start) => start.split(" ").length < 4), [], "too short to find")
   })
