@@ -4,25 +4,6 @@ import { type CodeBlock, isTest, isWhole } from "./CodeBlock.ts"
 
 /** Each ending follows the one block that has its text. */
 const endings: Readonly<Record<string, string>> = {
-  // Two machines start just after the first day's tick. Each line is the time at which a report is written.
-  "const catchUp =": `
-    import * as MemoryLock from "effect-lock/layers/Memory"
-    import { TestClock } from "effect/testing"
-
-    await Effect.gen(function*() {
-      const clock = yield* Effect.clockWith(Effect.succeed)
-      const set = reports.set.bind(reports)
-      reports.set = (day, report) => {
-        console.log(new Date(clock.currentTimeMillisUnsafe()).toISOString())
-        return set(day, report)
-      }
-      yield* TestClock.setTime(Date.parse("2026-11-21T02:01Z"))
-      yield* Effect.replicateEffect(Effect.forkChild(catchUp), 2)
-      yield* TestClock.adjust("26 hours")
-    }).pipe(Effect.provide([MemoryLock.layer(), TestClock.layer()]), Effect.runPromise)
-    // prints: 2026-11-21T02:10:00.000Z
-    // prints: 2026-11-22T02:00:00.000Z
-  `,
   // Each variant with a free lock, a lock that is taken, a lease that is lost, and a server that is down.
   "const continues =": `
     import { Fiber, Layer, Logger } from "effect"
