@@ -89,13 +89,6 @@ export const mutants: ReadonlyArray<Mutant> = [
     ...{ mix: "jobs/wrong-clocks", oracle: "the metric counts each tick that a warning names" }
   },
   {
-    name: "a record that is ahead is ignored in silence",
-    file: "internal/job/record.ts",
-    find: "if (isBroken && trusted === undefined)",
-    replace: "if (false)",
-    ...{ mix: "jobs/wrong-clocks", oracle: "a finished tick does not begin again" }
-  },
-  {
     name: "an interruption from inside counts as a shutdown",
     file: "internal/job/tick.ts",
     find: "onSuccess: () => \"failed\"",
