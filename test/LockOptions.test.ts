@@ -38,13 +38,15 @@ cyclic["itself"] = cyclic
 describe("each option", () => {
   const textOf = (file: string) => readFileSync(path.join(import.meta.dirname, "..", file), "utf8")
 
-  it("each option has a comment with its default, and a row in docs/locks.md", () => {
+  it("each option has a comment with its default, and docs/locks.md has its row or names it as one for tuning", () => {
     const source = textOf("src/LockOptions.ts")
     const page = textOf("docs/locks.md")
+    const rows = [...page.matchAll(/^\| `(\w+)` \| [^|]+ \| [^|]+ \|$/gm)].map(([, name]) => name)
+    const forTuning = /options for tuning: (.*)/.exec(page)?.[1]?.match(/(?<=`)\w+(?=`)/g) ?? []
+    assert.sameMembers([...rows, ...forTuning], [...names])
     for (const name of names) {
       const [, comment = ""] = new RegExp(`/\\*\\*((?:(?!\\*/).)*)\\*/\\s+readonly ${name}\\?:`, "s").exec(source) ?? []
       assert.match(comment, /\bDefault\b/, name)
-      assert.match(page, new RegExp(`^\\| \`${name}\` \\| [^|]+ \\| [^|]+ \\|$`, "m"), name)
     }
   })
 })
