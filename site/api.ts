@@ -1,7 +1,7 @@
 /**
  * The API reference. TypeDoc writes one page for each public module, from the sources and their doc comments.
  */
-import { globSync, writeFileSync } from "node:fs"
+import { existsSync, globSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import {
   Application,
@@ -24,23 +24,26 @@ import { read, root } from "./pages.ts"
 const groups = {
   "Locks": "Lock Lease LockOptions Permits Job Leader Once Flight Fence Holder Status index",
   "Errors": "LockError",
-  "Promises": "promises/{fromUrl,index}",
+  "Promises": "promises/index promises/fromUrl",
   "Backends": "fromUrl layers/* LockBackend",
   "Fences": "fences/*",
   "Testing": "testing/{BackendLaws,Doubles,FaultyBackend,RecordLaws,simulation/Simulation,vitest}"
 }
 
+/** TypeDoc names the `index.ts` of a folder after that folder. */
 const modulesOf = (patterns: string): Array<string> =>
   patterns.split(" ").flatMap((pattern) => globSync(`${pattern}.ts`, { cwd: path.join(root, "src") }).sort())
-    .map((file) => file.replaceAll(path.sep, "/").replace(/\.ts$/, ""))
+    .map((file) => file.replaceAll(path.sep, "/").replace(/(\/index)?\.ts$/, ""))
+
+const fileOf = (module: string): string =>
+  existsSync(path.join(root, `src/${module}.ts`)) ? `src/${module}.ts` : `src/${module}/index.ts`
 
 /** Users can't import these modules. Each page shows what `effect-lock` exports of one, after this introduction. */
 const partlyPublic: Readonly<Record<string, string>> = {
   Lease: "What `withLock` returns: the lock's fencing token, its state, and ways to renew or release it.",
   LockOptions: "The options of every lock function, such as `ttl` and `wait`, and their defaults.\n\n"
     + "A call's own options win over `LockDefaults`, and those win over the layer's `defaults`.",
-  LockError: "The errors of a lock, and the reasons why a backend fails.\n\n"
-    + "An outage is never reported as contention, and contention never as an outage.",
+  LockError: "The errors of a lock, and the reasons why a backend fails.",
   LockBackend: "The service that every layer provides, and what you implement for a backend of your own."
 }
 
@@ -92,7 +95,7 @@ class ByName extends ModuleRouter {
 const aboutOf = (module: string): string =>
   module === "index"
     ? "Everything that you can import from `effect-lock` itself."
-    : partlyPublic[module] ?? /^\/\*\*\n([^]*?) \*\//.exec(read(`src/${module}.ts`))?.[1]?.replace(/^ \* ?/gm, "") ?? ""
+    : partlyPublic[module] ?? /^\/\*\*\n([^]*?) \*\//.exec(read(fileOf(module)))?.[1]?.replace(/^ \* ?/gm, "") ?? ""
 
 const importOf = (module: string): string => {
   const [folder = "", ...rest] = module.split("/")
@@ -169,7 +172,7 @@ export const writeApi = async (pages: string): Promise<void> => {
     plugin: [load],
     tsconfig: path.join(root, "tsconfig.build.json"),
     entryPoints: Object.values(groups).flatMap(modulesOf).map((name) =>
-      `${root.replaceAll(path.sep, "/")}/src/${name}.ts`
+      `${root.replaceAll(path.sep, "/")}/${fileOf(name)}`
     ),
     out: path.join(pages, "api"),
     entryFileName: "index.md",
