@@ -10,17 +10,19 @@ export const read = (file: string): string => readFileSync(path.join(root, file)
 
 /** The side bar: groups, and the title of each file in it. */
 export const plan: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  "Guides": {
+  "Guide": {
     "README.md": "Introduction",
     "docs/locks.md": "Locks",
     "docs/http.md": "In a request handler",
     "docs/promises.md": "In async code",
-    "docs/permits.md": "At most n at once",
     "docs/job.md": "Scheduled jobs",
     "docs/leader.md": "Leader election",
+    "docs/permits.md": "At most n at once",
     "docs/once.md": "Do it once",
     "docs/fencing.md": "Fencing",
-    "docs/testing.md": "Testing",
+    "docs/testing.md": "Testing"
+  },
+  "Reference": {
     "docs/cli.md": "Command line",
     "docs/errors.md": "Errors",
     "docs/deploying.md": "Deploying",

@@ -62,13 +62,26 @@ describe("the package", () => {
       .filter((entry) => entry.isFile())
       .map((entry) => path.relative(installed, path.join(entry.parentPath, entry.name)).replaceAll(path.sep, "/"))
 
-  it("the package holds the built library, its sources, the command line's bundle and four documents, and nothing else", () => {
+  it("the package holds the built library, its sources, the command line's bundle and the manual, and nothing else", () => {
     const built =
       /^(src\/.+\.ts|dist\/(bin\/(LICENSES\.txt|bom\.cdx\.json|[\w@-]+\.mjs)|(?!cli\/|bin\/).+\.(js|d\.ts)(\.map)?))$/
+    const manual = /^((docs|bench)\/.+\.(md|svg)|docs\/grafana\.json|examples\/.+\.ts)$/
     assert.deepStrictEqual(
-      files().filter((file) => !built.test(file)).sort(),
-      ["CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md", "package.json"]
+      files().filter((file) => !built.test(file) && !manual.test(file)).sort(),
+      ["CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "README.md", "SECURITY.md", "package.json"]
     )
+  })
+
+  it("the links of the README and of the manual lead to files of the package", () => {
+    const pages = files().filter((file) => /^(README|docs\/.+)\.md$/.test(file))
+    const targets = pages.flatMap((page) =>
+      Array.from(
+        readFileSync(path.join(installed, page), "utf8").matchAll(/\]\((?!https?:|#)([^)#\s]+)/g),
+        ([, target = ""]) => path.join(path.dirname(page), target)
+      )
+    )
+    assert.include(targets, path.join("docs", "locks.md"))
+    assert.deepStrictEqual(targets.filter((target) => !existsSync(path.join(installed, target))), [])
   })
 
   it("the built files keep their comments, and have maps that lead to the sources", () => {

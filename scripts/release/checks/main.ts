@@ -2,7 +2,7 @@
  * The checks of `npm run release -- --check`. It prints each check with its number of problems. A release needs none.
  */
 import { execFileSync, spawnSync } from "node:child_process"
-import { existsSync, readFileSync } from "node:fs"
+import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { publint } from "publint"
 import { formatMessage } from "publint/utils"
@@ -61,10 +61,6 @@ const checks: Readonly<Record<string, () => Complaints | Promise<Complaints>>> =
   command,
   runtimes,
   licence: () => manifest.license === "MIT" && read("LICENSE").startsWith("MIT") ? [] : ["the licence is not MIT"],
-  links: () =>
-    [...read("README.md").matchAll(/\]\((?!https?:|#)([^)#\s]+)/g)].flatMap(([, file = ""]) =>
-      existsSync(path.join(root, file)) ? [] : [`${file}, a link of the README, does not exist`]
-    ),
   changelog: () => {
     const [, latest = ""] = read("CHANGELOG.md").split(/^## /m)
     const [title, ...lines] = latest.split("\n")
