@@ -103,6 +103,19 @@ describe("Job.status", () => {
       yield* pass(64)
       assert.deepStrictEqual(yield* status, ["failed 180", 60, false])
     }))
+
+  it.effect("it has the last success also while a run replaces the record", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const a = yield* begin("a", Effect.void, {}, (real) => ({
+        break: (request) => Effect.tap(real.break!(request), Effect.sleep("500 millis"))
+      }))
+      yield* pass(119)
+      yield* TestClock.adjust(minute + 100)
+      const asked = yield* Effect.forkChild(a.on(Job.status("k")), { startImmediately: true })
+      yield* pass(1)
+      assert.isTrue(Option.isSome((yield* Fiber.join(asked)).lastSuccess))
+    }))
 })
 
 describe("what a run costs", () => {

@@ -9,7 +9,7 @@ import type { LockBackend } from "../../LockBackend.ts"
 import { isUnended, recordKeyOf, recordOf, runOf, type TickRecord } from "./format.ts"
 import { type CallError, holderOf } from "./holder.ts"
 import { type Job, jobOf } from "./options.ts"
-import { Recorder } from "./record.ts"
+import { readBeside, Recorder } from "./record.ts"
 
 /** How far a tick has got. */
 export type Progress = "running" | "succeeded" | "failed" | "cutShort" | "givenUp" | "requested" | "ended"
@@ -31,7 +31,8 @@ export const storedOn = <I>(
     const record = yield* read
     const holder = yield* holderOf(backendState, key)
     // A run may have ended meanwhile, or was just replacing the record.
-    return { holder, record: record === undefined || isUnended(record) ? (yield* read) ?? record : record }
+    if (record !== undefined && !isUnended(record)) return { holder, record }
+    return { holder, record: (yield* readBeside(holder, read)) ?? record }
   })
 
 /** The holder, unless the lock is only closed. */

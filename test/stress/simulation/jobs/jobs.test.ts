@@ -26,4 +26,8 @@ describe("a scheduled job in random histories", () => {
       assert.includeMembers([...ends], ["finished", ...mix.isHealthy ? [] : [mix.isDeadly ? "crashed" : "interrupted"]])
     })
   }
+
+  it("a standby raises no alarm while the run of the next tick replaces the record", () => {
+    assert.deepStrictEqual(simulateJob(536, jobMixes["jobs/deadly"]!, { core, records }).violations, [])
+  })
 })

@@ -91,8 +91,8 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "an interruption from inside counts as a shutdown",
     file: "internal/job/tick.ts",
-    find: "onSuccess: () => \"failed\"",
-    replace: "onSuccess: () => \"stopped\"",
+    find: "Exit.isSuccess(waited) ? \"failed\" : \"stopped\"",
+    replace: "\"stopped\"",
     ...{ mix: "jobs/inner-interruptions", oracle: "a run that is interrupted from inside is logged as an error" }
   }
 ]
