@@ -40,7 +40,7 @@ export const fromLayer = <E>(layer: Layer.Layer<LockBackend, E>, options: LayerO
 
 /**
  * The locks of a runtime that Effect code uses too: one connection, one queue, and the runtime's logger. `close` does
- * not dispose of the runtime.
+ * not dispose of the runtime, but disposing of it closes the locks.
  *
  * @category constructors
  */

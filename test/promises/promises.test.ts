@@ -397,15 +397,34 @@ describe("the end of the locks", () => {
       assert.match(lines.join(), /^close\(\) still waits for the work under lock "k"/)
     }).pipe(Effect.provide(Memory.layer())))
 
-  it("a disposed runtime ends running, waiting and later calls with the same error", async () => {
+  for (const end of ["close", "a disposed runtime"]) {
+    test(`after ${end}, the error tells whether the work has begun`, async (others, { run }) => {
+      const runtime = ManagedRuntime.make(Layer.succeedContext(await run(Effect.context<Root.LockBackend>())))
+      const locks = fromRuntime(runtime)
+      const said = (call: Promise<unknown>) =>
+        watched(call.catch((error) => `${nameOf(error)}${/may be incomplete/.test(error.message) ? ", begun" : ""}`))
+      const stopped = `${closed}, begun`
+      const states = [
+        locks.withLock("finishes", { restFor: "1h" }, ({ signal }) => aborted(signal).then(() => setImmediate("paid"))),
+        locks.withLock(["obeys"], ({ signal }) => setTimeout(60_000, "paid", { signal })),
+        locks.withLock("nests", () => locks.withLock("obeys", never)),
+        locks.withLock("obeys", never)
+      ].map(said)
+      await setImmediate()
+      await (end === "close" ? locks.close() : runtime.dispose())
+      states.push(said(isFree(locks)))
+      await setImmediate()
+      assert.deepStrictEqual(states.map((state) => state()), ["paid", stopped, stopped, closed, closed])
+      assert.deepStrictEqual([await isFree(others, "finishes"), await isFree(others, "obeys")], [false, true])
+    })
+  }
+
+  it("a disposed runtime keeps its own backend open for work that finishes", async () => {
     const runtime = ManagedRuntime.make(Memory.layer())
-    const locks = fromRuntime(runtime)
-    let reason: unknown
-    const calls = [1, 2].map(() => failure(locks.withLock("k", async ({ signal }) => reason = await aborted(signal))))
+    const call = fromRuntime(runtime).withLock("k", ({ signal }) => aborted(signal).then(() => setImmediate("paid")))
     await setImmediate()
     await runtime.dispose()
-    const errors = [reason, ...await Promise.all(calls), await failure(isFree(locks))]
-    assert.deepStrictEqual(errors.map(nameOf), [closed, closed, closed, closed])
+    assert.strictEqual(await call, "paid")
   })
 
   it.effect("make holds nothing of what its maker holds, and ends with its scope", () =>
@@ -534,6 +553,11 @@ describe("what a reader without Effect sees", () => {
         throw new Error("mine")
       }),
     "closed locks": (locks) => locks.close().then(() => isFree(locks)),
+    "work that close has stopped": (locks) =>
+      locks.withLock("k", ({ signal }) => {
+        void locks.close()
+        signal.throwIfAborted()
+      }),
     "wrong defaults": () => isFree(fromUrl("memory:", { defaults: { ttl: -1 } })),
     "a server without permits": () => isFree(fromUrl("memcached://127.0.0.1:1"), "k", { limit: 2 })
   }
