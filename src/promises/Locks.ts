@@ -70,8 +70,9 @@ export interface Options extends Defaults {
  */
 export interface Held {
   /**
-   * Aborted when the work must stop. Its `reason` is `LockLost`, the reason of the call's own `signal`, or the error of
-   * `close`. To stop, throw it with `signal.throwIfAborted()`: work that returns has succeeded, unless its lock is lost.
+   * Aborted when the work must stop: also when a lock around this call is lost. Its `reason` is `LockLost`, the
+   * reason of the call's own `signal`, or the error of `close`. To stop, throw it with `signal.throwIfAborted()`: work
+   * that returns has succeeded, unless its own lock is lost.
    */
   readonly signal: AbortSignal
   /** Larger for every later holder. `undefined` for readers, permits, a list of keys, and servers without tokens. */

@@ -51,7 +51,7 @@ export interface LockBackendError extends Error {
   readonly _tag: "LockBackendError"
   /** The kind of server, such as `"redis"`. */
   readonly backend: string
-  /** Whether a retry can help. */
+  /** Whether a retry can help. Never for closed locks, whose work may have begun. */
   readonly isRetryable: boolean
   /** Why it failed. */
   readonly reason: {

@@ -270,28 +270,64 @@ describe("a call inside the work", () => {
     assert.strictEqual(state(), "LockContended(Self)")
   })
 
-  for (const end of ["returns", "loses its lock"]) {
-    test(`is served if the holder ${end} within a second, and counts as no refusal`, async (locks, { pass, run }) => {
-      const done = Promise.withResolvers<void>()
-      let state = () => "not called"
-      watched(locks.withLock("k", () => {
-        state = watched(locks.withLock("k", () => "served"))
-        return done.promise
+  test("is served if the holder returns within a second, and counts as no refusal", async (locks, { pass, run }) => {
+    const done = Promise.withResolvers<void>()
+    let state = () => "not called"
+    watched(locks.withLock("k", () => {
+      state = watched(locks.withLock("k", () => "served"))
+      return done.promise
+    }))
+    await pass(900)
+    assert.strictEqual(state(), "pending")
+    done.resolve()
+    await pass(0)
+    assert.strictEqual(state(), "served")
+    const refusals = async () =>
+      (await run(Metric.snapshot)).flatMap(({ id, state }) =>
+        id === "effect_lock.contended" && "count" in state ? [Number(state.count)] : []
+      ).reduce((a, b) => a + b, 0)
+    assert.strictEqual(await refusals(), 0)
+    await failure(locks.withLock("k", () => locks.withLock("k", { wait: 0 }, never)))
+    assert.strictEqual(await refusals(), 1)
+  })
+
+  const outers: Record<string, (locks: Locks, tools: Tools, work: () => Promise<unknown>) => Promise<unknown>> = {
+    "a call": (locks, _, work) => locks.withLock("k", work),
+    "a call for a list, further out": (locks, _, work) => locks.withLock(["k", "l"], () => locks.withLock("m", work)),
+    "Lock.guard": (_, { run }, work) => run(Lock.guard(Lock.tryPromise(work), "k")),
+    "Lock.scoped": (_, { run }, work) => run(Lock.scoped(Effect.andThen(Lock.withLock("k"), Lock.tryPromise(work))))
+  }
+  for (const [name, outer] of Object.entries(outers)) {
+    test(`stops its work and its waiting when the lock of ${name} is lost`, async (locks, tools) => {
+      const release = await hold(locks, "taken")
+      const states: Array<() => string> = []
+      const state = watched(outer(locks, tools, async () => {
+        const calls = [
+          locks.withLock("free", ({ signal }) => setTimeout(60_000, undefined, { signal })),
+          locks.withLock("taken", never),
+          locks.withLock("k", never)
+        ]
+        states.push(...calls.map(watched))
+        await Promise.allSettled(calls)
+        states.push(watched(locks.withLock("later", never)))
       }))
-      await pass(500)
-      if (end !== "returns") await run(Doubles.loseNow("k"))
-      await pass(400)
-      assert.strictEqual(state(), "pending")
-      done.resolve()
-      await pass(end === "returns" ? 0 : 100)
-      assert.strictEqual(state(), "served")
-      const refusals = async () =>
-        (await run(Metric.snapshot)).flatMap(({ id, state }) =>
-          id === "effect_lock.contended" && "count" in state ? [Number(state.count)] : []
-        ).reduce((a, b) => a + b, 0)
-      assert.strictEqual(await refusals(), 0)
-      await failure(locks.withLock("k", () => locks.withLock("k", { wait: 0 }, never)))
-      assert.strictEqual(await refusals(), 1)
+      await tools.pass(0)
+      await tools.run(Doubles.loseNow("k"))
+      await tools.pass(0)
+      assert.deepStrictEqual([state, ...states].map((state) => state()), Array(5).fill("LockLost(Gone)"))
+      await release()
+      for (const key of ["free", "taken", "later"]) assert.isTrue(await isFree(locks, key), key)
+    })
+
+    test(`goes on when the lock of ${name} is released`, async (locks, tools) => {
+      const end = Promise.withResolvers<void>()
+      let state = () => "not called"
+      await outer(locks, tools, async () => {
+        state = watched(locks.withLock("other", ({ signal }) => end.promise.then(() => signal.aborted)))
+      })
+      end.resolve()
+      await tools.pass(0)
+      assert.strictEqual(state(), "false")
     })
   }
 

@@ -10,7 +10,7 @@ import * as Option from "effect/Option"
 import { backendError, LockBackendError, Misconfigured } from "../../LockError.ts"
 import type { Attempt, Locks } from "../../promises/Locks.ts"
 import { isAbortOf, promiseWork } from "../lock/guarding/promiseWork.ts"
-import { inPromises, type Region } from "../lock/guarding/region.ts"
+import { inPromises, onLossOfHeld, type Region } from "../lock/guarding/region.ts"
 import type { HeldLease } from "../lock/holding/heldLease.ts"
 import { type Request, requestOf } from "./request.ts"
 import type { Runner } from "./runners.ts"
@@ -30,9 +30,11 @@ export const locksOn = (runner: Runner): Locks => {
     calls.add(call)
     void call.ended.then(() => calls.delete(call))
     signal?.addEventListener("abort", abort)
+    const unwatch = onLossOfHeld((loss) => call.stop(withoutStack(loss)))
     try {
       return await call.result()
     } finally {
+      unwatch()
       signal?.removeEventListener("abort", abort)
     }
   }

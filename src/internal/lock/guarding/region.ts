@@ -211,6 +211,22 @@ export const endOfAnyHeld: Effect.Effect<void> = Effect.withFiber((fiber) => {
   return Effect.raceAllFirst([...held.map(endOf), Effect.never])
 })
 
+/**
+ * Calls `stop` when a lease is lost that the running code holds; at once if one is. A release does not count, nor does a
+ * loss after the guard has ended by itself. Returns a function that unsubscribes.
+ */
+export const onLossOfHeld = (stop: (loss: LockLost) => void): () => void => {
+  const unwatch: Array<() => void> = []
+  const watch = (region: Region, lease: Member) =>
+    lease.watch(() => {
+      if (lease.ended !== "Released" && (!region.isOver || region.stoppedBy !== undefined)) stop(lease.loss()!)
+    })
+  for (let each = runningRegion(); each !== undefined; each = each.outer) {
+    for (const lease of each.leases.all) unwatch.push(watch(each, lease))
+  }
+  return () => unwatch.forEach((each) => each())
+}
+
 /** The region that holds a lease which code in `region` has acquired into the scope of a `Lock.scoped`. */
 export const ofScope = (region: Region | undefined, scope: Scope.Scope): Region | undefined => {
   for (let each = region; each !== undefined; each = each.outer) {
