@@ -264,6 +264,26 @@ describe("a call inside the work", () => {
     }
   }
 
+  const inScope = (work: () => Promise<unknown>) =>
+    Effect.andThen(Lock.withLock("k"), Lock.tryPromise({ try: work, catch: (error) => error }))
+
+  for (const [name, inner] of Object.entries(inners)) {
+    test(`is refused ${name}, under a lock in a plain scope`, async (locks, tools) => {
+      const state = watched(tools.run(Effect.scoped(inScope(() => setImmediate().then(() => inner(locks, tools))))))
+      await setImmediate()
+      await tools.pass(1000)
+      assert.strictEqual(state(), "LockContended(Self)")
+    })
+  }
+
+  test("waits for a lock in a plain scope if the promise that made the call has ended", async (locks, tools) => {
+    let state = () => "not called"
+    const started = inScope(async () => state = watched(locks.withLock("k", () => "served")))
+    watched(tools.run(Effect.scoped(Effect.andThen(started, Effect.sleep("3 seconds")))))
+    await tools.pass(3000)
+    assert.strictEqual(state(), "served")
+  })
+
   test("is refused under Effect.promise before the first await", async (locks, tools) => {
     const state = watched(tools.run(Lock.guard(Effect.promise(() => again(locks, tools)), "k")))
     await tools.pass(1000)

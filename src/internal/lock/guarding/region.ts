@@ -5,7 +5,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
-import type * as Scope from "effect/Scope"
+import * as Scope from "effect/Scope"
 import type { LockLost } from "../../../LockError.ts"
 
 /** What a guard watches: a lease, or several, whose trust ends. */
@@ -41,6 +41,8 @@ export interface Region {
   stoppedBy: Error | undefined
   /** For the region of a `Lock.detached`: the one around it, whose guard still interrupts it. */
   stopsWith: WeakRef<Region> | undefined
+  /** For the region of promise work: the fiber that waits for it, and may have leases in a plain scope. */
+  awaiter: AnyFiber | undefined
 }
 
 /** The leases of a region. No step depends on their number. Most regions have one, which needs no map. */
@@ -104,7 +106,8 @@ export const regionIn = (fiber: AnyFiber, scope?: Scope.Scope): Region => {
     detached: outer?.detached,
     isOver: false,
     stoppedBy: undefined,
-    stopsWith: undefined
+    stopsWith: undefined,
+    awaiter: undefined
   }
   // Look beyond the next one: a scope begins before it waits for a lease, and outer regions may have ended since.
   for (let each: Region | undefined = region, left = 100; each !== undefined && left > 0; each = each.outer, left--) {
@@ -125,6 +128,7 @@ export const detachedFrom = (fiber: AnyFiber): Region => {
 /** Ends a region: it holds nothing any more. */
 export const leave = (region: Region): void => {
   region.isOver = true
+  region.awaiter = undefined
   region.leases.clear()
 }
 
@@ -139,7 +143,7 @@ interface PromiseStorage {
   run<A>(region: Region, work: () => A): A
 }
 
-// Made by the first promise work under a lock: in Node 22, an `AsyncLocalStorage` in use slows all promises.
+// Made by the first promise work under a lock or in a scope: in Node 22, an `AsyncLocalStorage` slows all promises.
 let ofPromises: PromiseStorage | undefined
 
 /** Calls `work`. Its promises, and the fibers that they start, are in `region`. */
@@ -151,6 +155,14 @@ export const inPromises = <A>(region: Region | undefined, work: () => A): A => {
     ofPromises = new hooks.AsyncLocalStorage<Region>()
   }
   return ofPromises.run(region, work)
+}
+
+/** The same for work that `fiber` waits for. A plain scope is no region, so work in a scope gets one of its own. */
+export const awaitedBy = <A>(fiber: AnyFiber, work: () => PromiseLike<A>): PromiseLike<A> => {
+  if (Context.getOrUndefined(fiber.context, Scope.Scope) === undefined) return inPromises(regionOf(fiber), work)
+  const region = regionIn(fiber)
+  region.awaiter = fiber
+  return new Promise<A>((resolve) => resolve(inPromises(region, work))).finally(() => leave(region))
 }
 
 /** The innermost region of the running code: that of its fiber, or of the promise work that it belongs to. */

@@ -33,9 +33,15 @@ export const isSelf = (
   isForScope = true
 ): boolean => {
   const queue = options.wait === Infinity ? backendState.queues.get(key) : undefined
-  if (queue === undefined || !isInOwnWay(backendState, queue, fiber, part, isForScope)) return false
-  if (inRegion(backendState, key, fiber, isLasting, isGuard) !== undefined) return true
-  return !ownLeases(backendState, queue)(fiber).some((lease) => lease.isReleaseRead)
+  if (queue === undefined) return false
+  const isOwn = (asker: AnyFiber): boolean => {
+    if (!isInOwnWay(backendState, queue, asker, part, isForScope)) return false
+    if (inRegion(backendState, key, asker, isLasting, isGuard) !== undefined) return true
+    return !ownLeases(backendState, queue)(asker).some((lease) => lease.isReleaseRead)
+  }
+  if (isOwn(fiber)) return true
+  // Promise work also asks in the name of the fibers that wait for it.
+  return findHeld(fiber, ({ awaiter }) => awaiter && isOwn(awaiter) ? awaiter : undefined) !== undefined
 }
 
 /** Warns of `waiters` that wait for their own leases, and were not refused. A key gets one warning while it is in use. */
