@@ -12,6 +12,9 @@ import type { Job } from "./options.ts"
 /** A run that takes this many milliseconds to stop may have done all its work meanwhile. */
 const slowStop = 1000
 
+/** Nobody takes over a run of this job. So its grace period also covers the steps from asking for the lock to the start. */
+export const mustStart = (job: Job): boolean => job.gracePeriod > 0 && job.ifCrashed === "skip"
+
 /**
  * An interruption reaches `work` only after the grace period, and the result is the work's own. Run it in the
  * uninterruptible region of `restore`.
@@ -20,8 +23,9 @@ const slowStop = 1000
  */
 export const withGrace = <A, E, R>(job: Job, work: Effect.Effect<A, E, R>, restore: Restore): Effect.Effect<A, E, R> =>
   Effect.gen(function*() {
+    const isLost = Effect.raceFirst(Effect.as(endOfAnyHeld, true), Effect.succeed(false))
     // An interruption that is already there starts no work.
-    yield* restore(Effect.void)
+    if (!mustStart(job) || (yield* isLost)) yield* restore(Effect.void)
     const child = yield* Effect.forkChild(work, { startImmediately: true })
     const isRunning = () => child.pollUnsafe() === undefined
     if (isRunning()) yield* Effect.exit(restore(Fiber.await(child)))
