@@ -2,8 +2,10 @@
  * Locks for `async` code, on the server that a URL names. It is a module of its own, because a bundle gets every
  * installed driver with it.
  */
+import * as Layer from "effect/Layer"
 import { layer, type LockUrl } from "../fromUrl.ts"
 import { checkNames, defaultsOf } from "../internal/promises/request.ts"
+import { IsBuiltInCall } from "../internal/urls/urlOptions.ts"
 import { fromLayer } from "./index.ts"
 import type { Defaults, Locks, Logger } from "./Locks.ts"
 
@@ -30,7 +32,8 @@ export interface UrlOptions {
 export const fromUrl = (url: string | undefined, options: UrlOptions = {}): Locks => {
   checkNames(options, optionNames)
   const { defaults = {}, logger, namespace } = options
-  return fromLayer(layer((url ?? "") as LockUrl, { namespace, defaults: defaultsOf(defaults) }), { logger })
+  const backend = layer((url ?? "") as LockUrl, { namespace, defaults: defaultsOf(defaults) })
+  return fromLayer(Layer.provide(backend, Layer.succeed(IsBuiltInCall, true)), { logger })
 }
 
 // -----------------------------------------------------------------------------

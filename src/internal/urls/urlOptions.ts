@@ -1,6 +1,7 @@
 /**
  * Typed readers for the options of a URL. Each returns `undefined` if the option is not set.
  */
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
@@ -20,6 +21,12 @@ export interface Common {
 
 /** A backend layer with no requirements. */
 export type Locks = Layer.Layer<LockBackend, LockBackendError>
+
+/** Whether the layer is built inside the first call, whose limits must then apply to connecting too. */
+export const IsBuiltInCall: Context.Reference<boolean> = Context.Reference<boolean>(
+  "effect-lock/IsBuiltInCall",
+  { defaultValue: () => false }
+)
 
 /** Makes the layer of a scheme. */
 export type Open = (address: Address, common: Common) => Effect.Effect<Locks, Misconfigured>
