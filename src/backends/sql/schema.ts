@@ -33,13 +33,19 @@ export const ddl = (dialect: Dialect, table: Table, later = laterColumns): Reado
   return [tables[dialect](quote(dialect, table), columns)]
 }
 
-/** The same as a script. Which columns an existing table lacks is unknown here, so their statements are comments. */
-export const script = (dialect: Dialect, table: Table): string =>
-  [
-    ...ddl(dialect, table).map((statement) => `${statement};`),
-    "-- If the table exists and lacks one of these columns, run its statement:",
-    ...laterColumns.map((column) => `-- ${AddedColumns.addition(dialect, quote(dialect, table), column)};`)
-  ].join("\n")
+/** The same as a script. Only PostgreSQL can add a column if it is missing, so elsewhere those statements are comments. */
+export const script = (dialect: Dialect, table: Table): string => {
+  const quoted = quote(dialect, table)
+  const additions = dialect === "pg"
+    ? laterColumns.map((column) =>
+      `ALTER TABLE ${quoted} ADD COLUMN IF NOT EXISTS ${AddedColumns.definition(dialect, column)};`
+    )
+    : [
+      "-- If the table exists and lacks one of these columns, run its statement:",
+      ...laterColumns.map((column) => `-- ${AddedColumns.addition(dialect, quoted, column)};`)
+    ]
+  return [...ddl(dialect, table).map((statement) => `${statement};`), ...additions].join("\n")
+}
 
 /** Creates or updates the table, in the caller's transaction if there is one. */
 export const migrate = (
