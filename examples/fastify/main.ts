@@ -18,7 +18,8 @@ const app = Fastify({ logger: true }).addHook("onClose", () => locks.close())
 app.setErrorHandler((error, request, reply) => {
   if (!isLockError(error)) throw error
   request.log.warn(error)
-  return reply.code(error._tag === "LockContended" ? 409 : error._tag === "LockBackendError" ? 503 : 500).send()
+  const isDown = error._tag === "LockBackendError" && error.isRetryable
+  return reply.code(error._tag === "LockContended" ? 409 : isDown ? 503 : 500).send()
 })
 
 const integer = (name: string) => ({ type: "object", required: [name], properties: { [name]: { type: "integer" } } })

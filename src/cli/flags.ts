@@ -12,8 +12,8 @@ export const duration = (name: string, description: string, { mayBeZero = false 
   Flag.String(name).pipe(
     Flag.filterMap(
       (text) =>
-        Option.fromUndefinedOr(mayBeZero && /^0+(\.0+)?(ms|s|m|h)?$/.test(text) ? Duration.zero : durationOf(text)),
-      () => `a time with its unit, such as 500ms, 30s, 5m or 1h${mayBeZero ? "" : ", and more than 0"}`
+        Option.fromUndefinedOr(mayBeZero && /^0+(\.0+)?(ms|s|m|h|d)?$/.test(text) ? Duration.zero : durationOf(text)),
+      () => `a time with its unit, such as 500ms, 30s, 5m, 1h or 7d${mayBeZero ? "" : ", and more than 0"}`
     ),
     Flag.withMetavar("TIME"),
     Flag.withDescription(description),

@@ -46,7 +46,7 @@ export const prune = Cli.make(
     )
   },
   Effect.fnUntraced(function*(given) {
-    if (Option.isNone(given.olderThan)) return yield* usage("prune needs --older-than, such as --older-than 720h")
+    if (Option.isNone(given.olderThan)) return yield* usage("prune needs --older-than, such as --older-than 30d")
     const { address, space } = yield* selectBackend(given)
     const task = Upkeep.prune(address, { namespace: space, olderThan: given.olderThan.value })
     if (task === undefined) {
@@ -67,7 +67,7 @@ export const prune = Cli.make(
       + "locks are in use."
   ),
   Cli.withShortDescription("Remove what unused locks have left"),
-  Cli.withExamples([{ command: "effect-lock prune --older-than 720h", description: "Remove those unused for 30 days" }])
+  Cli.withExamples([{ command: "effect-lock prune --older-than 30d", description: "Remove those unused for 30 days" }])
 )
 
 // -----------------------------------------------------------------------------

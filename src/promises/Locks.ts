@@ -9,7 +9,7 @@
  */
 export type Time =
   | number
-  | `${number}${"ms" | "s" | "m" | "h"}`
+  | `${number}${"ms" | "s" | "m" | "h" | "d"}`
   | `${number} ${"milli" | "second" | "minute" | "hour" | "day"}${"" | "s"}`
 
 /**

@@ -29,10 +29,10 @@ export interface UrlOptions {
  *
  * @category constructors
  */
-export const fromUrl = (url: string | undefined, options: UrlOptions = {}): Locks => {
+export const fromUrl = (url: string | URL | undefined, options: UrlOptions = {}): Locks => {
   checkNames(options, optionNames)
   const { defaults = {}, logger, namespace } = options
-  const backend = layer((url ?? "") as LockUrl, { namespace, defaults: defaultsOf(defaults) })
+  const backend = layer((url instanceof URL ? url.href : url) as LockUrl, { namespace, defaults: defaultsOf(defaults) })
   return fromLayer(Layer.provide(backend, Layer.succeed(IsBuiltInCall, true)), { logger })
 }
 

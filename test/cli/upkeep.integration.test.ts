@@ -70,12 +70,13 @@ describe("on SQL", () => {
           const makeOld = execute("ALTER TABLE locks DROP COLUMN parts", "ALTER TABLE locks DROP COLUMN kept")
           const namesCommand = /^78 .*locks is missing.*: run the command effect-lock migrate,/
 
-          const [create = "", ...additions] = (yield* said(url, ["migrate", "--print"])).split(/^-- /m)
+          const script = yield* said(url, ["migrate", "--print"])
+          const statementsOf = (text: string) => text.replaceAll(/^--.*/gm, "").split(";").slice(0, -1)
           assert.match(yield* failed(url, ...lock()), namesCommand)
-          yield* execute(create)
+          yield* execute(...statementsOf(script))
           yield* said(url, lock("--read"))
           yield* makeOld
-          yield* execute(...additions.filter((line) => line.startsWith("ALTER")))
+          yield* execute(...statementsOf(name === "PostgreSQL" ? script : script.replaceAll("-- ALTER", "ALTER")))
           yield* said(url, lock("--read"))
 
           yield* execute("DROP TABLE locks")
@@ -87,7 +88,7 @@ describe("on SQL", () => {
           yield* said(url, lock("--read", "--namespace", "app"))
 
           yield* said(url, lock())
-          const prune = ["prune", "--older-than", "1h", "--namespace", "app"]
+          const prune = ["prune", "--older-than", "30d", "--namespace", "app"]
           assert.strictEqual(yield* said(url, [...prune, "--json"]), "{\"removed\":0}\n")
           yield* execute(`UPDATE locks SET expires_at = ${longAgo}, dead_since = ${longAgo}`)
           assert.strictEqual(yield* said(url, prune), "removed 1 unused lock in the namespace \"app\"\n")

@@ -113,6 +113,14 @@ describe("a call", () => {
     })
   }
 
+  test("takes a time in days", async (locks, { pass }) => {
+    await locks.withLock("k", { ttl: "1d", restFor: "0.5d" }, () => {})
+    await pass(12 * 3_600_000 - 1000)
+    assert.isFalse(await isFree(locks))
+    await pass(2000)
+    assert.isTrue(await isFree(locks))
+  })
+
   test("keeps the async context of its caller", async (locks) => {
     const storage = new AsyncLocalStorage<number>()
     const seen = [1, 2, 3].map((id) => storage.run(id, () => locks.withLock("k", () => storage.getStore())))
@@ -532,7 +540,7 @@ describe("bad input", () => {
     ["permits", "withLock", "k", { limit: 2, permits: 3 }, never],
     ["permits", "withLock", "k", { limit: 2, permits: null }, never],
     ["ttl", "withLock", "k", { ttl: "30" }, never],
-    ["wait", "withLock", "k", Object.create({ wait: "1d" }), never],
+    ["wait", "withLock", "k", Object.create({ wait: "1w" }), never],
     ["key", "withLock", undefined, never],
     ["key", "withLock", new Set(["k"]), never],
     ["key", "withLock", ["k", 7], never],
@@ -563,6 +571,12 @@ describe("bad input", () => {
     for (const url of ["nothing", "", undefined, 6379 as never]) {
       assert.strictEqual(nameOf(await failure(isFree(fromUrl(url)))), "LockBackendError(Misconfigured)")
     }
+  })
+
+  it("a URL may be an object, and one that is undefined is called missing", async () => {
+    const locks = fromUrl(new URL("memory:"))
+    assert.isTrue(await isFree(locks).finally(locks.close))
+    assert.match(String(await failure(isFree(fromUrl(undefined)))), /the lock URL is missing/)
   })
 
   it("the defaults of fromUrl take short times, and leave the URL's others alone", async () => {
@@ -633,6 +647,12 @@ describe("what a reader without Effect sees", () => {
       assert.notMatch(textOf(error).replaceAll(/^ +at .*(\/src\/|\/test\/).*$/gm, ""), wordsOfEffect)
     })
   }
+
+  test("a call inside its own lock is told to limit its wait", async (locks, { pass }) => {
+    const failed = failure(locks.withLock("k", () => locks.withLock("k", { wait: "forever" }, never)))
+    await pass(1000)
+    assert.match(String(await failed), /limit its waiting, as with \{ wait: "5s" \}\.$/)
+  })
 
   it("a warning gives advice that fits", async () => {
     const { lines, logger } = linesAndLogger()

@@ -71,11 +71,11 @@ const read = (given: object): LockOptions => {
 
 /** `"30 seconds"` for `"30s"`. Any other text stays as it is. */
 const spelledOut = (time: string): string => {
-  const [, count, unit] = /^(\d+(?:\.\d+)?)(ms|s|m|h)$/.exec(time) ?? []
+  const [, count, unit] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)$/.exec(time) ?? []
   return unit === undefined ? time : `${count} ${units[unit]}`
 }
 
-const units: Readonly<Record<string, string>> = { ms: "millis", s: "seconds", m: "minutes", h: "hours" }
+const units: Readonly<Record<string, string>> = { ms: "millis", s: "seconds", m: "minutes", h: "hours", d: "days" }
 
 const partOf = ({ limit, mode, permits }: Options): Part | undefined => {
   const isSemaphore = limit !== undefined || permits !== undefined

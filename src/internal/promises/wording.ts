@@ -46,7 +46,7 @@ const phrases: ReadonlyArray<readonly [phrase: RegExp, instead: string]> = [
   [/ with Lock\.inspect\(.*$/, " with the command effect-lock inspect."],
   [
     /Use the lease you have, or Lock\.detached .*$/,
-    "If the holder does not await this call, give the call a { wait }."
+    "If the holder does not await this call, limit its waiting, as with { wait: \"5s\" }."
   ],
   [/For at most n at once, take one of n locks with Lock\.withLockOfAny; or use/, "Use"],
   [/in one withLocks or guardAll\.$/, "in one call, as a list of keys."],

@@ -79,9 +79,9 @@ export const shownValue = (value: Value): string => {
   return Duration.isFinite(value) ? `${Duration.toMillis(value)}ms` : "0"
 }
 
-/** Parses a positive duration such as `500ms`, `30s`, `5m` or `1h`. No other units are accepted. */
+/** Parses a positive duration such as `500ms`, `30s`, `5m`, `1h` or `7d`. No other units are accepted. */
 export const durationOf = (text: string): Duration.Duration | undefined => {
-  const [, count, unit = ""] = /^(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)$/.exec(text) ?? []
+  const [, count, unit = ""] = /^(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h|d)$/.exec(text) ?? []
   const millis = Number(count) * (units[unit] ?? NaN)
   return millis > 0 ? Duration.millis(millis) : undefined
 }
@@ -90,4 +90,4 @@ export const durationOf = (text: string): Duration.Duration | undefined => {
 // internal
 // -----------------------------------------------------------------------------
 
-const units: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 }
+const units: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
