@@ -103,7 +103,9 @@ export class Subscriber {
         return this.settleAll(new Misconfigured({ detail: "there are no subscriptions on a Redis Cluster" }))
       }
       const { retryStrategy } = this
-      this.driver = this.commands.duplicate({ ...subscriberOptions, retryStrategy, natMap: natMapFor(this.commands) })
+      // The types of ioredis 5 don't allow `undefined`, here and for `socketTimeout`.
+      const options = { ...subscriberOptions, retryStrategy, natMap: natMapFor(this.commands) } as object
+      this.driver = this.commands.duplicate(options)
       closeSentinelsAtOnce(this.driver)
       this.driver.on("error", this.onError)
       this.driver.on("ready", this.onReady)
@@ -141,9 +143,9 @@ export class Subscriber {
     const { driver } = this
     if (driver?.status !== "ready") return
     // The layer may be closing, and in ioredis 5 this timeout would outlast the connection and keep the process alive.
-    driver.options.socketTimeout = undefined
+    Object.assign(driver.options, { socketTimeout: undefined })
     driver.unsubscribe(channel).then(ignore, ignore)
-    driver.options.socketTimeout = subscriberOptions.socketTimeout
+    Object.assign(driver.options, { socketTimeout: subscriberOptions.socketTimeout })
   }
 
   private settleAll(reason: BackendReason): void {

@@ -12,7 +12,8 @@ export interface LogLine {
 const levelOf = (name: string, args: ReadonlyArray<Node>): string | undefined => {
   if (name === "warn" || name === "warnIn") return "Warning"
   const [, own] = /^log(Debug|Info|Warning|Error)$/.exec(name) ?? []
-  const given = args.flatMap((each) => each.type === "Literal" ? [String(each.value)] : [])
+  const given = args.map((each) => each.type === "ConditionalExpression" ? each.alternate : each)
+    .flatMap((each) => each.type === "Literal" ? [String(each.value)] : [])
   return own ?? given.find((value) => /^(Debug|Info|Warning|Error)$/.test(value))
 }
 
