@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Logger, Option, Schedule } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { readFileSync, writeFileSync } from "node:fs"
+import { createRequire } from "node:module"
 import type { Socket } from "node:net"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { relay } from "../support/servers/relay.ts"
@@ -70,6 +71,10 @@ const behindGateway = Effect.fnUntraced(function*({ url: started }: Server) {
   return { forget, key: own, met, provide }
 }, Effect.provide(Logger.layer([])))
 
+/** Version 4.0 of this driver can't end a statement, so a full pool of silent connections stays full. */
+const keepsSilentConnections = ({ name }: Server): boolean =>
+  name === "mysql" && createRequire(import.meta.url)("@effect/sql-mysql2/package.json").version.startsWith("4.0.")
+
 const quiet = Effect.provide(Logger.layer([]))
 
 describe.concurrent.each(servers)("forgotten connections to $name", (server) => {
@@ -86,12 +91,16 @@ describe.concurrent.each(servers)("forgotten connections to $name", (server) => 
       quiet
     ), 120_000)
 
-  it.live("after silence, a caller with default options gets its free lock", () =>
-    Effect.gen(function*() {
-      const { forget, key, provide } = yield* behindGateway(server)
-      forget("silence")
-      assert.strictEqual(yield* provide(Lock.guard(Effect.succeed("ran"), key)), "ran")
-    }).pipe(quiet), 120_000)
+  it.live.skipIf(keepsSilentConnections(server))(
+    "after silence, a caller with default options gets its free lock",
+    () =>
+      Effect.gen(function*() {
+        const { forget, key, provide } = yield* behindGateway(server)
+        forget("silence")
+        assert.strictEqual(yield* provide(Lock.guard(Effect.succeed("ran"), key)), "ran")
+      }).pipe(quiet),
+    120_000
+  )
 
   for (const how of ["reset", "silence"] as const) {
     it.live(

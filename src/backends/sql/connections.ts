@@ -2,6 +2,7 @@
  * How many connections the client's pool has, and how many statements the locks can have in flight on them.
  */
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import type { SqlClient } from "effect/sql/SqlClient"
@@ -54,7 +55,16 @@ export const replaceableConnections = (client: SqlClient): Effect.Effect<number>
 export const countIdle = (client: SqlClient): Effect.Effect<number> | undefined => {
   const isKnown = "~@effect/sql-pg/PgClient" in client || "~@effect/sql-mysql2/MysqlClient" in client
   if (!isKnown || client.safe !== client) return undefined
-  const takeOne = Effect.orElseSucceed(Effect.timeoutOption(client.reserve, "1 millis"), Option.none)
+  const takeOne = Effect.gen(function*() {
+    const taken = yield* Latch.make()
+    const hold = Effect.scoped(Effect.all([client.reserve, taken.open, Effect.never]))
+    // An older `MysqlClient` can't stop waiting for a connection, so nobody waits for the end of this fiber.
+    yield* Effect.acquireRelease(
+      Effect.forkDetach(hold, { startImmediately: true }),
+      (fiber) => Effect.sync(() => fiber.interruptUnsafe())
+    )
+    return yield* Effect.timeoutOption(taken.await, "1 millis")
+  })
   return Effect.scoped(Effect.gen(function*() {
     const size = Math.min(yield* replaceableConnections(client), mostConnections)
     let idle = 0
