@@ -300,8 +300,9 @@ class IoredisClient implements RedisClient, ConnectionUser, Sender {
   }
 
   onUp(): void {
-    this.silentSince = undefined
     const waiting = [...this.waiting]
+    // The time that they have waited for this connection is not its silence.
+    this.silentSince = waiting.length > 0 ? this.deadlines.now() : undefined
     this.waiting.clear()
     for (const command of waiting) this.transmit(command, true)
     this.subscriber?.notifyAll()

@@ -1,10 +1,12 @@
 import { assert, describe, it, vi } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Scope } from "effect"
+import { Clock, Duration, Effect, Exit, Fiber, Scope } from "effect"
+import { TestClock } from "effect/testing"
 import { Redis as Driver } from "ioredis"
 import { Socket } from "node:net"
 import { script } from "../../../src/backends/redis/client.ts"
 import { connect } from "../../../src/backends/redis/ioredis.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
+import { relay } from "../../support/servers/relay.ts"
 import { failureOf, inTime, isInstalled, start, until } from "./redisLocks.ts"
 
 const now = { startImmediately: true } as const
@@ -39,6 +41,25 @@ const writesTo = (port: number) =>
   )
 
 describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
+  it.live("a new connection is kept if a command has spent its time waiting for it", () =>
+    Effect.gen(function*() {
+      const { server } = yield* start()
+      const gateway = yield* relay(server.port, {
+        onPiece: (piece) => void (piece.includes("ECHO") && gateway.set({ withholdReplies: true }))
+      })
+      const clock = yield* TestClock.make()
+      const connecting = connect({ url: `redis://127.0.0.1:${gateway.port}` }, "port-test")
+      const client = yield* Effect.provideService(connecting, Clock.Clock, clock)
+      gateway.set({ withholdRequests: true })
+      const late = yield* Effect.forkChild(Effect.flip(client.command("ECHO", ["a"], Duration.seconds(2))), now)
+      yield* clock.adjust("1900 millis")
+      gateway.heal("arrives")
+      yield* until("the connection is ready", Effect.sync(() => client.isReady()))
+      yield* clock.adjust("100 millis")
+      assert.strictEqual((yield* Fiber.join(late))._tag, "TimedOut")
+      assert.isTrue(client.isReady())
+    }))
+
   it.live("the client connects at the first command, and counts its connections", () =>
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
