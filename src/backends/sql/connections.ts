@@ -3,7 +3,6 @@
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
-import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { type Misconfigured, shape } from "../../LockError.ts"
@@ -63,12 +62,14 @@ export const countIdle = (client: SqlClient): Effect.Effect<number> | undefined 
       Effect.forkDetach(hold, { startImmediately: true }),
       (fiber) => Effect.sync(() => fiber.interruptUnsafe())
     )
-    return yield* Effect.timeoutOption(taken.await, "1 millis")
+    yield* Effect.timeoutOption(taken.await, "1 millis")
+    // On a busy machine the timer fires before the latch wakes anybody.
+    return taken.isOpen()
   })
   return Effect.scoped(Effect.gen(function*() {
     const size = Math.min(yield* replaceableConnections(client), mostConnections)
     let idle = 0
-    while (idle < size && Option.isSome(yield* takeOne)) idle++
+    while (idle < size && (yield* takeOne)) idle++
     return idle
   }))
 }
