@@ -4,8 +4,8 @@ import { type CodeBlock, isTest, isWhole } from "./CodeBlock.ts"
 
 /** Each ending follows the one block that has its text. */
 const endings: Readonly<Record<string, string>> = {
-  // Each variant with a free lock, a lock that is taken, a lease that is lost, and a server that is down.
-  "const continues =": `
+  // With a free lock, a lock that is taken, and a server that is down.
+  "Effect.provide(handled, locks)": `
     import { Fiber, Layer, Logger } from "effect"
     import * as MemoryLock from "effect-lock/layers/Memory"
     import { Doubles, FaultyBackend } from "effect-lock/testing"
@@ -14,7 +14,6 @@ const endings: Readonly<Record<string, string>> = {
 
     const down = Layer.tap(FaultyBackend.layer(MemoryLock.layer()), (context) =>
       Effect.provide(FaultyBackend.FaultyBackend.use(({ inject }) => inject({ _tag: "Outage" })), context))
-    const losing = Doubles.loseAfter(MemoryLock.layer({ defaults: { ttl: "1 second" } }), 0)
     const infos = Logger.layer([Logger.make(({ logLevel, message }) =>
       logLevel === "Info" && console.log(String(message)))])
     const show = (self: Effect.Effect<void, { _tag: string }, LockBackend>, layer: Layer.Layer<LockBackend>) =>
@@ -24,10 +23,8 @@ const endings: Readonly<Record<string, string>> = {
         console.log(yield* Fiber.join(fiber))
       }).pipe(Effect.provide(layer), Effect.provide([infos, TestClock.layer()]), Effect.runPromise)
 
-    await show(stops, losing) // prints: LockLost
-    await show(continues, losing) // prints: done
-    await show(guarded, MemoryLock.layer()) // prints: done
-    await show(limited, Doubles.alwaysContended()) // prints: LockContended
+    await show(handled, MemoryLock.layer()) // prints: closing the books
+    // prints: done
     await show(handled, Doubles.alwaysContended()) // prints: the lock is taken
     // prints: done
     await show(handled, down) // prints: the server failed
