@@ -80,6 +80,8 @@ export class Grant implements Hold, TimerEntry {
   readonly renewal: Renewal
   dueAt = 0
   heapIndex = -1
+  /** Its index in `Grants`, or −1. */
+  index = -1
   holder: HeldLease | undefined
   handOvers = 0
   options: ResolvedOptions

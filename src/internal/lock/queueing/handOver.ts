@@ -8,6 +8,7 @@ import { elapsedForTrust, roundOff, type Stamp } from "../../../Lease.ts"
 import type { ResolvedOptions } from "../../../LockOptions.ts"
 import { isSamePart, type Part, reader } from "../../contract/parts.ts"
 import { Grant, type Granted, type Successors } from "../holding/grant.ts"
+import type { Grants } from "../holding/grants.ts"
 import type { Link } from "../sending/link.ts"
 import { signalWithin } from "../support/waitForCallback.ts"
 import type { LocalQueue, LocalWaiter, Place } from "./localQueue.ts"
@@ -28,7 +29,7 @@ const minYield = 5
 /** Makes a grant, and ties it to the queue of its key until it is forgotten. */
 export class HandOvers implements Successors {
   readonly grant: Grant
-  private readonly leases: Set<Grant>
+  private readonly leases: Grants
   private readonly queue: LocalQueue
   /** When the backend's reply came. */
   private readonly since: Stamp
@@ -37,14 +38,15 @@ export class HandOvers implements Successors {
   private turn: Place | undefined
 
   constructor(
-    link: Link & { leases: Set<Grant> },
+    link: Link & { leases: Grants },
     queue: LocalQueue,
     first: LocalWaiter,
     granted: Granted,
     now: Stamp
   ) {
     this.grant = new Grant(link, first.request, granted, this, now)
-    this.leases = link.leases.add(this.grant)
+    this.leases = link.leases
+    this.leases.add(this.grant)
     this.queue = queue
     this.since = now
     this.turn = first.place

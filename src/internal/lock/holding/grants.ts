@@ -1,0 +1,35 @@
+/**
+ * The grants of one backend instance, in no order.
+ *
+ * Not a Set: one that is rebuilt every few locks leaves a chain of old tables, which keep ended grants alive until the
+ * next full garbage collection.
+ */
+import type { Grant } from "./grant.ts"
+
+/** Each grant knows its index here. */
+export class Grants implements Iterable<Grant> {
+  private readonly all: Array<Grant> = []
+
+  get size(): number {
+    return this.all.length
+  }
+
+  add(grant: Grant): void {
+    grant.index = this.all.push(grant) - 1
+  }
+
+  /** Does nothing the second time. */
+  delete(grant: Grant): void {
+    const { index } = grant
+    if (index < 0) return
+    grant.index = -1
+    const last = this.all.pop()!
+    if (last === grant) return
+    this.all[index] = last
+    last.index = index
+  }
+
+  [Symbol.iterator](): Iterator<Grant> {
+    return this.all.slice().values()
+  }
+}
