@@ -15,6 +15,8 @@ import type { ModelNode } from "./master.ts"
 interface Link {
   resets: number
   last: number
+  /** What has arrived while the node is stopped. */
+  readonly unread: Array<() => void>
 }
 
 /** The network of one simulation. */
@@ -34,7 +36,7 @@ export class QuorumNetwork {
 
   private linkOf(process: Process, node: ModelNode): Link {
     const name = `${process.id}/${node.options.id}`
-    const link = this.links.get(name) ?? { resets: 0, last: 0 }
+    const link = this.links.get(name) ?? { resets: 0, last: 0, unread: [] }
     this.links.set(name, link)
     return link
   }
@@ -91,15 +93,16 @@ export class QuorumNetwork {
       const isCut = () => (this.cut.get(`${process.id}/${node.options.id}`) ?? 0) > world.now
 
       const arrive = (then: (reply: A) => void): void => {
-        if (node.isDown || isCut()) {
-          process.hampered++
-          return
+        if (node.isDown || isCut()) process.hampered++
+        else {
+          link.unread.push(() => node.isDown || isCut() ? process.hampered++ : then(work()))
+          read()
         }
-        if (node.stoppedUntil > world.now) {
-          world.after(node.stoppedUntil - world.now, () => arrive(then))
-          return
-        }
-        then(work())
+      }
+      // A node that was stopped reads its requests in order, also if it was stopped again meanwhile.
+      const read = (): void => {
+        if (node.stoppedUntil > world.now) world.after(node.stoppedUntil - world.now, read)
+        else for (const request of link.unread.splice(0)) request()
       }
       const answer = (reply: A, asOf: number) => {
         // A connection that was made anew brings answers only to what was sent again over it: here, all of it is.
