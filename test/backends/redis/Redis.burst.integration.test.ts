@@ -8,7 +8,7 @@ import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { execFileSync } from "node:child_process"
 import { redisServer } from "../../support/servers/RedisServer.ts"
-import { relay } from "../../support/servers/relay.ts"
+import { type Faults, relay } from "../../support/servers/relay.ts"
 import { isInstalled, until, verbs, verbsWithin, visitor } from "./redisLocks.ts"
 
 const layers = [
@@ -23,9 +23,11 @@ const layers = [
 
 const options = { ttl: "10 seconds", operationTimeout: "1 second", outageBudget: "5 minutes" } as const
 
+const nextTurn = Effect.callback<void>((resume) => void setImmediate(() => resume(Effect.void)))
+
 describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
   for (const { layer, name, servers } of layers) {
-    const linesUntil = (text: string, faults: { readonly drip: number } | { readonly withholdRequests: true }) =>
+    const linesUntil = (text: string, faults: Partial<Faults>) =>
       Effect.gen(function*() {
         const ways = yield* Effect.replicateEffect(Effect.flatMap(redisServer(), ({ port }) => relay(port)), servers)
         const urls = ways.map(({ port }) => `redis://127.0.0.1:${port}`)
@@ -35,6 +37,8 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
           yield* Lock.guard(Effect.void, "first", options)
           lines.length = 0
           for (const way of ways) way.set(faults)
+          // Redlock has not waited for its last node. Within two turns, an answer that has passed the relay is read.
+          yield* Effect.andThen(nextTurn, nextTurn)
           let orders = 0
           const order = Effect.suspend(() => Lock.guard(Effect.void, `order/${orders++}`, { ...options, wait: 2000 }))
           const burst = Effect.replicateEffect(Effect.ignore(order), 300, { concurrency: "unbounded" })
@@ -56,7 +60,7 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
 
     it.live(`${name} does not blame it for a silent server`, () =>
       Effect.gen(function*() {
-        const lines = yield* linesUntil("is unreachable", { withholdRequests: true })
+        const lines = yield* linesUntil("is unreachable", { withholdRequests: true, withholdReplies: true })
         const before = lines.slice(0, lines.findIndex((line) => line.includes("is unreachable")) + 1)
         assert.notMatch(before.join("\n"), /burst/)
       }), 180_000)
@@ -72,7 +76,7 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
       const before = yield* ids
       const asked = verbsWithin(Duration.seconds(1), backend).acquire("b", { key: "second" })
       // It starts after the sockets were read, so timers come next.
-      yield* Effect.callback<void>((resume) => void setImmediate(() => resume(Effect.void)))
+      yield* nextTurn
       const fiber = yield* Effect.forkChild(asked, { startImmediately: true })
       const end = performance.now() + 1100
       const keys = () => execFileSync("redis-cli", ["-p", String(port), "KEYS", "*second*"], { encoding: "utf8" })
