@@ -43,8 +43,9 @@ export const manyLeases = (
       ).pipe(Scope.provide(scope), Effect.provideService(LockBackend, backend), Effect.orDie)
       return { scope, leases }
     })
-    // Warms up, so that one-time allocations are not counted.
+    // Warms up, so that one-time allocations and the compiled code of renewals are not counted.
     const once = yield* hold(1000)
+    yield* pass
     yield* Scope.close(once.scope, Exit.void)
     const before = yield* heap
     const { leases, scope } = yield* hold(count)
