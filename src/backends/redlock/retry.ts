@@ -33,8 +33,8 @@ export const withRetry = <A>(
     },
     onFailure: (reason) => {
       if (!isConnectionError(reason) || down.has(quorum) || left() <= 1) return Effect.fail(reason)
-      // It ends before the core's timeout, whose error would not name the nodes.
-      return Effect.flatMap(awaitMajority(quorum, 0.9 * left()), (isBack) => {
+      // It ends just before the core's timeout, whose error would not name the nodes.
+      return Effect.flatMap(awaitMajority(quorum, left() - Math.min(left() / 10, 20)), (isBack) => {
         if (!isBack) down.add(quorum)
         if (!isBack || left() <= 1) return Effect.fail(reason)
         if (reason.outcome !== "none") onUnknown()
