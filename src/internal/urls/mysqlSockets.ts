@@ -14,6 +14,8 @@ export const socketsTo = (
     const open = new Set<Net.Socket>()
     const connect = () => {
       const socket = Net.connect(server)
+      // mysql2 does not pass an IP address on to TLS. Node.js then checks the certificate for this, or for "localhost".
+      if ("host" in server) Object.assign(socket, { _host: server.host })
       socket.setNoDelay(true)
       socket.once("connect", () => socket.setKeepAlive(true))
       open.add(socket)
