@@ -299,7 +299,9 @@ if (presentStores.includes(mongodb)) {
         Effect.gen(function*() {
           const servers = yield* Effect.replicateEffect(Stores.mongoServer(), 3, { concurrency: 3 })
           const hosts = servers.map(({ port }) => `127.0.0.1:${port}`)
-          const replSetInitiate = { _id: "locks", members: hosts.map((host, _id) => ({ _id, host })) }
+          // Only one of the survivors can be elected. Two can tie, and the second election then outlasts a lease.
+          const members = hosts.map((host, _id) => ({ _id, host, priority: _id < 2 ? 1 : 0 }))
+          const replSetInitiate = { _id: "locks", members }
           yield* promise(() => Stores.mongoCommand(Stores.mongoLocal(servers[0]!.port), "admin", { replSetInitiate }))
           const url = `mongodb://${hosts.join()}/app?replicaSet=locks`
           // All three have the data before one fails.
