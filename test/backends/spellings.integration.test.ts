@@ -173,7 +173,7 @@ describe("the place of a lock with an odd spelling", () => {
 const messagesWith = (
   variables: Readonly<Record<string, string | undefined>>,
   layer: Locks,
-  provider = ConfigProvider.fromEnv()
+  provider?: ConfigProvider.ConfigProvider
 ): Effect.Effect<string> => {
   const set = (values: typeof variables) =>
     Effect.sync(() => {
@@ -184,7 +184,10 @@ const messagesWith = (
       }
       return before
     })
-  const messages = Effect.provideService(messagesOf(layer), ConfigProvider.ConfigProvider, provider)
+  // An older `fromEnv` copies the variables when it is called.
+  const messages = Effect.suspend(() =>
+    Effect.provideService(messagesOf(layer), ConfigProvider.ConfigProvider, provider ?? ConfigProvider.fromEnv())
+  )
   return Effect.acquireUseRelease(set(variables), () => Effect.map(messages, (lines) => lines.join("\n")), set)
 }
 
