@@ -4,11 +4,8 @@ import { Effect, Option, type Scope } from "effect"
 import { withLock, withLockIfAvailable } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as Sql from "effect-lock/layers/Sql"
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
-import { tmpdir } from "node:os"
-import * as path from "node:path"
 import { mysqlClient, on, type Open, postgresClient } from "../../backends/sql/clients.ts"
-import { certificate } from "../../support/servers/certificate.ts"
+import { certificate, filesOf } from "../../support/servers/certificate.ts"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
@@ -16,19 +13,7 @@ import { hasPostgres, postgresServer } from "../../support/servers/PostgresServe
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
-/** The files of a self-signed certificate, readable by servers that run as another user. */
-const files = oncePerFile(Effect.gen(function*() {
-  const folder = yield* Effect.acquireRelease(
-    Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-hosting-"))),
-    (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
-  )
-  chmodSync(folder, 0o755)
-  const [cert, key] = [path.join(folder, "cert"), path.join(folder, "key")]
-  const own = yield* certificate
-  writeFileSync(cert, own.cert)
-  writeFileSync(key, own.key)
-  return { cert, key }
-}))
+const files = oncePerFile(Effect.flatMap(certificate, filesOf))
 
 const withTable = (root: Open, database: string, client: Open) =>
   Effect.scoped(Effect.gen(function*() {

@@ -4,26 +4,14 @@ import { Effect, Redacted } from "effect"
 import { Lock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as Sql from "effect-lock/layers/Sql"
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
-import { tmpdir } from "node:os"
-import * as path from "node:path"
 import { mysqlClient, on } from "../../backends/sql/clients.ts"
-import { certificateFor } from "../../support/servers/certificate.ts"
+import { certificateFor, filesOf } from "../../support/servers/certificate.ts"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
 /** Starts a server with a trusted certificate for `name`. Returns a read through 127.0.0.1. */
 const serverNamed = Effect.fnUntraced(function*(name: string) {
-  const folder = yield* Effect.acquireRelease(
-    Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-identity-"))),
-    (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
-  )
-  // The server runs as another user.
-  chmodSync(folder, 0o755)
-  const [cert, key] = [path.join(folder, "cert"), path.join(folder, "key")]
-  const own = yield* certificateFor(name)
-  writeFileSync(cert, own.cert)
-  writeFileSync(key, own.key)
+  const { cert, key } = yield* Effect.flatMap(certificateFor(name), filesOf)
   const { port } = yield* mariadbServer(`--ssl-cert=${cert}`, `--ssl-key=${key}`)
   yield* on(yield* mysqlClient(port))(Sql.migrate())
   return (mode: string) => {

@@ -1,7 +1,7 @@
 /** A certificate that signs itself; needs openssl. */
 import { Effect } from "effect"
 import { execFileSync } from "node:child_process"
-import { mkdtempSync, readFileSync, rmSync } from "node:fs"
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 
@@ -28,3 +28,16 @@ export const certificateFor = (name: string): Effect.Effect<Certificate> =>
 
 /** For 127.0.0.1. */
 export const certificate: Effect.Effect<Certificate> = certificateFor("IP:127.0.0.1")
+
+/** Writes a certificate to files that a server can read, although it runs as another user. Returns their paths. */
+export const filesOf = Effect.fnUntraced(function*(own: Certificate) {
+  const folder = yield* Effect.acquireRelease(
+    Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-certificate-"))),
+    (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
+  )
+  chmodSync(folder, 0o755)
+  const [cert, key] = [path.join(folder, "cert"), path.join(folder, "key")]
+  writeFileSync(cert, own.cert)
+  writeFileSync(key, own.key)
+  return { cert, key }
+})
