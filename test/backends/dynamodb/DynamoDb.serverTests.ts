@@ -2,6 +2,8 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as DynamoDb from "effect-lock/layers/DynamoDb"
+import { once } from "node:events"
+import { connect } from "node:net"
 import * as Stores from "../../support/servers/stores.ts"
 import { tried } from "../records/clients/locks.ts"
 import { assertPrunesOldLock, old, scopedClient, type Tests, twoDays } from "../records/clients/serverTests.ts"
@@ -9,6 +11,15 @@ import { assertPrunesOldLock, old, scopedClient, type Tests, twoDays } from "../
 const { promise } = Effect
 
 export const dynaliteTests: Tests = (port) => {
+  it.live("the test server survives a connection that ends in the middle of a request", () =>
+    Effect.gen(function*() {
+      const server = yield* Stores.dynalite.start
+      const halfRequest = "POST / HTTP/1.1\r\nHost: dynalite\r\nContent-Length: 2\r\n\r\n{"
+      yield* promise(() => once(connect(server.port, "127.0.0.1").resume().end(halfRequest), "close"))
+      const locks = yield* DynamoDb.make({ table: "locks", options: Stores.awsOptions(server.port) })
+      assert.strictEqual(yield* tried(Effect.succeed(locks)), "granted")
+    }))
+
   it.live("the layer refuses a missing table, and one with another key", () =>
     Effect.gen(function*() {
       const at = yield* port

@@ -153,7 +153,7 @@ export const dynalite: Store = {
   ...{ name: "dynalite", program: "dynalite", isDurable: false, ...aws("dynamodb", "locks") },
   start: serverProcess({
     name: "dynalite",
-    command: ({ port }) => ["dynalite", "--host", host, "--port", String(port), "--createTableMs", "0"],
+    command: ({ port }) => [process.execPath, path.join(import.meta.dirname, "dynaliteProcess.ts"), host, String(port)],
     answers: speaksHttp
   }).pipe(prepared((port) => createTable(port, "locks")))
 }
