@@ -113,6 +113,8 @@ export class ServerLock implements Truth {
       return "Broken"
     }
     this.draining = true
+    // A draining lock is refused even to its own owner's retries, so the operator counts as another holder.
+    this.grants.push({ ...held, ownerId: "operator", from: this.world.now })
     return "Draining"
   }
 

@@ -130,7 +130,7 @@ export const modelledStore = (
 /** One lock's record in the store, and its grants. */
 class LockTruth implements Truth {
   readonly given: Array<Grant> = []
-  /** A reservation is contention too, for as long as the record shows it. */
+  /** A reservation or an operator's drain is contention too, for as long as the record shows it. */
   readonly reserved: Array<Grant> = []
   last: Applied | undefined
   /** Whether the last grant followed a reservation of a waiter that is gone, which may have kept it waiting. */
@@ -178,7 +178,8 @@ export const recordsModel = (traits?: StoreTraits) => (of: Surroundings): Model 
     truth.last = applied
     world.note(`store: ${record.state} ${record.ownerId}`, Number(record.number % 1_000_000_000n))
     for (const each of truth.reserved) each.until = Math.min(each.until, world.now)
-    for (const { ownerId } of record.parts ?? []) {
+    const drain = record.state === "draining" && !record.ownerId.startsWith("closed:") ? [{ ownerId: "operator" }] : []
+    for (const { ownerId } of [...record.parts ?? [], ...drain]) {
       truth.reserved.push({ ownerId, fence: 0, expiresAt: Infinity, from: world.now, until: Infinity })
     }
     const last = truth.given.at(-1)
