@@ -17,7 +17,7 @@ import { ttl } from "../../../../src/testing/simulation/Faults.ts"
 import type { Surroundings } from "../../../../src/testing/simulation/Model.ts"
 import type { Process } from "../../../../src/testing/simulation/Process.ts"
 import { type Chance, chance } from "../../../../src/testing/simulation/World.ts"
-import { observed } from "../observedBackend.ts"
+import { observed, type OnAttempt } from "../observedBackend.ts"
 import { ModelClient } from "./client.ts"
 import { Events, type RedisFaults } from "./faults.ts"
 import type { Reply } from "./lua.ts"
@@ -113,7 +113,8 @@ export class Testbed {
   /** The backend of one process; `through` stands between it and its client. */
   open(
     process: Process,
-    through: (client: ModelClient) => ModelClient = identity
+    through: (client: ModelClient) => ModelClient = identity,
+    onAttempt?: OnAttempt
   ): Effect.Effect<LockBackend["Service"], LockBackendError, Scope.Scope> {
     return Effect.gen({ self: this }, function*() {
       // All faults end before the last caller runs.
@@ -124,7 +125,7 @@ export class Testbed {
       const context = Context.add(process.context, Scope.Scope, yield* Effect.scope)
       const locks = Operations.make(client, names, new EvictionCheck(client, false), context)
       const service = yield* build(backend, Effect.succeed(locks), (locks) => implementation(locks, {}))
-      const { renew, tryAcquire } = observed(service, this.of, process)
+      const { renew, tryAcquire } = observed(service, this.of, process, onAttempt)
       const lasting = Duration.millis(this.life)
       return Object.assign(service, {
         tryAcquire: (request: Parameters<typeof tryAcquire>[0]) => tryAcquire({ ...request, ttl: lasting }),

@@ -123,7 +123,8 @@ const callOf = (call: Call): Effect.Effect<void> =>
   Effect.suspend(() => {
     const { checker, name, part, host: { backend, of: { oracles, world }, process } } = call
     const { troubles } = process
-    const before = { isOut: process.isOut.has(key), knowsAsOf: process.knowsAsOf.get(key) ?? 0, troubles }
+    const isOut = checker.queueOutages.onCall(backend, key) || process.isOut.has(key)
+    const before = { isOut, knowsAsOf: process.knowsAsOf.get(key) ?? 0, troubles }
     world.note(`${name} wants ${part.permits} of ${part.limit}`)
     return Effect.andThen(Effect.sync(() => checker.onCall(name, part)), wayOf(call)).pipe(
       Effect.provideService(LockBackend, backend),

@@ -19,6 +19,7 @@ import type { RedisFaults } from "../faults.ts"
 import { type Reply, ReplyError } from "../lua.ts"
 import { type Arrival, names, scriptNames, type ScriptTexts, Testbed } from "../testbed.ts"
 import { QueueConfirmations } from "./queueConfirmations.ts"
+import { QueueOutages } from "./queueOutages.ts"
 import { rules } from "./scriptRules.ts"
 import { fits, type Held, type State, stateOf, type Waiting, words } from "./state.ts"
 
@@ -50,6 +51,7 @@ export class Checker implements Truth {
   maxTrusted = 0
   /** The owner ids of callers that join the queue and then send nothing. */
   readonly deserters = new Set<string>()
+  readonly queueOutages = new QueueOutages(this.deserters)
   private readonly confirmations = new QueueConfirmations()
   /** Since when a deserter has been first, with a waiter of this version behind it. */
   private desertedSince = Infinity

@@ -45,7 +45,8 @@ export const simulate = (
   const model: Model = {
     truthOf: () => checker,
     restart: checker.restart,
-    open: (process) => checker.testbed.open(process, isOld(process.id) ? withoutParts : undefined)
+    open: (process) =>
+      checker.testbed.open(process, isOld(process.id) ? withoutParts : undefined, checker.queueOutages.onAttempt)
   }
   const hostOf = (id: number) => new ProcessBackend(of, model, new Process(world, id, seed, rate()), [key], undefined)
 
