@@ -4,6 +4,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Simulation } from "effect-lock/testing"
 import { withChange } from "./changedSources.ts"
+import { withStaleOutage } from "./outageMutants.ts"
 import { recordsModel } from "./records/model.ts"
 import { redisMixes } from "./redis/mixes.ts"
 import * as Parts from "./redis/parts/simulate.ts"
@@ -34,13 +35,10 @@ describe("a caller that is queued behind a failed attempt", () => {
   })
 
   it("control: a queue that keeps its outage after a reply to its head is detected", () =>
-    withChange(
-      { file: "internal/lock/queueing/localQueue.ts", find: "this.outage = undefined", replace: "" },
-      async (load) => {
-        const { simulate } = await load<typeof Parts>("test/stress/simulation/redis/parts/simulate.ts")
-        const reportsStaleOutage = (seed: number) =>
-          simulate(seed, redisMixes["redis/network"]).violations.some(({ detail }) => detail.includes("an outage"))
-        assert.isTrue(Array.from({ length: 200 }, (_, seed) => seed).some(reportsStaleOutage))
-      }
-    ))
+    withChange(withStaleOutage, async (load) => {
+      const { simulate } = await load<typeof Parts>("test/stress/simulation/redis/parts/simulate.ts")
+      const reportsStaleOutage = (seed: number) =>
+        simulate(seed, redisMixes["redis/network"]).violations.some(({ detail }) => detail.includes("an outage"))
+      assert.isTrue(Array.from({ length: 200 }, (_, seed) => seed).some(reportsStaleOutage))
+    }))
 })
