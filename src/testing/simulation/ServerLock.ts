@@ -112,9 +112,8 @@ export class ServerLock implements Truth {
       this.free(held)
       return "Broken"
     }
+    this.recordDrain(held)
     this.draining = true
-    // A draining lock is refused even to its own owner's retries, so the operator counts as another holder.
-    this.grants.push({ ...held, ownerId: "operator", from: this.world.now })
     return "Draining"
   }
 
@@ -161,6 +160,24 @@ export class ServerLock implements Truth {
     this.grants.push(grant)
     this.oracles.onGrant(this.key, ownerId, grant.fence)
     return grant
+  }
+
+  /**
+   * Adds a placeholder to `grants` that lasts from now until `held` ends.
+   *
+   * While a lock drains, the server refuses every attempt, even a retry by an owner that never got the reply to its
+   * grant. That owner correctly fails with `LockContended`. The invariants accept this error only if `grants` shows
+   * another owner at that time, which the placeholder provides.
+   */
+  private recordDrain(held: Grant): void {
+    this.grants.push({
+      ...held,
+      ownerId: "operator",
+      from: this.world.now,
+      get until() {
+        return held.until
+      }
+    })
   }
 
   /** Starts a cooldown: for `millis`, the lock is held by a placeholder owner id and cannot be renewed. */

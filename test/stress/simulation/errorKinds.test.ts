@@ -39,6 +39,8 @@ describe("a caller that is queued behind a failed attempt", () => {
       const { simulate } = await load<typeof Parts>("test/stress/simulation/redis/parts/simulate.ts")
       const reportsStaleOutage = (seed: number) =>
         simulate(seed, redisMixes["redis/network"]).violations.some(({ detail }) => detail.includes("an outage"))
-      assert.isTrue(Array.from({ length: 200 }, (_, seed) => seed).some(reportsStaleOutage))
+      const failingSeed = Array.from({ length: 200 }, (_, seed) => seed).find(reportsStaleOutage)
+      assert.isDefined(failingSeed)
+      assert.deepStrictEqual(Parts.simulate(failingSeed, redisMixes["redis/network"]).violations, [])
     }))
 })

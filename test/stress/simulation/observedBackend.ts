@@ -7,7 +7,7 @@ import type { Simulation } from "effect-lock/testing"
 import type { AcquireRequest } from "../../../src/LockBackend.ts"
 import type { Process } from "../../../src/testing/simulation/Process.ts"
 
-/** Is told the outcome of each attempt to acquire a lock. */
+/** A callback that receives the outcome of each attempt to acquire a lock. */
 export type OnAttempt = (
   backend: LockBackend["Service"],
   request: AcquireRequest,

@@ -1,7 +1,7 @@
 /**
  * Tracks which processes have callers that are queued behind a failed attempt, and so may report an outage.
  *
- * A caller that does not wait for permits or a read lock bypasses the local queue. The reply that it gets does not end
+ * A non-blocking call for permits or a read lock may bypass the local queue. The reply that it gets does not end
  * the outage for the queued callers: its refusal may be caused by the unanswered attempt of the queue's head.
  */
 import type { LockBackend } from "../../../../../src/LockBackend.ts"
