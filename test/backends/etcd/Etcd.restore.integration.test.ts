@@ -1,6 +1,7 @@
 /** An etcd that is restored from an earlier state, or killed, while a program keeps running. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Option } from "effect"
+import { TestClock } from "effect/testing"
 import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { backend, base64, grantOf, keysUnder, leases, sendToEtcd } from "./etcdLocks.ts"
@@ -62,16 +63,18 @@ describe.skipIf(!isInstalled("etcd"))(
   "etcd that is killed while a lock is being acquired",
   { concurrent: true },
   () => {
-    it.live("etcd restarts without the lock if only the lease had been created", () =>
+    // The backend runs on the test clock, so its request for the lease can't time out before a slow etcd has answered.
+    it.effect("etcd restarts without the lock if only the lease had been created", () =>
       Effect.gen(function*() {
         // Everything is written to the disk at once, so that what is there does not depend on when it is killed.
-        const server = yield* etcdServer("--backend-batch-limit", "1")
+        const server = yield* TestClock.withLive(etcdServer("--backend-batch-limit", "1"))
         const [tried, leased] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+        const earlyTransaction = TestClock.withLive(Effect.timeoutOption(tried.await, 300))
         // The lease is created after any early transaction has been refused for lack of it. Later transactions are never
         // sent.
         const a = yield* backend({ endpoints: [server.url] }, (path, _body, send) =>
           path === "lease/grant"
-            ? Effect.andThen(Effect.timeoutOption(tried.await, 300), Effect.ensuring(send, leased.open))
+            ? Effect.andThen(earlyTransaction, Effect.ensuring(send, leased.open))
             : path === "kv/txn" && !leased.isOpen()
             ? Effect.ensuring(send, tried.open)
             : Effect.never)
@@ -79,7 +82,7 @@ describe.skipIf(!isInstalled("etcd"))(
         yield* leased.await
         yield* Fiber.interrupt(attempt)
         yield* server.kill
-        yield* server.start
+        yield* TestClock.withLive(server.start)
         assert.lengthOf(yield* leases(server.url), 1)
         assert.deepStrictEqual(yield* keysUnder(server.url, "effect-lock/test/locks/"), [])
       }))
