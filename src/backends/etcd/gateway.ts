@@ -204,32 +204,42 @@ const send = <A extends Answer>(
     const isWrite = !readOnlyPaths.has(message.path)
     let failures = 0
     let lastFailure: EtcdFailure | undefined
+    let timeouts = 0
     while (true) {
       const remainingMillis = limits.deadline - (yield* monotonic)
       if (remainingMillis <= 0) return yield* Effect.fail(lastFailure ?? outOfTime(limits))
       const member = gateway.preferred
+      const timeout = timeoutOf(gateway, limits, message, timeouts)
       const result = yield* Effect.result(
-        sendToMember(gateway, member, message, Math.min(limits.requestTimeout, remainingMillis), decode)
+        sendToMember(gateway, member, message, Math.min(timeout, remainingMillis), decode)
       )
       if (Result.isSuccess(result)) {
         gateway.preferred = member
         limits.mayHaveChanged ||= isWrite
         return yield* recordHeader(gateway, result.success)
       }
-      lastFailure = result.failure
-      if (isWrite && mayBeApplied(lastFailure)) {
+      const { failure } = result
+      const hasTimedOut = failure._tag === "TimedOut"
+      // The deadline may leave the last try only a moment. Its timeout would mislead, so report the one before it.
+      const wasCutShort = hasTimedOut && remainingMillis < timeout && lastFailure?._tag === "TimedOut"
+      if (!wasCutShort) lastFailure = failure
+      if (isWrite && mayBeApplied(failure)) {
         limits.mayHaveChanged = true
-        limits.unanswered ||= isTransient(lastFailure)
+        limits.unanswered ||= isTransient(failure)
       }
-      if (!isTransient(lastFailure)) return yield* Effect.fail(lastFailure)
+      if (!isTransient(failure)) return yield* Effect.fail(failure)
       failOver(gateway, member)
       // Timeouts are retried until the deadline. Other failures can be instant, so limit them to one try per member,
       // plus one in case a connection broke while it was idle.
-      if (lastFailure._tag !== "TimedOut" && ++failures > gateway.endpoints.length) {
-        return yield* Effect.fail(lastFailure)
-      }
+      if (hasTimedOut) timeouts++
+      else if (++failures > gateway.endpoints.length) return yield* Effect.fail(failure)
     }
   })
+
+// Returns the timeout of a request's next try, after `timeouts` tries have timed out. etcd checks a password with
+// bcrypt, which is slow on purpose. So a login gets twice the time whenever it has timed out on every member.
+const timeoutOf = ({ endpoints }: Gateway, { requestTimeout }: Limits, { path }: Message, timeouts: number): number =>
+  path === loginPath ? requestTimeout * 2 ** Math.floor(timeouts / endpoints.length) : requestTimeout
 
 // Records a response's cluster id and revision. Fails if the id differs from that of earlier responses, because two
 // clusters could each grant the same lock.
@@ -246,7 +256,9 @@ const recordHeader = <A extends Answer>(gateway: Gateway, answer: A): Effect.Eff
   return Effect.fail(new Misconfigured({ detail }))
 }
 
-const readOnlyPaths = new Set(["kv/range", "lease/timetolive", "auth/authenticate"])
+const loginPath = "auth/authenticate"
+
+const readOnlyPaths = new Set(["kv/range", "lease/timetolive", loginPath])
 
 const outOfTime = ({ requestTimeout }: Limits): TimedOut =>
   new TimedOut({ detail: "no time was left to send the request", after: Duration.millis(requestTimeout) })
@@ -289,7 +301,7 @@ const login = (
       if (auth === undefined || gateway.token !== refused) return Effect.succeed(gateway.token)
       const body = { name: auth.user, password: Redacted.value(auth.password) }
       return Effect.map(
-        send(gateway, limits, { path: "auth/authenticate", body, token: undefined }, decodeLogin),
+        send(gateway, limits, { path: loginPath, body, token: undefined }, decodeLogin),
         ({ token }) => {
           gateway.token = token
           gateway.hasWorked = true

@@ -2,7 +2,7 @@
  * Attempts, endpoints and watches in virtual time, on members that the test simulates.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Fiber, Schema } from "effect"
+import { Clock, Duration, Effect, Fiber, Redacted, Schema } from "effect"
 import { HttpClient, HttpClientResponse } from "effect/http"
 import { TestClock } from "effect/testing"
 import * as Gateway from "../../../src/backends/etcd/gateway.ts"
@@ -14,7 +14,11 @@ const now = { startImmediately: true } as const
 
 type Play = (member: string, path: string) => Effect.Effect<Response | "hangs">
 
-const scriptedGateway = (play: Play, endpoints: ReadonlyArray<string> = ["http://a", "http://b", "http://c"]) => {
+const scriptedGateway = (
+  play: Play,
+  endpoints: ReadonlyArray<string> = ["http://a", "http://b", "http://c"],
+  auth?: Gateway.Gateway["auth"]
+) => {
   const sent: Array<readonly [at: number, member: string, path: string]> = []
   const client = HttpClient.make((request, url) =>
     Effect.gen(function*() {
@@ -24,7 +28,7 @@ const scriptedGateway = (play: Play, endpoints: ReadonlyArray<string> = ["http:/
       return answer === "hangs" ? yield* Effect.never : HttpClientResponse.fromWeb(request, answer)
     })
   )
-  return { sent, gateway: Gateway.make({ client, endpoints, auth: undefined }) }
+  return { sent, gateway: Gateway.make({ client, endpoints, auth }) }
 }
 
 const header = { cluster_id: "1", raft_term: "1", revision: "5" }
@@ -55,6 +59,46 @@ describe("a request to a cluster", () => {
         assert.strictEqual((yield* Fiber.join(fiber))._tag, "TimedOut")
         assert.deepStrictEqual(sent.map(([at, member]) => [at - from, member]), attempts.map((each) => [...each]))
       }
+    }))
+
+  it.effect("a timeout reports how long a member was given, and not the rest of the budget", () =>
+    Effect.gen(function*() {
+      const { gateway } = scriptedGateway(() => Effect.succeed("hangs"))
+      const fiber = yield* Effect.forkChild(Effect.flip(sendRequest(gateway, 3200)), now)
+      yield* TestClock.adjust(3200)
+      assert.propertyVal(yield* Fiber.join(fiber), "detail", "no answer from c within 1s")
+    }))
+
+  it.effect.each([
+    { loginMillis: 1500, budget: 5000, sentAt: [0, 1000, 2000, 3000] },
+    { loginMillis: 3000, budget: 15_000, sentAt: [0, 1000, 2000, 3000, 5000, 7000, 9000] }
+  ])(
+    "a login that takes $loginMillis ms succeeds within a budget of $budget ms",
+    ({ budget, loginMillis, sentAt }) =>
+      Effect.gen(function*() {
+        const slowLogin = Effect.delay(Effect.sync(() => json({ header, token: "t" })), loginMillis)
+        const { gateway, sent } = scriptedGateway(
+          (_, path) => path === "/v3/auth/authenticate" ? slowLogin : Effect.succeed(json({ header })),
+          undefined,
+          { user: "u", password: Redacted.make("p") }
+        )
+        const fiber = yield* Effect.forkChild(sendRequest(gateway, budget), now)
+        yield* TestClock.adjust(budget)
+        yield* Fiber.join(fiber)
+        assert.deepStrictEqual(sent.filter(([, , path]) => path === "/v3/auth/authenticate").map(([at]) => at), sentAt)
+      })
+  )
+
+  it.effect("a login reaches the last member within its budget if all others are silent", () =>
+    Effect.gen(function*() {
+      const { gateway } = scriptedGateway(
+        (member) => Effect.succeed(member === "c" ? json({ header, token: "t" }) : "hangs"),
+        undefined,
+        { user: "u", password: Redacted.make("p") }
+      )
+      const fiber = yield* Effect.forkChild(sendRequest(gateway, 1500), now)
+      yield* TestClock.adjust(1500)
+      assert.deepStrictEqual(yield* Fiber.join(fiber), { header })
     }))
 
   it.effect("later requests go to the member that answered", () =>
