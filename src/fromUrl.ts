@@ -72,7 +72,9 @@ export interface ConfigOptions extends Options {
  * - PostgreSQL: libpq's options work as in `psql`, and `host` may be the directory of a socket. The default `sslmode`
  *   is `prefer`, or `verify-full` if there is an `sslrootcert`. `prefer`, `allow` and `require` check the certificate
  *   only if there is an `sslrootcert`. `verify-ca` checks it without its name, and `no-verify` never checks it.
- *   `sslrootcert=system` uses Node's CA certificates and checks the name too. `ssl=true` means `require`.
+ *   `sslrootcert=system` uses Node's CA certificates and checks the name too. The option `ssl` takes the same modes.
+ *   `ssl=true` means `require`, and `ssl=1` means `verify-full`. `ssl=false` and `ssl=0` mean `disable`, or
+ *   `verify-full` if the URL names a certificate or key.
  *   `gssencmode` and `target_session_attrs` are ignored. Channel binding is unsupported, so `channel_binding=require`
  *   logs a warning if the server would not pass `verify-full`. `pgbouncer=true` turns off prepared statements.
  * - The options of Prisma, node-postgres, Postgres.js and mysql2 for their pools, timeouts and results are ignored, and

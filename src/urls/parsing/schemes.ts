@@ -86,14 +86,16 @@ const redlock = {
   ...redisConnection
 } as const
 
+const postgresSslModes = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full", "no-verify"] as const
+
 // These are libpq's names, except for `table`, `connections`, `wakeUp` and `pgbouncer`.
 const postgres = {
   ...common,
   table: "text",
   connections: "count",
   wakeUp: ["poll", "listen"],
-  sslmode: ["disable", "allow", "prefer", "require", "verify-ca", "verify-full", "no-verify"],
-  ssl: ["true", "require"],
+  sslmode: postgresSslModes,
+  ssl: ["true", "1", "false", "0", ...postgresSslModes],
   sslrootcert: "path or system",
   sslcert: "path",
   sslkey: "path",

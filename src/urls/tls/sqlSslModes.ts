@@ -80,11 +80,23 @@ const certificateChecksOf = (address: Address, mode: string): ConnectionOptions 
 }
 
 const postgresSslModeOf = (address: Address): string => {
-  const given = text(address, "sslmode") ?? (text(address, "ssl") === undefined ? undefined : "require")
+  const given = text(address, "sslmode") ?? modeOfSslOption(address)
   const mode = given ?? (text(address, "sslrootcert") === undefined ? "prefer" : "verify-full")
   // `sslnegotiation=direct` asks for TLS without negotiation. We still negotiate, but never fall back to plain text.
   const requiresTls = text(address, "sslnegotiation") === "direct"
   return requiresTls && ["disable", "allow", "prefer"].includes(mode) ? "require" : mode
+}
+
+/** Translates the option `ssl` of node-postgres and Postgres.js into an `sslmode`. */
+const modeOfSslOption = (address: Address): string | undefined => {
+  const ssl = text(address, "ssl")
+  // libpq reads `ssl=true` as `require`. It does not know `ssl=1`, for which the Node clients check the certificate.
+  if (ssl === "true") return "require"
+  if (ssl === "1") return "verify-full"
+  if (ssl !== "false" && ssl !== "0") return ssl
+  // node-postgres uses TLS whenever the URL names a PEM file, so the password must not go out in plain text then.
+  const namesFile = ["sslrootcert", "sslcert", "sslkey"].some((option) => text(address, option) !== undefined)
+  return namesFile ? "verify-full" : "disable"
 }
 
 /** The options that name the PEM files. `sslcert` is the client certificate for libpq, but the CA for Prisma. */

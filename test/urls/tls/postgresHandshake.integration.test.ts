@@ -80,6 +80,15 @@ describe.skipIf(!isInstalled("openssl"))("PostgreSQL by URL", { concurrent: true
     ["is broken", "sslmode=require", [], "Unreachable"],
     ["is a thief", "sslmode=require", [], "Unreachable"],
     ["has TLS", "ssl=true", [`encrypted ${session}`], "Unauthorized"],
+    ["has TLS", "ssl=1", [], "Misconfigured"],
+    ["has TLS", "ssl=1&sslrootcert=own", [`encrypted ${session}`], "Unauthorized"],
+    ["has TLS", "ssl=no-verify", [`encrypted ${session}`], "Unauthorized"],
+    ["has TLS", "ssl=verify-full", [], "Misconfigured"],
+    ["has TLS", "ssl=false", [`plain ${session}`], "Unauthorized"],
+    ["has TLS", "ssl=0", [`plain ${session}`], "Unauthorized"],
+    ["has TLS", "ssl=0&sslmode=require", [`encrypted ${session}`], "Unauthorized"],
+    ["has TLS", "ssl=0&sslrootcert=own", [`encrypted ${session}`], "Unauthorized"],
+    ["has TLS", "ssl=0&sslcert=own&sslkey=key", [], "Misconfigured"],
     ["has TLS", "sslmode=require&sslrootcert=own", [`encrypted ${session}`], "Unauthorized"],
     ["has TLS", "sslmode=require&sslrootcert=other", [], "Misconfigured"],
     ["has TLS", "sslmode=prefer&sslrootcert=other", [], "Misconfigured"],
@@ -93,8 +102,9 @@ describe.skipIf(!isInstalled("openssl"))("PostgreSQL by URL", { concurrent: true
         const files = yield* folder
         writeFileSync(path.join(files, "own"), own.cert)
         writeFileSync(path.join(files, "other"), other.cert)
+        writeFileSync(path.join(files, "key"), own.key)
         const { port, logins } = yield* recordingServer(behaviour, own)
-        const options = query.replace(/(?<=sslrootcert=)(own|other)$/, `${files}/$1`)
+        const options = query.replaceAll(/(?<==)(own|other|key)\b/g, `${files}/$1`)
         assert.strictEqual(
           yield* refusal(`postgres://u@127.0.0.1:${port}/d?ttl=5m&operationTimeout=1m&connect_timeout=60&${options}`),
           why
