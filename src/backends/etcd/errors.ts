@@ -6,11 +6,27 @@
  */
 import * as Data from "effect/Data"
 import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import { type BackendReason, Misconfigured, Protocol, Throttled, Unauthorized, Unreachable } from "../../LockError.ts"
 
-/** An error response: the gRPC code and etcd's message. */
-export class EtcdStatus extends Data.TaggedError("EtcdStatus")<{ readonly code: number; readonly message: string }> {}
+/** An error response of etcd. */
+export class EtcdStatus extends Data.TaggedError("EtcdStatus")<{
+  /** The gRPC code. */
+  readonly code: number
+  /** etcd's message, with secrets redacted so that it can be shown. */
+  readonly message: string
+  readonly originalMessage: Redacted.Redacted<string>
+}> {
+  /** Whether etcd's message contains `words`. It searches the original, because a short password may be part of them. */
+  says(words: string): boolean {
+    return Redacted.value(this.originalMessage).includes(words)
+  }
+}
+
+/** Makes the failure for a gRPC code and its message. */
+export const etcdStatus = (grpcCode: number, message: string, secrets: ReadonlyArray<string>): EtcdStatus =>
+  new EtcdStatus({ code: grpcCode, message: sanitize(message, secrets), originalMessage: Redacted.make(message) })
 
 /** The error type inside the etcd backend. */
 export type EtcdFailure = EtcdStatus | BackendReason
@@ -45,7 +61,7 @@ export const statusOf = (status: number, body: string, secrets: ReadonlyArray<st
   if (Option.isSome(decoded)) {
     const nested = typeof decoded.value.error === "object" ? decoded.value.error : decoded.value
     const number = nested.code ?? nested.grpc_code
-    if (number !== undefined) return new EtcdStatus({ code: number, message: sanitize(nested.message ?? "", secrets) })
+    if (number !== undefined) return etcdStatus(number, nested.message ?? "", secrets)
   }
   if (status === 400 && body.includes("CommonName of client")) {
     const detail =
@@ -86,7 +102,7 @@ export const mayBeApplied = (failure: EtcdFailure): boolean =>
 export const isStaleLogin = (failure: EtcdFailure): boolean =>
   failure._tag === "EtcdStatus"
   && (failure.code === code.unauthenticated
-    || (failure.code === code.invalid && failure.message.includes("auth store is old")))
+    || (failure.code === code.invalid && failure.says("auth store is old")))
 
 /** Whether etcd refused with this gRPC code. */
 export const isStatus = (failure: EtcdFailure, number: number): boolean =>
@@ -102,7 +118,7 @@ const proxy = "something between here and etcd, such as a proxy,"
 
 // Whether the error is from a learner, which is an etcd member that does not vote yet. A learner refuses nearly every
 // request, so we try the next member, as etcd's own client does.
-const isFromLearner = ({ message }: EtcdStatus): boolean => message.includes("not supported for learner")
+const isFromLearner = (status: EtcdStatus): boolean => status.says("not supported for learner")
 
 const transient = new Set<number>([code.canceled, code.unknown, code.deadline, code.internal, code.unavailable])
 
@@ -139,18 +155,18 @@ const reasonOfStatus = (status: EtcdStatus): BackendReason => {
     case code.unauthenticated:
       return new Unauthorized({ detail: message })
     case code.invalid:
-      if (message.includes("user name is empty")) {
+      if (status.says("user name is empty")) {
         return new Unauthorized({ detail: `${message}: authentication is enabled; pass ${authOption}` })
       }
-      return message.includes("authentication failed")
+      return status.says("authentication failed")
         ? new Unauthorized({ detail: message })
         : new Protocol({ detail: message })
     case code.precondition:
-      return message.includes("authentication is not enabled")
+      return status.says("authentication is not enabled")
         ? new Misconfigured({ detail: `${message}: enable it, or leave out ${authOption}` })
         : new Protocol({ detail: message })
     case code.exhausted:
-      return message.includes("space exceeded")
+      return status.says("space exceeded")
         ? new Misconfigured({
           detail: `${message}: compact and defragment etcd, or raise its quota, then disarm the alarm`
         })

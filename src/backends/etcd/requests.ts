@@ -233,7 +233,7 @@ const restoredError = (highestRevision: bigint, revision: bigint): Misconfigured
   })
 
 const leaseExists = (failure: EtcdFailure): boolean =>
-  failure._tag === "EtcdStatus" && failure.message.includes("lease already exists")
+  failure._tag === "EtcdStatus" && failure.says("lease already exists")
 
 const { decodeUnknownOption, fromJsonString, optionalKey, Struct } = Schema
 const kvs = optionalKey(Schema.Array(KeyValue))

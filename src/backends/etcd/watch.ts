@@ -10,7 +10,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { Protocol, Unreachable } from "../../LockError.ts"
 import { maxBodyBytes, open } from "../support/http/httpExchange.ts"
-import { code, type EtcdFailure, EtcdStatus, isStaleLogin, isStatus, isTransient, statusOf } from "./errors.ts"
+import { code, type EtcdFailure, etcdStatus, isStaleLogin, isStatus, isTransient, statusOf } from "./errors.ts"
 import {
   failOver,
   forgetLogin,
@@ -132,7 +132,7 @@ const endOf = (line: string, secrets: ReadonlyArray<string>): Effect.Effect<Watc
   return Effect.fail(
     refusal === undefined
       ? new Protocol({ detail: "the watch was refused" })
-      : new EtcdStatus({ code: refusal[1], message: refusal[0] })
+      : etcdStatus(refusal[1], refusal[0], secrets)
   )
 }
 

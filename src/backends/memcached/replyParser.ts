@@ -12,6 +12,8 @@ import { Misconfigured, Protocol, Throttled, Unauthorized } from "../../LockErro
 export interface Reply {
   readonly line: string
   readonly value: string | undefined
+  /** The line without the password, if it contains that. An error quotes this one, but is chosen by `line`. */
+  readonly redactedLine?: string
 }
 
 /** The form of the expected answer: one line, or lines up to `END`. */
@@ -72,7 +74,9 @@ export const tooManyConflicts = new Throttled({
  * Translates an error line or an unexpected reply into an error reason. `inOrder` says whether the connection is still
  * usable: the server has read the whole request, so later replies still match their requests.
  */
-export const refusalOf = ({ line }: Reply): { readonly reason: BackendReason; readonly inOrder: boolean } => {
+export const refusalOf = (
+  { line, redactedLine = line }: Reply
+): { readonly reason: BackendReason; readonly inOrder: boolean } => {
   if (line === "SERVER_ERROR out of memory storing object") return { reason: outOfMemory, inOrder: true }
   if (line === "SERVER_ERROR object too large for cache") {
     const detail =
@@ -95,7 +99,7 @@ export const refusalOf = ({ line }: Reply): { readonly reason: BackendReason; re
       + "must pass meta commands on"
     return { reason: new Misconfigured({ detail }), inOrder: false }
   }
-  const serverText = /^(CLIENT|SERVER)_ERROR /.test(line) ? line.slice(0, 120) : "an answer to something else"
+  const serverText = /^(CLIENT|SERVER)_ERROR /.test(line) ? redactedLine.slice(0, 120) : "an answer to something else"
   return { reason: new Protocol({ detail: `the server said: ${serverText}` }), inOrder: false }
 }
 

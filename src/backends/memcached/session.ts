@@ -218,12 +218,12 @@ export class Session {
     this.unread = at === this.unread.length ? emptyBuffer : Buffer.from(this.unread.subarray(at))
   }
 
-  // Removes the password from an error line. The server may echo what we sent, and our errors quote that line.
+  // Adds a copy of an error line without the password. The server may echo what we sent, and our errors quote that line.
   private redact(reply: ReplyParser.Reply): ReplyParser.Reply {
     const { secret } = this
     return secret === undefined || !reply.line.includes("_ERROR ") || !reply.line.includes(secret)
       ? reply
-      : { ...reply, line: reply.line.replaceAll(secret, "<redacted>") }
+      : { ...reply, redactedLine: reply.line.replaceAll(secret, "<redacted>") }
   }
 
   /** Closes the socket. The requests in `overdue` fail with `TimedOut`, and all other pending ones with `reason`. */

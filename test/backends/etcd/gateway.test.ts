@@ -121,6 +121,24 @@ describe("a request to a cluster", () => {
       assert.lengthOf(no.sent, 1)
     }))
 
+  it.effect("etcd's error is understood, and shown without the password, if it contains that password", () =>
+    Effect.gen(function*() {
+      const refusals: Record<string, object> = {
+        "/v3/lease/grant": { code: 9, message: "etcdserver: lease already exists" },
+        "/v3/lease/revoke": { code: 8, message: "etcdserver: mvcc: database space exceeded" }
+      }
+      const { gateway } = scriptedGateway(
+        (_, path) => Effect.succeed(path in refusals ? json(refusals[path]!, 400) : json({ header, token: "t0ken" })),
+        undefined,
+        { user: "u", password: Redacted.make("ex") }
+      )
+      const budget = Duration.seconds(3)
+      assert.isUndefined(yield* Gateway.withLimits(budget, (limits) => Requests.grant(gateway, limits, "1", 5)))
+      const failure = yield* Effect.flip(Gateway.withLimits(budget, (limits) => Requests.revoke(gateway, limits, "1")))
+      assert(failure._tag === "Misconfigured")
+      assert.include(failure.detail, "space <redacted>ceeded")
+    }))
+
   it.effect("a request moves on from a learner, whose refusal has changed nothing", () =>
     Effect.gen(function*() {
       // The codes of etcd up to 3.5, and from 3.6 on.

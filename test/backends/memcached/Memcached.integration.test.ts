@@ -607,6 +607,18 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
       assert.strictEqual(error.reason._tag, "Protocol")
       assert.notInclude(`${error.message} ${String(error.stack)} ${JSON.stringify(error)}`, "s3cret")
     }))
+
+  it.live.each([
+    { line: "CLIENT_ERROR authentication failure", reason: "Unauthorized", text: "does not accept the user" },
+    { line: "SERVER_ERROR bad auth", reason: "Protocol", text: "SERVER_ERROR bad <redacted>" }
+  ])("$line is $reason although it contains the password", ({ line, reason, text }) =>
+    Effect.gen(function*() {
+      const { port } = yield* fakeServer((_, socket) => void socket.write(`${line}\r\n`))
+      const backend = yield* Memcached.make({ url: `memcached://user:auth@${host}:${port}` })
+      const error = yield* Effect.flip(tryAcquire(backend, "key", "a"))
+      assert.strictEqual(error.reason._tag, reason)
+      assert.include(error.message, text)
+    }))
 })
 
 describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true }, () => {
