@@ -31,7 +31,7 @@ export const endless = "the program does not end"
 /** What happened; in words too, if they are to be kept. */
 export const run = (program: Program, keepHistory = false): Stage => {
   const stage = stageOf(program, keepHistory)
-  for (const world of acts(stage)) if (!world.run(maxSteps)) stage.history.wrongs.push(endless)
+  for (const world of acts(stage)) if (!advance(world, maxSteps, stage.history)) stage.history.wrongs.push(endless)
   return stage
 }
 
@@ -39,10 +39,25 @@ export const run = (program: Program, keepHistory = false): Stage => {
 export const runWithPromises = async (program: Program, keepHistory = false): Promise<Stage> => {
   const stage = stageOf(program, keepHistory)
   for (const world of acts(stage)) {
-    while (!world.run(1) && world.steps < maxSteps) await new Promise((resolve) => process.nextTick(resolve))
+    while (!advance(world, 1, stage.history) && world.steps < maxSteps) {
+      await new Promise((resolve) => process.nextTick(resolve))
+    }
     if (world.steps >= maxSteps) stage.history.wrongs.push(endless)
   }
   return stage
+}
+
+/**
+ * Runs up to `steps` steps, and returns whether the world has come to an end. A stack overflow between two fibers is
+ * caught by neither, and would crash a real process. So an exception counts as a defect of the program.
+ */
+const advance = (world: World, steps: number, history: History): boolean => {
+  try {
+    return world.run(steps)
+  } catch (error) {
+    history.wrongs.push(`uncaught: ${Cause.pretty(Cause.die(error))}`)
+    return true
+  }
 }
 
 const stageOf = (program: Program, keepHistory: boolean): Stage => ({
