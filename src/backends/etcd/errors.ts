@@ -18,7 +18,7 @@ export class EtcdStatus extends Data.TaggedError("EtcdStatus")<{
   readonly message: string
   readonly originalMessage: Redacted.Redacted<string>
 }> {
-  /** Whether etcd's message contains `words`. It searches the original, because a short password may be part of them. */
+  /** Whether the original message contains `words`. Redacting a short password could have removed part of them. */
   says(words: string): boolean {
     return Redacted.value(this.originalMessage).includes(words)
   }

@@ -220,7 +220,7 @@ const send = <A extends Answer>(
       }
       const { failure } = result
       const hasTimedOut = failure._tag === "TimedOut"
-      // The deadline may leave the last try only a moment. Its timeout would mislead, so report the one before it.
+      // The deadline may cut the last try short. "No answer within 40ms" would mislead, so keep the previous timeout.
       const wasCutShort = hasTimedOut && remainingMillis < timeout && lastFailure?._tag === "TimedOut"
       if (!wasCutShort) lastFailure = failure
       if (isWrite && mayBeApplied(failure)) {

@@ -12,7 +12,7 @@ import { Misconfigured, Protocol, Throttled, Unauthorized } from "../../LockErro
 export interface Reply {
   readonly line: string
   readonly value: string | undefined
-  /** The line without the password, if it contains that. An error quotes this one, but is chosen by `line`. */
+  /** A copy of `line` with the password redacted, for quoting in errors. Set only if `line` contains the password. */
   readonly redactedLine?: string
 }
 
