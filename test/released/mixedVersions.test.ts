@@ -14,6 +14,7 @@ import { redisCluster } from "../support/servers/RedisCluster.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { type ServerUrl, urls } from "../support/servers/urls.ts"
 import { sized } from "../support/size.ts"
+import { handles, jobs, leaders } from "./asyncScenarios.ts"
 import { besideParts } from "./partScenarios.ts"
 import { isTried, recordStores } from "./recordStores.ts"
 import {
@@ -77,6 +78,9 @@ const cluster = testbedOf({
 })
 
 const part = { permits: 2, limit: 3 }
+
+/** Async code has no requests of its own, so two servers are enough for it. */
+const isTriedAsync = ({ scheme }: Testbed): boolean => scheme === "redis" || scheme === "postgres"
 
 const startBoth = (commit: string, folder: string) =>
   Effect.all(
@@ -198,6 +202,21 @@ describe("a released version beside this one", { concurrent: true }, () => {
                 yield* one!.send("give", at)
                 assert.isTrue(yield* other!.send("tryAsync", at))
               }
+            })
+        )
+      }
+
+      const hasAsyncJobs = has(folder, "effect-lock/promises/jobs")
+      for (const { isInstalled, scheme, ttl, url } of hasAsyncJobs ? testbeds.filter(isTriedAsync) : []) {
+        it.live.skipIf(!isInstalled)(
+          `on ${scheme}, the async handles, leaders and jobs of each version exclude and follow the other's`,
+          () =>
+            Effect.gen(function*() {
+              const [at, [one, other]] = [{ url: yield* url, ttl }, yield* versions]
+              const played = [handles, leaders, jobs].flatMap((
+                each
+              ) => [each(at, one!, other!), each(at, other!, one!)])
+              assert.deepStrictEqual((yield* Effect.all(played, { concurrency: "unbounded" })).flat(), [])
             })
         )
       }

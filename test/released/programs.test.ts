@@ -147,4 +147,40 @@ fromLayer
     assert.match(complaints[2]!, /constraint 'Work<A>'/)
     assert.match(complaints[3]!, /'withLockIfAvailable' is missing/)
   })
+
+  it("the check covers the options, the run and the status of a job in async code", async () => {
+    const uses = usesOf(`effect-lock
+
+Held
+  interface Held {
+    readonly _tag: "Held"
+  }
+
+effect-lock/promises
+
+Held
+  interface Held {
+    readonly signal: AbortSignal
+  }
+
+effect-lock/promises/jobs
+
+JobOptions
+  type JobOptions = { readonly cron: string; readonly atMostFor: number } | { readonly every: number; readonly atMostFor: number }
+
+JobStatus
+  interface JobStatus {
+    readonly lastTick: { readonly due: string; readonly late: boolean } | null
+  }
+
+Run
+  interface Run extends Held {
+    readonly due: Date
+  }
+`).map(([file, code]) => ({ file, line: 1, info: "ts", code }))
+    const complaints = await complaintsAbout(uses, () => false, "ts")
+    assert.lengthOf(complaints, 2, complaints.join("\n"))
+    assert.match(complaints[0]!, /cron: string[^]*'JobOptions'/)
+    assert.match(complaints[1]!, /'late' does not exist/)
+  })
 })

@@ -21,6 +21,8 @@ interface Field {
   readonly type: string
   /** For a function: its parameters, with any return type. */
   readonly call: string | undefined
+  /** For an object that is declared in place, or may be null: the names of its own fields. */
+  readonly members?: ReadonlyArray<string>
 }
 
 /** The fields of each member of a union, by name. Any other type has one member. */
@@ -95,9 +97,25 @@ const textOf = ({ source }: Item, { end, start }: Node) => source.text.slice(sta
 
 const spanOf = ({ end, start }: Node) => ({ start, end })
 
+/** The names of the fields of an object type that is declared in place, and may be null or undefined. */
+const membersOf = (item: Item, type: TSType): ReadonlyArray<string> => {
+  const [only, another] = (type.type === "TSUnionType" ? type.types : [type])
+    .filter(({ type }) => type !== "TSNullKeyword" && type !== "TSUndefinedKeyword")
+  if (only?.type !== "TSTypeLiteral" || another !== undefined) return []
+  return only.members.flatMap((member) => member.type === "TSPropertySignature" ? [textOf(item, member.key)] : [])
+}
+
 /** The shapes of an intersection. */
 const together = (parts: ReadonlyArray<Shapes>): Shapes =>
   parts.reduce((sofar, part) => sofar.flatMap((one) => part.map((other) => ({ ...one, ...other }))), [{}])
+
+/** Uses one member of a union of options with only its required fields. None if a program can't name their types. */
+const leastOf = (name: string, shape: Shapes[number]): ReadonlyArray<string> => {
+  const required = Object.entries(shape).flatMap(([field, { isOptional, type }]) =>
+    isOptional ? [] : `${field}: ${type}`
+  )
+  return required.some((field) => /\bany\b/.test(field)) ? [] : [`Fits<{ ${required.join("; ")} }, ${name}>`]
+}
 
 /** The program that uses all of one subpath. */
 class Uses {
@@ -149,8 +167,9 @@ class Uses {
     }
     if (item.name.endsWith("Options") || item.name === "Defaults") {
       const fields = this.fields(name, shapes, "options")
-      if (shapes.length > 1 || fields.length === 0) return [name, ...fields]
+      if (fields.length === 0) return [name]
       // The fields that were required then must still be enough.
+      if (shapes.length > 1) return [name, ...shapes.flatMap((shape) => leastOf(name, shape)), ...fields]
       const required = Object.entries(shapes[0]!).flatMap(([field, { isOptional }]) => isOptional ? [] : `"${field}"`)
       return [`Fits<${required.length === 0 ? "{}" : `Pick<${name}, ${required.join(" | ")}>`}, ${name}>`, ...fields]
     }
@@ -166,13 +185,15 @@ class Uses {
 
   /** Programs pass options, and call the functions of a result. */
   private fields(of: string, shapes: Shapes, role: "options" | "answer" | "other"): ReadonlyArray<string> {
-    return [...new Set(shapes.flatMap((shape) => Object.keys(shape)))].map((name) => {
+    return [...new Set(shapes.flatMap((shape) => Object.keys(shape)))].flatMap((name) => {
       const found = shapes.flatMap((shape) => shape[name] ?? [])
       const type = [...new Set(found.map(({ type }) => type))].join(" | ")
       const field = found.length === shapes.length ? `${of}["${name}"]` : `Field<${of}, "${name}">`
       if (isChoice(type) || role === "options" && !/\bany\b/.test(type)) return `Fits<${type}, ${field}>`
       const call = role === "answer" ? found[0]?.call : undefined
-      return call === undefined ? field : `Fits<${field}, ${call}>`
+      if (call !== undefined) return `Fits<${field}, ${call}>`
+      const members = found.length === 1 ? found[0]!.members ?? [] : []
+      return [field, ...members.map((member) => `NonNullable<${field}>["${member}"]`)]
     })
   }
 
@@ -256,7 +277,7 @@ class Uses {
   }
 
   private fieldsOf(item: Item, members: ReadonlyArray<TSSignature>): Readonly<Record<string, Field>> {
-    return Object.fromEntries(members.flatMap((member) => {
+    return Object.fromEntries(members.flatMap((member): ReadonlyArray<readonly [string, Field]> => {
       if (member.type === "TSMethodSignature" && !member.computed) {
         const name = textOf(item, member.key)
         return [[name, { isOptional: member.optional, type: "any", call: this.overloads(item, members, name) }]]
@@ -264,7 +285,7 @@ class Uses {
       if (member.type !== "TSPropertySignature" || member.typeAnnotation === null) return []
       const type = member.typeAnnotation.typeAnnotation
       const field = { isOptional: member.optional, type: this.text(item, type), call: this.call(item, type) }
-      return [[textOf(item, member.key), field]]
+      return [[textOf(item, member.key), { ...field, members: membersOf(item, type) }]]
     }))
   }
 
@@ -328,8 +349,8 @@ class Uses {
   private find(item: Item, name: string): Item | undefined {
     const last = name.replace(/.*\./, "")
     const names = [item.name.replace(/[^.]*$/, last), last, `${last}.${last}`]
-    // What `effect-lock/testing/vitest` is about is exported by `effect-lock/testing`.
-    for (const subpath of [item.subpath, main, item.subpath.replace(/\/[^/]*$/, "")]) {
+    // The parent comes before the main entry: `Held` in `effect-lock/promises/jobs` is that of `effect-lock/promises`.
+    for (const subpath of [item.subpath, item.subpath.replace(/\/[^/]*$/, ""), main]) {
       const there = this.items.filter((other) => other.subpath === subpath)
       const found = names.flatMap((each) => there.find((other) => other.name === each) ?? [])[0]
         ?? there.find((other) => other.name.endsWith(`.${last}`))

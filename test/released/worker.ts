@@ -11,12 +11,12 @@ import type * as Package from "effect-lock"
 import type * as FromUrl from "effect-lock/fromUrl"
 import type * as Kubernetes from "effect-lock/layers/Kubernetes"
 import type * as Redis from "effect-lock/layers/Redis"
-import type * as AsyncFromUrl from "effect-lock/promises/fromUrl"
 import type * as Ioredis from "ioredis"
 import { createRequire } from "node:module"
 import * as path from "node:path"
 import { createInterface } from "node:readline"
 import { pathToFileURL } from "node:url"
+import { answeringAsync } from "./workerAsync.ts"
 import { answeringNotes } from "./workerFencesAndMarks.ts"
 import { answeringJobs } from "./workerJobs.ts"
 import type { Answering, Answers, Commands, Order, Reply } from "./workerProtocol.ts"
@@ -131,17 +131,13 @@ const take = async (request: Commands["take"]): Promise<Answers["take"]> => {
 }
 
 const orders: Answering<keyof Commands> = {
+  ...answeringAsync(load),
   ...await answeringNotes(load),
   ...await answeringJobs(load, async (url, self) => (await locksOf(url)).runPromise(self)),
   rerun: async ({ key, url }) => (await locksOf(url)).runPromise(withRetries(Job.rerun(key))),
   lastSuccess: async ({ key, url }) => {
     const { lastSuccess } = await (await locksOf(url)).runPromise(withRetries(Job.status(key)))
     return Option.getOrUndefined(lastSuccess)?.epochMilliseconds
-  },
-  tryAsync: async ({ key, url }) => {
-    const locks = (await load<typeof AsyncFromUrl>("effect-lock/promises/fromUrl")).fromUrl(url)
-    const attempt = locks.withLockIfAvailable(key, { ttl: "3m", operationTimeout: "1m" }, () => {})
-    return (await attempt.finally(() => locks.close())).acquired
   },
   take,
   give: async (request) => {

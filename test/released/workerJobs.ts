@@ -15,6 +15,12 @@ interface Scheduled {
   readonly finished: Effects.Deferred.Deferred<void>
 }
 
+/** A cron expression in UTC that is due once a day, at the whole second `due`. */
+export const cronAt = (due: number): string => {
+  const at = new Date(due)
+  return `${at.getUTCSeconds()} ${at.getUTCMinutes()} ${at.getUTCHours()} * * *`
+}
+
 export const answeringJobs = async (
   load: Load,
   runOn: RunOn
@@ -25,12 +31,7 @@ export const answeringJobs = async (
   const { Job, LockBackend } = await load<typeof Package>("effect-lock")
 
   /** A cron schedule whose only tick is that whole second. */
-  const only = (due: number) => {
-    const at = new Date(due)
-    return Schedule.cron(`${at.getUTCSeconds()} ${at.getUTCMinutes()} ${at.getUTCHours()} * * *`, "UTC").pipe(
-      Schedule.while(({ now }) => now < due)
-    )
-  }
+  const only = (due: number) => Schedule.cron(cronAt(due), "UTC").pipe(Schedule.while(({ now }) => now < due))
   // A machine may be a minute late for its tick.
   const options = { atMostFor: "10 minutes", atLeastFor: "2 minutes", ttl: "2 minutes" } as const
 

@@ -1,5 +1,6 @@
 /** The commands and answers of `worker.ts`: plain data, sent over its standard streams. */
 import type { Part } from "../../src/internal/contract/parts.ts"
+import type { JobStatus } from "../../src/promises/jobs.ts"
 
 interface OnLock {
   readonly url: string
@@ -72,6 +73,19 @@ export interface Commands {
   readonly lastSuccess: OnLock
   /** Tries a lock once through the entry for async code, and releases it. */
   readonly tryAsync: OnLock
+  /** Takes a handle in async code, and holds it until `releaseAsync`. */
+  readonly acquireAsync: OnLock
+  readonly releaseAsync: OnLock
+  readonly inspectAsync: OnLock
+  /** Joins an election in async code. A term lasts until `endAsync`. */
+  readonly leadAsync: OnLock
+  /** Schedules a daily job in async code, with a tick at that whole second. Its run lasts until `endAsync`. */
+  readonly scheduleAsync: OnLock & { readonly due: number }
+  /** Waits until the work of `leadAsync` or `scheduleAsync` has begun. */
+  readonly begunAsync: OnLock
+  /** Lets that work return, or calls `stop()`. */
+  readonly endAsync: OnLock & { readonly how: "finish" | "stop" }
+  readonly jobStatusAsync: OnLock
   /**
    * Runs a machine of an hourly job in memory and in virtual time, until it crashes. Times are minutes after one tick.
    * With `rerun`, an operator asks for the last tick before the machine starts.
@@ -143,6 +157,16 @@ export interface Answers {
   readonly lastSuccess: number | undefined
   /** Whether it got the lock. */
   readonly tryAsync: boolean
+  readonly acquireAsync: Shown
+  readonly releaseAsync: void
+  /** The owner id of each holder. */
+  readonly inspectAsync: ReadonlyArray<string>
+  readonly leadAsync: void
+  readonly scheduleAsync: void
+  /** `kind` is that of a job's run. */
+  readonly begunAsync: { readonly token: string | undefined; readonly kind: string | undefined }
+  readonly endAsync: void
+  readonly jobStatusAsync: JobStatus
   /** The ticks that it has begun, the locks that are closed in the end, and the minute of the last success by then. */
   readonly machine: {
     readonly runs: ReadonlyArray<number>
