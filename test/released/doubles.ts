@@ -27,6 +27,8 @@ export const doublesOf = (uses: string, added: Members = {}): string => {
     const members = lines.split(`${type}["`).slice(1).map((rest) => rest.slice(0, rest.indexOf(`"`)))
     // The program may not name all fields of a union whose members differ.
     if (members.length === 0 || lines.includes("Field<")) return []
+    // This type has the members of its type argument too, so no double is enough for all of them.
+    if (name === "WithAnyLogger") return []
     const names = [...members, ...added[name] ?? []].map((member) => `"${member}"`).join(" | ")
     const bases = lines.split(`Fits<${type}, `).slice(1).map((rest) => ` & ${rest.slice(0, rest.indexOf(">"))}`)
     return [`type ${declared} = Fits<Double<${type}, ${names}>${bases.join("")}, ${type}>`]
