@@ -4,11 +4,15 @@
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import type { Holder } from "../Holder.ts"
 import { BackendState } from "../internal/lock/backendState.ts"
-import { LockBackend, type Lost } from "../LockBackend.ts"
+import type { HeldLease } from "../internal/lock/holding/heldLease.ts"
+import { callWithTimeout } from "../internal/lock/sending/callTimeout.ts"
+import { untilClockStandsStill } from "../internal/lock/support/timer.ts"
+import { LockBackend, type Lost, type ReleaseRequest, type RenewRequest } from "../LockBackend.ts"
 import { invalid, type InvalidLockRequest } from "../LockError.ts"
 import { elapsed } from "./Law.ts"
 
@@ -53,7 +57,7 @@ export const alwaysContended = (holder?: Partial<Holder>): Layer.Layer<LockBacke
 
 /**
  * Wraps a backend so that it refuses to renew a lock that has been held for `after` or longer. The holder sees
- * `LockLost` with the given `reason`: `Gone` (default) or `Taken`.
+ * `LockLost` with the given `reason`: `Gone` (default) or `Taken`. The server frees the lock.
  *
  * **When to use**
  *
@@ -83,7 +87,7 @@ export const loseAfter = <E, R>(
         renew: (request) =>
           Effect.flatMap(elapsed, (now) =>
             now - (grantedAt.get(request.ownerId) ?? now) >= age
-              ? Effect.succeed<Lost>({ _tag: "Lost", reason })
+              ? Effect.as(Effect.ignore(backend.release(releaseOf(request))), { _tag: "Lost", reason } satisfies Lost)
               : backend.renew(request)),
         release: (request) => {
           grantedAt.delete(request.ownerId)
@@ -97,6 +101,9 @@ export const loseAfter = <E, R>(
  * Makes every holder in this process lose the lock `key` at once, including holders of permits and read locks. They see
  * `LockLost` with the given `reason`: `Gone` (default) or `Taken`. Works on any backend. Fails with
  * `InvalidLockRequest` if nobody in this process holds the lock.
+ *
+ * The server frees the lock, so another process can take it while the holder's work still runs. Callers on the holder's
+ * own layer wait until that work has stopped, as they do after a real loss.
  *
  * **When to use**
  *
@@ -115,8 +122,39 @@ export const loseNow = (
     const leases = backendState instanceof BackendState ? backendState.queues.get(key)?.leases ?? [] : []
     const held = leases.filter((lease) => lease.remainingMillis() > 0)
     if (held.length === 0) return Effect.fail(invalid("key", key, "the key of a lock that this process holds now"))
-    for (const { grant } of held) grant.lose(reason)
-    // `Lock.guard` only starts to watch for a lost lock once the guarded work suspends. If that work has called
-    // `loseNow`, yielding here lets the guard interrupt it before its next step.
-    return Effect.yieldNow
+    const lose = Effect.suspend(() => {
+      for (const { grant } of held) grant.lose(reason)
+      const freeAll = Effect.forEach(held, freeOnServer, { concurrency: "unbounded", discard: true })
+      return Effect.forkDetach(freeAll, { startImmediately: true })
+    })
+    // The loss may interrupt this very fiber, and the server must learn of it all the same.
+    return Effect.uninterruptible(lose).pipe(
+      // On a test clock, a release that a fault delays or drops would never end.
+      Effect.flatMap((freed) => freed.pollUnsafe() ?? Effect.raceFirst(Fiber.join(freed), untilClockStandsStill)),
+      // `Lock.guard` only starts to watch for a lost lock once the guarded work suspends. If that work has called
+      // `loseNow`, yielding here lets the guard interrupt it before its next step.
+      Effect.andThen(Effect.yieldNow)
+    )
   })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** The request that frees a lease on the server, without its holder's knowledge. */
+const releaseOf = ({ budget, handle, key, ownerId, part }: Omit<RenewRequest, "ttl">): ReleaseRequest => ({
+  key,
+  ownerId,
+  part,
+  budget,
+  handle: Option.some(handle),
+  unanswered: false
+})
+
+/** Frees a lost lease on the server. If the server is down, the holder's own release follows later. */
+const freeOnServer = ({ grant, key, ownerId, part }: HeldLease): Effect.Effect<void> => {
+  const { client, options: { operationTimeout }, renewal: { handle } } = grant
+  const request = releaseOf({ key, ownerId, part, handle, budget: Duration.millis(operationTimeout) })
+  const release = Effect.suspend(() => client.backend.release(request))
+  return Effect.ignore(callWithTimeout(client, client.call("release", key, operationTimeout), release))
+}

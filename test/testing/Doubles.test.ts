@@ -2,7 +2,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option } from "effect"
 import { Lock, Permits, withLock, withLockIfAvailable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
-import { Doubles } from "effect-lock/testing"
+import { Doubles, FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
 
 describe("Doubles", () => {
@@ -70,6 +70,41 @@ describe("Doubles", () => {
       yield* TestClock.adjust("5 seconds")
       assert.deepStrictEqual(yield* Fiber.join(all), [false, false, true, true])
     }).pipe(Effect.provide(Memory.layer())))
+
+  const slowToStop = Effect.ensuring(Effect.never, Effect.sleep("5 seconds"))
+
+  it.effect("loseNow frees the lock and its permits on the server while the work still stops", () =>
+    Effect.gen(function*() {
+      yield* Effect.forkChild(Lock.guard(slowToStop, "lock"))
+      for (const _ of [1, 2]) yield* Effect.forkChild(Permits.make("permits", 2).withPermit(slowToStop))
+      yield* Effect.forkChild(
+        Lock.guard(Effect.ensuring(Doubles.loseNow("inside"), Effect.sleep("5 seconds")), "inside")
+      )
+      yield* TestClock.adjust("1 second")
+      for (const key of ["lock", "permits"]) yield* Doubles.loseNow(key)
+      for (const key of ["lock", "permits", "inside"]) assert.isEmpty(yield* Lock.inspect(key), key)
+      yield* TestClock.adjust("5 seconds")
+    }).pipe(Effect.provide(Memory.layer())))
+
+  it.effect("loseAfter frees the lock on the server while the work still stops", () =>
+    Effect.gen(function*() {
+      const work = yield* Effect.forkChild(Lock.guard(slowToStop, "key", { renewEvery: "10 seconds" }))
+      yield* TestClock.adjust("12 seconds")
+      assert.deepStrictEqual([yield* Lock.inspect("key"), work.pollUnsafe()], [[], undefined])
+      yield* TestClock.adjust("5 seconds")
+    }).pipe(Effect.provide(Doubles.loseAfter(Memory.layer(), "5 seconds"))))
+
+  it.effect("loseNow returns although the server does not answer and the clock stands still", () =>
+    Effect.gen(function*() {
+      const { heal, inject } = yield* FaultyBackend.FaultyBackend
+      const work = yield* Effect.forkChild(Effect.flip(Lock.guard(slowToStop, "key")))
+      yield* TestClock.adjust("1 second")
+      yield* inject({ _tag: "Hang" })
+      yield* Doubles.loseNow("key")
+      yield* heal
+      yield* TestClock.adjust("10 seconds")
+      assert.strictEqual((yield* Fiber.join(work))._tag, "LockLost")
+    }).pipe(Effect.provide(FaultyBackend.layer(Memory.layer()))))
 
   it.effect("loseNow refuses a key that is not held, so that a test can't pass without a loss", () =>
     Effect.gen(function*() {
