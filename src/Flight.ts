@@ -29,7 +29,8 @@ import type { LockOptions } from "./LockOptions.ts"
  *
  * **Details**
  *
- * `read`, `compute` and `write` run in the context of `make`, without any caller's transaction, span or scope.
+ * `read`, `compute` and `write` run in the context of `make`, without any caller's transaction, span or scope. Flights
+ * ignore a `restFor` in the lock defaults.
  *
  * @category models
  */
@@ -119,8 +120,10 @@ interface InFlight<A, E> {
 export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): FlightsOn<I> => {
   const locks = Lock.on(tag)
   return {
-    make: <A, E, R>({ compute, name, read, write, ...options }: FlightOptions<A, E, R>) =>
+    make: <A, E, R>({ compute, name, read, write, ...given }: FlightOptions<A, E, R>) =>
       Effect.gen(function*() {
+        // Ignore a default `restFor`, during which nobody could compute a value that is invalidated or stale.
+        const options = { restFor: 0, ...given }
         const error = name === undefined ? undefined : invalidFlightName(name)
         if (error !== undefined) return yield* Effect.fail(error)
         const { wait } = yield* checkRequest(tag, "any", options)

@@ -22,6 +22,7 @@ import * as SubscriptionRef from "effect/SubscriptionRef"
 import * as Holder from "./Holder.ts"
 import {
   type Election,
+  endLoggerFor,
   isEndOf,
   keyForLog,
   leadForever,
@@ -39,7 +40,7 @@ import { type LockOptions, resolveDuration } from "./LockOptions.ts"
 
 /**
  * Options of an election: those of its lock, plus `stopWithin`, `retry` and `away`. `maxHold` ends each term after a
- * fixed time.
+ * fixed time, and so does a `maxHold` in the lock defaults. Leaders ignore a default `restFor`.
  *
  * **Details**
  *
@@ -207,7 +208,9 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): LeadersOn<I>
     { away = "1 second", retry: given, stopWithin, ...rest }: LeaderOptions = {}
   ): Effect.Effect<Election<I> & { readonly budgets: Budgets }, InvalidLockRequest | LockBackendError, I> =>
     Effect.gen(function*() {
-      const lock = stopWithin === undefined ? rest : { ...rest, safetyMargin: stopWithin }
+      // Ignore a default `restFor`, which would leave the key without a leader after each term.
+      const own = { restFor: 0, ...rest }
+      const lock = stopWithin === undefined ? own : { ...own, safetyMargin: stopWithin }
       const { outageBudget, safetyMargin, ttl } = yield* Effect.mapError(
         checkRequest(tag, key, lock),
         (error) =>
@@ -233,9 +236,10 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): LeadersOn<I>
       Layer.effectDiscard(
         Effect.flatMap(Effect.orDie(electionFor(key, options)), (election) => {
           const log = loggerFor(tag, key)
+          const logEnd = endLoggerFor(tag, key)
           const work = (term: Lease) =>
-            Effect.matchCauseEffect(body(term), {
-              onSuccess: () => Effect.as(log("Debug", `the work of leader ${JSON.stringify(key)} ended`), resigned),
+            Effect.matchCauseEffect(Effect.timed(body(term)), {
+              onSuccess: ([elapsed]) => Effect.as(logEnd(elapsed), resigned),
               onFailure: (cause) =>
                 isEndOf(term, cause)
                   ? Effect.failCause(cause)

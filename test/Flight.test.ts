@@ -41,6 +41,17 @@ const processes = (
   })
 
 describe("a flight", () => {
+  it.effect("ignores a default restFor", () =>
+    Effect.gen(function*() {
+      const flight = yield* Flight.make({
+        read: () => Effect.succeedNone,
+        compute: () => Effect.succeed("v"),
+        write: () => Effect.void,
+        wait: 0
+      })
+      assert.deepStrictEqual([yield* flight.get("k"), yield* flight.get("k")], ["v", "v"])
+    }).pipe(Effect.provide(Memory.layer({ defaults: { restFor: "1 hour" } }))))
+
   it.effect("all callers of all processes share one computation, and retry a failure one at a time", () =>
     Effect.gen(function*() {
       const { flights, observed } = yield* processes(5, (nth) => nth <= 2 ? Effect.fail("broken") : Effect.succeed("v"))

@@ -45,6 +45,8 @@ type ElectionError = LockBackendError | InvalidLockRequest
 
 const slowRetry = Schedule.jittered(Schedule.spaced("30 seconds"))
 const maxAway = 30_000
+/** Work that takes less than this many milliseconds counts as returning at once. */
+const shortTerm = 1000
 
 /**
  * Logs the failure that makes this process leave the election. `Leader.run` often runs in a fiber that is never joined,
@@ -60,6 +62,29 @@ export const logLeaving = <I, A, E, R>(
     const [name, why] = [keyForLog(key), Cause.prettyErrors(cause)[0]?.message]
     return loggerFor(tag, name)("Error", `this process has left the election of leader ${JSON.stringify(name)}: ${why}`)
   })
+
+/**
+ * Returns a function that logs that a leader's work has returned after `elapsed`. It warns once if the work returns at
+ * once in two terms in a row: such work probably starts something in the background, which then runs without the lock.
+ */
+export const endLoggerFor = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string
+): (elapsed: Duration.Duration) => Effect.Effect<void> => {
+  const [log, work] = [loggerFor(tag, key), `the work of leader ${JSON.stringify(key)}`]
+  let shortTerms = 0
+  let hasWarned = false
+  return (elapsed) => {
+    shortTerms = Duration.toMillis(elapsed) < shortTerm ? shortTerms + 1 : 0
+    if (hasWarned || shortTerms < 2) return log("Debug", `${work} ended`)
+    hasWarned = true
+    return log(
+      "Warning",
+      `${work} returns at once, so each term ends as soon as it has begun. A process leads only while that work runs. `
+        + "Let the work wait for all that it starts, and go on until it is told to stop"
+    )
+  }
+}
 
 /** The key for a log line. An invalid key may be of any type and size, so it is logged as "?". */
 export const keyForLog = (key: string): string => invalidKey(key) === undefined ? key : "?"
