@@ -1,7 +1,7 @@
 /** Jobs after a short outage: what their process has left on the server neither costs a run nor repeats one. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Option } from "effect"
-import { Job, LockBackendError, Unreachable } from "effect-lock"
+import { Job, Lock, LockBackend, LockBackendError, Permits, Unreachable } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { isRecordKey } from "../../src/internal/job/format.ts"
 import { backend, hold, type Service, start, unreachable } from "../support/stubBackend.ts"
@@ -166,6 +166,85 @@ describe("a tick behind its machine's own leftover", () => {
       yield* begin("b", Effect.void, options, outageAfter(({ key }) => isRecordKey(key), { others: 12, releases: 12 }))
       yield* toSecond(7829)
       assert.deepStrictEqual(begun(), ["a begins 60", "b begins 130"])
+    }))
+})
+
+describe("a job behind another caller's failed release in its process", () => {
+  const quick = { ttl: "10 minutes", operationTimeout: "500 millis" } as const
+  const guard = (key = "k") => Job.guard(Effect.succeed("ran"), key, { atMostFor: "1 minute", atLeastFor: "4 seconds" })
+  const failingReleasesUntil = (end: number) =>
+    network(({ operation, second }) => operation === "release" && second < end ? "not sent" : "answered")
+  const callers = {
+    "a plain lock": Lock.guard(Effect.void, "k", quick),
+    "a permit": Permits.make("k", 2, quick).withPermit(Effect.void),
+    "a read lock": Lock.guardRead(Effect.void, "k", quick),
+    "a manual run": Job.guard(Effect.void, "k", { atMostFor: "1 minute", ...quick })
+  }
+
+  for (const [name, caller] of Object.entries<Effect.Effect<unknown, unknown, LockBackend>>(callers)) {
+    it.effect(`Job.guard runs at once after ${name}`, () =>
+      Effect.gen(function*() {
+        const { provide } = yield* backend(failingReleasesUntil(10))
+        yield* Effect.forkChild(provide(caller))
+        yield* toSecond(10)
+        assert.deepStrictEqual(yield* provide(guard()), Option.some("ran"))
+      }))
+
+    for (const end of [60, 65]) {
+      it.effect(`a tick runs after ${name}, if releases get through from second ${end} on`, () =>
+        Effect.gen(function*() {
+          const { begin, begun, linesWith } = yield* machines
+          const { on } = yield* begin("a", Effect.void, everyMinute, failingReleasesUntil(end))
+          yield* toSecond(50)
+          yield* Effect.forkChild(on(caller))
+          yield* toSecond(80)
+          assert.deepStrictEqual([begun(), linesWith("its tick")], [["a begins 1"], []])
+        }))
+    }
+  }
+
+  it.effect("Job.guard is skipped if another process has a permit too", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend(failingReleasesUntil(10))
+      yield* Effect.provideService(Permits.make("k", 2).takeScoped(1), LockBackend, real)
+      yield* Effect.forkChild(provide(callers["a permit"]))
+      yield* toSecond(10)
+      assert.deepStrictEqual(yield* provide(guard()), Option.none())
+    }))
+
+  it.effect("Job.guard does not ask again after a release so slow that another machine may have run the job", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => {
+        const failing = failingReleasesUntil(10)(real)
+        return { release: (request) => Effect.tap(failing.release!(request), () => Effect.sleep("4500 millis")) }
+      })
+      yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k")))
+      yield* toSecond(10)
+      const call = yield* Effect.forkChild(Effect.flip(provide(guard())), start)
+      yield* toSecond(30)
+      assert.include((yield* Fiber.join(call)).message, "still has the lock")
+    }))
+
+  it.effect("forty jobs run, although their releases and attempts share four connections to a distant server", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => {
+        const { release, tryAcquire } = failingReleasesUntil(20)(real)
+        return {
+          connections: 4,
+          tryAcquire: (request) => Effect.delay(tryAcquire!(request), 160),
+          release: (request) => Effect.delay(release!(request), 160)
+        }
+      })
+      const keys = Array.from({ length: 40 }, (_, index) => `tenant/${index}`)
+      const forEachKey = <A, E>(call: (key: string) => Effect.Effect<A, E, LockBackend>) =>
+        Effect.forkChild(provide(Effect.forEach(keys, call, { concurrency: "unbounded" })), start)
+      const work = Effect.sleep("2 seconds")
+      const earlier = yield* forEachKey((key) => Lock.guard(work, key, { ...quick, operationTimeout: "2 seconds" }))
+      yield* toSecond(19.9)
+      yield* Fiber.join(earlier)
+      const round = yield* forEachKey(guard)
+      yield* toSecond(40)
+      assert.lengthOf((yield* Fiber.join(round)).filter(Option.isSome), 40)
     }))
 })
 

@@ -19,7 +19,7 @@ const machinesOf = (time: Clock.Clock) => {
   const logger = Logger.make(({ logLevel, message }) => void lines.push(`${logLevel}: ${String(message)}`))
   const begin = (
     name: string,
-    work: Effect.Effect<unknown, unknown>,
+    work: Effect.Effect<unknown, unknown, LockBackend>,
     { schedule = Schedule.cron("0 * * * *", "UTC"), ...options }: Options = {},
     replace: (memory: LockBackend["Service"]) => Partial<LockBackend["Service"]> = () => ({})
   ) =>

@@ -1,44 +1,17 @@
 /** `effect-lock/promises/jobs`. Several `Locks` on one memory stand for several machines. */
-import { afterEach, assert, beforeEach, describe, it } from "@effect/vitest"
+import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
-import { Job, type LockBackend, LockBackendError, Unauthorized } from "effect-lock"
-import * as Memory from "effect-lock/layers/Memory"
+import { Job, LockBackendError, Unauthorized } from "effect-lock"
 import { detached, fenceOf, fromLayer, InvalidLockRequest, type Locks } from "effect-lock/promises"
 import { type JobOptions, jobStatus, lead, type Run, schedule } from "effect-lock/promises/jobs"
 import { loseNow } from "effect-lock/promises/testing"
 import { vi } from "vitest"
 import { ownInternalsOf } from "../../src/promises/internal/internals.ts"
 import { unreachable } from "../support/stubBackend.ts"
-import { aborted, failure, isFree, linesAndLogger, nameOf, never, watched, wordsOfEffect } from "./calls.ts"
+import { aborted, failure, isFree, nameOf, never, watched, wordsOfEffect } from "./calls.ts"
+import { firstTick, log, machine, memory, nightly, pass, sleep, useMachines } from "./machines.ts"
 
-const nightly = { cron: "0 2 * * *", timeZone: "Europe/Berlin", atMostFor: "10m" } as const
-const firstTick = "2030-01-01T01:00:00.000Z"
-
-const pass = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1000)
-const sleep = (seconds: number) => new Promise((resolve) => setTimeout(resolve, seconds * 1000))
-
-let memory: ReturnType<typeof Memory.layer>
-let log: ReturnType<typeof linesAndLogger>
-const machines: Array<Locks> = []
-
-const machine = (layer: Layer.Layer<LockBackend, unknown> = memory): Locks => {
-  machines.push(fromLayer(layer, { logger: log.logger }))
-  return machines.at(-1)!
-}
-
-beforeEach(() => {
-  vi.useFakeTimers({ now: Date.parse(firstTick) - 10_000 })
-  memory = Memory.layer()
-  log = linesAndLogger()
-})
-
-afterEach(async () => {
-  await Promise.all(machines.splice(0).map((locks) => locks.close()))
-  const timers = vi.getTimerCount()
-  vi.useRealTimers()
-  assert.strictEqual(timers, 0)
-  for (const line of log.lines) assert.notMatch(line.split("\n")[0]!, wordsOfEffect)
-})
+useMachines()
 
 describe("a job", () => {
   it("runs on one machine, with its tick, its fence and its status", async () => {
@@ -187,6 +160,17 @@ it("the next leader begins after the last has stopped, and stands again after a 
   await pass(60)
   await Promise.all([bob.close(), pass(2)])
   assert.deepStrictEqual(events, ["Ann begins", "Ann ends", "Bob begins", "Bob ends", "Bob begins", "Bob ends"])
+})
+
+it("a leader ignores a default restFor, and warns once if its work returns at once", async () => {
+  const locks = fromLayer(memory, { defaults: { restFor: "1h" }, logger: log.logger })
+  const [atOnce, slow] = [vi.fn(), vi.fn(() => sleep(2))]
+  await Promise.all([lead(locks, "k", atOnce), lead(locks, "slow", slow)])
+  await pass(20)
+  await Promise.all([locks.close(), pass(2)])
+  assert.isAbove(Math.min(atOnce.mock.calls.length, slow.mock.calls.length), 3)
+  assert.lengthOf(log.lines, 1)
+  assert.include(log.lines[0], "warn: effect-lock: the work of leader \"k\" returns at once")
 })
 
 describe("the calls inside a run", () => {

@@ -6,7 +6,7 @@ import { acquire, fromLayer, inspect } from "effect-lock/promises"
 import { FaultyBackend } from "effect-lock/testing"
 import { AsyncLocalStorage } from "node:async_hooks"
 import { vi } from "vitest"
-import { linesAndLogger } from "./calls.ts"
+import { aborted, linesAndLogger, watched } from "./calls.ts"
 
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
@@ -47,6 +47,20 @@ it("the logger runs outside the first caller's request, and the work inside", as
   const locks = fromLayer(logging, { logger: { warn: record, error: record } })
   await request.run("first", () => locks.withLock("k", record)).finally(locks.close)
   assert.deepStrictEqual(observed, [undefined, "first"])
+})
+
+it("a line about a call reaches the logger in that call's request, whoever has started the shared timer", async () => {
+  const request = new AsyncLocalStorage<string>()
+  const observed: Array<string> = []
+  const record = (line: string) => void observed.push(`${request.getStore()} ${/lock "(\w+)"/.exec(line)?.[1]}`)
+  const locks = fromLayer(Memory.layer(), { logger: { warn: record, error: record } })
+  for (const [id, maxHold] of [["a", "20s"], ["b", "5s"], ["c", "10s"]] as const) {
+    request.run(id, () => watched(locks.withLock(id, { maxHold }, ({ signal }) => aborted(signal))))
+    await vi.advanceTimersByTimeAsync(100)
+  }
+  await vi.advanceTimersByTimeAsync(30_000)
+  await locks.close()
+  assert.deepStrictEqual(observed, ["b b", "c c", "a a"])
 })
 
 it("close does not blame work that has ended for a slow release", async () => {

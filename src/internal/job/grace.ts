@@ -1,19 +1,16 @@
 /**
- * Lets a run finish when its job is interrupted.
+ * Lets a run finish when its job is interrupted, and warns if a run that is cut short may have finished anyway.
  */
+import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import { endOfAnyHeld } from "../lock/guarding/leaseContext.ts"
 import type { Restore } from "../lock/support/waitForCallback.ts"
 import * as Log from "./log.ts"
 import type { Job } from "./options.ts"
-
-/**
- * A run is logged if it takes at least this many milliseconds to stop after an interruption. Such a run may have
- * finished its work, so restarting it could do the work twice.
- */
-const slowStopThreshold = 1000
+import type { RunState } from "./runState.ts"
 
 /**
  * Whether the grace period also covers acquiring the lock and starting the run. With `ifCrashed: "skip"` no other
@@ -26,20 +23,52 @@ export const graceCoversStart = (job: Job): boolean => job.gracePeriod > 0 && jo
  * as soon as an enclosing lock is lost. Interruptions within `work`, as when the job loses its own lock, are not
  * delayed. Call this inside the `Effect.uninterruptibleMask` that supplied `restore`.
  */
-export const withGrace = <A, E, R>(job: Job, work: Effect.Effect<A, E, R>, restore: Restore): Effect.Effect<A, E, R> =>
+export const withGrace = <A, E, R>(
+  job: Job,
+  run: RunState,
+  work: Effect.Effect<A, E, R>,
+  restore: Restore
+): Effect.Effect<A, E, R> =>
   Effect.gen(function*() {
     const isLost = Effect.raceFirst(Effect.as(endOfAnyHeld, true), Effect.succeed(false))
     // Let a pending interruption take effect before the work starts.
     if (!graceCoversStart(job) || (yield* isLost)) yield* restore(Effect.void)
     const child = yield* Effect.forkChild(work, { startImmediately: true })
     const isRunning = () => child.pollUnsafe() === undefined
-    if (isRunning()) yield* Effect.exit(restore(Fiber.await(child)))
-    if (isRunning() && job.gracePeriod > 0) {
-      yield* Effect.raceAllFirst([endOfAnyHeld, Fiber.await(child), Effect.sleep(Duration.millis(job.gracePeriod))])
+    if (isRunning()) {
+      const waited = yield* Effect.exit(restore(Fiber.await(child)))
+      if (Exit.isFailure(waited)) run.onJobInterrupted(Cause.interruptors(waited.cause))
     }
     if (isRunning()) {
-      const elapsedMillis = Duration.toMillis((yield* Effect.timed(Fiber.interrupt(child)))[0])
-      if (elapsedMillis >= slowStopThreshold) yield* Log.slowStop(job, elapsedMillis)
+      const grace = job.gracePeriod > 0 ? Effect.sleep(Duration.millis(job.gracePeriod)) : run.minimumGrace
+      yield* Effect.raceAllFirst([endOfAnyHeld, run.graceEnded.await, Fiber.await(child), grace])
     }
+    if (isRunning()) yield* cutShort(job, run, child)
     return yield* Fiber.join(child)
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/**
+ * For how many milliseconds a run may go on after its interruption before that is logged. It is normal for finalizers
+ * to take a few seconds. A run that takes longer may have finished its work, or may never end.
+ */
+const slowStop = { info: 1000, warning: 5000, stillRunning: 10_000 }
+
+/** Interrupts the run's fiber, and waits for its end. */
+const cutShort = (job: Job, run: RunState, child: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const { due } = run
+    const warning = yield* Effect.forkChild(
+      Effect.delay(Log.stillRunning(job, due, slowStop.stillRunning), slowStop.stillRunning)
+    )
+    run.onInterruptingWork()
+    const elapsedMillis = Duration.toMillis((yield* Effect.timed(Fiber.interrupt(child)))[0])
+    yield* Fiber.interrupt(warning)
+    if (run.isStoppedFromInside) return yield* Log.stoppedItself(job, due)
+    if (run.hasLostRuntime && job.gracePeriod > 0) return yield* Log.lostRuntime(job, due)
+    const isExpected = !run.mayHaveFinished && elapsedMillis < slowStop.warning
+    if (!isExpected || elapsedMillis >= slowStop.info) yield* Log.wentOn(job, due, elapsedMillis, isExpected)
   })

@@ -11,10 +11,11 @@ import { acquireOn } from "../lock/taking/request.ts"
 import { breakCooldown } from "./cooldown.ts"
 import { runOf } from "./format.ts"
 import type { CallError } from "./inspectAndBreak.ts"
+import { acquirePastLeftovers } from "./leftovers.ts"
 import type { Job } from "./options.ts"
 import { Recorder } from "./record.ts"
 import { mayBreakCooldown } from "./rule.ts"
-import { JobState, skipTick } from "./state.ts"
+import { skipTick } from "./state.ts"
 
 /**
  * How long to wait for the lock after ending a cooldown by force. The wait is needed because another machine may be
@@ -32,11 +33,10 @@ export const acquireForGuard = <I>(
   restore: Restore
 ): Effect.Effect<HeldLease | undefined, CallError, I> =>
   Effect.withFiber((fiber) => {
-    const { leftovers } = JobState.of(job.backendState)
     const tryAcquire = (wait: 0 | typeof waitBehindStandby) => {
       const options = { ...job.lock, wait }
       const acquire = Effect.suspend(() => acquireOn(tag, job.key, options, { ifAvailable: false }, { fiber, restore }))
-      return leftovers.failIfBlocked(job, leftovers.track(acquire))
+      return acquirePastLeftovers(job, acquire, restore)
     }
     const acquisition = Effect.catchTag(tryAcquire(0), "LockContended", (error) =>
       Effect.flatMap(

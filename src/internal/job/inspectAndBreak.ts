@@ -13,11 +13,15 @@ import { callForOperator } from "../lock/inspecting/inspectListBreak.ts"
 /** The errors with which a call to the backend can fail. */
 export type CallError = LockBackendError | InvalidLockRequest
 
-/** Reads who holds `key`. Returns the first holder if there are several, and `undefined` if there is none. */
-export const holderOf = (backendState: BackendState, key: string): Effect.Effect<Holder | undefined, CallError> =>
+/** Reads who holds `key`. */
+export const holdersOf = (backendState: BackendState, key: string): Effect.Effect<ReadonlyArray<Holder>, CallError> =>
   Effect.withFiber((fiber) =>
     callForOperator(backendState, fiber, "inspect", key, (budget) => backendState.backend.inspect({ key, budget }))
-  ).pipe(Effect.map(([holder]) => holder))
+  )
+
+/** Like `holdersOf`, but returns only the first holder, and `undefined` if there is none. */
+export const holderOf = (backendState: BackendState, key: string): Effect.Effect<Holder | undefined, CallError> =>
+  Effect.map(holdersOf(backendState, key), ([holder]) => holder)
 
 /** Frees `key` if the given holder still has it, and returns whether it did. The backend must support `break`. */
 export const breakNow = (

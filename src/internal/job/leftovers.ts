@@ -1,67 +1,64 @@
 /**
- * Tracks leftovers: job locks that this process may still hold by accident, after a lost reply or a failed release.
+ * Gets a job past its own process's leftovers: holds on the job's lock that remain after a lost reply or a failed
+ * release, whether of the job or of any other caller.
  *
- * A leftover makes the job look as if it were running, so every machine could skip the tick. A job that is blocked by
- * its own leftover therefore retries, as it does in an outage.
+ * A leftover makes the job look as if it were running, so every machine could skip the tick. A job that is blocked by a
+ * leftover therefore sends its release, and otherwise retries as it does in an outage.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { Holder } from "../../Holder.ts"
 import { monotonicOf } from "../../Lease.ts"
 import { backendError, type LockBackendError, LockContended, Throttled } from "../../LockError.ts"
-import { type Leftover, OnLeftover } from "../lock/sending/sendRelease.ts"
+import { shared } from "../contract/parts.ts"
+import type { Restore } from "../lock/support/waitForCallback.ts"
+import { type CallError, holdersOf } from "./inspectAndBreak.ts"
 import type { Job } from "./options.ts"
 
 /**
- * The owner ids under which this process may still hold a job's lock by accident. An id is kept even after the lock is
- * released, because a reply that is still in flight may name that id as the holder.
+ * Runs `acquisition`. If only leftovers refuse it, releases them and tries again. If that does not help, it fails with
+ * a retryable error in place of `LockContended`, unless `waitsFor` says that the caller keeps polling for that holder.
+ *
+ * A refusal that names any other holder is final. That holder may be running the job, and a later attempt could come
+ * after its run and its cooldown.
  */
-export class Leftovers {
-  /** For each owner id, when its cooldown would have ended had the release succeeded, in monotonic milliseconds. */
-  private readonly cooldownEnds = new Map<string, number>()
+export const acquirePastLeftovers = <A, E, R>(
+  job: Job,
+  acquisition: Effect.Effect<A, E, R>,
+  restore: Restore,
+  waitsFor: (holder: Holder | undefined) => boolean = () => false
+): Effect.Effect<A, E | CallError, R> =>
+  Effect.clockWith((clock) => {
+    const { backendState, backendState: { leftovers, pendingReleases }, key, outageBudget } = job
+    const wasReleasing = pendingReleases.has(key)
 
-  /** Runs `acquisition`, and remembers its owner id if a lost reply or a failed release may leave the lock held. */
-  track<A, E, R>(acquisition: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
-    return Effect.provideService(acquisition, OnLeftover, (leftover) => this.add(leftover))
-  }
+    // A refusal shows all permits and read locks as one holder, so it takes a second request to tell whose they are.
+    const holdersIn = ({ holders }: LockContended): Effect.Effect<ReadonlyArray<Holder>, CallError> =>
+      holders[0]?.ownerId === shared && (wasReleasing || pendingReleases.has(key))
+        ? restore(holdersOf(backendState, key))
+        : Effect.succeed(holders)
 
-  has(holder: Holder | undefined): boolean {
-    return holder !== undefined && this.cooldownEnds.has(holder.ownerId)
-  }
+    // If our own pending release freed the lock during the attempt, the backend may name no holder.
+    const areLeftovers = (holders: ReadonlyArray<Holder>): boolean =>
+      holders.length === 0 ? wasReleasing : holders.every((holder) => leftovers.isOverdue(holder, monotonicOf(clock)))
 
-  /**
-   * Turns `LockContended` into a retryable error if the lock is held only because this process failed to release it.
-   */
-  failIfBlocked<A, E, R>(job: Job, acquisition: Effect.Effect<A, E, R>): Effect.Effect<A, E | LockBackendError, R> {
-    return Effect.clockWith((clock) => {
-      const wasReleasing = job.backendState.pendingReleases.has(job.key)
-      const isLeftover = ({ holders: [holder] }: LockContended): boolean => {
-        // If our own pending release freed the lock during the attempt, the backend's refusal may name no holder.
-        if (holder === undefined) return wasReleasing
-        // Even a successful release would have left the lock unavailable until the end of the cooldown. So blame our
-        // failed release only after that time.
-        return monotonicOf(clock) >= (this.cooldownEnds.get(holder.ownerId) ?? Infinity)
-      }
-      return Effect.mapError(
-        acquisition,
-        (error) => error instanceof LockContended && isLeftover(error) ? blockedByLeftover(job) : error
-      )
-    })
-  }
-
-  private add({ closedUntil = -Infinity, ownerId }: Leftover): void {
-    const { cooldownEnds } = this
-    cooldownEnds.set(ownerId, closedUntil)
-    if (cooldownEnds.size > maxLeftovers) cooldownEnds.delete(cooldownEnds.keys().next().value!)
-  }
-}
+    const attempt = (mayRelease: boolean): Effect.Effect<A, E | CallError, R> =>
+      Effect.catch(acquisition, (error) =>
+        Effect.gen(function*() {
+          const refusedAt = monotonicOf(clock)
+          const holders = error instanceof LockContended ? yield* holdersIn(error) : undefined
+          if (holders === undefined || !areLeftovers(holders)) return yield* Effect.fail(error)
+          const isReleased = mayRelease && (yield* restore(pendingReleases.sendNow(key, holders)))
+          // During a slower release, another machine may have run the job, and its cooldown may be over.
+          if (isReleased && monotonicOf(clock) - refusedAt <= outageBudget) return yield* attempt(false)
+          return yield* Effect.fail(waitsFor(holders[0]) ? error : blockedByLeftover(job))
+        }))
+    return attempt(true)
+  })
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
-
-/** How many owner ids are remembered. One outage can produce dozens of them for each of hundreds of jobs. */
-const maxLeftovers = 10_000
 
 const blockedByLeftover = ({ backendState, key }: Job): LockBackendError => {
   const detail = "an earlier attempt or run of this process still has the lock, because its release has not got through"

@@ -117,7 +117,7 @@ export class JobLoop<I, O, ES, R> {
       const maxPause = Math.min(Math.max(atLeastForOf(job, untilDue) / 4, pollIntervalCap.min), pollIntervalCap.max)
       const pause = Math.min(this.pollInterval, maxPause, untilDue)
       // Round up: a sleep of less than a nanosecond returns at once, so the loop could spin without time passing.
-      if (pause > 0) yield* Effect.sleep(Duration.millis(Math.ceil(pause)))
+      if (pause > 0) yield* JobState.of(job.backendState).sleepBetweenTicks(job.key, Duration.millis(Math.ceil(pause)))
       this.pollInterval = Math.max(2 * this.pollInterval, initialPollInterval)
       const remainingMillis = times.next - (yield* now).wall
       if (remainingMillis <= 0 || !(job.canRecord || job.canTakeOver)) return
@@ -209,7 +209,7 @@ export class JobLoop<I, O, ES, R> {
   ): { readonly due: number; readonly isRunning: boolean } | undefined {
     const { job } = this.scheduled
     const run = runOf(holder)
-    const isLeftover = JobState.of(job.backendState).leftovers.has(holder)
+    const isLeftover = job.backendState.leftovers.has(holder)
     const canStandBy = job.canTakeOver && run?.isCooldown === false && run.tick >= this.lastSettledTick && !isLeftover
     if (canStandBy) return { due: run.tick, isRunning: true }
     if (record === undefined) return undefined

@@ -11,7 +11,6 @@ import { hasState, runOf, type TickRecord, withoutOverrun } from "./format.ts"
 import { atLeastForOf, type Job } from "./options.ts"
 import type { Facts } from "./rule.ts"
 import type { DueTimes } from "./schedule.ts"
-import { JobState } from "./state.ts"
 
 /** Reads this machine's wall clock and monotonic clock. */
 export const now: Effect.Effect<Lease.Stamp> = Effect.clockWith((clock) => Effect.succeed(Lease.stamp(clock)))
@@ -81,7 +80,7 @@ export class TickObservations<R> {
   standBy(holder: Holder | undefined, at: Lease.Stamp, wasObservationValid: boolean): Effect.Effect<void, never, R> {
     const run = runOf(holder)
     this.isStandingBy = true
-    const isLeftover = JobState.of(this.job.backendState).leftovers.has(holder)
+    const isLeftover = this.job.backendState.leftovers.has(holder)
     if (run?.tick === this.due && !isLeftover) this.runner = holder
     if (run !== undefined || (holder !== undefined && wasObservationValid)) this.observedAt = at
     // If the run has lasted so long that `timing.next` is in the past, advance it to the first tick in the future.

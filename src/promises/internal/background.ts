@@ -9,19 +9,19 @@ import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Metric from "effect/Metric"
 import * as Scheduler from "effect/Scheduler"
-import { type LeaseContext, outsideLeaseContexts } from "../../internal/lock/guarding/leaseContext.ts"
-import { promiseWork } from "../../internal/lock/guarding/promiseWork.ts"
+import { CurrentRun } from "../../internal/job/runState.ts"
+import { outsideLeaseContexts } from "../../internal/lock/guarding/leaseContext.ts"
 import * as Memory from "../../layers/Memory.ts"
 import { inspect } from "../../Lock.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import { LockBackendError } from "../../LockError.ts"
 import type { Locks, Work } from "../Locks.ts"
+import { BackgroundWork } from "./backgroundWork.ts"
 import { closedError, errorOf } from "./closed.ts"
-import { heldOf } from "./held.ts"
+import { enclosingWork } from "./enclosingWork.ts"
 import { type BackgroundTask, ownInternalsOf } from "./internals.ts"
 import { exitOf, type Runner } from "./runners.ts"
-import { withRunSignal } from "./runSignal.ts"
-import { withCallerStack, withoutStack } from "./stacks.ts"
+import { withCallerStack } from "./stacks.ts"
 
 /** Describes a job or a leader to be run in the background. */
 export interface Definition {
@@ -40,7 +40,17 @@ export interface Definition {
  * Starts a job or a leader, and returns the function that stops it. Rejects on permanent errors, but only logs an
  * outage.
  */
-export const startInBackground = async (locks: Locks, definition: Definition): Promise<() => Promise<void>> => {
+export const startInBackground = (locks: Locks, definition: Definition): Promise<() => Promise<void>> => {
+  const started = startTask(locks, definition)
+  enclosingWork()?.onStarting(started)
+  return started
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const startTask = async (locks: Locks, definition: Definition): Promise<() => Promise<void>> => {
   const { register, runner } = ownInternalsOf(locks)
   const checked = await exitOf(checkOptions(definition))
   if (Exit.isFailure(checked)) throw withCallerStack(errorOf(checked.cause))
@@ -53,10 +63,6 @@ export const startInBackground = async (locks: Locks, definition: Definition): P
   }
   return () => task.stop()
 }
-
-// -----------------------------------------------------------------------------
-// internal
-// -----------------------------------------------------------------------------
 
 /**
  * Validates the options by building the layer, with dummy work, on an in-memory backend, because the real backend may
@@ -74,27 +80,32 @@ const checkOptions = ({ layer }: Definition): Fiber.Fiber<unknown, unknown> => {
 
 class Task implements BackgroundTask {
   readonly key: string
-  private readonly name: string
-  private readonly runner: Runner
+  readonly name: string
+  readonly runner: Runner
   private readonly layer: Layer.Layer<never, unknown, LockBackend>
   private readonly started = Promise.withResolvers<void>()
   private readonly graceOver = Promise.withResolvers<void>()
   private readonly end = Promise.withResolvers<void>()
   readonly ended: Promise<void> = this.end.promise
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
-  /** The abort signal of the user's function; `undefined` unless that function is running. */
-  private signal: AbortSignal | undefined
+  /** The latest run or term. */
+  private work: BackgroundWork | undefined
   private isStopped = false
 
   constructor(runner: Runner, { key, kind, layer }: Definition) {
     this.key = key
     this.name = `${kind} ${JSON.stringify(key)}`
     this.runner = runner
-    this.layer = layer((work) => Effect.suspend(() => this.runWork(work)))
+    this.layer = layer((work) =>
+      Effect.withFiber((fiber) => {
+        this.work = new BackgroundWork(this, kind === "job" ? fiber.getRef(CurrentRun) : undefined)
+        return this.work.call(work)
+      })
+    )
   }
 
   get isWorking(): boolean {
-    return this.signal !== undefined
+    return this.work?.isWorking === true
   }
 
   /** Starts the task, and resolves once it is running. During an outage, it resolves early and keeps trying. */
@@ -104,10 +115,17 @@ class Task implements BackgroundTask {
   }
 
   stop(): Promise<void> {
+    const { work } = this
     this.isStopped = true
-    this.fiber?.interruptUnsafe()
-    if (this.signal?.aborted === true) this.graceOver.resolve()
+    if (work === enclosingWork()) work?.onStoppedFromInside()
+    // The interruption runs on this stack. A run would take the caller's locks for its own, and stop at their release.
+    outsideLeaseContexts(() => this.fiber?.interruptUnsafe())
+    if (work?.isWorking === true && work.isAborted) this.graceOver.resolve()
     return this.ended
+  }
+
+  onAborted(): void {
+    if (this.isStopped && this.isWorking) this.graceOver.resolve()
   }
 
   beginShutdown(): Promise<void> {
@@ -156,28 +174,6 @@ class Task implements BackgroundTask {
     return isOutage(error)
       ? Effect.logWarning(`${this.name} starts when its server answers: ${reason}`)
       : Effect.logError(`${this.name} can't start until this is fixed: ${reason}`)
-  }
-
-  private runWork(work: Work<unknown>): Effect.Effect<unknown, unknown> {
-    const controller = new AbortController()
-    const { signal } = controller
-    signal.addEventListener("abort", () => {
-      if (this.isStopped) this.graceOver.resolve()
-    })
-    const start = async (leaseContext: LeaseContext | undefined): Promise<unknown> => {
-      // Start the work in a microtask, outside the running fiber, so that it can be aborted before its first `await`.
-      await Promise.resolve()
-      signal.throwIfAborted()
-      this.signal = signal
-      try {
-        return await withRunSignal(leaseContext!, signal, () => work(heldOf(this.key, leaseContext!, signal)))
-      } finally {
-        this.signal = undefined
-      }
-    }
-    const abortReasonOf = (stopError: Error | undefined): Error =>
-      withoutStack(stopError ?? new DOMException(`${this.name} was stopped`, "AbortError"))
-    return promiseWork(start, controller, abortReasonOf)
   }
 }
 

@@ -6,11 +6,12 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type * as Option from "effect/Option"
-import { checkOnRead, stopChecking } from "../../internal/lock/guarding/checkedSignal.ts"
-import { type LeaseContext, runInLeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
+import { abortOnRead, checkOnRead } from "../../internal/lock/guarding/checkedSignal.ts"
+import { type LeaseContext, openLeaseContexts, runInLeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
 import { isAbortOf, promiseWork } from "../../internal/lock/guarding/promiseWork.ts"
 import type { HeldLease } from "../../internal/lock/holding/heldLease.ts"
 import { closedDuringWorkError, closedError, errorOf, LocksClosed } from "./closed.ts"
+import type { EnclosingWork } from "./enclosingWork.ts"
 import { heldOf } from "./held.ts"
 import type { Request } from "./request.ts"
 import type { Runner } from "./runners.ts"
@@ -28,13 +29,15 @@ export class Call<A> {
   private readonly granted = Promise.withResolvers<LeaseContext | undefined>()
   private readonly workResult = Promise.withResolvers<A>()
   private readonly interrupt: () => void
+  /** The lease contexts of the locks under which this call is made. */
+  private readonly outerContexts = openLeaseContexts()
   /** Set when the work begins. With several keys, this is the last key's lease. */
   private lease: HeldLease | undefined
   private interruptedBy: Error | undefined
   /** The call's result if the runtime was disposed of during the work. The fiber itself then ends as interrupted. */
   private exitAfterDisposal: Exit.Exit<Option.Option<A>, unknown> | undefined
 
-  constructor(runner: Runner, request: Request<A>) {
+  constructor(runner: Runner, request: Request<A>, enclosing: EnclosingWork | undefined) {
     this.request = request
     const work = promiseWork(
       (leaseContext) => this.begin(leaseContext),
@@ -42,7 +45,13 @@ export class Call<A> {
       (loss) => this.abortReasonOf(loss)
     )
     const locked = underLock(work, request)
-    const fiber = runner.fork(runner.isClosed === undefined ? locked : this.closingOnInterrupt(locked))
+    // `Locks.close` waits for every call before it closes the runner.
+    const fork = runner.forkUntracked ?? runner.fork
+    const fiber = fork(
+      runner.isClosed === undefined ? locked : this.closingOnInterrupt(locked, () => {
+        if (runner.isClosed!()) enclosing?.onRuntimeDisposed(runner)
+      })
+    )
     this.interrupt = () => fiber.interruptUnsafe()
     this.ended = new Promise((resolve) =>
       fiber.addObserver((exit) => {
@@ -83,10 +92,8 @@ export class Call<A> {
     else {
       try {
         signal.throwIfAborted()
-        const { key, signal: callerSignal, work } = this.request
-        // A lock's signal checks for an expired lease whenever its `aborted` property is read. `callerSignal` may be
-        // the signal of another lock, so make each read of `signal` read `callerSignal` too.
-        if (callerSignal !== undefined) checkOnRead(signal, () => callerSignal.aborted)
+        this.followOuterWork()
+        const { key, work } = this.request
         const held = heldOf(key, leaseContext, signal)
         this.isWorking = true
         this.workResult.resolve(await runInLeaseContext(leaseContext, () => work(held)))
@@ -96,10 +103,23 @@ export class Call<A> {
       this.isWorking = false
     }
     const exit = await this.ended
-    stopChecking(signal)
     if (Exit.isSuccess(exit)) return exit.value
     const error = errorOf(exit.cause)
     throw error === thrown && error !== this.interruptedBy ? error : withCallerStack(error)
+  }
+
+  /** Makes each reading of the work's signal find out whether the code around this call has been told to stop. */
+  private followOuterWork(): void {
+    const { controller, outerContexts, request: { signal: callerSignal } } = this
+    // `callerSignal` may be the signal of another lock, which checks for an expired lease only when it is read.
+    if (callerSignal !== undefined) checkOnRead(controller, () => callerSignal.aborted)
+    if (outerContexts.length === 0) return
+    // Failed work releases its lock while this call may still run, as another branch of its `Promise.all`.
+    checkOnRead(controller, () => {
+      if (outerContexts.some(({ hasFailed }) => hasFailed)) {
+        abortOnRead(controller, "the work around this call has failed")
+      }
+    })
   }
 
   private begin(leaseContext: LeaseContext | undefined): Promise<A> {
@@ -111,14 +131,18 @@ export class Call<A> {
 
   /**
    * Runs `locked`, and handles the interruption that comes when the runtime is disposed of. If the user's work has
-   * begun, this aborts its signal and waits for it to end, as `close` does.
+   * begun, this aborts its signal and waits for it to end, as `close` does. Any interruption calls `onInterrupt`.
    */
   private closingOnInterrupt<R>(
-    locked: Effect.Effect<Option.Option<A>, unknown, R>
+    locked: Effect.Effect<Option.Option<A>, unknown, R>,
+    onInterrupt: () => void
   ): Effect.Effect<Option.Option<A>, unknown, R> {
     return Effect.acquireUseRelease(Effect.forkDetach(locked, { startImmediately: true }), Fiber.join, (child) => {
-      if (!this.hasBegun || child.pollUnsafe() !== undefined) return Fiber.interrupt(child)
-      this.close()
+      if (child.pollUnsafe() !== undefined) return Effect.void
+      const { hasBegun } = this
+      if (hasBegun) this.close()
+      onInterrupt()
+      if (!hasBegun) return Fiber.interrupt(child)
       return Effect.map(Fiber.await(child), (exit) => void (this.exitAfterDisposal = exit))
     })
   }

@@ -25,6 +25,11 @@ export const followingFakeTimers = (context: Context.Context<LockBackend>): Cont
   )
 }
 
+/** Yields until all promises that wait for nothing else have settled. Under fake timers, a yield is one microtask. */
+export const afterPendingPromises: Effect.Effect<void> = Effect.suspend(() =>
+  areTimersFake() ? Effect.promise(nextEventLoopTurn) : Effect.yieldNow
+)
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------

@@ -7,10 +7,10 @@ import { inspect } from "../../Lock.ts"
 import type { Attempt, Locks } from "../Locks.ts"
 import { Call } from "./call.ts"
 import { closedError, errorOf } from "./closed.ts"
+import { enclosingWork } from "./enclosingWork.ts"
 import { type BackgroundTask, type Internals, plainHolder, withInternals } from "./internals.ts"
 import { type Request, requestOf } from "./request.ts"
 import { exitOf, type Runner } from "./runners.ts"
-import { signalOfRun } from "./runSignal.ts"
 import { withCallerStack, withoutStack } from "./stacks.ts"
 
 export const locksOn = (runner: Runner): Locks => {
@@ -20,16 +20,19 @@ export const locksOn = (runner: Runner): Locks => {
   let refusesCalls = false
 
   const checkOpen = (): void => {
-    if (refusesCalls || runner.isClosed?.() === true) throw closedError()
+    const isDisposed = runner.isClosed?.() === true
+    if (isDisposed) enclosingWork()?.onRuntimeDisposed(runner)
+    if (refusesCalls || isDisposed) throw closedError()
   }
 
   const runCall = async <A>(request: Request<A>): Promise<Option.Option<A>> => {
     const { signal } = request
-    const runSignal = signalOfRun()
+    const enclosing = enclosingWork()
+    const runSignal = enclosing?.signal
     signal?.throwIfAborted()
     runSignal?.throwIfAborted()
     checkOpen()
-    const call = new Call(runner, request)
+    const call = new Call(runner, request, enclosing)
     const abort = () => call.stop(signal?.reason)
     // If this call was made inside a job's or a leader's work, stop it when that work is aborted. If `close()` aborted
     // the work, fail with `LocksClosed`, as all other calls do.

@@ -2,6 +2,7 @@
  * Passes the library's log messages, as lines of text, to the `logger` option of `effect-lock/promises`.
  */
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Formatter from "effect/Formatter"
 import * as Logger from "effect/Logger"
 import { ignoreThrows } from "../../internal/lock/support/catchThrows.ts"
@@ -15,23 +16,43 @@ export const loggerOf = (target: AnyLogger): Logger.Logger<unknown, void> => {
     throw withStack(invalid("logger", target, "an object with the functions warn and error, and perhaps info or log"))
   }
   const info = typeof target.info === "function" ? "info" : "log"
-  return Logger.make(({ cause, logLevel, message }) => {
+  return Logger.make(({ cause, fiber, logLevel, message }) => {
     const method = logLevel === "Info" ? info : logLevel === "Warn" ? "warn" : "error"
-    inImportContext(() => target[method]?.(`effect-lock: ${textOf(message, cause)}`))
+    const write = () => target[method]?.(`effect-lock: ${textOf(message, cause)}`)
+    const asyncContext = fiber.getRef(AsyncContext)
+    ignoreThrows(asyncContext === undefined ? write : () => asyncContext.runInAsyncScope(write))
   })
 }
+
+/**
+ * A context whose log lines reach the logger in the async context of the running code. One timer renews all leases, and
+ * it inherits the async context of the caller that started it. Without this, a logger that reads `AsyncLocalStorage`
+ * would put that caller's request id on lines about other callers.
+ */
+export const loggingAsCaller = <R>(context: Context.Context<R>): Context.Context<R> =>
+  Context.add(context, AsyncContext, captureAsyncContext())
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
+const hooks = globalThis.process?.getBuiltinModule?.("node:async_hooks")
+
+interface Captured {
+  runInAsyncScope(write: () => void): void
+}
+
+const captureAsyncContext = (): Captured | undefined => hooks && new hooks.AsyncResource("effect-lock")
+
+const contextAtImport = captureAsyncContext()
+
 /**
- * Runs a function in the async context in which this module was imported. One timer renews all leases, and it inherits
- * the async context of the caller that started it. Without this, a logger that reads `AsyncLocalStorage` would put that
- * caller's request id on messages about other callers.
+ * The async context of the call that a fiber serves. A line about the backend itself belongs to no call. Node has no
+ * empty context, so such a line gets the one in which this module was imported.
  */
-const inImportContext: (write: () => void) => void =
-  globalThis.process?.getBuiltinModule?.("node:async_hooks")?.AsyncResource.bind(ignoreThrows) ?? ignoreThrows
+const AsyncContext = Context.Reference<Captured | undefined>("effect-lock/AsyncContext", {
+  defaultValue: () => contextAtImport
+})
 
 /** Appends the error in `cause` to the message. Otherwise the user would never see what a job or a leader threw. */
 const textOf = (message: unknown, cause: Cause.Cause<unknown>): string => {

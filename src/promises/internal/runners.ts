@@ -13,12 +13,16 @@ import { invalid } from "../../LockError.ts"
 import { LockDefaults, type LockOptions } from "../../LockOptions.ts"
 import type { AnyLogger } from "../Locks.ts"
 import { followingFakeTimers } from "./fakeTimers.ts"
-import { loggerOf } from "./logger.ts"
+import { loggerOf, loggingAsCaller } from "./logger.ts"
 import { withStack } from "./stacks.ts"
 
 /** Runs effects that need the backend. */
 export interface Runner {
   readonly fork: <A>(effect: Effect.Effect<A, unknown, LockBackend>) => Fiber.Fiber<A, unknown>
+  /**
+   * A cheaper `fork`, for a fiber that ends before `close` is called. The runtime does not keep track of such a fiber.
+   */
+  readonly forkUntracked?: Runner["fork"]
   /**
    * Runs an effect that needs only the logger. It is used to log and wait before retrying a failed build of the
    * backend. Absent if the user supplied the runtime, because such a runtime never retries.
@@ -53,9 +57,16 @@ export const ofLayer = <E>(
   const makeRuntime = (): ManagedRuntime.ManagedRuntime<LockBackend, E> =>
     ManagedRuntime.make(Layer.tapCause(services, () => Effect.sync(() => runtime = makeRuntime())))
   let runtime = makeRuntime()
+  const asCaller = <A, E2, R>(effect: Effect.Effect<A, E2, R>) =>
+    Effect.provideContext(effect, loggingAsCaller(Context.empty()))
+  const fork: Runner["fork"] = (effect) => runtime.runFork(asCaller(effect))
   return {
-    fork: (effect) => runtime.runFork(effect),
-    forkWithoutBackend: (effect) => Effect.runFork(Effect.provide(effect, logging)),
+    fork,
+    forkUntracked: (effect) => {
+      const context = runtime.cachedContext
+      return context === undefined ? fork(effect) : Effect.runForkWith(loggingAsCaller(context))(effect)
+    },
+    forkWithoutBackend: (effect) => Effect.runFork(asCaller(Effect.provide(effect, logging))),
     close: () => runtime.dispose()
   }
 }

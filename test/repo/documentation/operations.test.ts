@@ -29,6 +29,11 @@ const collectorName = (name: string): string =>
 
 /** A warning with one of these words says itself what to do, and needs no row on the page. */
 const remedies = [
+  "stop the job as its last step",
+  "await locks.close() before",
+  "must not wait for the end of its own job",
+  "The work must not await stop()",
+  "Let the work wait for all that it starts",
   "Set sslmode=verify-full",
   "Write the namespace as ?namespace=",
   "Pass the option to the backend instead",

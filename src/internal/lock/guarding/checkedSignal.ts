@@ -1,47 +1,82 @@
 /**
- * Makes an `AbortSignal` check for an expired lease whenever the signal is read. Timers can't fire during long
+ * Makes an `AbortSignal` find out whether its work must stop whenever the signal is read. Timers can't fire during long
  * synchronous work, so a signal that only a timer aborts would let the work write after its lease has expired.
  */
 
 /** Runs `check` before each reading of `aborted`, `reason` or `throwIfAborted()`. `check` may abort the signal. */
-export const checkOnRead = (signal: AbortSignal, check: () => void): void => {
-  const checked: CheckedSignal = signal
-  const earlierCheck = checked[checkKey]
-  checked[checkKey] = earlierCheck === undefined ? check : () => {
+export const checkOnRead = (controller: AbortController, check: () => void): void => {
+  const checks = checksOf(controller)
+  const earlierCheck = checks.check
+  checks.check = earlierCheck === undefined ? check : () => {
     earlierCheck()
     check()
   }
-  // Swapping the prototype is cheaper than defining the accessors on each signal.
-  Object.setPrototypeOf(signal, checkedPrototype ??= extend(Object.getPrototypeOf(signal)))
 }
 
 /** Removes the checks that `checkOnRead` added, so that a signal that outlives its work keeps no leases in memory. */
-export const stopChecking = (signal: AbortSignal): void => {
-  const checked: CheckedSignal = signal
-  checked[checkKey] = undefined
+export const stopChecking = (signal: CheckedSignal): void => {
+  const checks = signal[checksKey]
+  if (checks !== undefined) checks.check = undefined
 }
+
+/**
+ * Aborts the signal when it is next read, with an `AbortError` that says `message`. Code that still runs then stops at
+ * its next check. Aborting at once would also destroy what only listens, such as the body of a thrown `Response`.
+ */
+export const abortOnRead = (controller: AbortController, message: string): void => {
+  checksOf(controller).abortMessage ??= message
+}
+
+/** The controller of a signal that this library has made; `undefined` for any other, such as that of a test stub. */
+export const controllerOf = (signal: CheckedSignal | undefined): AbortController | undefined =>
+  signal?.[checksKey]?.controller
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
-const checkKey = Symbol("check")
+/** What happens when a signal is read. Other loaded copies of this package use these fields, so don't rename them. */
+interface Checks {
+  readonly controller: AbortController
+  check: (() => void) | undefined
+  abortMessage: string | undefined
+}
 
-type CheckedSignal = AbortSignal & { [checkKey]?: (() => void) | undefined }
+const checksKey = Symbol.for("effect-lock/signalChecks")
+
+type CheckedSignal = AbortSignal & { [checksKey]?: Checks }
 
 let checkedPrototype: AbortSignal | undefined
 
+const checksOf = (controller: AbortController): Checks => {
+  const signal: CheckedSignal = controller.signal
+  if (signal[checksKey] !== undefined) return signal[checksKey]
+  const checks = signal[checksKey] = { controller, check: undefined, abortMessage: undefined }
+  // Swapping the prototype is cheaper than defining the accessors on each signal.
+  Object.setPrototypeOf(signal, checkedPrototype ??= extend(Object.getPrototypeOf(signal)))
+  return checks
+}
+
+const runChecks = (checks: Checks): void => {
+  checks.check?.()
+  const { abortMessage, controller } = checks
+  if (abortMessage === undefined) return
+  // `abort` and its listeners may read the signal again.
+  checks.check = checks.abortMessage = undefined
+  controller.abort(new DOMException(abortMessage, "AbortError"))
+}
+
 const extend = (native: AbortSignal): AbortSignal => {
-  const afterCheck = (name: "aborted" | "reason"): PropertyDescriptor => ({
+  const afterChecks = (name: "aborted" | "reason"): PropertyDescriptor => ({
     configurable: true,
     get(this: CheckedSignal): unknown {
-      this[checkKey]?.()
+      runChecks(this[checksKey]!)
       return Reflect.get(native, name, this)
     }
   })
   return Object.create(native, {
-    aborted: afterCheck("aborted"),
-    reason: afterCheck("reason"),
+    aborted: afterChecks("aborted"),
+    reason: afterChecks("reason"),
     throwIfAborted: {
       configurable: true,
       writable: true,

@@ -21,8 +21,8 @@ export const guardedScope = <A, E, R>(
       return runGuarded(Scope.provide(effect, scope), leaseContext, leases)
     })
     // End the lease context only after the scope has closed, because the scope's finalizers still run under the leases.
-    return Effect.onExitPrimitive(scopedWork, () => {
-      if (leaseContext !== undefined) endLeaseContext(leaseContext)
+    return Effect.onExitPrimitive(scopedWork, (exit) => {
+      if (leaseContext !== undefined) endLeaseContext(leaseContext, exit)
       return undefined
     })
   })

@@ -4,6 +4,7 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import type { LockLost } from "../../../LockError.ts"
@@ -43,6 +44,8 @@ export interface LeaseContext {
   /** The lease context of the innermost enclosing `Lock.detached`. */
   detached: LeaseContext | undefined
   isOver: boolean
+  /** Whether the code has ended with a failure or an interruption. */
+  hasFailed: boolean
   /** Why this library has interrupted the code, for example `LockLost`; `undefined` if it has not. */
   stoppedBy: Error | undefined
   /** Only for a `Lock.detached`: the enclosing lease context, whose guard still interrupts the detached code. */
@@ -117,6 +120,7 @@ export const childLeaseContext = (fiber: AnyFiber, scope?: Scope.Scope): LeaseCo
     callerId,
     detached: outer?.detached,
     isOver: false,
+    hasFailed: false,
     stoppedBy: undefined,
     stopsWith: undefined,
     awaiter: undefined
@@ -138,9 +142,10 @@ export const detachedLeaseContext = (fiber: AnyFiber): LeaseContext => {
   return leaseContext
 }
 
-/** Ends a lease context: it holds nothing any more. */
-export const endLeaseContext = (leaseContext: LeaseContext): void => {
+/** Ends a lease context: it holds nothing any more. `exit` is that of its guard, if it has one. */
+export const endLeaseContext = (leaseContext: LeaseContext, exit?: Exit.Exit<unknown, unknown>): void => {
   leaseContext.isOver = true
+  leaseContext.hasFailed = exit?._tag === "Failure"
   leaseContext.awaiter = undefined
   leaseContext.leases.clear()
 }
@@ -220,6 +225,13 @@ export const runAwaitedBy = <A>(fiber: AnyFiber, work: () => PromiseLike<A>): A 
 export const runningLeaseContext = (): LeaseContext | undefined => {
   const [ofFiber, ofPromise] = [Fiber.getCurrent()?.getRef(CurrentLeaseContext), promiseStorage?.getStore()]
   return (ofPromise?.depth ?? 0) > (ofFiber?.depth ?? 0) ? ofPromise : ofFiber
+}
+
+/** The lease contexts around the running code that have not ended, from the inside out. */
+export const openLeaseContexts = (): ReadonlyArray<LeaseContext> => {
+  const open: Array<LeaseContext> = []
+  for (let each = runningLeaseContext(); each !== undefined; each = each.outer) if (!each.isOver) open.push(each)
+  return open
 }
 
 /** The innermost lease context of `fiber`. `AsyncLocalStorage` is consulted only for the running fiber. */

@@ -332,8 +332,8 @@ export class HeldLease implements ContextLease {
       for (const lease of leases) lease.beginGuard(leaseContext)
       return Effect.onExitPrimitive(
         runGuarded(leases[0]!.span?.around(effect) ?? effect, leaseContext, lossSource),
-        () => {
-          endLeaseContext(leaseContext)
+        (exit) => {
+          endLeaseContext(leaseContext, exit)
           for (let index = leases.length - 1; index >= 0; index--) leases[index]!.endGuard(leaseContext)
           return undefined
         }

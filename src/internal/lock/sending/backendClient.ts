@@ -7,6 +7,7 @@ import { type Acquired, LockBackend } from "../../../LockBackend.ts"
 import { Telemetry } from "../support/telemetry.ts"
 import { Timer } from "../support/timer.ts"
 import type { Call } from "./callTimeout.ts"
+import { Leftovers } from "./leftovers.ts"
 import { Outage } from "./outage.ts"
 import { PendingReleases } from "./pendingReleases.ts"
 import { SendQueue } from "./sendQueue.ts"
@@ -23,6 +24,7 @@ export class BackendClient {
   readonly telemetry: Telemetry
   readonly outage: Outage
   readonly pendingReleases: PendingReleases
+  readonly leftovers = new Leftovers()
   /** The send queue for keys without a known shard. `undefined` if the backend has no limit on concurrent requests. */
   readonly sendQueue: SendQueue | undefined
   /** Whether the user has been warned that a cooldown on this backend ends with the process. */

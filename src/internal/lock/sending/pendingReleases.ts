@@ -112,6 +112,29 @@ export class PendingReleases {
     return dropped !== release
   }
 
+  /**
+   * Sends the pending releases of these holders of `key` at once, for a caller that they block. Returns whether there
+   * were any, and all were answered. One that fails stays pending.
+   */
+  sendNow(key: string, holders: ReadonlyArray<{ readonly ownerId: string }>): Effect.Effect<boolean> {
+    return Effect.withFiber((fiber) => {
+      const ownerIds = new Set(holders.map(({ ownerId }) => ownerId))
+      const blocking = this.all.filter((release) =>
+        release.key === key && ownerIds.has(release.ownerId) && isDue(release) && remainingMillis(release) > 0
+      )
+      const sendOne = (release: PendingRelease) =>
+        Effect.tap(send(this.client, release, { isAwaited: true }), () => Effect.sync(() => this.remove(release)))
+      return Effect.match(Effect.forEach(blocking, sendOne, { concurrency: "unbounded", discard: true }), {
+        onSuccess: () => blocking.length > 0,
+        onFailure: (error) => {
+          this.client.telemetry.onBackendError(fiber.context, error)
+          for (const release of blocking) this.noteError(release, error)
+          return false
+        }
+      })
+    })
+  }
+
   /** Raises the limit on concurrent retries. Called when the backend has answered a request. */
   onAnswered(): void {
     if (this.size === 0) return
@@ -142,6 +165,13 @@ export class PendingReleases {
 
   private get all(): ReadonlyArray<PendingRelease> {
     return [...this.inFlight.keys(), ...this.ready, ...this.deferred]
+  }
+
+  /** Stops retrying a release that has got through. A retry that is already in flight ends by itself. */
+  private remove(release: PendingRelease): void {
+    this.ready = this.ready.filter((other) => other !== release)
+    this.deferred = this.deferred.filter((other) => other !== release)
+    if (this.size === 0) this.clear()
   }
 
   private noteError(release: PendingRelease, error: LockBackendError): void {
@@ -288,19 +318,20 @@ const hasGrant = ({ handle }: PendingRelease): boolean => Option.isSome(handle)
 const send = (
   client: Sender,
   release: PendingRelease,
-  { afterSilence = false } = {}
+  { afterSilence = false, isAwaited = false } = {}
 ): Effect.Effect<void, LockBackendError> => {
   const { handle, key, operationTimeout, timer, unanswered } = release
   const call = client.call("release", key, operationTimeout)
   const operation = Effect.suspend(() => {
     const remaining = Math.ceil((release.closedUntil ?? -Infinity) - timer.now().monotonic)
     const request = releaseRequest(release, handle, operationTimeout, remaining > 0 ? remaining : undefined)
-    const released = client.backend.release({ ...request, inBackground: true, afterSilence })
+    const released = client.backend.release({ ...request, inBackground: !isAwaited, afterSilence })
     return Effect.as(released, { hasClosed: remaining > 0 })
   })
   const timed = callWithTimeout(client, call, operation)
-  // Queue the retry at the same low priority as a waiter's polling, so that renewals get connections first.
-  const sent = client.sendQueueOf(call.key)?.submit(call, { timer, retry: "poll" }, Infinity, timed) ?? timed
+  // A retry that no caller awaits gets the same low priority as a waiter's polling.
+  const retry = isAwaited ? undefined : "poll"
+  const sent = client.sendQueueOf(call.key)?.submit(call, { timer, retry }, Infinity, timed) ?? timed
   return Effect.flatMap(sent, ({ hasClosed }) => {
     release.closedUntil = undefined
     return hasClosed && unanswered ? send(client, release) : Effect.void

@@ -12,18 +12,10 @@ import { sleepFor, type Timer } from "../support/timer.ts"
 import { waitForCallback } from "../support/waitForCallback.ts"
 import type { BackendClient } from "./backendClient.ts"
 import { type Call, callUninterruptibly } from "./callTimeout.ts"
+import type { Leftover } from "./leftovers.ts"
 import { backoffAfter } from "./outage.ts"
 import { releaseRequest, type ReleaseTarget } from "./releaseRequest.ts"
 import { type SendQueue, unresponsiveError } from "./sendQueue.ts"
-
-/** A lock that may still be held under `ownerId`, but is no longer wanted. Times are monotonic milliseconds. */
-export interface Leftover {
-  readonly ownerId: string
-  /** The time by which the lease will have expired, unless a delayed request still reaches the backend. */
-  readonly expiresAt: number
-  /** The time at which the requested cooldown ends; `undefined` if none was requested. */
-  readonly closedUntil?: number | undefined
-}
 
 /** A callback for when a lock may stay held after its caller is done: an attempt got no answer, or a release failed. */
 export const OnLeftover: Context.Reference<(leftover: Leftover) => void> = Context.Reference<
@@ -189,4 +181,7 @@ const logFailure = (release: Release, reason: string, { isRetried }: { readonly 
   else client.telemetry.logIn(context, "Debug", { key, ownerId }, message)
 }
 
-const reportLeftover = (release: Release): void => Context.get(release.context, OnLeftover)(release)
+const reportLeftover = (release: Release): void => {
+  release.client.leftovers.add(release)
+  Context.get(release.context, OnLeftover)(release)
+}

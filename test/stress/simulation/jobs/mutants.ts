@@ -35,8 +35,8 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "a deployment counts as a crash",
     file: "internal/job/tick.ts",
-    find: "tick: due, starts: facts.starts }",
-    replace: "tick: due, starts: facts.starts + 1 }",
+    find: "run.isStoppedFromInside ? facts.starts + 1 : facts.starts",
+    replace: "facts.starts + 1",
     ...{ mix: "jobs/covered", oracle: "a tick is given up only after three crashes or lost locks" }
   },
   {

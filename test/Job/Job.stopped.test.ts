@@ -1,0 +1,113 @@
+/** Work that misbehaves when its job is stopped, and jobs that share a key. */
+import { assert, describe, it } from "@effect/vitest"
+import { Deferred, Effect, Fiber, Schedule } from "effect"
+import { Job, Lock, type LockBackend } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { logged } from "../support/logged.ts"
+import { backend, start, unreachable } from "../support/stubBackend.ts"
+import { machines, pass } from "./machines.ts"
+
+const tick = "its tick of 1970-01-01T01:00:00.000Z"
+
+describe("a run that stops its own job", () => {
+  it.effect("is finished if that is its last step", () =>
+    Effect.gen(function*() {
+      const { begin, lines, runs } = yield* machines
+      for (const name of ["a", "b", "c"]) {
+        const sent = yield* Deferred.make<void>()
+        const { fiber } = yield* begin(name, Effect.delay(Deferred.succeed(sent, undefined), "1 minute"))
+        yield* Effect.forkChild(Effect.andThen(Deferred.await(sent), Fiber.interrupt(fiber)), start)
+      }
+      yield* pass(70)
+      assert.deepStrictEqual([runs, lines], [["a begins 60", "a done 61"], []])
+    }))
+
+  it.effect("is cut short with a warning if it waits for the job's end", () =>
+    Effect.gen(function*() {
+      const { begin, begun, linesWith } = yield* machines
+      const own = yield* Deferred.make<Fiber.Fiber<unknown, unknown>>()
+      const a = yield* begin("a", Effect.delay(Effect.flatMap(Deferred.await(own), Fiber.interrupt), "1 minute"))
+      yield* Deferred.succeed(own, a.fiber)
+      yield* begin("b", Effect.void)
+      yield* pass(70)
+      assert.deepStrictEqual(begun(), ["a begins 60", "b begins 61"])
+      assert.lengthOf(linesWith(`Warn: job "k" was stopped by its own run during ${tick}`), 1)
+    }))
+})
+
+describe("a run that is cut short", () => {
+  /** Stops the job half a second into its run, and returns the warnings. The run's promise settles right after that. */
+  const warningsAfter = Effect.fnUntraced(
+    function*(work: (promise: Promise<void>) => Effect.Effect<unknown, unknown, LockBackend>) {
+      const { begin, linesWith } = yield* machines
+      const { promise, resolve } = Promise.withResolvers<void>()
+      const a = yield* begin("a", work(promise))
+      yield* TestClock.setTime(3_600_500)
+      const stopping = yield* Effect.forkChild(Fiber.interrupt(a.fiber), start)
+      yield* TestClock.adjust("600 millis")
+      resolve()
+      yield* Fiber.join(stopping)
+      return linesWith("Warn")
+    }
+  )
+
+  const goingOn = {
+    "an uninterruptible step": () => Effect.uninterruptible(Effect.sleep("1 second")),
+    "a promise that ignores its signal": (promise: Promise<void>) => Lock.guard(Lock.tryPromise(() => promise), "row")
+  }
+  for (const [name, work] of Object.entries(goingOn)) {
+    it.effect(`is named in a warning if ${name} may have finished it`, () =>
+      Effect.gen(function*() {
+        const warnings = yield* warningsAfter(work)
+        assert.lengthOf(warnings, 1)
+        assert.match(warnings[0]!, new RegExp(`${tick}.*set gracePeriod`))
+      }))
+  }
+
+  it.effect("is not if it only runs a short finalizer", () =>
+    Effect.gen(function*() {
+      assert.isEmpty(yield* warningsAfter(() => Effect.ensuring(Effect.never, Effect.sleep("100 millis"))))
+    }))
+
+  it.effect("is named in a warning if its lease has expired", () =>
+    Effect.gen(function*() {
+      const { begin, linesWith } = yield* machines
+      yield* begin("a", Effect.sleep("1 minute"), {}, () => ({ renew: () => Effect.fail(unreachable("renew")) }))
+      yield* TestClock.setTime(3_630_000)
+      assert.lengthOf(linesWith(`Warn: job "k" lost its lock during ${tick}`), 1)
+    }))
+})
+
+describe("two jobs of one process", () => {
+  const job = (key: string, work: Effect.Effect<void> = Effect.void, schedule = Job.every("1 day")) =>
+    Effect.forkChild(Job.schedule(work, key, schedule, { atMostFor: "1 hour", gracePeriod: "1 minute" }), start)
+  const warningsOf = Effect.fnUntraced(function*<R>(program: Effect.Effect<unknown, never, R>) {
+    const { provide } = yield* backend()
+    const { lines } = yield* logged(provide(Effect.andThen(program, TestClock.adjust("5 minutes"))))
+    return lines.filter((line) => line.includes("is started twice"))
+  })
+
+  it.effect("with one key are named in one warning, long before their tick", () =>
+    Effect.gen(function*() {
+      const warnings = yield* warningsOf(Effect.all([job("k"), job("k"), job("k"), job("other")]))
+      assert.lengthOf(warnings, 1)
+      assert.include(warnings[0], "job \"k\"")
+    }))
+
+  it.effect("with one key and relative schedules are named too", () =>
+    Effect.gen(function*() {
+      const spaced = job("k", Effect.void, Schedule.map(Schedule.spaced("1 minute"), ({ duration }) => duration))
+      assert.lengthOf(yield* warningsOf(Effect.all([spaced, spaced])), 1)
+    }))
+
+  it.effect("are not, if the first is stopped and only finishes its run", () =>
+    Effect.gen(function*() {
+      const replaced = Effect.gen(function*() {
+        const first = yield* job("k", Effect.sleep("50 seconds"), Job.every("1 minute"))
+        yield* TestClock.adjust("61 seconds")
+        yield* Effect.forkChild(Fiber.interrupt(first), start)
+        yield* job("k")
+      })
+      assert.isEmpty(yield* warningsOf(replaced))
+    }))
+})

@@ -1,0 +1,171 @@
+/** An async job that is stopped during a run: its tick finishes once, or a warning names it. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Layer, Logger, ManagedRuntime } from "effect"
+import { fromRuntime, type Locks } from "effect-lock/promises"
+import { jobStatus, lead, type Run, type Running, schedule } from "effect-lock/promises/jobs"
+import { FaultyBackend } from "effect-lock/testing"
+import { followingFakeTimers } from "../../src/promises/internal/fakeTimers.ts"
+import { loggerOf } from "../../src/promises/internal/logger.ts"
+import { aborted, watched } from "./calls.ts"
+import { firstTick, log, machine, memory, nightly, pass, sleep, useMachines } from "./machines.ts"
+
+useMachines()
+
+const warnings = () => log.lines.filter((line) => !line.startsWith("info"))
+const namingTheTick = (words: string) => warnings().filter((line) => line.includes(firstTick) && line.includes(words))
+const lastTick = async () => (await jobStatus(machine(), "k")).lastTick
+
+/** A machine whose requests take 20 ms. */
+const distant = (): Locks =>
+  machine(
+    Layer.effectDiscard(FaultyBackend.FaultyBackend.use(({ inject }) => inject({ _tag: "Delay", by: 20 }))).pipe(
+      Layer.provideMerge(FaultyBackend.layer(memory))
+    )
+  )
+
+interface Own {
+  readonly locks: Locks
+  readonly job: Running
+  /** Schedules the same job on this machine again. */
+  readonly again: () => Promise<void>
+}
+
+/** Three machines whose run does its work for a second, and then takes `lastStep`. Returns how often it was done. */
+const doneOnThree = async (lastStep: (own: Own, run: Run) => unknown): Promise<number> => {
+  let done = 0
+  for (const locks of [distant(), distant(), distant()]) {
+    const again = async (): Promise<void> => {
+      const job: Running = await schedule(locks, "k", nightly, async (run) => {
+        await sleep(1)
+        done++
+        await lastStep({ locks, job, again }, run)
+      })
+    }
+    await Promise.all([again(), pass(1)])
+  }
+  await pass(300)
+  return done
+}
+
+describe("a run that ends its own job as its last step", () => {
+  const lastSteps: Readonly<Record<string, (own: Own) => unknown>> = {
+    "by stop()": ({ job }) => void job.stop(),
+    "by close()": ({ locks }) => void locks.close(),
+    "through a promise that other code awaits": ({ job }) => void Promise.resolve().then(() => job.stop()),
+    "and then awaits a new one": ({ again, job }) => (void job.stop(), again()),
+    "after it has started a new one": ({ again, job }) => again().then(() => void job.stop()),
+    "and starts a new one when it has ended": ({ again, job }) => void job.stop().then(again)
+  }
+  for (const [name, lastStep] of Object.entries(lastSteps)) {
+    it(`${name} is finished, without a warning`, async () => {
+      assert.strictEqual(await doneOnThree(lastStep), 1)
+      assert.deepStrictEqual([(await lastTick())?.state, warnings()], ["succeeded", []])
+    })
+  }
+})
+
+describe("a run that stops its own job and goes on", () => {
+  it("finds its signal aborted at once", async () => {
+    const seen: Array<boolean> = []
+    await doneOnThree(({ job }, { signal }) => (void job.stop(), seen.push(signal.aborted)))
+    assert.deepStrictEqual(seen, [true, true, true])
+  })
+
+  it("is aborted although it only listens", async () => {
+    const listening = ({ signal }: Run) => new Promise((resolve) => signal.addEventListener("abort", resolve))
+    assert.strictEqual(await doneOnThree(({ job }, run) => (void job.stop(), listening(run))), 3)
+    assert.lengthOf(namingTheTick("was stopped by its own run"), 3)
+  })
+
+  it("is given up after three starts, even if it starts the job again", async () => {
+    assert.strictEqual(await doneOnThree(({ again, job }) => (void job.stop(), sleep(1).then(again))), 3)
+    assert.strictEqual((await lastTick())?.state, "givenUp")
+  })
+
+  it("keeps its grace period if it calls stop() under another lock", async () => {
+    const locks = machine()
+    const job: Running = await schedule(locks, "k", { ...nightly, gracePeriod: "1m" }, async () => {
+      await locks.withLock("row", () => void job.stop())
+      await sleep(5)
+    })
+    await pass(60)
+    assert.strictEqual((await lastTick())?.state, "succeeded")
+  })
+
+  for (const kind of ["job", "leader"]) {
+    it(`is logged if it awaits the stop() of its ${kind}`, async () => {
+      const escape = Promise.withResolvers<void>()
+      const work = () => sleep(1).then(() => Promise.race([running.stop(), escape.promise]))
+      const running: Running = await (kind === "job"
+        ? schedule(machine(), "k", nightly, work)
+        : lead(machine(), "k", work))
+      await pass(60)
+      assert.lengthOf(warnings().filter((line) => line.includes(`${kind} "k" still runs 10s after`)), 1)
+      escape.resolve()
+    })
+  }
+})
+
+describe("a run at a deployment", () => {
+  const deployed = async (work: (run: Run) => unknown): Promise<ReadonlyArray<string>> => {
+    const [leaving, kinds] = [machine(), [] as Array<string>]
+    await schedule(leaving, "k", nightly, work)
+    await pass(12.5)
+    await schedule(machine(), "k", nightly, ({ kind }) => kinds.push(kind))
+    await Promise.all([leaving.close(), pass(30)])
+    return kinds
+  }
+
+  it("is restarted with a warning if it finishes anyway, however soon", async () => {
+    assert.deepStrictEqual(await deployed(() => sleep(3)), ["restart"])
+    assert.lengthOf(namingTheTick("set gracePeriod"), 1)
+  })
+
+  it("is restarted without a warning if it obeys its signal", async () => {
+    assert.deepStrictEqual(await deployed(({ signal }) => aborted(signal).then(() => signal.throwIfAborted())), [
+      "restart"
+    ])
+    assert.deepStrictEqual(warnings(), [])
+  })
+})
+
+describe("a run in its grace period, after its shared runtime is disposed of", () => {
+  /** The runtime goes two seconds into the run. Returns the runs of the machine that stays. */
+  const disposed = async (work: (locks: Locks, use: () => Promise<void>) => unknown) => {
+    const runtime = ManagedRuntime.make(Layer.merge(
+      Layer.flatMap(memory, (context) => Layer.succeedContext(followingFakeTimers(context))),
+      Logger.layer([loggerOf(log.logger)])
+    ))
+    const [locks, kinds] = [fromRuntime(runtime), [] as Array<string>]
+    await schedule(
+      locks,
+      "k",
+      { ...nightly, gracePeriod: "1m" },
+      () => work(locks, () => runtime.runPromise(Effect.void))
+    )
+    await pass(12)
+    await schedule(machine(), "k", nightly, ({ kind }) => kinds.push(kind))
+    const disposal = watched(runtime.dispose())
+    await pass(30)
+    assert.deepStrictEqual([disposal(), (await lastTick())?.state], ["undefined", "succeeded"])
+    return kinds
+  }
+
+  const needsTheRuntime: Readonly<Record<string, Parameters<typeof disposed>[0]>> = {
+    "takes a lock": (locks) => sleep(3).then(() => locks.withLock("row", () => {})),
+    "takes a lock, and catches the refusal": (locks) =>
+      sleep(3).then(() => locks.withLock("row", () => {}).catch(() => {})),
+    "holds a lock": (locks) => locks.withLock("row", ({ signal }) => aborted(signal)),
+    "runs an effect": (_, use) => sleep(3).then(use)
+  }
+  for (const [name, work] of Object.entries(needsTheRuntime)) {
+    it(`is restarted elsewhere if it ${name}`, async () => {
+      assert.deepStrictEqual(await disposed(work), ["restart"])
+      assert.lengthOf(namingTheTick("await locks.close() before"), 1)
+    })
+  }
+
+  it("finishes if it does not need the runtime", async () => {
+    assert.deepStrictEqual([await disposed(() => sleep(10)), warnings()], [[], []])
+  })
+})
