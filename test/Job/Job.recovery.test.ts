@@ -203,6 +203,19 @@ describe("a job behind another caller's failed release in its process", () => {
     }
   }
 
+  it.effect("a tick runs if a read lock's release gets through just after its refusal", () =>
+    Effect.gen(function*() {
+      const { begin, begun } = yield* machines
+      const { on } = yield* begin("a", Effect.void, everyMinute, (real) => ({
+        ...failingReleasesUntil(60.001)(real),
+        inspect: (request) => Effect.delay(real.inspect(request), request.key === "k" ? "3 seconds" : 0)
+      }))
+      yield* toSecond(50)
+      yield* Effect.forkChild(on(callers["a read lock"]))
+      yield* toSecond(80)
+      assert.deepStrictEqual(begun(), ["a begins 1"])
+    }))
+
   it.effect("Job.guard is skipped if another process has a permit too", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend(failingReleasesUntil(10))

@@ -1,7 +1,7 @@
 /** Work that misbehaves when its job is stopped, and jobs that share a key. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Schedule } from "effect"
-import { Job, Lock, type LockBackend } from "effect-lock"
+import { Job, Lock, type LockBackend, type LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { logged } from "../support/logged.ts"
 import { backend, start, unreachable } from "../support/stubBackend.ts"
@@ -53,6 +53,7 @@ describe("a run that is cut short", () => {
 
   const goingOn = {
     "an uninterruptible step": () => Effect.uninterruptible(Effect.sleep("1 second")),
+    "an uninterruptible step under a lock": () => Lock.guard(Effect.uninterruptible(Effect.sleep("1 second")), "row"),
     "a promise that ignores its signal": (promise: Promise<void>) => Lock.guard(Lock.tryPromise(() => promise), "row")
   }
   for (const [name, work] of Object.entries(goingOn)) {
@@ -69,12 +70,73 @@ describe("a run that is cut short", () => {
       assert.isEmpty(yield* warningsAfter(() => Effect.ensuring(Effect.never, Effect.sleep("100 millis"))))
     }))
 
+  it.effect("is restarted if the same shutdown lets it return early", () =>
+    Effect.gen(function*() {
+      const { begin, begun } = yield* machines
+      const shutdown = yield* Deferred.make<void>()
+      const a = yield* begin("a", Deferred.await(shutdown))
+      yield* begin("b", Effect.void)
+      yield* pass(61)
+      a.fiber.interruptUnsafe()
+      yield* Deferred.succeed(shutdown, undefined)
+      yield* pass(2)
+      assert.deepStrictEqual(begun(), ["a begins 60", "b begins 61"])
+    }))
+
+  it.effect("is finished instead if only its child fibers are left to stop", () =>
+    Effect.gen(function*() {
+      const { begin, begun, lines } = yield* machines
+      const child = Effect.forkChild(Effect.ensuring(Effect.never, Effect.sleep("2 minutes")), start)
+      const a = yield* begin("a", child)
+      yield* begin("b", Effect.void)
+      yield* pass(61)
+      yield* Effect.forkChild(Fiber.interrupt(a.fiber), start)
+      yield* pass(5)
+      assert.deepStrictEqual([begun(), lines], [["a begins 60"], []])
+    }))
+
   it.effect("is named in a warning if its lease has expired", () =>
     Effect.gen(function*() {
       const { begin, linesWith } = yield* machines
       yield* begin("a", Effect.sleep("1 minute"), {}, () => ({ renew: () => Effect.fail(unreachable("renew")) }))
       yield* TestClock.setTime(3_630_000)
       assert.lengthOf(linesWith(`Warn: job "k" lost its lock during ${tick}`), 1)
+    }))
+})
+
+describe("a tick that finishes twice is named in a warning", () => {
+  for (const seconds of [1, 8]) {
+    it.effect(`if a run of 5 seconds does not notice its broken lock, and the restart takes ${seconds}`, () =>
+      Effect.gen(function*() {
+        const { begin, linesWith, runs } = yield* machines
+        yield* begin("a", Effect.sleep("5 seconds"))
+        const { on } = yield* begin("b", Effect.sleep(seconds * 1000))
+        yield* TestClock.setTime(3_601_000)
+        yield* on(Effect.flatMap(Lock.inspect("k"), ([holder]) => Lock.break("k", holder!.ownerId, { now: true })))
+        yield* pass(1)
+        assert.lengthOf(runs.filter((run) => run.includes("done")), 2)
+        assert.lengthOf(linesWith(`Warn: job "k" ran twice for ${tick}`), 1)
+      }))
+  }
+
+  it.effect("if the server is down just as the run ends", () =>
+    Effect.gen(function*() {
+      const { begin, begun, linesWith } = yield* machines
+      let isDown = false
+      const unlessDown = <Request, A, E>(send: (request: Request) => Effect.Effect<A, E>) => (request: Request) =>
+        Effect.suspend((): Effect.Effect<A, E | LockBackendError> =>
+          isDown ? Effect.fail(unreachable("release")) : send(request)
+        )
+      yield* begin("a", Effect.delay(Effect.sync(() => isDown = true), "1 second"), {}, (real) => ({
+        tryAcquire: unlessDown(real.tryAcquire),
+        release: unlessDown(real.release),
+        break: unlessDown(real.break!)
+      }))
+      yield* begin("b", Effect.void)
+      yield* pass(62)
+      assert.lengthOf(begun(), 2)
+      assert.lengthOf(linesWith(`Warn: job "k" could not record the end of a run for ${tick}`), 1)
+      isDown = false
     }))
 })
 

@@ -64,6 +64,7 @@ describe("a cron expression", () => {
     ["@every 5m", /@daily.*every: "15m"/],
     ["*/90 * * * *", /at most 60 in the minute.*every: "90m"/],
     ["0 22-2 * * *", /backwards in the hour.*"22-23,0-2"/],
+    ["0 22-2/2 * * *", /backwards in the hour. List its values/],
     ["0 9 * * FRI-MON", /backwards in the weekday.*"5-6,0-1"/],
     ["0 9 * * MON#2", /no #.*Name only the weekday/],
     ["0 9 * * 5L", /no L for a month's last weekday/],

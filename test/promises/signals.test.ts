@@ -5,6 +5,7 @@ import { Lock } from "effect-lock"
 import { acquire, detached, type Held, type Locks, type Work } from "effect-lock/promises"
 import { lead, schedule } from "effect-lock/promises/jobs"
 import { loseNow } from "effect-lock/promises/testing"
+import { FaultyBackend } from "effect-lock/testing"
 import { aborted, failure, nameOf, watched } from "./calls.ts"
 import { test, type Tools } from "./virtualTime.ts"
 
@@ -84,6 +85,61 @@ test("a call that begins after the work around it has thrown is left alone", asy
   assert.isFalse(await call)
 })
 
+for (const kind of ["term", "failed run"]) {
+  test(
+    `a loop that takes a lock for each item stops after its ${kind}, even under one more lock`,
+    async (locks, { pass }) => {
+      const next = Promise.withResolvers<void>()
+      const items = async () => {
+        await next.promise
+        const isAborted = () => locks.withLock(crypto.randomUUID(), ({ signal }) => signal.aborted)
+        return [await isAborted(), await isAborted(), await detached(isAborted)]
+      }
+      const loops: Array<Promise<ReadonlyArray<boolean>>> = []
+      const work = async () => {
+        const begun = Promise.withResolvers<void>()
+        loops.push(items(), locks.withLock("outer", () => (begun.resolve(), items())))
+        await begun.promise
+        throw broken
+      }
+      await (kind === "term"
+        ? lead(locks, "k", { away: "1h" }, work)
+        : schedule(locks, "k", { every: "1h", offset: "1s", atMostFor: "1m" }, work))
+      await pass(1000)
+      await pass(1000)
+      next.resolve()
+      assert.deepStrictEqual(await Promise.all(loops), [[true, true, false], [true, true, false]])
+    }
+  )
+}
+
+test(
+  "a call under way stops after Lock.tryPromise has rejected, although its guard succeeds",
+  async (locks, { run }) => {
+    const end = Promise.withResolvers<void>()
+    let call: Promise<boolean> | undefined
+    const work = Lock.tryPromise(() => {
+      call = locks.withLock("nested", ({ signal }) => end.promise.then(() => signal.aborted))
+      return Promise.reject(broken)
+    })
+    await run(Lock.guard(Effect.ignore(work), "k"))
+    end.resolve()
+    assert.isTrue(await call)
+  }
+)
+
+test("a call that has succeeded is not aborted during its release", async (locks, { pass, run }) => {
+  const [{ seen, watch }, cancel] = [spy(), new AbortController()]
+  await run(
+    FaultyBackend.FaultyBackend.use(({ inject }) => inject({ _tag: "Delay", by: 20 }, { operation: "release" }))
+  )
+  const call = watched(locks.withLock("k", { signal: cancel.signal }, (held) => (watch(held), "paid")))
+  await pass(10)
+  cancel.abort()
+  await Promise.all([locks.close(), pass(10)])
+  assert.deepStrictEqual([call(), seen.events], ["paid", 0])
+})
+
 describe("a handle's signal", () => {
   test("is aborted when it is read after the release, and not before", async (locks) => {
     const { seen, watch } = spy()
@@ -94,6 +150,14 @@ describe("a handle's signal", () => {
     assert.strictEqual(seen.events, 0)
     assert.propertyVal(await failure(locks.withLock("l", { signal: lock.signal }, () => {})), "name", "AbortError")
     assert.strictEqual(seen.events, 1)
+  })
+
+  test("does not abort a lock that was taken with it, when the handle is released", async (locks) => {
+    const first = await acquire(locks, "a")
+    const second = await acquire(locks, "b", { signal: first.signal })
+    await first.release()
+    assert.isFalse(second.signal.aborted)
+    await second.release()
   })
 
   test("keeps a loss as its reason", async (locks) => {

@@ -1,12 +1,12 @@
 /** An async job that is stopped during a run: its tick finishes once, or a warning names it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Logger, ManagedRuntime } from "effect"
-import { fromRuntime, type Locks } from "effect-lock/promises"
+import { acquire, fromRuntime, type Held, type Locks } from "effect-lock/promises"
 import { jobStatus, lead, type Run, type Running, schedule } from "effect-lock/promises/jobs"
 import { FaultyBackend } from "effect-lock/testing"
 import { followingFakeTimers } from "../../src/promises/internal/fakeTimers.ts"
 import { loggerOf } from "../../src/promises/internal/logger.ts"
-import { aborted, watched } from "./calls.ts"
+import { aborted, failure, watched } from "./calls.ts"
 import { firstTick, log, machine, memory, nightly, pass, sleep, useMachines } from "./machines.ts"
 
 useMachines()
@@ -51,7 +51,12 @@ describe("a run that ends its own job as its last step", () => {
   const lastSteps: Readonly<Record<string, (own: Own) => unknown>> = {
     "by stop()": ({ job }) => void job.stop(),
     "by close()": ({ locks }) => void locks.close(),
-    "through a promise that other code awaits": ({ job }) => void Promise.resolve().then(() => job.stop()),
+    "under another lock": ({ job, locks }) => locks.withLock("a", () => locks.withLock("b", () => void job.stop())),
+    "before it releases a handle": async ({ job, locks }) => {
+      const lock = await acquire(locks, "row")
+      void job.stop()
+      await lock.release()
+    },
     "and then awaits a new one": ({ again, job }) => (void job.stop(), again()),
     "after it has started a new one": ({ again, job }) => again().then(() => void job.stop()),
     "and starts a new one when it has ended": ({ again, job }) => void job.stop().then(again)
@@ -77,19 +82,17 @@ describe("a run that stops its own job and goes on", () => {
     assert.lengthOf(namingTheTick("was stopped by its own run"), 3)
   })
 
+  it("leaves the tick to another machine if it throws", async () => {
+    assert.strictEqual(
+      await doneOnThree(({ locks }) => (void locks.close(), Promise.reject(new Error("disk full")))),
+      3
+    )
+    assert.lengthOf(namingTheTick("was stopped by its own run"), 3)
+  })
+
   it("is given up after three starts, even if it starts the job again", async () => {
     assert.strictEqual(await doneOnThree(({ again, job }) => (void job.stop(), sleep(1).then(again))), 3)
     assert.strictEqual((await lastTick())?.state, "givenUp")
-  })
-
-  it("keeps its grace period if it calls stop() under another lock", async () => {
-    const locks = machine()
-    const job: Running = await schedule(locks, "k", { ...nightly, gracePeriod: "1m" }, async () => {
-      await locks.withLock("row", () => void job.stop())
-      await sleep(5)
-    })
-    await pass(60)
-    assert.strictEqual((await lastTick())?.state, "succeeded")
   })
 
   for (const kind of ["job", "leader"]) {
@@ -107,18 +110,28 @@ describe("a run that stops its own job and goes on", () => {
 })
 
 describe("a run at a deployment", () => {
-  const deployed = async (work: (run: Run) => unknown): Promise<ReadonlyArray<string>> => {
-    const [leaving, kinds] = [machine(), [] as Array<string>]
-    await schedule(leaving, "k", nightly, work)
+  const deployed = async (work: (run: Run, shutdown: AbortSignal) => unknown): Promise<ReadonlyArray<string>> => {
+    const [leaving, shutdown, kinds] = [machine(), new AbortController(), [] as Array<string>]
+    await schedule(leaving, "k", nightly, (run) => work(run, shutdown.signal))
     await pass(12.5)
     await schedule(machine(), "k", nightly, ({ kind }) => kinds.push(kind))
-    await Promise.all([leaving.close(), pass(30)])
+    await Promise.all([leaving.close(), shutdown.abort(), pass(30)])
     return kinds
   }
 
   it("is restarted with a warning if it finishes anyway, however soon", async () => {
     assert.deepStrictEqual(await deployed(() => sleep(3)), ["restart"])
     assert.lengthOf(namingTheTick("set gracePeriod"), 1)
+  })
+
+  it("is restarted if the same shutdown makes it return early", async () => {
+    assert.deepStrictEqual(await deployed((_, shutdown) => aborted(shutdown)), ["restart"])
+  })
+
+  it("is restarted if the same shutdown makes it throw", async () => {
+    assert.deepStrictEqual(await deployed((_, shutdown) => aborted(shutdown).then(() => shutdown.throwIfAborted())), [
+      "restart"
+    ])
   })
 
   it("is restarted without a warning if it obeys its signal", async () => {
@@ -146,26 +159,45 @@ describe("a run in its grace period, after its shared runtime is disposed of", (
     await pass(12)
     await schedule(machine(), "k", nightly, ({ kind }) => kinds.push(kind))
     const disposal = watched(runtime.dispose())
-    await pass(30)
+    await pass(90)
     assert.deepStrictEqual([disposal(), (await lastTick())?.state], ["undefined", "succeeded"])
     return kinds
   }
 
-  const needsTheRuntime: Readonly<Record<string, Parameters<typeof disposed>[0]>> = {
-    "takes a lock": (locks) => sleep(3).then(() => locks.withLock("row", () => {})),
-    "takes a lock, and catches the refusal": (locks) =>
-      sleep(3).then(() => locks.withLock("row", () => {}).catch(() => {})),
-    "holds a lock": (locks) => locks.withLock("row", ({ signal }) => aborted(signal)),
-    "runs an effect": (_, use) => sleep(3).then(use)
+  const checking = ({ signal }: Held) => sleep(5).then(() => signal.throwIfAborted())
+  const finishing: Readonly<Record<string, Parameters<typeof disposed>[0]>> = {
+    "needs nothing": () => sleep(10),
+    "takes a lock": (locks) => sleep(3).then(() => locks.withLock("row", checking)),
+    "holds a lock": (locks) => locks.withLock("row", checking),
+    "waits for a lock": (locks) => Promise.all([locks.withLock("row", checking), locks.withLock("row", checking)]),
+    "cancels a call that waits": (locks) => {
+      const cancel = new AbortController()
+      const held = machine().withLock("row", () => sleep(70))
+      void sleep(5).then(() => cancel.abort())
+      return sleep(1).then(() => failure(locks.withLock("row", { signal: cancel.signal }, () => held)))
+    },
+    "catches what the runtime refuses": (_, use) => sleep(3).then(use).catch(() => {})
   }
-  for (const [name, work] of Object.entries(needsTheRuntime)) {
-    it(`is restarted elsewhere if it ${name}`, async () => {
-      assert.deepStrictEqual(await disposed(work), ["restart"])
-      assert.lengthOf(namingTheTick("await locks.close() before"), 1)
+  for (const [name, work] of Object.entries(finishing)) {
+    it(`finishes if it ${name}`, async () => {
+      assert.deepStrictEqual([await disposed(work), warnings()], [[], []])
     })
   }
 
-  it("finishes if it does not need the runtime", async () => {
-    assert.deepStrictEqual([await disposed(() => sleep(10)), warnings()], [[], []])
+  it("is restarted elsewhere if it throws for want of the runtime", async () => {
+    assert.deepStrictEqual(await disposed((_, use) => sleep(3).then(use)), ["restart"])
+    assert.lengthOf(namingTheTick("await locks.close() before"), 1)
+  })
+
+  it("has its calls aborted when the grace period is over", async () => {
+    const untilAborted = (locks: Locks, key: string) => locks.withLock(key, ({ signal }) => aborted(signal))
+    const work = (locks: Locks) =>
+      Promise.all([untilAborted(locks, "a"), sleep(3).then(() => untilAborted(locks, "b"))])
+    assert.deepStrictEqual(await disposed(work), ["restart"])
+  })
+
+  it("has the calls that it leaves behind aborted when it ends", async () => {
+    const work = (locks: Locks) => (void locks.withLock("row", ({ signal }) => aborted(signal)), sleep(5))
+    assert.deepStrictEqual(await disposed(work), [])
   })
 })

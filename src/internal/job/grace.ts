@@ -1,7 +1,6 @@
 /**
  * Lets a run finish when its job is interrupted, and warns if a run that is cut short may have finished anyway.
  */
-import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -36,14 +35,19 @@ export const withGrace = <A, E, R>(
     const child = yield* Effect.forkChild(work, { startImmediately: true })
     const isRunning = () => child.pollUnsafe() === undefined
     if (isRunning()) {
-      const waited = yield* Effect.exit(restore(Fiber.await(child)))
-      if (Exit.isFailure(waited)) run.onJobInterrupted(Cause.interruptors(waited.cause))
+      // The work has run up to its first wait on this stack, so only it can have interrupted the job meanwhile.
+      if (!graceCoversStart(job) && Exit.isFailure(yield* Effect.exit(restore(Effect.void)))) {
+        run.isStoppedFromInside = true
+      }
+      if (Exit.isFailure(yield* Effect.exit(restore(Fiber.await(child))))) run.onJobInterrupted()
     }
-    if (isRunning()) {
-      const grace = job.gracePeriod > 0 ? Effect.sleep(Duration.millis(job.gracePeriod)) : run.minimumGrace
-      yield* Effect.raceAllFirst([endOfAnyHeld, run.graceEnded.await, Fiber.await(child), grace])
+    // After a stop from outside, the work gets no time to return: the same shutdown may make it return early.
+    if (isRunning() && (job.gracePeriod > 0 || run.isStoppedFromInside)) {
+      const grace = job.gracePeriod > 0 ? Effect.sleep(Duration.millis(job.gracePeriod)) : run.untilWorkWaits
+      yield* Effect.raceAllFirst([endOfAnyHeld, Fiber.await(child), grace])
     }
-    if (isRunning()) yield* cutShort(job, run, child)
+    // An interruption would have to wait for the clean-up of finished work too, and would only repeat the work.
+    if (isRunning() && !run.hasReturned) yield* cutShort(job, run, child)
     return yield* Fiber.join(child)
   })
 
@@ -55,20 +59,17 @@ export const withGrace = <A, E, R>(
  * For how many milliseconds a run may go on after its interruption before that is logged. It is normal for finalizers
  * to take a few seconds. A run that takes longer may have finished its work, or may never end.
  */
-const slowStop = { info: 1000, warning: 5000, stillRunning: 10_000 }
+const slowStop = { info: 1000, warning: 5000, stuck: 10_000 }
 
 /** Interrupts the run's fiber, and waits for its end. */
 const cutShort = (job: Job, run: RunState, child: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
   Effect.gen(function*() {
     const { due } = run
-    const warning = yield* Effect.forkChild(
-      Effect.delay(Log.stillRunning(job, due, slowStop.stillRunning), slowStop.stillRunning)
-    )
+    const warning = yield* Effect.forkChild(Effect.delay(Log.stillRunning(job, due, slowStop.stuck), slowStop.stuck))
     run.onInterruptingWork()
     const elapsedMillis = Duration.toMillis((yield* Effect.timed(Fiber.interrupt(child)))[0])
     yield* Fiber.interrupt(warning)
     if (run.isStoppedFromInside) return yield* Log.stoppedItself(job, due)
-    if (run.hasLostRuntime && job.gracePeriod > 0) return yield* Log.lostRuntime(job, due)
     const isExpected = !run.mayHaveFinished && elapsedMillis < slowStop.warning
     if (!isExpected || elapsedMillis >= slowStop.info) yield* Log.wentOn(job, due, elapsedMillis, isExpected)
   })

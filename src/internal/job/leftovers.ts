@@ -30,11 +30,11 @@ export const acquirePastLeftovers = <A, E, R>(
 ): Effect.Effect<A, E | CallError, R> =>
   Effect.clockWith((clock) => {
     const { backendState, backendState: { leftovers, pendingReleases }, key, outageBudget } = job
-    const wasReleasing = pendingReleases.has(key)
+    let wasReleasing = pendingReleases.has(key)
 
     // A refusal shows all permits and read locks as one holder, so it takes a second request to tell whose they are.
     const holdersIn = ({ holders }: LockContended): Effect.Effect<ReadonlyArray<Holder>, CallError> =>
-      holders[0]?.ownerId === shared && (wasReleasing || pendingReleases.has(key))
+      holders[0]?.ownerId === shared && wasReleasing
         ? restore(holdersOf(backendState, key))
         : Effect.succeed(holders)
 
@@ -46,12 +46,14 @@ export const acquirePastLeftovers = <A, E, R>(
       Effect.catch(acquisition, (error) =>
         Effect.gen(function*() {
           const refusedAt = monotonicOf(clock)
-          const holders = error instanceof LockContended ? yield* holdersIn(error) : undefined
-          if (holders === undefined || !areLeftovers(holders)) return yield* Effect.fail(error)
+          if (!(error instanceof LockContended)) return yield* Effect.fail(error)
+          wasReleasing ||= pendingReleases.has(key)
+          const holders = yield* holdersIn(error)
+          if (!areLeftovers(holders)) return yield* Effect.fail(error)
           const isReleased = mayRelease && (yield* restore(pendingReleases.sendNow(key, holders)))
           // During a slower release, another machine may have run the job, and its cooldown may be over.
           if (isReleased && monotonicOf(clock) - refusedAt <= outageBudget) return yield* attempt(false)
-          return yield* Effect.fail(waitsFor(holders[0]) ? error : blockedByLeftover(job))
+          return yield* Effect.fail(waitsFor(error.holders[0]) ? error : blockedByLeftover(job))
         }))
     return attempt(true)
   })

@@ -4,8 +4,9 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
-import * as Latch from "effect/Latch"
-import { isInterruptible, OnResultAfterAbort } from "../lock/guarding/promiseWork.ts"
+import { isInterruptible, isOnStack } from "../lock/guarding/fiberState.ts"
+import { OnGuardedFiber } from "../lock/guarding/guard.ts"
+import { OnResultAfterAbort } from "../lock/guarding/promiseWork.ts"
 import type { RunKind } from "./currentTick.ts"
 
 /** The state of one run in this process. */
@@ -13,20 +14,21 @@ export class RunState {
   /** When the run's tick was due, in milliseconds since 1970. */
   readonly due: number
   readonly kind: RunKind
-  /** Open it to end the run's grace period early, or as soon as it begins. */
-  readonly graceEnded: Latch.Latch = Latch.makeUnsafe(false)
-  /**
-   * The grace of a job without a `gracePeriod`. It lasts until the work has returned or waits for something, so that a
-   * run whose last step stops its own job counts as finished.
-   */
-  minimumGrace: Effect.Effect<void> = Effect.yieldNow
   /** Whether the work itself has stopped the job. */
   isStoppedFromInside = false
-  /** Whether async work is cut short because the runtime that it shares with Effect code is disposed of. */
+  /**
+   * Waits until work that has stopped its own job has returned, or waits for something. So a run whose last step is that
+   * stop counts as finished. It yields twice, because Effect makes a busy fiber yield.
+   */
+  untilWorkWaits: Effect.Effect<void> = Effect.andThen(Effect.yieldNow, Effect.yieldNow)
+  /** Whether the work has succeeded, so that only its child fibers and its scope's finalizers are left to end. */
+  hasReturned = false
+  /** Whether async work has thrown in its grace period, after its shared runtime was disposed of. */
   hasLostRuntime = false
   /** Whether the work went on after its interruption, so that a restart may do all of it a second time. */
   mayHaveFinished = false
-  private fiber: Fiber.Fiber<unknown, unknown> | undefined
+  /** The work's own fiber, and those of the guards inside it. */
+  private readonly fibers = new Set<Fiber.Fiber<unknown, unknown>>()
 
   constructor(due: number, kind: RunKind) {
     this.due = due
@@ -35,24 +37,28 @@ export class RunState {
 
   /** Runs the user's work as this run. */
   attach<A, E, R>(work: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    const track = (fiber: Fiber.Fiber<unknown, unknown>): void => {
+      this.fibers.add(fiber)
+      fiber.addObserver(() => this.fibers.delete(fiber))
+    }
+    const services = Context.make(CurrentRun, this).pipe(
+      Context.add(OnGuardedFiber, track),
+      Context.add(OnResultAfterAbort, () => void (this.mayHaveFinished = true))
+    )
     return Effect.withFiber((fiber) => {
-      this.fiber = fiber
-      const services = Context.make(CurrentRun, this).pipe(
-        Context.add(OnResultAfterAbort, () => void (this.mayHaveFinished = true))
-      )
-      return Effect.provideContext(work, services)
+      track(fiber)
+      return Effect.provideContext(notingReturn(work), services)
     })
   }
 
-  /** Call this when fibers with these ids have interrupted the job. */
-  onJobInterrupted(interruptors: ReadonlySet<number>): void {
-    if (this.fiber !== undefined && interruptors.has(this.fiber.id)) this.isStoppedFromInside = true
+  /** Call this as soon as the job is interrupted. If the work is further down the call stack, it has caused that. */
+  onJobInterrupted(): void {
+    this.isStoppedFromInside ||= [...this.fibers].some(isOnStack)
   }
 
   /** Call this just before the work is interrupted. An uninterruptible step goes on, and may be the work's last. */
   onInterruptingWork(): void {
-    const { fiber } = this
-    this.mayHaveFinished = fiber !== undefined && (fiber.pollUnsafe()?._tag === "Success" || !isInterruptible(fiber))
+    this.mayHaveFinished = ![...this.fibers].every(isInterruptible)
   }
 }
 
@@ -61,3 +67,7 @@ export const CurrentRun: Context.Reference<RunState | undefined> = Context.Refer
   "effect-lock/CurrentRun",
   { defaultValue: () => undefined }
 )
+
+/** Runs the work of the current run, and sets `hasReturned` when it succeeds. */
+export const notingReturn = <A, E, R>(work: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.tap(work, () => Effect.withFiber((fiber) => Effect.sync(() => fiber.getRef(CurrentRun)!.hasReturned = true)))

@@ -2,6 +2,7 @@
  * Runs a job or a leader election in the background for `async` code. Each is an Effect layer, which stays open until
  * the user stops it or calls `Locks.close`.
  */
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -42,7 +43,7 @@ export interface Definition {
  */
 export const startInBackground = (locks: Locks, definition: Definition): Promise<() => Promise<void>> => {
   const started = startTask(locks, definition)
-  enclosingWork()?.onStarting(started)
+  enclosingWork()?.allowAfterStop(started)
   return started
 }
 
@@ -87,6 +88,7 @@ class Task implements BackgroundTask {
   private readonly graceOver = Promise.withResolvers<void>()
   private readonly end = Promise.withResolvers<void>()
   readonly ended: Promise<void> = this.end.promise
+  private services: Context.Context<LockBackend> | undefined
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** The latest run or term. */
   private work: BackgroundWork | undefined
@@ -108,6 +110,10 @@ class Task implements BackgroundTask {
     return this.work?.isWorking === true
   }
 
+  get forkOnServices(): Runner["fork"] {
+    return Effect.runForkWith(this.services!)
+  }
+
   /** Starts the task, and resolves once it is running. During an outage, it resolves early and keeps trying. */
   start(): Promise<void> {
     this.end.resolve(this.runUntilStopped())
@@ -118,8 +124,7 @@ class Task implements BackgroundTask {
     const { work } = this
     this.isStopped = true
     if (work === enclosingWork()) work?.onStoppedFromInside()
-    // The interruption runs on this stack. A run would take the caller's locks for its own, and stop at their release.
-    outsideLeaseContexts(() => this.fiber?.interruptUnsafe())
+    this.fiber?.interruptUnsafe()
     if (work?.isWorking === true && work.isAborted) this.graceOver.resolve()
     return this.ended
   }
@@ -160,13 +165,17 @@ class Task implements BackgroundTask {
   }
 
   private keepLayerOpen(): Effect.Effect<never, unknown, LockBackend> {
-    return Effect.scoped(Effect.gen({ self: this }, function*() {
+    const open = Effect.scoped(Effect.gen({ self: this }, function*() {
       // Send one request, so that a wrong password or a missing table fails at startup and not at the first run.
       yield* Effect.catchIf(inspect(this.key), isOutage, (error) => this.logDelay(error))
       yield* Layer.build(this.layer)
       this.started.resolve()
       return yield* Effect.never
     }))
+    return Effect.contextWith((services: Context.Context<LockBackend>) => {
+      this.services = services
+      return open
+    })
   }
 
   private logDelay(error: unknown): Effect.Effect<void> {

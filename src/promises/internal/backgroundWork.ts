@@ -9,7 +9,8 @@ import { checkOnRead } from "../../internal/lock/guarding/checkedSignal.ts"
 import type { LeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
 import { promiseWork } from "../../internal/lock/guarding/promiseWork.ts"
 import type { Work } from "../Locks.ts"
-import { type EnclosingWork, runAsEnclosingWork } from "./enclosingWork.ts"
+import { type EnclosingWork, type Grace, runAsEnclosingWork } from "./enclosingWork.ts"
+import { stopCallsInside } from "./failedWork.ts"
 import { afterPendingPromises } from "./fakeTimers.ts"
 import { heldOf } from "./held.ts"
 import type { Runner } from "./runners.ts"
@@ -21,6 +22,8 @@ interface Owner {
   /** Such as `job "report"`. */
   readonly name: string
   readonly runner: Runner
+  /** Forks on the runner's services, which stay open until the owner has ended, even if its runtime is disposed of. */
+  readonly forkOnServices: Runner["fork"]
   /** Called when the work's signal is aborted. */
   onAborted(): void
 }
@@ -35,9 +38,8 @@ export class BackgroundWork implements EnclosingWork {
   /** The job's side of the run; `undefined` for a leader's term. */
   private readonly run: RunState | undefined
   private readonly controller = new AbortController()
-  private readonly aborted = Promise.withResolvers<void>()
-  /** The calls of `schedule` and `lead` that the function has made, and that have not settled. */
-  private readonly starts = new Set<Promise<unknown>>()
+  private readonly endedOrAborted = Promise.withResolvers<void>()
+  private readonly lastSteps = new Set<Promise<unknown>>()
   private deadlockWarning: Fiber.Fiber<void, unknown> | undefined
 
   constructor(owner: Owner, run: RunState | undefined) {
@@ -46,75 +48,82 @@ export class BackgroundWork implements EnclosingWork {
     this.signal = this.controller.signal
     this.signal.addEventListener("abort", () => {
       this.isAborted = true
-      this.aborted.resolve()
+      this.endedOrAborted.resolve()
       owner.onAborted()
     })
-    if (run !== undefined) run.minimumGrace = this.minimumGraceOf(run)
+    if (run !== undefined) run.untilWorkWaits = this.untilWorkWaits
   }
 
   /** Calls the user's function. Run this effect under the lock. */
   call(work: Work<unknown>): Effect.Effect<unknown, unknown> {
-    const start = async (leaseContext: LeaseContext | undefined): Promise<unknown> => {
-      // Start the work in a microtask, outside the running fiber, so that it can be aborted before its first `await`.
-      await Promise.resolve()
-      this.signal.throwIfAborted()
-      this.isWorking = true
-      try {
-        const held = heldOf(this.owner.key, leaseContext!, this.signal)
-        return await runAsEnclosingWork(leaseContext!, this, () => work(held))
-      } catch (error) {
-        // The work has probably thrown because it could no longer use the runtime.
-        if (this.owner.runner.isClosed?.() === true) this.onRuntimeDisposed()
-        throw error
-      } finally {
-        this.isWorking = false
-        this.deadlockWarning?.interruptUnsafe()
-        if (this.run === undefined) this.controller.abort(this.abortError("has ended its term"))
-        // The job would record a result that comes before its interruption as the end of the tick.
-        if (this.run?.hasLostRuntime === true) await this.aborted.promise
-      }
-    }
-    return promiseWork(start, this.controller, (error) => error ? withoutStack(error) : this.abortError("was stopped"))
+    return promiseWork(
+      (leaseContext) => this.callUnder(leaseContext!, work),
+      this.controller,
+      (stopError) => stopError === undefined ? this.abortError("was stopped") : withoutStack(stopError)
+    )
   }
 
   /** Call this when the function has stopped its own job or leader. */
   onStoppedFromInside(): void {
     const { owner: { name, runner }, run } = this
     if (run !== undefined) return void (run.isStoppedFromInside = true)
-    // Work that awaits its own `stop()` never ends, and nobody else can lead. A job logs that by itself.
+    // Work that awaits its own `stop()` never ends. A job logs that by itself.
     const line =
       `${name} still runs 10s after its work called stop(), so nobody else can lead. The work must not await stop()`
     this.deadlockWarning ??= runner.fork(Effect.delay(Effect.logWarning(line), "10 seconds"))
   }
 
-  onStarting(start: Promise<unknown>): void {
-    const forget = () => this.starts.delete(start)
-    this.starts.add(start)
-    start.then(forget, forget)
+  allowAfterStop(step: Promise<unknown>): void {
+    const forget = () => this.lastSteps.delete(step)
+    this.lastSteps.add(step)
+    step.then(forget, forget)
   }
 
-  onRuntimeDisposed(runner: Runner = this.owner.runner): void {
-    if (this.run === undefined || this.isAborted || runner !== this.owner.runner) return
-    this.run.hasLostRuntime = true
-    this.run.graceEnded.openUnsafe()
+  graceOn(runner: Runner): Grace | undefined {
+    if (this.run === undefined || runner !== this.owner.runner) return undefined
+    return { fork: this.owner.forkOnServices, ended: this.endedOrAborted.promise }
+  }
+
+  private async callUnder(leaseContext: LeaseContext, work: Work<unknown>): Promise<unknown> {
+    const { owner: { key, name, runner }, run, signal } = this
+    const stopLaterCalls = (why: string) =>
+      stopCallsInside(leaseContext, `${name} ${why}. Wrap code that must outlive it in detached()`)
+    // Start the work in a microtask, outside the running fiber, so that it can be aborted before its first `await`.
+    await Promise.resolve()
+    signal.throwIfAborted()
+    this.isWorking = true
+    try {
+      const result = await runAsEnclosingWork(leaseContext, this, () => work(heldOf(key, leaseContext, signal)))
+      if (run !== undefined) run.hasReturned = !this.isAborted
+      return result
+    } catch (error) {
+      if (run !== undefined) {
+        run.hasLostRuntime = runner.isClosed?.() === true && !this.isAborted
+        stopLaterCalls("has failed in the run that started this code")
+      }
+      throw error
+    } finally {
+      this.isWorking = false
+      this.endedOrAborted.resolve()
+      this.deadlockWarning?.interruptUnsafe()
+      if (run === undefined) {
+        stopLaterCalls("has ended the term that started this code")
+        this.controller.abort(this.abortError("has ended its term"))
+      }
+    }
   }
 
   /**
-   * Lasts until the function has returned or waits for something. If it has stopped its own job in order to replace it,
-   * it may also wait for `schedule`. Work that reads its signal has more to do, so a reading ends this grace.
+   * Waits until the function has returned, or waits for something other than the steps of `allowAfterStop`. Work that
+   * reads its signal has more to do, so a reading ends the wait at once.
    */
-  private minimumGraceOf(run: RunState): Effect.Effect<void> {
-    const untilWorkWaits: Effect.Effect<void> = Effect.flatMap(
-      afterPendingPromises,
-      () =>
-        run.isStoppedFromInside && this.starts.size > 0
-          ? Effect.andThen(Effect.promise(() => Promise.allSettled(this.starts)), untilWorkWaits)
-          : Effect.void
-    )
-    return Effect.suspend(() => {
-      checkOnRead(this.controller, () => run.graceEnded.openUnsafe())
-      return untilWorkWaits
-    })
+  private get untilWorkWaits(): Effect.Effect<void> {
+    const untilRead = Effect.callback<void>((resume) => checkOnRead(this.controller, () => resume(Effect.void)))
+    const untilIdle: Effect.Effect<void> = Effect.flatMap(afterPendingPromises, () =>
+      this.lastSteps.size === 0
+        ? Effect.void
+        : Effect.andThen(Effect.promise(() => Promise.allSettled(this.lastSteps)), untilIdle))
+    return Effect.raceFirst(untilRead, untilIdle)
   }
 
   private abortError(what: string): Error {

@@ -6,17 +6,22 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type * as Option from "effect/Option"
-import { abortOnRead, checkOnRead } from "../../internal/lock/guarding/checkedSignal.ts"
-import { type LeaseContext, openLeaseContexts, runInLeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
+import { abortOnRead, checkOnRead, recheck } from "../../internal/lock/guarding/checkedSignal.ts"
+import { type LeaseContext, runInLeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
 import { isAbortOf, promiseWork } from "../../internal/lock/guarding/promiseWork.ts"
 import type { HeldLease } from "../../internal/lock/holding/heldLease.ts"
+import type { LockBackend } from "../../LockBackend.ts"
 import { closedDuringWorkError, closedError, errorOf, LocksClosed } from "./closed.ts"
-import type { EnclosingWork } from "./enclosingWork.ts"
+import type { EnclosingWork, Grace } from "./enclosingWork.ts"
+import { checkOfOuterWork, setOuterCheck } from "./failedWork.ts"
 import { heldOf } from "./held.ts"
 import type { Request } from "./request.ts"
 import type { Runner } from "./runners.ts"
 import { withCallerStack, withoutStack } from "./stacks.ts"
 import { underLock } from "./underLock.ts"
+
+/** An effect that takes the lock, and runs the work under it. */
+type Locked<A> = Effect.Effect<Option.Option<A>, unknown, LockBackend>
 
 /** One call, from its request until its lock is released. */
 export class Call<A> {
@@ -28,33 +33,30 @@ export class Call<A> {
   /** Resolves with the context of held leases once the lock is held, or `undefined` if the work will not run. */
   private readonly granted = Promise.withResolvers<LeaseContext | undefined>()
   private readonly workResult = Promise.withResolvers<A>()
-  private readonly interrupt: () => void
-  /** The lease contexts of the locks under which this call is made. */
-  private readonly outerContexts = openLeaseContexts()
+  private readonly enclosing: EnclosingWork | undefined
+  private readonly checkOuterWork = checkOfOuterWork()
+  private readonly fiber: Fiber.Fiber<Option.Option<A>, unknown>
+  /** On a shared runtime, the fiber that takes the lock. `fiber` then only waits for it. */
+  private child: Fiber.Fiber<unknown, unknown> | undefined
   /** Set when the work begins. With several keys, this is the last key's lease. */
   private lease: HeldLease | undefined
+  private isStopped = false
+  private hasWorkEnded = false
   private interruptedBy: Error | undefined
   /** The call's result if the runtime was disposed of during the work. The fiber itself then ends as interrupted. */
   private exitAfterDisposal: Exit.Exit<Option.Option<A>, unknown> | undefined
 
   constructor(runner: Runner, request: Request<A>, enclosing: EnclosingWork | undefined) {
     this.request = request
+    this.enclosing = enclosing
     const work = promiseWork(
       (leaseContext) => this.begin(leaseContext),
       this.controller,
       (loss) => this.abortReasonOf(loss)
     )
-    const locked = underLock(work, request)
-    // `Locks.close` waits for every call before it closes the runner.
-    const fork = runner.forkUntracked ?? runner.fork
-    const fiber = fork(
-      runner.isClosed === undefined ? locked : this.closingOnInterrupt(locked, () => {
-        if (runner.isClosed!()) enclosing?.onRuntimeDisposed(runner)
-      })
-    )
-    this.interrupt = () => fiber.interruptUnsafe()
+    this.fiber = this.fork(runner, underLock(work, request))
     this.ended = new Promise((resolve) =>
-      fiber.addObserver((exit) => {
+      this.fiber.addObserver((exit) => {
         this.granted.resolve(undefined)
         resolve(this.exitAfterDisposal ?? exit)
       })
@@ -77,10 +79,14 @@ export class Call<A> {
 
   /** Cancels a waiting call. Running work only has its signal aborted: if it finishes anyway, the call succeeds. */
   stop(reason: unknown): void {
+    // Only the release is left. The signal's listeners could undo finished work, or destroy what it has returned.
+    if (this.hasWorkEnded) return
+    this.isStopped = true
     this.controller.abort(reason)
     if (this.hasBegun) return
     this.granted.resolve(undefined)
-    this.interrupt()
+    this.fiber.interruptUnsafe()
+    this.child?.interruptUnsafe()
   }
 
   /** Runs the work when the lock is held, and waits for the release. */
@@ -92,7 +98,7 @@ export class Call<A> {
     else {
       try {
         signal.throwIfAborted()
-        this.followOuterWork()
+        this.followOuterWork(leaseContext)
         const { key, work } = this.request
         const held = heldOf(key, leaseContext, signal)
         this.isWorking = true
@@ -101,6 +107,9 @@ export class Call<A> {
         this.workResult.reject(thrown = isAbortOf(signal, error) ? signal.reason : this.replaceNestedClosedError(error))
       }
       this.isWorking = false
+      this.hasWorkEnded = true
+      if (this.checkOuterWork !== undefined) setOuterCheck(leaseContext, undefined)
+      this.enclosing?.allowAfterStop(this.ended)
     }
     const exit = await this.ended
     if (Exit.isSuccess(exit)) return exit.value
@@ -109,17 +118,24 @@ export class Call<A> {
   }
 
   /** Makes each reading of the work's signal find out whether the code around this call has been told to stop. */
-  private followOuterWork(): void {
-    const { controller, outerContexts, request: { signal: callerSignal } } = this
-    // `callerSignal` may be the signal of another lock, which checks for an expired lease only when it is read.
-    if (callerSignal !== undefined) checkOnRead(controller, () => callerSignal.aborted)
-    if (outerContexts.length === 0) return
-    // Failed work releases its lock while this call may still run, as another branch of its `Promise.all`.
+  private followOuterWork(leaseContext: LeaseContext): void {
+    const { checkOuterWork, controller, request: { signal: callerSignal } } = this
+    // `callerSignal` may be the signal of another lock, which notices an expired lease only when it is checked.
+    if (callerSignal !== undefined) checkOnRead(controller, () => recheck(callerSignal))
+    if (checkOuterWork === undefined) return
+    setOuterCheck(leaseContext, checkOuterWork)
     checkOnRead(controller, () => {
-      if (outerContexts.some(({ hasFailed }) => hasFailed)) {
-        abortOnRead(controller, "the work around this call has failed")
-      }
+      const failure = checkOuterWork()
+      if (failure !== undefined) abortOnRead(controller, failure)
     })
+  }
+
+  private fork(runner: Runner, locked: Locked<A>): Fiber.Fiber<Option.Option<A>, unknown> {
+    // `Locks.close` waits for every call before it closes a runtime of its own.
+    if (runner.isClosed === undefined) return (runner.forkUntracked ?? runner.fork)(locked)
+    const grace = this.enclosing?.graceOn(runner)
+    if (grace !== undefined && runner.isClosed()) return grace.fork(locked)
+    return runner.fork(this.closingOnInterrupt(locked, grace))
   }
 
   private begin(leaseContext: LeaseContext | undefined): Promise<A> {
@@ -131,19 +147,17 @@ export class Call<A> {
 
   /**
    * Runs `locked`, and handles the interruption that comes when the runtime is disposed of. If the user's work has
-   * begun, this aborts its signal and waits for it to end, as `close` does. Any interruption calls `onInterrupt`.
+   * begun, this aborts its signal and waits for it to end, as `close` does. A call of a run first gets the run's `grace`.
    */
-  private closingOnInterrupt<R>(
-    locked: Effect.Effect<Option.Option<A>, unknown, R>,
-    onInterrupt: () => void
-  ): Effect.Effect<Option.Option<A>, unknown, R> {
-    return Effect.acquireUseRelease(Effect.forkDetach(locked, { startImmediately: true }), Fiber.join, (child) => {
+  private closingOnInterrupt(locked: Locked<A>, grace: Grace | undefined): Locked<A> {
+    const start = Effect.map(Effect.forkDetach(locked, { startImmediately: true }), (child) => this.child = child)
+    return Effect.acquireUseRelease(start, Fiber.join, (child) => {
       if (child.pollUnsafe() !== undefined) return Effect.void
-      const { hasBegun } = this
-      if (hasBegun) this.close()
-      onInterrupt()
-      if (!hasBegun) return Fiber.interrupt(child)
-      return Effect.map(Fiber.await(child), (exit) => void (this.exitAfterDisposal = exit))
+      const close = Effect.sync(() => this.hasBegun ? this.close() : child.interruptUnsafe())
+      const afterGrace = grace === undefined || this.isStopped
+        ? close
+        : Effect.raceFirst(Fiber.await(child), Effect.andThen(Effect.promise(() => grace.ended), close))
+      return Effect.map(Effect.andThen(afterGrace, Fiber.await(child)), (exit) => void (this.exitAfterDisposal = exit))
     })
   }
 

@@ -167,7 +167,8 @@ const translateItem = (item: string, field: Field): Parsed<string> => {
   if (!isBackwards) return Result.succeed(numeric)
   // Sunday is both 0 and 7, so a range of weekdays can end with it.
   if (name === "weekday" && Number(to) === 0) return Result.succeed(numeric.replace(/-\d+/, "-7"))
-  return Result.fail(`no range that runs backwards in the ${name}. Write it as two: "${from}-${max},${min}-${to}"`)
+  const instead = step === undefined ? `Write it as two: "${from}-${max},${min}-${to}"` : "List its values with commas"
+  return Result.fail(`no range that runs backwards in the ${name}. ${instead}`)
 }
 
 const skipOtherDays = "and let the work return early unless its due date is the right one"

@@ -9,13 +9,20 @@ import type { Runner } from "./runners.ts"
 /** A job's run or a leader's term, as the calls inside it see it. */
 export interface EnclosingWork {
   readonly signal: AbortSignal
-  /** Call this when the work calls `schedule` or `lead`. */
-  onStarting(start: Promise<unknown>): void
   /**
-   * Call this when a call fails because the runtime of `runner` is disposed of. A run on that runtime can't use its
-   * grace period, so it is cut short, and another machine starts it again.
+   * Lets a run that has stopped its own job still wait for `step`, and then count as finished. Such a step is the
+   * release of a lock, or the start of the job that replaces this one.
    */
-  onRuntimeDisposed(runner: Runner): void
+  allowAfterStop(step: Promise<unknown>): void
+  /** Returns what a call needs during the grace period; `undefined` unless this is a job's run on `runner`. */
+  graceOn(runner: Runner): Grace | undefined
+}
+
+/** Lets the calls of a run go on during its grace period, although their shared runtime is disposed of. */
+export interface Grace {
+  readonly fork: Runner["fork"]
+  /** Resolves when the run has ended or is aborted. */
+  readonly ended: Promise<void>
 }
 
 /** Calls `work` with the leases of `leaseContext`. Until `work` ends, the calls inside it find `enclosing`. */

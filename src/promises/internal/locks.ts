@@ -20,9 +20,7 @@ export const locksOn = (runner: Runner): Locks => {
   let refusesCalls = false
 
   const checkOpen = (): void => {
-    const isDisposed = runner.isClosed?.() === true
-    if (isDisposed) enclosingWork()?.onRuntimeDisposed(runner)
-    if (refusesCalls || isDisposed) throw closedError()
+    if (refusesCalls || runner.isClosed?.() === true) throw closedError()
   }
 
   const runCall = async <A>(request: Request<A>): Promise<Option.Option<A>> => {
@@ -31,7 +29,8 @@ export const locksOn = (runner: Runner): Locks => {
     const runSignal = enclosing?.signal
     signal?.throwIfAborted()
     runSignal?.throwIfAborted()
-    checkOpen()
+    // A run may still take locks in its grace period, even if that has begun with the disposal of the runtime.
+    if (refusesCalls || enclosing?.graceOn(runner) === undefined) checkOpen()
     const call = new Call(runner, request, enclosing)
     const abort = () => call.stop(signal?.reason)
     // If this call was made inside a job's or a leader's work, stop it when that work is aborted. If `close()` aborted

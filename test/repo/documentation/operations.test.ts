@@ -29,7 +29,7 @@ const collectorName = (name: string): string =>
 
 /** A warning with one of these words says itself what to do, and needs no row on the page. */
 const remedies = [
-  "stop the job as its last step",
+  "after it has stopped its job, set gracePeriod",
   "await locks.close() before",
   "must not wait for the end of its own job",
   "The work must not await stop()",

@@ -13,6 +13,17 @@ export const checkOnRead = (controller: AbortController, check: () => void): voi
   }
 }
 
+/**
+ * Runs the checks of another signal, which may abort it. Unlike a reading, this does not carry out `abortOnRead`: a lock
+ * that was taken with a handle's signal stays valid when that handle is released.
+ */
+export const recheck = (signal: CheckedSignal): void => {
+  const checks = signal[checksKey]
+  // A signal without `checks` may come from an older copy of this package, which checks it when it is read.
+  if (checks === undefined) void signal.aborted
+  else checks.check?.()
+}
+
 /** Removes the checks that `checkOnRead` added, so that a signal that outlives its work keeps no leases in memory. */
 export const stopChecking = (signal: CheckedSignal): void => {
   const checks = signal[checksKey]

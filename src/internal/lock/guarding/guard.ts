@@ -2,6 +2,7 @@
  * Runs an effect for as long as its leases are valid: the mechanism of `lease.guard`, `Lock.guard` and `Lock.scoped`.
  */
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -47,6 +48,11 @@ export const runGuarded = <A, E, R>(
     )
   )
 
+/** A callback for when a guard starts the fiber in which its effect runs. */
+export const OnGuardedFiber: Context.Reference<(fiber: Fiber.Fiber<unknown, unknown>) => void> = Context.Reference<
+  (fiber: Fiber.Fiber<unknown, unknown>) => void
+>("effect-lock/OnGuardedFiber", { defaultValue: () => () => {} })
+
 /**
  * Starting a child fiber, interrupting it and resuming its parent are all synchronous calls. Every 32nd nested guard
  * does them through the scheduler instead, so that deep nesting can't overflow the stack.
@@ -61,6 +67,7 @@ const provideLeaseContext = <A, E, R>(
 ): Effect.Effect<A, E, R> =>
   Effect.withFiber((child) => {
     leaseContext.fiberId = child.id
+    child.getRef(OnGuardedFiber)(child)
     return Effect.provideService(effect, CurrentLeaseContext, leaseContext)
   })
 

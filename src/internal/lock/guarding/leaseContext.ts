@@ -4,7 +4,6 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import type { LockLost } from "../../../LockError.ts"
@@ -142,10 +141,10 @@ export const detachedLeaseContext = (fiber: AnyFiber): LeaseContext => {
   return leaseContext
 }
 
-/** Ends a lease context: it holds nothing any more. `exit` is that of its guard, if it has one. */
-export const endLeaseContext = (leaseContext: LeaseContext, exit?: Exit.Exit<unknown, unknown>): void => {
+/** Ends a lease context: it holds nothing any more. */
+export const endLeaseContext = (leaseContext: LeaseContext, { hasFailed }: Pick<LeaseContext, "hasFailed">): void => {
   leaseContext.isOver = true
-  leaseContext.hasFailed = exit?._tag === "Failure"
+  leaseContext.hasFailed = hasFailed
   leaseContext.awaiter = undefined
   leaseContext.leases.clear()
 }
@@ -204,18 +203,21 @@ const exitLeaseContext = <A>(work: () => A): A => {
 }
 
 /**
- * Like `runInLeaseContext`, but also notes that `fiber` awaits the work. That lets us detect the deadlock in which the
- * work waits for a lock that `fiber` holds in its scope.
+ * Like `runInLeaseContext`, but in a child of `fiber`'s lease context that ends with the work. If `fiber` has a scope,
+ * notes that it awaits the work. That lets us detect the deadlock in which the work waits for a lock in that scope.
  */
 export const runAwaitedBy = <A>(fiber: AnyFiber, work: () => PromiseLike<A>): A | PromiseLike<A> => {
-  if (Context.getOrUndefined(fiber.context, Scope.Scope) === undefined) {
-    return runInLeaseContext(leaseContextOf(fiber), work)
-  }
+  const hasScope = Context.getOrUndefined(fiber.context, Scope.Scope) !== undefined
+  if (!hasScope && leaseContextOf(fiber) === undefined) return work()
   const leaseContext = childLeaseContext(fiber)
-  leaseContext.awaiter = fiber
-  return new Promise<A>((resolve) => resolve(runInLeaseContext(leaseContext, work))).finally(() =>
-    endLeaseContext(leaseContext)
-  )
+  if (hasScope) leaseContext.awaiter = fiber
+  return new Promise<A>((resolve) => resolve(runInLeaseContext(leaseContext, work))).then((value) => {
+    endLeaseContext(leaseContext, { hasFailed: false })
+    return value
+  }, (error) => {
+    endLeaseContext(leaseContext, { hasFailed: true })
+    throw error
+  })
 }
 
 /**
@@ -225,13 +227,6 @@ export const runAwaitedBy = <A>(fiber: AnyFiber, work: () => PromiseLike<A>): A 
 export const runningLeaseContext = (): LeaseContext | undefined => {
   const [ofFiber, ofPromise] = [Fiber.getCurrent()?.getRef(CurrentLeaseContext), promiseStorage?.getStore()]
   return (ofPromise?.depth ?? 0) > (ofFiber?.depth ?? 0) ? ofPromise : ofFiber
-}
-
-/** The lease contexts around the running code that have not ended, from the inside out. */
-export const openLeaseContexts = (): ReadonlyArray<LeaseContext> => {
-  const open: Array<LeaseContext> = []
-  for (let each = runningLeaseContext(); each !== undefined; each = each.outer) if (!each.isOver) open.push(each)
-  return open
 }
 
 /** The innermost lease context of `fiber`. `AsyncLocalStorage` is consulted only for the running fiber. */
