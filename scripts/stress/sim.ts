@@ -6,6 +6,7 @@
 //   --mix redis-parts               permits and readers on Redis; `records-parts` on versioned records
 //   --mix recovery                  outages under long leases, after which no unwanted lock may stay taken
 //   --mix programs --seeds 50000    generated programs that use the features together, on memory and on records
+//   --mix programs/work             only those whose work misbehaves: it throws, ignores its signal, or stops its job
 //   --mix jobs --seeds 1000         a scheduled job on machines that start, stop and crash, some of a released version
 //   --seed 279 --mix clocks         prints one history
 //   --processes 3 --rounds 3        the size of a history
@@ -90,9 +91,9 @@ const main = async () => {
   if (values.seed !== undefined) {
     const seed = Number(values.seed)
     for (const name of mixes) {
-      const outcome = historyOf(name, seed, { ...shape, keepHistory: true })
+      const outcome = await historyOf(name, seed, { ...shape, keepHistory: true })
       if (outcome.violations.length > 0) {
-        console.log(reportOf(name, seed, shape))
+        console.log(await reportOf(name, seed, shape))
         return 1
       }
       if (mixes.length === 1) console.log(outcome.history.join("\n"))
@@ -109,7 +110,7 @@ const main = async () => {
   const seconds = Number(values.seconds ?? (isCounted ? Infinity : 60))
   const failed = await explore(seconds, cores, { mixes, shapes, from, end })
   if (failed === undefined) return 0
-  console.log(reportOf(failed.name, failed.seed, failed))
+  console.log(await reportOf(failed.name, failed.seed, failed))
   return 1
 }
 

@@ -63,7 +63,7 @@ describe("random histories", () => {
       const failed = await histories.run(pieces, (done) => {
         for (const each of ["histories", "acquired", "trustedWrites"] as const) total[each] += done[each]
       })
-      if (failed !== undefined) assert.fail(reportOf(name, failed.seed, failed))
+      if (failed !== undefined) assert.fail(await reportOf(name, failed.seed, failed))
       // A simulation in which hardly anything is acquired would pass too.
       assert.isAbove(total.acquired, total.histories)
       assert.isAbove(total.trustedWrites, minWrites * total.histories)

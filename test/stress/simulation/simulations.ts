@@ -10,6 +10,7 @@ import type { Mix } from "./jobs/history.ts"
 import { jobMixes, simulateJob } from "./jobs/simulate.ts"
 import type { Program } from "./programs/program.ts"
 import { check, storyOf } from "./programs/verdict.ts"
+import * as Work from "./programs/work/verdict.ts"
 import { recordsMixes, recordsModel } from "./records/model.ts"
 import { simulateParts } from "./records/simulateParts.ts"
 import { recoveryMixes, recoveryModel } from "./recovery.ts"
@@ -22,7 +23,7 @@ export interface Simulated {
   /** What the processes share; the model server unless it is given. */
   readonly model?: Simulation.Options["model"]
   /** Makes its histories instead of `Simulation.simulate`, with its own callers and checker. */
-  readonly simulate?: (seed: number, options: Shape) => Outcome
+  readonly simulate?: (seed: number, options: Shape) => Outcome | Promise<Outcome>
   /** The share of the seeds that a test runs. Some simulations cost more than others. */
   readonly share: number
   /** An average history has more trusted writes than this; by default 1. */
@@ -59,6 +60,24 @@ const programsOn = (backend: Program["backend"]): Simulated => ({
         lost: holdings.filter(({ loss }) => loss).length
       },
       history: storyOf(verdict)
+    }
+  }
+})
+
+/** The same for a program whose work misbehaves. */
+const misbehavingWorkOn = (backend: Program["backend"]): Simulated => ({
+  mix: {},
+  share: 0.25,
+  isSampled: false,
+  simulate: async (seed, { keepHistory }) => {
+    const { history, violation } = await Work.check(seed, backend, keepHistory)
+    const { executions, program } = history
+    const done = executions.filter(({ doneAt }) => doneAt !== undefined).length
+    return {
+      violations: violation === undefined ? [] : [{ oracle: violation.rule, detail: violation.detail }],
+      faults: program.events,
+      counts: { acquired: executions.length, trustedWrites: done, lost: executions.length - done },
+      history: Work.storyOf(history)
     }
   }
 })
@@ -116,20 +135,22 @@ export const simulations: Readonly<Record<string, Simulated>> = Object.fromEntri
   }),
   ["programs/memory", programsOn("memory")],
   ["programs/records", programsOn("records")],
+  ["programs/work/memory", misbehavingWorkOn("memory")],
+  ["programs/work/records", misbehavingWorkOn("records")],
   ...Object.entries(jobMixes).map(([name, mix]) => [name, jobsUnder(mix)] as const)
 ])
 
 /** One history of the simulation of that name. */
-export const historyOf = (name: string, seed: number, shape: Shape): Outcome => {
+export const historyOf = async (name: string, seed: number, shape: Shape): Promise<Outcome> => {
   const { mix, model, simulate } = simulations[name]!
   return simulate === undefined ? Simulation.simulate(seed, mix, { ...shape, model }) : simulate(seed, shape)
 }
 
 /** The report of a history that fails. */
-export const reportOf = (name: string, seed: number, { processes = 3, rounds = 3 }: Shape): string => {
+export const reportOf = async (name: string, seed: number, { processes = 3, rounds = 3 }: Shape): Promise<string> => {
   const { mix, model, simulate } = simulations[name]!
   if (simulate === undefined) return Simulation.report(seed, name, mix, { processes, rounds, model })
-  const { history, violations } = simulate(seed, { processes, rounds, keepHistory: true })
+  const { history, violations } = await simulate(seed, { processes, rounds, keepHistory: true })
   return [
     `seed ${seed} of ${name}, ${processes} processes x ${rounds} rounds, fails:`,
     ...violations.map(({ at, detail, oracle }) =>

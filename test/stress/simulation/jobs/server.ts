@@ -65,7 +65,8 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
     })
 }
 
-const textStoreOf = ({ world }: History): Parameters<Version["records"]["layer"]>[0] => {
+/** A store of records that answers at once. */
+export const textStoreOf = ({ world }: Pick<History, "world">): Parameters<Version["records"]["layer"]>[0] => {
   const texts = new Map<string, { readonly text: string; readonly version: string; readonly at: number }>()
   return {
     tellsAge: true,

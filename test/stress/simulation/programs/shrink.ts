@@ -24,7 +24,7 @@ export function* simplerPrograms(program: Program): Generator<Program> {
 }
 
 /** The list without one of its items, or with one of them replaced by what `simpler` gives. */
-function* simplerLists<A>(
+export function* simplerLists<A>(
   list: ReadonlyArray<A>,
   simpler: (item: A) => Iterable<ReadonlyArray<A>>
 ): Generator<ReadonlyArray<A>> {

@@ -1,0 +1,64 @@
+/** Mutants that the programs with misbehaving work detect, each with the beginning of the rule that it breaks. */
+import type { Change } from "../../changedSources.ts"
+
+const [siblingStops, finishesOnce] = ["code that checks its signal stops", "each tick finishes once"]
+const lastStepFinishes = "an undisturbed run that stops its job"
+
+export const mutants: ReadonlyArray<Change & { readonly name: string; readonly rule: string }> = [
+  {
+    name: "the signal of work that has thrown is never aborted",
+    file: "internal/lock/guarding/promiseWork.ts",
+    find: "abortOnRead(controller, \"the work that got this signal has failed\")",
+    replace: "",
+    rule: siblingStops
+  },
+  {
+    name: "a leader's signal outlasts its term",
+    file: "promises/internal/backgroundWork.ts",
+    find: "this.controller.abort(this.abortError(\"has ended its term\"))",
+    replace: "",
+    rule: siblingStops
+  },
+  {
+    name: "a handle's signal outlasts its release",
+    file: "promises/functions.ts",
+    find: "controllerOf(held?.signal)",
+    replace: "controllerOf(undefined)",
+    rule: siblingStops
+  },
+  {
+    name: "a call inside failed work goes on",
+    file: "promises/internal/call.ts",
+    find: "if (checkOuterWork === undefined) return",
+    replace: "return",
+    rule: siblingStops
+  },
+  {
+    name: "a call that has succeeded is aborted during its release",
+    file: "promises/internal/call.ts",
+    find: "if (this.hasWorkEnded) return",
+    replace: "",
+    rule: "a call or a run that has succeeded"
+  },
+  {
+    name: "a run that stops its own job is interrupted at once",
+    file: "internal/job/grace.ts",
+    find: "(job.gracePeriod > 0 || run.isStoppedFromInside)",
+    replace: "job.gracePeriod > 0",
+    rule: lastStepFinishes
+  },
+  {
+    name: "a run that finishes after its abort is repeated in silence",
+    file: "internal/job/grace.ts",
+    find: "!run.mayHaveFinished && ",
+    replace: "",
+    rule: finishesOnce
+  },
+  {
+    name: "a run that misses the loss of its lock is repeated in silence",
+    file: "internal/job/record.ts",
+    find: "this.hasOtherResult(update, trusted)",
+    replace: "false",
+    rule: finishesOnce
+  }
+]
