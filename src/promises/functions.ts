@@ -3,8 +3,8 @@
  * of `Locks` or `Held`.
  */
 import { abortOnRead, controllerOf } from "../internal/lock/guarding/checkedSignal.ts"
-import { outsideLeaseContexts } from "../internal/lock/guarding/leaseContext.ts"
 import { invalid, InvalidLockRequest } from "../LockError.ts"
+import { runDetached } from "./internal/enclosingWork.ts"
 import { extendHeld } from "./internal/held.ts"
 import { internalsOf } from "./internal/internals.ts"
 import { withStack } from "./internal/stacks.ts"
@@ -46,7 +46,7 @@ export const acquireIfAvailable = async (
  *
  * @category locking
  */
-export const detached: <A>(work: () => A) => A = outsideLeaseContexts
+export const detached: <A>(work: () => A) => A = runDetached
 
 /**
  * Returns the fencing token and the owner id of a held lock. Pass `key` if several keys are held. Throws

@@ -1,7 +1,7 @@
 /** An async job that is stopped during a run: its tick finishes once, or a warning names it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Logger, ManagedRuntime } from "effect"
-import { acquire, fromRuntime, type Held, type Locks } from "effect-lock/promises"
+import { acquire, detached, fromRuntime, type Held, type Locks } from "effect-lock/promises"
 import { jobStatus, lead, type Run, type Running, schedule } from "effect-lock/promises/jobs"
 import { FaultyBackend } from "effect-lock/testing"
 import { followingFakeTimers } from "../../src/promises/internal/fakeTimers.ts"
@@ -51,6 +51,7 @@ describe("a run that ends its own job as its last step", () => {
   const lastSteps: Readonly<Record<string, (own: Own) => unknown>> = {
     "by stop()": ({ job }) => void job.stop(),
     "by close()": ({ locks }) => void locks.close(),
+    "inside detached()": ({ job }) => void detached(() => job.stop()),
     "under another lock": ({ job, locks }) => locks.withLock("a", () => locks.withLock("b", () => void job.stop())),
     "before it releases a handle": async ({ job, locks }) => {
       const lock = await acquire(locks, "row")

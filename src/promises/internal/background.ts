@@ -19,7 +19,7 @@ import { LockBackendError } from "../../LockError.ts"
 import type { Locks, Work } from "../Locks.ts"
 import { BackgroundWork } from "./backgroundWork.ts"
 import { closedError, errorOf } from "./closed.ts"
-import { enclosingWork } from "./enclosingWork.ts"
+import { callingWork, enclosingWork } from "./enclosingWork.ts"
 import { type BackgroundTask, ownInternalsOf } from "./internals.ts"
 import { exitOf, type Runner } from "./runners.ts"
 import { withCallerStack } from "./stacks.ts"
@@ -123,7 +123,7 @@ class Task implements BackgroundTask {
   stop(): Promise<void> {
     const { work } = this
     this.isStopped = true
-    if (work === enclosingWork()) work?.onStoppedFromInside()
+    if (work === callingWork()) work?.onStoppedFromInside()
     this.fiber?.interruptUnsafe()
     if (work?.isWorking === true && work.isAborted) this.graceOver.resolve()
     return this.ended

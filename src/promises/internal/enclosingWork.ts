@@ -3,7 +3,12 @@
  * too. Nested calls already stop when the enclosing lock is lost. That is not enough here, because aborted work keeps
  * its lock until it returns.
  */
-import { type LeaseContext, runInLeaseContext, runningLeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
+import {
+  type LeaseContext,
+  outsideLeaseContexts,
+  runInLeaseContext,
+  runningLeaseContext
+} from "../../internal/lock/guarding/leaseContext.ts"
 import type { Runner } from "./runners.ts"
 
 /** A job's run or a leader's term, as the calls inside it see it. */
@@ -48,8 +53,25 @@ export const enclosingWork = (): EnclosingWork | undefined => {
   return undefined
 }
 
+/** Calls `work` outside all lease contexts. Until it returns, `callingWork` still finds the work that has called it. */
+export const runDetached = <A>(work: () => A): A => {
+  const earlier = detachedBy
+  detachedBy = callingWork()
+  try {
+    return outsideLeaseContexts(work)
+  } finally {
+    detachedBy = earlier
+  }
+}
+
+/** Like `enclosingWork`, but looks through `detached`: a run that calls `stop()` there has still stopped itself. */
+export const callingWork = (): EnclosingWork | undefined => enclosingWork() ?? detachedBy
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
 const workByContext = new WeakMap<LeaseContext, EnclosingWork>()
+
+/** The work whose call of `detached` is on the stack. */
+let detachedBy: EnclosingWork | undefined
