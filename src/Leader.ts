@@ -30,6 +30,7 @@ import {
   logLeaving,
   retryThroughOutages
 } from "./internal/leader/election.ts"
+import { noteFailure } from "./internal/lock/guarding/leaseContext.ts"
 import { loggerFor } from "./internal/lock/support/telemetry.ts"
 import { checkRequest } from "./internal/lock/taking/request.ts"
 import { type Lease, monotonic } from "./Lease.ts"
@@ -238,7 +239,7 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): LeadersOn<I>
           const log = loggerFor(tag, key)
           const logEnd = endLoggerFor(tag, key)
           const work = (term: Lease) =>
-            Effect.matchCauseEffect(Effect.timed(body(term)), {
+            Effect.matchCauseEffect(Effect.timed(Effect.tapCause(body(term), () => noteFailure)), {
               onSuccess: ([elapsed]) => Effect.as(logEnd(elapsed), resigned),
               onFailure: (cause) =>
                 isEndOf(term, cause)

@@ -2,7 +2,7 @@
  * The functions of `effect-lock/promises` that are not methods of `Locks`. All but `inspect` also work with a test stub
  * of `Locks` or `Held`.
  */
-import { abortOnRead, controllerOf } from "../internal/lock/guarding/checkedSignal.ts"
+import { abortReleasedOnRead } from "../internal/lock/guarding/checkedSignal.ts"
 import { invalid, InvalidLockRequest } from "../LockError.ts"
 import { runDetached } from "./internal/enclosingWork.ts"
 import { extendHeld } from "./internal/held.ts"
@@ -91,8 +91,7 @@ const handleOf = async (call: (work: Work<void>) => Promise<unknown>): Promise<H
     // Only the first release reports a loss, so that `await using` does not throw it again.
     const first = ended
     ended = first.catch(() => undefined)
-    const controller = controllerOf(held?.signal)
-    if (controller !== undefined) abortOnRead(controller, "the lock has been released")
+    abortReleasedOnRead(held?.signal)
     released.resolve()
     await first
   }

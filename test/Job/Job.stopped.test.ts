@@ -1,6 +1,6 @@
 /** Work that misbehaves when its job is stopped, and jobs that share a key. */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber, Schedule } from "effect"
+import { Deferred, Effect, Fiber, Layer, Option, Schedule } from "effect"
 import { Job, Lock, type LockBackend, type LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { logged } from "../support/logged.ts"
@@ -83,10 +83,48 @@ describe("a run that is cut short", () => {
       assert.deepStrictEqual(begun(), ["a begins 60", "b begins 61"])
     }))
 
+  it.effect("is not taken for one that stops itself if it only wakes the fiber that stops it", () =>
+    Effect.gen(function*() {
+      const { begin, linesWith } = yield* machines
+      const started = yield* Deferred.make<void>()
+      const a = yield* begin("a", Effect.andThen(Deferred.succeed(started, undefined), Effect.never))
+      yield* Effect.forkChild(Effect.andThen(Deferred.await(started), Fiber.interrupt(a.fiber)), start)
+      yield* pass(61)
+      assert.isDefined(a.fiber.pollUnsafe())
+      assert.isEmpty(linesWith("Warn"))
+    }))
+
+  it.effect("is named in a warning if the same process starts it again", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const job = Effect.forkChild(Job.schedule(Effect.never, "k", Job.every("1 hour"), { atMostFor: "1 hour" }), start)
+      const { lines } = yield* logged(provide(Effect.gen(function*() {
+        const first = yield* job
+        yield* pass(61)
+        yield* Fiber.interrupt(first)
+        yield* job
+        yield* pass(1)
+      })))
+      assert.lengthOf(lines.filter((line) => line.includes(`in this process, so it repeats ${tick}`)), 1)
+    }))
+
+  it.effect("is finished instead if it has returned, and its clean-up is interrupted after the grace period", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const work = Effect.addFinalizer(() => Effect.interruptible(Effect.never))
+      const layer = Job.layer(work, "k", Job.every("1 hour"), { atMostFor: "30 minutes", gracePeriod: "1 minute" })
+      const job = yield* Effect.forkChild(provide(Layer.launch(layer)), start)
+      yield* pass(61)
+      job.interruptUnsafe()
+      yield* pass(2)
+      assert.isDefined(job.pollUnsafe())
+      assert.isTrue(Option.isSome((yield* provide(Job.status("k"))).lastSuccess))
+    }))
+
   it.effect("is finished instead if only its child fibers are left to stop", () =>
     Effect.gen(function*() {
       const { begin, begun, lines } = yield* machines
-      const child = Effect.forkChild(Effect.ensuring(Effect.never, Effect.sleep("2 minutes")), start)
+      const child = Effect.forkChild(Effect.ensuring(Effect.never, Effect.sleep("65 seconds")), start)
       const a = yield* begin("a", child)
       yield* begin("b", Effect.void)
       yield* pass(61)
@@ -141,7 +179,7 @@ describe("a tick that finishes twice is named in a warning", () => {
 })
 
 describe("two jobs of one process", () => {
-  const job = (key: string, work: Effect.Effect<void> = Effect.void, schedule = Job.every("1 day")) =>
+  const job = (key: string, work: Effect.Effect<void> = Effect.sleep(1), schedule = Job.every("1 day")) =>
     Effect.forkChild(Job.schedule(work, key, schedule, { atMostFor: "1 hour", gracePeriod: "1 minute" }), start)
   const warningsOf = Effect.fnUntraced(function*<R>(program: Effect.Effect<unknown, never, R>) {
     const { provide } = yield* backend()
@@ -158,8 +196,14 @@ describe("two jobs of one process", () => {
 
   it.effect("with one key and relative schedules are named too", () =>
     Effect.gen(function*() {
-      const spaced = job("k", Effect.void, Schedule.map(Schedule.spaced("1 minute"), ({ duration }) => duration))
-      assert.lengthOf(yield* warningsOf(Effect.all([spaced, spaced])), 1)
+      const spaced = Schedule.map(Schedule.spaced("1 minute"), ({ duration }) => duration)
+      assert.lengthOf(yield* warningsOf(Effect.all([job("k", undefined, spaced), job("k", undefined, spaced)])), 1)
+    }))
+
+  it.effect("are not, if they are two schedules of the same work", () =>
+    Effect.gen(function*() {
+      const layer = Job.layer(Effect.void, "k", Job.every("1 hour"), { atMostFor: "1 hour" })
+      assert.isEmpty(yield* warningsOf(Effect.all([job("k", Effect.void), Effect.forkChild(Layer.launch(layer))])))
     }))
 
   it.effect("are not, if the first is stopped and only finishes its run", () =>

@@ -81,6 +81,16 @@ describe("a job", () => {
     assert.deepStrictEqual(kinds, ["restart"])
   })
 
+  it("warns of other work under its key, but not of the same work on a second schedule", async () => {
+    const [locks, work] = [machine(), () => {}]
+    for (const cron of ["0 2 * * 1-5", "0 6 * * 6,0"]) await schedule(locks, "twice", { ...nightly, cron }, work)
+    await pass(5)
+    assert.isEmpty(log.lines)
+    await schedule(locks, "twice", nightly, () => {})
+    await pass(3)
+    assert.match(log.lines.join("\n"), /^warn: .*"twice" is started twice[^\n]*$/)
+  })
+
   it("can start at the very moment of a tick, and does not run after stop", async () => {
     await pass(10)
     const work = vi.fn()

@@ -6,6 +6,7 @@ import { acquire, detached, type Held, type Locks, type Work } from "effect-lock
 import { lead, schedule } from "effect-lock/promises/jobs"
 import { loseNow } from "effect-lock/promises/testing"
 import { FaultyBackend } from "effect-lock/testing"
+import { setImmediate } from "node:timers/promises"
 import { aborted, failure, nameOf, watched } from "./calls.ts"
 import { test, type Tools } from "./virtualTime.ts"
 
@@ -85,48 +86,60 @@ test("a call that begins after the work around it has thrown is left alone", asy
   assert.isFalse(await call)
 })
 
-for (const kind of ["term", "failed run"]) {
-  test(
-    `a loop that takes a lock for each item stops after its ${kind}, even under one more lock`,
-    async (locks, { pass }) => {
-      const next = Promise.withResolvers<void>()
-      const items = async () => {
-        await next.promise
-        const isAborted = () => locks.withLock(crypto.randomUUID(), ({ signal }) => signal.aborted)
-        return [await isAborted(), await isAborted(), await detached(isAborted)]
-      }
-      const loops: Array<Promise<ReadonlyArray<boolean>>> = []
-      const work = async () => {
-        const begun = Promise.withResolvers<void>()
-        loops.push(items(), locks.withLock("outer", () => (begun.resolve(), items())))
-        await begun.promise
-        throw broken
-      }
-      await (kind === "term"
-        ? lead(locks, "k", { away: "1h" }, work)
-        : schedule(locks, "k", { every: "1h", offset: "1s", atMostFor: "1m" }, work))
-      await pass(1000)
-      await pass(1000)
-      next.resolve()
-      assert.deepStrictEqual(await Promise.all(loops), [[true, true, false], [true, true, false]])
-    }
-  )
-}
-
 test(
-  "a call under way stops after Lock.tryPromise has rejected, although its guard succeeds",
-  async (locks, { run }) => {
-    const end = Promise.withResolvers<void>()
-    let call: Promise<boolean> | undefined
-    const work = Lock.tryPromise(() => {
-      call = locks.withLock("nested", ({ signal }) => end.promise.then(() => signal.aborted))
-      return Promise.reject(broken)
+  "a loop that takes a lock for each item stops after its term, even under one more lock",
+  async (locks, { pass }) => {
+    const next = Promise.withResolvers<void>()
+    const items = async () => {
+      await next.promise
+      const isAborted = () => locks.withLock(crypto.randomUUID(), ({ signal }) => signal.aborted)
+      return [await isAborted(), await isAborted(), await detached(isAborted)]
+    }
+    const loops: Array<Promise<ReadonlyArray<boolean>>> = []
+    await lead(locks, "k", { away: "1h" }, async () => {
+      const begun = Promise.withResolvers<void>()
+      loops.push(items(), locks.withLock("outer", () => (begun.resolve(), items())))
+      await begun.promise
+      throw broken
     })
-    await run(Lock.guard(Effect.ignore(work), "k"))
-    end.resolve()
-    assert.isTrue(await call)
+    await pass(1000)
+    next.resolve()
+    assert.deepStrictEqual(await Promise.all(loops), [[true, true, false], [true, true, false]])
   }
 )
+
+test("a detached call stops if it was given the signal of work that throws", async (locks) => {
+  const end = Promise.withResolvers<void>()
+  let call: Promise<boolean> | undefined
+  await failure(locks.withLock("k", async ({ signal }) => {
+    const begun = Promise.withResolvers<void>()
+    const work = ({ signal }: Held) => (begun.resolve(), end.promise.then(() => signal.aborted))
+    call = detached(() => locks.withLock("l", { signal }, work))
+    await begun.promise
+    throw broken
+  }))
+  end.resolve()
+  assert.isTrue(await call)
+})
+
+test("in a long queue whose calls each start the next, one failure stops only the next call", async (locks) => {
+  const [failed, end] = [[] as Array<number>, Promise.withResolvers<void>()]
+  const next = (item: number): void => {
+    if (item === 10_000) return end.resolve()
+    locks.withLock(`item/${item}`, async ({ signal }) => {
+      try {
+        await setImmediate()
+        signal.throwIfAborted()
+        if (item === 2) throw broken
+      } finally {
+        next(item + 1)
+      }
+    }).catch(() => failed.push(item))
+  }
+  next(0)
+  await end.promise
+  assert.deepStrictEqual(failed, [2, 3])
+})
 
 test("a call that has succeeded is not aborted during its release", async (locks, { pass, run }) => {
   const [{ seen, watch }, cancel] = [spy(), new AbortController()]

@@ -4,6 +4,7 @@ import { Effect, Layer, Logger, ManagedRuntime } from "effect"
 import { acquire, detached, fromRuntime, type Held, type Locks } from "effect-lock/promises"
 import { jobStatus, lead, type Run, type Running, schedule } from "effect-lock/promises/jobs"
 import { FaultyBackend } from "effect-lock/testing"
+import { MessageChannel, type MessagePort } from "node:worker_threads"
 import { followingFakeTimers } from "../../src/promises/internal/fakeTimers.ts"
 import { loggerOf } from "../../src/promises/internal/logger.ts"
 import { aborted, failure, watched } from "./calls.ts"
@@ -127,6 +128,23 @@ describe("a run at a deployment", () => {
 
   it("is restarted if the same shutdown makes it return early", async () => {
     assert.deepStrictEqual(await deployed((_, shutdown) => aborted(shutdown)), ["restart"])
+  })
+
+  it("is restarted if it returns early after a shutdown from a handler that has the run's async context", async () => {
+    const [leaving, shutdown, kinds] = [machine(), new AbortController(), [] as Array<string>]
+    const [port, handled] = [Promise.withResolvers<MessagePort>(), Promise.withResolvers<void>()]
+    await schedule(leaving, "k", nightly, () => {
+      const { port1, port2 } = new MessageChannel()
+      port1.once("message", () => void [leaving.close(), shutdown.abort(), port1.close(), handled.resolve()])
+      port.resolve(port2)
+      return aborted(shutdown.signal)
+    })
+    await pass(12)
+    await schedule(machine(), "k", nightly, ({ kind }) => kinds.push(kind))
+    void (await port.promise).postMessage("shut down")
+    await handled.promise
+    await pass(30)
+    assert.deepStrictEqual([kinds, namingTheTick("by its own run")], [["restart"], []])
   })
 
   it("is restarted if the same shutdown makes it throw", async () => {

@@ -1,10 +1,12 @@
 /**
  * Lets a run finish when its job is interrupted, and warns if a run that is cut short may have finished anyway.
  */
+import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
 import { endOfAnyHeld } from "../lock/guarding/leaseContext.ts"
 import type { Restore } from "../lock/support/waitForCallback.ts"
 import * as Log from "./log.ts"
@@ -37,18 +39,25 @@ export const withGrace = <A, E, R>(
     if (isRunning()) {
       // The work has run up to its first wait on this stack, so only it can have interrupted the job meanwhile.
       if (!graceCoversStart(job) && Exit.isFailure(yield* Effect.exit(restore(Effect.void)))) {
-        run.isStoppedFromInside = true
+        run.stoppedBy = "side effect"
       }
-      if (Exit.isFailure(yield* Effect.exit(restore(Fiber.await(child))))) run.onJobInterrupted()
+      const waited = yield* Effect.exit(restore(Fiber.await(child)))
+      if (Exit.isFailure(waited)) run.onJobInterrupted(Cause.interruptors(waited.cause))
     }
     // After a stop from outside, the work gets no time to return: the same shutdown may make it return early.
-    if (isRunning() && (job.gracePeriod > 0 || run.isStoppedFromInside)) {
+    const mayReturn = run.stoppedBy !== "outside" || Option.isSome(run.result)
+    if (isRunning() && (job.gracePeriod > 0 || mayReturn)) {
       const grace = job.gracePeriod > 0 ? Effect.sleep(Duration.millis(job.gracePeriod)) : run.untilWorkWaits
       yield* Effect.raceAllFirst([endOfAnyHeld, Fiber.await(child), grace])
     }
-    // An interruption would have to wait for the clean-up of finished work too, and would only repeat the work.
-    if (isRunning() && !run.hasReturned) yield* cutShort(job, run, child)
-    return yield* Fiber.join(child)
+    if (!isRunning()) return yield* Fiber.join(child)
+    const { result } = run
+    yield* interruptRun(job, run, child)
+    const exit = yield* Fiber.await(child)
+    // If the interruption has only hit the clean-up of finished work, a restart would repeat that work.
+    return Option.isSome(result) && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+      ? result.value as A
+      : yield* exit
   })
 
 // -----------------------------------------------------------------------------
@@ -62,14 +71,15 @@ export const withGrace = <A, E, R>(
 const slowStop = { info: 1000, warning: 5000, stuck: 10_000 }
 
 /** Interrupts the run's fiber, and waits for its end. */
-const cutShort = (job: Job, run: RunState, child: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
+const interruptRun = (job: Job, run: RunState, child: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
   Effect.gen(function*() {
-    const { due } = run
+    const { due, result } = run
     const warning = yield* Effect.forkChild(Effect.delay(Log.stillRunning(job, due, slowStop.stuck), slowStop.stuck))
     run.onInterruptingWork()
     const elapsedMillis = Duration.toMillis((yield* Effect.timed(Fiber.interrupt(child)))[0])
     yield* Fiber.interrupt(warning)
-    if (run.isStoppedFromInside) return yield* Log.stoppedItself(job, due)
+    if (Option.isSome(result)) return
+    if (run.hasStoppedItself) return yield* Log.stoppedItself(job, due)
     const isExpected = !run.mayHaveFinished && elapsedMillis < slowStop.warning
     if (!isExpected || elapsedMillis >= slowStop.info) yield* Log.wentOn(job, due, elapsedMillis, isExpected)
   })

@@ -111,13 +111,14 @@ export class JobLoop<I, O, ES, R> {
 
   private sleepAndPoll(untilDue: number): Effect.Effect<void, never, I | R> {
     return Effect.gen({ self: this }, function*() {
-      const { job, times } = this.scheduled
+      const { job, times, work } = this.scheduled
+      const { sharedKeys } = JobState.of(job.backendState)
       // Timers stop while a machine is suspended. Sleep in short steps, so that the loop notices a due tick soon after
       // the machine resumes.
       const maxPause = Math.min(Math.max(atLeastForOf(job, untilDue) / 4, pollIntervalCap.min), pollIntervalCap.max)
       const pause = Math.min(this.pollInterval, maxPause, untilDue)
       // Round up: a sleep of less than a nanosecond returns at once, so the loop could spin without time passing.
-      if (pause > 0) yield* JobState.of(job.backendState).sleepBetweenTicks(job.key, Duration.millis(Math.ceil(pause)))
+      if (pause > 0) yield* sharedKeys.sleep(job.key, work, Duration.millis(Math.ceil(pause)))
       this.pollInterval = Math.max(2 * this.pollInterval, initialPollInterval)
       const remainingMillis = times.next - (yield* now).wall
       if (remainingMillis <= 0 || !(job.canRecord || job.canTakeOver)) return

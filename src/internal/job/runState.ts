@@ -4,6 +4,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
 import { isInterruptible, isOnStack } from "../lock/guarding/fiberState.ts"
 import { OnGuardedFiber } from "../lock/guarding/guard.ts"
 import { OnResultAfterAbort } from "../lock/guarding/promiseWork.ts"
@@ -14,15 +15,18 @@ export class RunState {
   /** When the run's tick was due, in milliseconds since 1970. */
   readonly due: number
   readonly kind: RunKind
-  /** Whether the work itself has stopped the job. */
-  isStoppedFromInside = false
+  /**
+   * Who has stopped the job, if anybody has. `work` has asked for that itself. With `side effect`, one of its steps has
+   * woken the fiber that did it, for example by completing a `Deferred`.
+   */
+  stoppedBy: "outside" | "work" | "side effect" = "outside"
   /**
    * Waits until work that has stopped its own job has returned, or waits for something. So a run whose last step is that
    * stop counts as finished. It yields twice, because Effect makes a busy fiber yield.
    */
   untilWorkWaits: Effect.Effect<void> = Effect.andThen(Effect.yieldNow, Effect.yieldNow)
-  /** Whether the work has succeeded, so that only its child fibers and its scope's finalizers are left to end. */
-  hasReturned = false
+  /** What the work has returned. Once it is set, only the work's child fibers and finalizers are left to end. */
+  result: Option.Option<unknown> = Option.none()
   /** Whether async work has thrown in its grace period, after its shared runtime was disposed of. */
   hasLostRuntime = false
   /** Whether the work went on after its interruption, so that a restart may do all of it a second time. */
@@ -47,13 +51,23 @@ export class RunState {
     )
     return Effect.withFiber((fiber) => {
       track(fiber)
-      return Effect.provideContext(notingReturn(work), services)
+      return Effect.provideContext(notingResult(work), services)
     })
   }
 
-  /** Call this as soon as the job is interrupted. If the work is further down the call stack, it has caused that. */
-  onJobInterrupted(): void {
-    this.isStoppedFromInside ||= [...this.fibers].some(isOnStack)
+  /**
+   * Call this as soon as the job is interrupted by the fibers `interruptors`. If the work is further down the call stack,
+   * it has caused that.
+   */
+  onJobInterrupted(interruptors: ReadonlySet<number>): void {
+    const fibers = [...this.fibers]
+    if (fibers.some(({ id }) => interruptors.has(id))) this.stoppedBy = "work"
+    else if (this.stoppedBy === "outside" && fibers.some(isOnStack)) this.stoppedBy = "side effect"
+  }
+
+  /** Whether the run has stopped its own job, and may have done all its work. A restart could then do the same again. */
+  get hasStoppedItself(): boolean {
+    return this.stoppedBy === "work" || (this.stoppedBy === "side effect" && this.mayHaveFinished)
   }
 
   /** Call this just before the work is interrupted. An uninterruptible step goes on, and may be the work's last. */
@@ -68,6 +82,9 @@ export const CurrentRun: Context.Reference<RunState | undefined> = Context.Refer
   { defaultValue: () => undefined }
 )
 
-/** Runs the work of the current run, and sets `hasReturned` when it succeeds. */
-export const notingReturn = <A, E, R>(work: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.tap(work, () => Effect.withFiber((fiber) => Effect.sync(() => fiber.getRef(CurrentRun)!.hasReturned = true)))
+/** Runs the work of the current run, and sets its `result` when it succeeds. */
+export const notingResult = <A, E, R>(work: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.tap(
+    work,
+    (value) => Effect.withFiber((fiber) => Effect.sync(() => fiber.getRef(CurrentRun)!.result = Option.some(value)))
+  )

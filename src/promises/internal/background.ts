@@ -134,6 +134,7 @@ class Task implements BackgroundTask {
   }
 
   beginShutdown(): Promise<void> {
+    if (this.work === callingWork()) this.work?.onClosedFromInside()
     return Promise.race([this.stop(), this.graceOver.promise])
   }
 

@@ -4,13 +4,14 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
 import type { RunState } from "../../internal/job/runState.ts"
 import { checkOnRead } from "../../internal/lock/guarding/checkedSignal.ts"
 import type { LeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
 import { promiseWork } from "../../internal/lock/guarding/promiseWork.ts"
 import type { Work } from "../Locks.ts"
 import { type EnclosingWork, type Grace, runAsEnclosingWork } from "./enclosingWork.ts"
-import { stopCallsInside } from "./failedWork.ts"
+import { noteTerm, type Term } from "./failedWork.ts"
 import { afterPendingPromises } from "./fakeTimers.ts"
 import { heldOf } from "./held.ts"
 import type { Runner } from "./runners.ts"
@@ -40,6 +41,7 @@ export class BackgroundWork implements EnclosingWork {
   private readonly controller = new AbortController()
   private readonly endedOrAborted = Promise.withResolvers<void>()
   private readonly lastSteps = new Set<Promise<unknown>>()
+  private endWaitForWork: (() => void) | undefined
   private deadlockWarning: Fiber.Fiber<void, unknown> | undefined
 
   constructor(owner: Owner, run: RunState | undefined) {
@@ -66,11 +68,28 @@ export class BackgroundWork implements EnclosingWork {
   /** Call this when the function has stopped its own job or leader. */
   onStoppedFromInside(): void {
     const { owner: { name, runner }, run } = this
-    if (run !== undefined) return void (run.isStoppedFromInside = true)
+    if (run !== undefined) return void (run.stoppedBy = "work")
     // Work that awaits its own `stop()` never ends. A job logs that by itself.
     const line =
       `${name} still runs 10s after its work called stop(), so nobody else can lead. The work must not await stop()`
     this.deadlockWarning ??= runner.fork(Effect.delay(Effect.logWarning(line), "10 seconds"))
+  }
+
+  /**
+   * Call this when `close()` is called in the function's async context. Node also runs signal handlers and crash handlers
+   * there, and their shutdown may make the function return early. Unlike its own steps, they are no microtasks, so
+   * `nextTick` comes before the next microtask.
+   */
+  onClosedFromInside(): void {
+    const { run } = this
+    if (run === undefined || run.stoppedBy === "work") return
+    let isOwnStep = false
+    void Promise.resolve().then(() => isOwnStep = true)
+    globalThis.process?.nextTick?.(() => {
+      if (isOwnStep) return
+      run.stoppedBy = "outside"
+      this.endWaitForWork?.()
+    })
   }
 
   allowAfterStop(step: Promise<unknown>): void {
@@ -86,28 +105,25 @@ export class BackgroundWork implements EnclosingWork {
 
   private async callUnder(leaseContext: LeaseContext, work: Work<unknown>): Promise<unknown> {
     const { owner: { key, name, runner }, run, signal } = this
-    const stopLaterCalls = (why: string) =>
-      stopCallsInside(leaseContext, `${name} ${why}. Wrap code that must outlive it in detached()`)
+    const term: Term = { endReason: undefined }
+    if (run === undefined) noteTerm(leaseContext, term)
     // Start the work in a microtask, outside the running fiber, so that it can be aborted before its first `await`.
     await Promise.resolve()
     signal.throwIfAborted()
     this.isWorking = true
     try {
       const result = await runAsEnclosingWork(leaseContext, this, () => work(heldOf(key, leaseContext, signal)))
-      if (run !== undefined) run.hasReturned = !this.isAborted
+      if (run !== undefined && !this.isAborted) run.result = Option.some(result)
       return result
     } catch (error) {
-      if (run !== undefined) {
-        run.hasLostRuntime = runner.isClosed?.() === true && !this.isAborted
-        stopLaterCalls("has failed in the run that started this code")
-      }
+      if (run !== undefined) run.hasLostRuntime = runner.isClosed?.() === true && !this.isAborted
       throw error
     } finally {
       this.isWorking = false
       this.endedOrAborted.resolve()
       this.deadlockWarning?.interruptUnsafe()
       if (run === undefined) {
-        stopLaterCalls("has ended the term that started this code")
+        term.endReason = `${name} has ended the term that started this code`
         this.controller.abort(this.abortError("has ended its term"))
       }
     }
@@ -118,7 +134,10 @@ export class BackgroundWork implements EnclosingWork {
    * reads its signal has more to do, so a reading ends the wait at once.
    */
   private get untilWorkWaits(): Effect.Effect<void> {
-    const untilRead = Effect.callback<void>((resume) => checkOnRead(this.controller, () => resume(Effect.void)))
+    const untilRead = Effect.callback<void>((resume) => {
+      this.endWaitForWork = () => resume(Effect.void)
+      checkOnRead(this.controller, this.endWaitForWork)
+    })
     const untilIdle: Effect.Effect<void> = Effect.flatMap(afterPendingPromises, () =>
       this.lastSteps.size === 0
         ? Effect.void

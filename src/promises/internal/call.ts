@@ -13,7 +13,7 @@ import type { HeldLease } from "../../internal/lock/holding/heldLease.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import { closedDuringWorkError, closedError, errorOf, LocksClosed } from "./closed.ts"
 import type { EnclosingWork, Grace } from "./enclosingWork.ts"
-import { checkOfOuterWork, setOuterCheck } from "./failedWork.ts"
+import { OuterWork } from "./failedWork.ts"
 import { heldOf } from "./held.ts"
 import type { Request } from "./request.ts"
 import type { Runner } from "./runners.ts"
@@ -34,7 +34,7 @@ export class Call<A> {
   private readonly granted = Promise.withResolvers<LeaseContext | undefined>()
   private readonly workResult = Promise.withResolvers<A>()
   private readonly enclosing: EnclosingWork | undefined
-  private readonly checkOuterWork = checkOfOuterWork()
+  private readonly outerWork = OuterWork.ofRunningCode()
   private readonly fiber: Fiber.Fiber<Option.Option<A>, unknown>
   /** On a shared runtime, the fiber that takes the lock. `fiber` then only waits for it. */
   private child: Fiber.Fiber<unknown, unknown> | undefined
@@ -108,7 +108,6 @@ export class Call<A> {
       }
       this.isWorking = false
       this.hasWorkEnded = true
-      if (this.checkOuterWork !== undefined) setOuterCheck(leaseContext, undefined)
       this.enclosing?.allowAfterStop(this.ended)
     }
     const exit = await this.ended
@@ -119,14 +118,14 @@ export class Call<A> {
 
   /** Makes each reading of the work's signal find out whether the code around this call has been told to stop. */
   private followOuterWork(leaseContext: LeaseContext): void {
-    const { checkOuterWork, controller, request: { signal: callerSignal } } = this
+    const { controller, outerWork, request: { signal: callerSignal } } = this
     // `callerSignal` may be the signal of another lock, which notices an expired lease only when it is checked.
     if (callerSignal !== undefined) checkOnRead(controller, () => recheck(callerSignal))
-    if (checkOuterWork === undefined) return
-    setOuterCheck(leaseContext, checkOuterWork)
+    if (outerWork === undefined) return
+    outerWork.onBegun(leaseContext)
     checkOnRead(controller, () => {
-      const failure = checkOuterWork()
-      if (failure !== undefined) abortOnRead(controller, failure)
+      const reason = outerWork.stopReasonFor(leaseContext)
+      if (reason !== undefined) abortOnRead(controller, reason)
     })
   }
 

@@ -14,14 +14,11 @@ export const checkOnRead = (controller: AbortController, check: () => void): voi
 }
 
 /**
- * Runs the checks of another signal, which may abort it. Unlike a reading, this does not carry out `abortOnRead`: a lock
- * that was taken with a handle's signal stays valid when that handle is released.
+ * Reads a signal that was passed to a lock call, which may abort it. The signal of a released handle is left alone: a
+ * lock that was taken with that signal stays valid, as in hand-over-hand locking.
  */
 export const recheck = (signal: CheckedSignal): void => {
-  const checks = signal[checksKey]
-  // A signal without `checks` may come from an older copy of this package, which checks it when it is read.
-  if (checks === undefined) void signal.aborted
-  else checks.check?.()
+  if (signal[checksKey]?.abortMessage !== releasedMessage) void signal.aborted
 }
 
 /** Removes the checks that `checkOnRead` added, so that a signal that outlives its work keeps no leases in memory. */
@@ -38,9 +35,11 @@ export const abortOnRead = (controller: AbortController, message: string): void 
   checksOf(controller).abortMessage ??= message
 }
 
-/** The controller of a signal that this library has made; `undefined` for any other, such as that of a test stub. */
-export const controllerOf = (signal: CheckedSignal | undefined): AbortController | undefined =>
-  signal?.[checksKey]?.controller
+/** Like `abortOnRead`, for the signal of a released handle. Ignores a foreign signal, such as that of a test stub. */
+export const abortReleasedOnRead = (signal: CheckedSignal | undefined): void => {
+  const checks = signal?.[checksKey]
+  if (checks !== undefined) checks.abortMessage ??= releasedMessage
+}
 
 // -----------------------------------------------------------------------------
 // internal
@@ -52,6 +51,8 @@ interface Checks {
   check: (() => void) | undefined
   abortMessage: string | undefined
 }
+
+const releasedMessage = "the lock has been released"
 
 const checksKey = Symbol.for("effect-lock/signalChecks")
 

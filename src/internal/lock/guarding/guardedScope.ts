@@ -22,7 +22,7 @@ export const guardedScope = <A, E, R>(
     })
     // End the lease context only after the scope has closed, because the scope's finalizers still run under the leases.
     return Effect.onExitPrimitive(scopedWork, (exit) => {
-      if (leaseContext !== undefined) endLeaseContext(leaseContext, { hasFailed: exit._tag === "Failure" })
+      if (leaseContext !== undefined) endLeaseContext(leaseContext, exit)
       return undefined
     })
   })

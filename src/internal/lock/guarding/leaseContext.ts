@@ -4,6 +4,7 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import type { LockLost } from "../../../LockError.ts"
@@ -141,10 +142,10 @@ export const detachedLeaseContext = (fiber: AnyFiber): LeaseContext => {
   return leaseContext
 }
 
-/** Ends a lease context: it holds nothing any more. */
-export const endLeaseContext = (leaseContext: LeaseContext, { hasFailed }: Pick<LeaseContext, "hasFailed">): void => {
+/** Ends a lease context: it holds nothing any more. `exit` is that of its guard, if it has one. */
+export const endLeaseContext = (leaseContext: LeaseContext, exit?: Exit.Exit<unknown, unknown>): void => {
   leaseContext.isOver = true
-  leaseContext.hasFailed = hasFailed
+  leaseContext.hasFailed ||= exit?._tag === "Failure"
   leaseContext.awaiter = undefined
   leaseContext.leases.clear()
 }
@@ -203,21 +204,18 @@ const exitLeaseContext = <A>(work: () => A): A => {
 }
 
 /**
- * Like `runInLeaseContext`, but in a child of `fiber`'s lease context that ends with the work. If `fiber` has a scope,
- * notes that it awaits the work. That lets us detect the deadlock in which the work waits for a lock in that scope.
+ * Like `runInLeaseContext`, but also notes that `fiber` awaits the work. That lets us detect the deadlock in which the
+ * work waits for a lock that `fiber` holds in its scope.
  */
 export const runAwaitedBy = <A>(fiber: AnyFiber, work: () => PromiseLike<A>): A | PromiseLike<A> => {
-  const hasScope = Context.getOrUndefined(fiber.context, Scope.Scope) !== undefined
-  if (!hasScope && leaseContextOf(fiber) === undefined) return work()
+  if (Context.getOrUndefined(fiber.context, Scope.Scope) === undefined) {
+    return runInLeaseContext(leaseContextOf(fiber), work)
+  }
   const leaseContext = childLeaseContext(fiber)
-  if (hasScope) leaseContext.awaiter = fiber
-  return new Promise<A>((resolve) => resolve(runInLeaseContext(leaseContext, work))).then((value) => {
-    endLeaseContext(leaseContext, { hasFailed: false })
-    return value
-  }, (error) => {
-    endLeaseContext(leaseContext, { hasFailed: true })
-    throw error
-  })
+  leaseContext.awaiter = fiber
+  return new Promise<A>((resolve) => resolve(runInLeaseContext(leaseContext, work))).finally(() =>
+    endLeaseContext(leaseContext)
+  )
 }
 
 /**
@@ -242,6 +240,13 @@ export const failAndStop = <E extends Error>(error: E): Effect.Effect<never, E> 
     if (leaseContext !== undefined) leaseContext.stoppedBy ??= error
     return Effect.fail(error)
   })
+
+/** Notes that the guarded work has failed, for code that handles that failure before it reaches the guard. */
+export const noteFailure: Effect.Effect<void> = Effect.withFiber((fiber) => {
+  const leaseContext = fiber.getRef(CurrentLeaseContext)
+  if (leaseContext !== undefined) leaseContext.hasFailed = true
+  return Effect.void
+})
 
 /** The nearest enclosing lease context whose guard can interrupt `leaseContext`, even across a `Lock.detached`. */
 const enclosing = (leaseContext: LeaseContext): LeaseContext | undefined =>

@@ -333,7 +333,7 @@ export class HeldLease implements ContextLease {
       return Effect.onExitPrimitive(
         runGuarded(leases[0]!.span?.around(effect) ?? effect, leaseContext, lossSource),
         (exit) => {
-          endLeaseContext(leaseContext, { hasFailed: Exit.isFailure(exit) })
+          endLeaseContext(leaseContext, exit)
           for (let index = leases.length - 1; index >= 0; index--) leases[index]!.endGuard(leaseContext)
           return undefined
         }

@@ -35,7 +35,7 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "a deployment counts as a crash",
     file: "internal/job/tick.ts",
-    find: "run.isStoppedFromInside ? facts.starts + 1 : facts.starts",
+    find: "run.hasStoppedItself ? facts.starts + 1 : facts.starts",
     replace: "facts.starts + 1",
     ...{ mix: "jobs/covered", oracle: "a tick is given up only after three crashes or lost locks" }
   },

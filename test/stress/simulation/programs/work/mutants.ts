@@ -22,14 +22,14 @@ export const mutants: ReadonlyArray<Change & { readonly name: string; readonly r
   {
     name: "a handle's signal outlasts its release",
     file: "promises/functions.ts",
-    find: "controllerOf(held?.signal)",
-    replace: "controllerOf(undefined)",
+    find: "abortReleasedOnRead(held?.signal)",
+    replace: "",
     rule: siblingStops
   },
   {
     name: "a call inside failed work goes on",
     file: "promises/internal/call.ts",
-    find: "if (checkOuterWork === undefined) return",
+    find: "if (outerWork === undefined) return",
     replace: "return",
     rule: siblingStops
   },
@@ -43,8 +43,8 @@ export const mutants: ReadonlyArray<Change & { readonly name: string; readonly r
   {
     name: "a run that stops its own job is interrupted at once",
     file: "internal/job/grace.ts",
-    find: "(job.gracePeriod > 0 || run.isStoppedFromInside)",
-    replace: "job.gracePeriod > 0",
+    find: "run.stoppedBy !== \"outside\" || ",
+    replace: "",
     rule: lastStepFinishes
   },
   {
