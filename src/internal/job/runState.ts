@@ -21,8 +21,8 @@ export class RunState {
    */
   stoppedBy: "outside" | "work" | "side effect" = "outside"
   /**
-   * Waits until work that has stopped its own job has returned, or waits for something. So a run whose last step is that
-   * stop counts as finished. It yields twice, because Effect makes a busy fiber yield.
+   * Waits until work that has stopped its own job has returned, or waits for something. So a run whose last step is
+   * that stop counts as finished. It yields twice, because Effect makes a busy fiber yield.
    */
   untilWorkWaits: Effect.Effect<void> = Effect.andThen(Effect.yieldNow, Effect.yieldNow)
   /** What the work has returned. Once it is set, only the work's child fibers and finalizers are left to end. */
@@ -56,8 +56,8 @@ export class RunState {
   }
 
   /**
-   * Call this as soon as the job is interrupted by the fibers `interruptors`. If the work is further down the call stack,
-   * it has caused that.
+   * Call this as soon as the job is interrupted by the fibers `interruptors`. If the work is further down the call
+   * stack, it has caused that.
    */
   onJobInterrupted(interruptors: ReadonlySet<number>): void {
     const fibers = [...this.fibers]
@@ -65,7 +65,7 @@ export class RunState {
     else if (this.stoppedBy === "outside" && fibers.some(isOnStack)) this.stoppedBy = "side effect"
   }
 
-  /** Whether the run has stopped its own job, and may have done all its work. A restart could then do the same again. */
+  /** Whether the run has stopped its own job, and may have done all its work. A restart could do the same again. */
   get hasStoppedItself(): boolean {
     return this.stoppedBy === "work" || (this.stoppedBy === "side effect" && this.mayHaveFinished)
   }

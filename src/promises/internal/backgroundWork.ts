@@ -76,9 +76,9 @@ export class BackgroundWork implements EnclosingWork {
   }
 
   /**
-   * Call this when `close()` is called in the function's async context. Node also runs signal handlers and crash handlers
-   * there, and their shutdown may make the function return early. Unlike its own steps, they are no microtasks, so
-   * `nextTick` comes before the next microtask.
+   * Call this when `close()` is called in the function's async context. Node also runs signal handlers and crash
+   * handlers there, and their shutdown may make the function return early. Unlike the function's own steps, they don't
+   * run as microtasks, so `nextTick` comes before the next microtask.
    */
   onClosedFromInside(): void {
     const { run } = this

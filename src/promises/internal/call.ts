@@ -146,7 +146,7 @@ export class Call<A> {
 
   /**
    * Runs `locked`, and handles the interruption that comes when the runtime is disposed of. If the user's work has
-   * begun, this aborts its signal and waits for it to end, as `close` does. A call of a run first gets the run's `grace`.
+   * begun, this aborts its signal and waits for it to end, as `close` does. A run's call first gets its `grace`.
    */
   private closingOnInterrupt(locked: Locked<A>, grace: Grace | undefined): Locked<A> {
     const start = Effect.map(Effect.forkDetach(locked, { startImmediately: true }), (child) => this.child = child)

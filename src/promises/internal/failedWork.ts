@@ -2,9 +2,9 @@
  * Tells a lock call that the work around it has failed. That work has released its lock, while the call may still run
  * as another branch of a `Promise.all`, and check only its own signal.
  *
- * This applies only to the calls that were under way. Task queues and lazily opened connections pass one request's async
- * context on to later requests, whose calls must go on working. A leader is the exception: its work often is an endless
- * loop that takes a lock for each item, so the end of a term also stops later calls.
+ * This applies only to the calls that were under way. Task queues and lazily opened connections pass one request's
+ * async context on to later requests, whose calls must go on working. A leader is the exception: its work often is an
+ * endless loop that takes a lock for each item, so the end of a term also stops later calls.
  */
 import { type LeaseContext, runningLeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
 
@@ -35,7 +35,7 @@ export class OuterWork {
     }
   }
 
-  /** Call this when the call's work begins in `own`. Calls inside it could not find an ended term, which is unlinked. */
+  /** Call this when the call's work begins in `own`. An ended term is unlinked, so calls inside would miss it. */
   onBegun(own: LeaseContext): void {
     if (this.term !== undefined) noteTerm(own, this.term)
   }

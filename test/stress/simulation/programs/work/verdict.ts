@@ -1,4 +1,4 @@
-/** From a seed to a verdict on misbehaving work: generates a program, runs it, checks it, and shrinks it if it fails. */
+/** From a seed to a verdict on misbehaving work: generates a program, runs and checks it, and shrinks a failure. */
 import type { Violation } from "../checker.ts"
 import { checkHistory } from "./checker.ts"
 import type { History } from "./history.ts"
