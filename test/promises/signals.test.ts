@@ -87,24 +87,20 @@ test("a call that begins after the work around it has thrown is left alone", asy
 })
 
 test(
-  "a loop that takes a lock for each item stops after its term, even under one more lock",
+  "after a term, a later call of its code is left alone unless it is given the term's signal",
   async (locks, { pass }) => {
-    const next = Promise.withResolvers<void>()
-    const items = async () => {
-      await next.promise
-      const isAborted = () => locks.withLock(crypto.randomUUID(), ({ signal }) => signal.aborted)
-      return [await isAborted(), await isAborted(), await detached(isAborted)]
-    }
-    const loops: Array<Promise<ReadonlyArray<boolean>>> = []
-    await lead(locks, "k", { away: "1h" }, async () => {
-      const begun = Promise.withResolvers<void>()
-      loops.push(items(), locks.withLock("outer", () => (begun.resolve(), items())))
-      await begun.promise
+    const later = Promise.withResolvers<void>()
+    let calls: Promise<ReadonlyArray<unknown>> | undefined
+    await lead(locks, "k", { away: "1h" }, ({ signal }) => {
+      calls = later.promise.then(async () => [
+        await locks.withLock("queued request", ({ signal }) => signal.aborted),
+        await failure(locks.withLock("item", { signal }, () => {})) === signal.reason
+      ])
       throw broken
     })
     await pass(1000)
-    next.resolve()
-    assert.deepStrictEqual(await Promise.all(loops), [[true, true, false], [true, true, false]])
+    later.resolve()
+    assert.deepStrictEqual(await calls, [false, true])
   }
 )
 

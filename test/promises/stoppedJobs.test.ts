@@ -130,21 +130,42 @@ describe("a run at a deployment", () => {
     assert.deepStrictEqual(await deployed((_, shutdown) => aborted(shutdown)), ["restart"])
   })
 
-  it("is restarted if it returns early after a shutdown from a handler that has the run's async context", async () => {
-    const [leaving, shutdown, kinds] = [machine(), new AbortController(), [] as Array<string>]
-    const [port, handled] = [Promise.withResolvers<MessagePort>(), Promise.withResolvers<void>()]
-    await schedule(leaving, "k", nightly, () => {
+  /** Calls `handler` in the run's async context, as Node does. The run returns when `shutdown` is aborted. */
+  const handled = async (handler: (own: Pick<Own, "job" | "locks">, shutdown: AbortController) => unknown) => {
+    const [locks, shutdown, kinds] = [machine(), new AbortController(), [] as Array<string>]
+    const [port, called] = [Promise.withResolvers<MessagePort>(), Promise.withResolvers<void>()]
+    const job: Running = await schedule(locks, "k", nightly, () => {
       const { port1, port2 } = new MessageChannel()
-      port1.once("message", () => void [leaving.close(), shutdown.abort(), port1.close(), handled.resolve()])
+      port1.once("message", () => void [handler({ job, locks }, shutdown), port1.close(), called.resolve()])
       port.resolve(port2)
       return aborted(shutdown.signal)
     })
     await pass(12)
     await schedule(machine(), "k", nightly, ({ kind }) => kinds.push(kind))
     void (await port.promise).postMessage("shut down")
-    await handled.promise
+    await called.promise
     await pass(30)
+    return kinds
+  }
+
+  it("is restarted if it returns early after a handler's close()", async () => {
+    const kinds = await handled(({ locks }, shutdown) => [locks.close(), shutdown.abort()])
     assert.deepStrictEqual([kinds, namingTheTick("by its own run")], [["restart"], []])
+  })
+
+  it("is restarted if it returns early after a handler's stop()", async () => {
+    assert.deepStrictEqual(await handled(({ job }, shutdown) => [shutdown.abort(), job.stop()]), ["restart"])
+  })
+
+  it("is restarted if it returns early after the shutdown of a crash handler that awaits something first", async () => {
+    const listeners = process.listenerCount("uncaughtExceptionMonitor")
+    const kinds = await handled(async ({ locks }, shutdown) => {
+      process.emit("uncaughtExceptionMonitor", new Error("a bug in a callback"))
+      await sleep(1)
+      shutdown.abort()
+      await locks.close()
+    })
+    assert.deepStrictEqual([kinds, process.listenerCount("uncaughtExceptionMonitor")], [["restart"], listeners])
   })
 
   it("is restarted if the same shutdown makes it throw", async () => {

@@ -11,11 +11,11 @@ import type { LeaseContext } from "../../internal/lock/guarding/leaseContext.ts"
 import { promiseWork } from "../../internal/lock/guarding/promiseWork.ts"
 import type { Work } from "../Locks.ts"
 import { type EnclosingWork, type Grace, runAsEnclosingWork } from "./enclosingWork.ts"
-import { noteTerm, type Term } from "./failedWork.ts"
 import { afterPendingPromises } from "./fakeTimers.ts"
 import { heldOf } from "./held.ts"
 import type { Runner } from "./runners.ts"
 import { withoutStack } from "./stacks.ts"
+import { watchUncaughtExceptions } from "./uncaughtExceptions.ts"
 
 /** The job or leader to which the work belongs. */
 interface Owner {
@@ -41,6 +41,7 @@ export class BackgroundWork implements EnclosingWork {
   private readonly controller = new AbortController()
   private readonly endedOrAborted = Promise.withResolvers<void>()
   private readonly lastSteps = new Set<Promise<unknown>>()
+  private hasCrashed = false
   private endWaitForWork: (() => void) | undefined
   private deadlockWarning: Fiber.Fiber<void, unknown> | undefined
 
@@ -65,31 +66,29 @@ export class BackgroundWork implements EnclosingWork {
     )
   }
 
-  /** Call this when the function has stopped its own job or leader. */
+  /** Call this when `stop()` is called in the function's async context, also by `close()`. */
   onStoppedFromInside(): void {
     const { owner: { name, runner }, run } = this
-    if (run !== undefined) return void (run.stoppedBy = "work")
-    // Work that awaits its own `stop()` never ends. A job logs that by itself.
-    const line =
-      `${name} still runs 10s after its work called stop(), so nobody else can lead. The work must not await stop()`
-    this.deadlockWarning ??= runner.fork(Effect.delay(Effect.logWarning(line), "10 seconds"))
+    if (run === undefined) {
+      // Work that awaits its own `stop()` never ends. A job logs that by itself.
+      const line =
+        `${name} still runs 10s after its work called stop(), so nobody else can lead. The work must not await stop()`
+      this.deadlockWarning ??= runner.fork(Effect.delay(Effect.logWarning(line), "10 seconds"))
+    } else if (run.stoppedBy !== "work" && !this.hasCrashed) {
+      run.stoppedBy = "work"
+      // A callback's stop is no last step: the same callback may make the function return early.
+      ifInCallback(() => this.endWaitForWork?.())
+    }
   }
 
-  /**
-   * Call this when `close()` is called in the function's async context. Node also runs signal handlers and crash
-   * handlers there, and their shutdown may make the function return early. Unlike the function's own steps, they don't
-   * run as microtasks, so `nextTick` comes before the next microtask.
-   */
+  /** Call this first when `close()` is called in that context. In a callback, it is the shutdown of the process. */
   onClosedFromInside(): void {
     const { run } = this
-    if (run === undefined || run.stoppedBy === "work") return
-    let isOwnStep = false
-    void Promise.resolve().then(() => isOwnStep = true)
-    globalThis.process?.nextTick?.(() => {
-      if (isOwnStep) return
-      run.stoppedBy = "outside"
-      this.endWaitForWork?.()
-    })
+    if (run !== undefined && run.stoppedBy !== "work") ifInCallback(() => run.stoppedBy = "outside")
+  }
+
+  onUncaughtException(): void {
+    this.hasCrashed = true
   }
 
   allowAfterStop(step: Promise<unknown>): void {
@@ -104,13 +103,12 @@ export class BackgroundWork implements EnclosingWork {
   }
 
   private async callUnder(leaseContext: LeaseContext, work: Work<unknown>): Promise<unknown> {
-    const { owner: { key, name, runner }, run, signal } = this
-    const term: Term = { endReason: undefined }
-    if (run === undefined) noteTerm(leaseContext, term)
+    const { owner: { key, runner }, run, signal } = this
     // Start the work in a microtask, outside the running fiber, so that it can be aborted before its first `await`.
     await Promise.resolve()
     signal.throwIfAborted()
     this.isWorking = true
+    const stopWatching = run && watchUncaughtExceptions()
     try {
       const result = await runAsEnclosingWork(leaseContext, this, () => work(heldOf(key, leaseContext, signal)))
       if (run !== undefined && !this.isAborted) run.result = Option.some(result)
@@ -122,10 +120,8 @@ export class BackgroundWork implements EnclosingWork {
       this.isWorking = false
       this.endedOrAborted.resolve()
       this.deadlockWarning?.interruptUnsafe()
-      if (run === undefined) {
-        term.endReason = `${name} has ended the term that started this code`
-        this.controller.abort(this.abortError("has ended its term"))
-      }
+      stopWatching?.()
+      if (run === undefined) this.controller.abort(this.abortError("has ended its term"))
     }
   }
 
@@ -148,4 +144,14 @@ export class BackgroundWork implements EnclosingWork {
   private abortError(what: string): Error {
     return withoutStack(new DOMException(`${this.owner.name} ${what}`, "AbortError"))
   }
+}
+
+/**
+ * Calls `then` before the next microtask, if the running code is a callback such as a timer or a signal handler. The
+ * steps of an async function are microtasks themselves, and after those `nextTick` comes last.
+ */
+const ifInCallback = (then: () => void): void => {
+  let isMicrotask = false
+  void Promise.resolve().then(() => isMicrotask = true)
+  globalThis.process?.nextTick?.(() => isMicrotask || then())
 }

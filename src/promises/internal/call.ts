@@ -122,7 +122,6 @@ export class Call<A> {
     // `callerSignal` may be the signal of another lock, which notices an expired lease only when it is checked.
     if (callerSignal !== undefined) checkOnRead(controller, () => recheck(callerSignal))
     if (outerWork === undefined) return
-    outerWork.onBegun(leaseContext)
     checkOnRead(controller, () => {
       const reason = outerWork.stopReasonFor(leaseContext)
       if (reason !== undefined) abortOnRead(controller, reason)

@@ -19,6 +19,8 @@ export interface EnclosingWork {
    * release of a lock, or the start of the job that replaces this one.
    */
   allowAfterStop(step: Promise<unknown>): void
+  /** Called when code that the work has started throws an uncaught exception. */
+  onUncaughtException(): void
   /** Returns what a call needs during the grace period; `undefined` unless this is a job's run on `runner`. */
   graceOn(runner: Runner): Grace | undefined
 }

@@ -1,0 +1,22 @@
+/**
+ * Tells a run that code which it has started has thrown an uncaught exception. Node calls the process's crash handlers
+ * in the async context of that code, so their shutdown would otherwise look like a step of the run.
+ */
+import { enclosingWork } from "./enclosingWork.ts"
+
+/** Watches for uncaught exceptions until the returned function is called. That does not change how they are handled. */
+export const watchUncaughtExceptions = (): () => void => {
+  if (watchers++ === 0) globalThis.process?.on?.("uncaughtExceptionMonitor", tellWork)
+  return () => {
+    if (--watchers === 0) globalThis.process?.off?.("uncaughtExceptionMonitor", tellWork)
+  }
+}
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** All runs share one listener, because Node warns of more than ten. */
+let watchers = 0
+
+const tellWork = (): void => enclosingWork()?.onUncaughtException()
