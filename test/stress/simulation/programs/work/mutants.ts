@@ -15,7 +15,7 @@ export const mutants: ReadonlyArray<Change & { readonly name: string; readonly r
   {
     name: "a leader's signal outlasts its term",
     file: "promises/internal/backgroundWork.ts",
-    find: "this.controller.abort(this.abortError(\"has ended its term\"))",
+    find: "if (run === undefined) this.controller.abort(this.abortError(\"has ended its term\"))",
     replace: "",
     rule: siblingStops
   },
