@@ -11,6 +11,7 @@ import type { Holder } from "../Holder.ts"
 import { BackendState } from "../internal/lock/backendState.ts"
 import type { HeldLease } from "../internal/lock/holding/heldLease.ts"
 import { callWithTimeout } from "../internal/lock/sending/callTimeout.ts"
+import { releaseRequest } from "../internal/lock/sending/releaseRequest.ts"
 import { untilClockStandsStill } from "../internal/lock/support/timer.ts"
 import { LockBackend, type Lost, type ReleaseRequest, type RenewRequest } from "../LockBackend.ts"
 import { invalid, type InvalidLockRequest } from "../LockError.ts"
@@ -141,15 +142,9 @@ export const loseNow = (
 // internal
 // -----------------------------------------------------------------------------
 
-/** The request that frees a lease on the server, without its holder's knowledge. */
-const releaseOf = ({ budget, handle, key, ownerId, part }: Omit<RenewRequest, "ttl">): ReleaseRequest => ({
-  key,
-  ownerId,
-  part,
-  budget,
-  handle: Option.some(handle),
-  unanswered: false
-})
+/** Builds a release request for a held lease. Sent straight to the backend, it simulates a lock lost on the server. */
+const releaseOf = ({ budget, handle, key, ownerId, part }: Omit<RenewRequest, "ttl">): ReleaseRequest =>
+  releaseRequest({ key, ownerId, part, unanswered: false }, Option.some(handle), Duration.toMillis(budget))
 
 /** Frees a lost lease on the server. If the server is down, the holder's own release follows later. */
 const freeOnServer = ({ grant, key, ownerId, part }: HeldLease): Effect.Effect<void> => {

@@ -6,7 +6,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { BackendState } from "../lock/backendState.ts"
 
-/** The scheduled jobs of one backend instance that are waiting for their next tick. */
+/** Detects jobs that share a key, by tracking which jobs of one backend instance are sleeping until their next tick. */
 export class SharedKeys {
   /** For each key, the work of the jobs that sleep. */
   private readonly sleepers = new Map<string, Array<object>>()

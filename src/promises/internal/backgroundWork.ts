@@ -36,7 +36,7 @@ export class BackgroundWork implements EnclosingWork {
   /** Whether the signal is aborted. Unlike reading `signal.aborted`, reading this never aborts it. */
   isAborted = false
   private readonly owner: Owner
-  /** The job's side of the run; `undefined` for a leader's term. */
+  /** The state through which the job learns how this run was stopped and has ended; `undefined` for a leader. */
   private readonly run: RunState | undefined
   private readonly controller = new AbortController()
   private readonly endedOrAborted = Promise.withResolvers<void>()

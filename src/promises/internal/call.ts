@@ -79,7 +79,8 @@ export class Call<A> {
 
   /** Cancels a waiting call. Running work only has its signal aborted: if it finishes anyway, the call succeeds. */
   stop(reason: unknown): void {
-    // Only the release is left. The signal's listeners could undo finished work, or destroy what it has returned.
+    // Don't abort the signal once the work has ended and the call is only releasing its lock. An abort listener could
+    // roll back the finished work, or destroy its result, such as the body of a `Response`.
     if (this.hasWorkEnded) return
     this.isStopped = true
     this.controller.abort(reason)

@@ -64,7 +64,7 @@ const nextTickOf = (expression: string, zone: DateTime.TimeZone): Parsed<NextTic
     const onLastDay = nextOnLastDay(yield* parse([second, minute, hour, "*", month, "*"]), zone)
     if (otherDays.length === 0 && weekday === "*") return onLastDay
     const onOtherDays = nextOf(yield* parse([second, minute, hour, otherDays.join() || "*", month, weekday]))
-    // The other days may not exist in these months, such as the 30th in February.
+    // `Cron.next` throws if the days listed beside `L` never occur, as with "30,L" in February. Then only `L` counts.
     const exists = Result.isSuccess(Result.try(() => onOtherDays(0)))
     return exists ? (now: number) => Math.min(onLastDay(now), onOtherDays(now)) : onLastDay
   })
@@ -100,12 +100,14 @@ const nicknames: ReadonlyMap<string, string> = new Map([
   ["@hourly", "0 * * * *"]
 ])
 
-/** One of the six fields. `names` are those of its values from `min` on. `unit` is how `every` spells its steps. */
+/** A field of a cron expression, such as the minute or the month. */
 interface Field {
   readonly name: string
   readonly min: number
   readonly max: number
+  /** The words that may stand for the numbers from `min` upwards, such as "january". */
   readonly names?: ReadonlyArray<string>
+  /** The field's unit in a duration, such as the "m" of "15m". For errors that suggest the option `every`. */
   readonly unit?: string
 }
 

@@ -11,7 +11,7 @@ import {
 } from "../../internal/lock/guarding/leaseContext.ts"
 import type { Runner } from "./runners.ts"
 
-/** A job's run or a leader's term, as the calls inside it see it. */
+/** What a lock call needs from the job's run or the leader's term inside which it is made. */
 export interface EnclosingWork {
   readonly signal: AbortSignal
   /**

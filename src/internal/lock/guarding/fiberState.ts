@@ -8,5 +8,8 @@ import type * as Fiber from "effect/Fiber"
 export const isInterruptible = (fiber: Fiber.Fiber<unknown, unknown>): boolean =>
   Reflect.get(fiber, "interruptible") !== false
 
-/** Whether the fiber is running, either as the current fiber or as one that has resumed the current fiber. */
+/**
+ * Whether the fiber is on the JavaScript call stack. Effect resumes fibers synchronously, so that is also true of a
+ * fiber that has just woken the current one, for example by completing a `Deferred`.
+ */
 export const isOnStack = (fiber: Fiber.Fiber<unknown, unknown>): boolean => Reflect.get(fiber, "_running") === true

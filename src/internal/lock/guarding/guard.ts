@@ -48,7 +48,7 @@ export const runGuarded = <A, E, R>(
     )
   )
 
-/** A callback for when a guard starts the fiber in which its effect runs. */
+/** Called with the child fiber in which a guard runs its effect. A job uses it to track the fibers of its run. */
 export const OnGuardedFiber: Context.Reference<(fiber: Fiber.Fiber<unknown, unknown>) => void> = Context.Reference<
   (fiber: Fiber.Fiber<unknown, unknown>) => void
 >("effect-lock/OnGuardedFiber", { defaultValue: () => () => {} })
