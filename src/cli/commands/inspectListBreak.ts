@@ -92,7 +92,7 @@ export const inspect = Cli.make(
         const status = yield* statusOfOne(key, showsStatus(given))
         const { holders } = status
         const { drain } = (yield* LockBackend).capabilities
-        const job = given.quiet ? undefined : yield* lastTickOf(key, holders[0])
+        const job = given.quiet ? undefined : yield* lastTickOf(key)
         return {
           isHeld: holders.length > 0,
           lines: json

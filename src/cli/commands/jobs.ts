@@ -3,12 +3,10 @@ import * as Argument from "effect/cli/Argument"
 import * as Cli from "effect/cli/Command"
 import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
-import type { Holder } from "../../Holder.ts"
-import { lastSuccessOf, recordKeyOf, recordOf, runOf } from "../../internal/job/format.ts"
-import { progressOf } from "../../internal/job/statusAndRerun.ts"
+import { lastSuccessOf, runOf } from "../../internal/job/format.ts"
+import { progressOf, readSnapshotOn } from "../../internal/job/statusAndRerun.ts"
 import * as Job from "../../Job.ts"
-import * as Lock from "../../Lock.ts"
-import type { LockBackend } from "../../LockBackend.ts"
+import { LockBackend } from "../../LockBackend.ts"
 import { flags, selectBackend, withBackend } from "../backendFlags.ts"
 import { asJson, quiet } from "../flags.ts"
 import { Ended } from "../output/exitCodes.ts"
@@ -30,12 +28,10 @@ export interface LastTick {
 /**
  * Reads the stored state of a job's latest scheduled run. Returns `undefined` if it is missing, stale or unreadable.
  */
-export const lastTickOf = (
-  key: string,
-  holder: Holder | undefined
-): Effect.Effect<LastTick | undefined, never, LockBackend> =>
-  Effect.map(Effect.orElseSucceed(Lock.inspect(recordKeyOf(key)), () => []), ([found]) => {
-    const record = recordOf(found)
+export const lastTickOf = (key: string): Effect.Effect<LastTick | undefined, never, LockBackend> =>
+  Effect.map(Effect.orElseSucceed(readSnapshotOn(LockBackend, key), () => undefined), (snapshot) => {
+    if (snapshot === undefined) return
+    const { holder, record } = snapshot
     // The job's stored record can be stale, because not every machine updates it. Ignore the record if the lock's
     // holder belongs to a later run.
     const run = runOf(holder)
@@ -43,7 +39,7 @@ export const lastTickOf = (
     const success = lastSuccessOf(record)
     return {
       tick: record.state === "since" ? null : iso(record.tick),
-      state: progressOf({ holder, record }) ?? "none",
+      state: progressOf(snapshot) ?? "none",
       starts: record.starts,
       recordedAt: iso(record.at),
       lastSuccess: success === undefined ? null : iso(success)

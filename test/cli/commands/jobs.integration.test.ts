@@ -73,7 +73,7 @@ describe("a job on the command line", () => {
       const job = Effect.map(runJobs("inspect", "--json", "a job"), ({ stdout }) => JSON.parse(stdout).job)
       const { lastSuccess, recordedAt } = yield* Effect.scoped(Effect.andThen(
         machine(8 * hour, Effect.void),
-        Effect.repeat(job, { until: ({ state }) => state === "succeeded" })
+        Effect.repeat(job, { until: (lastTick) => lastTick?.state === "succeeded" })
       ))
       assert.strictEqual(lastSuccess, recordedAt)
     }))

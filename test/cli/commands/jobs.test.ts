@@ -1,0 +1,27 @@
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber } from "effect"
+import { Job } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { lastTickOf } from "../../../src/cli/commands/jobs.ts"
+import { recordKeyOf } from "../../../src/internal/job/format.ts"
+import { backend, start } from "../../support/stubBackend.ts"
+
+describe("the last tick that inspect shows", () => {
+  it.effect("is read again if a run is just replacing the job's record", () =>
+    Effect.gen(function*() {
+      let readsWithoutRecord = 0
+      const { provide } = yield* backend((real) => ({
+        inspect: (request) =>
+          request.key === recordKeyOf("report") && readsWithoutRecord-- > 0 ? Effect.succeed([]) : real.inspect(request)
+      }))
+      yield* Job.schedule(Effect.never, "report", Job.every("1 hour"), { atMostFor: "10 minutes" }).pipe(
+        provide,
+        Effect.forkScoped(start)
+      )
+      yield* TestClock.adjust("61 minutes")
+      readsWithoutRecord = 2
+      const lastTick = yield* Effect.forkChild(provide(lastTickOf("report")), start)
+      yield* TestClock.adjust("1 second")
+      assert.strictEqual((yield* Fiber.join(lastTick))?.state, "running")
+    }))
+})
