@@ -18,7 +18,7 @@ import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { stamp } from "../support/stamp.ts"
 import * as Tombstones from "../support/tombstones.ts"
 import * as Api from "./api.ts"
-import { checkConditions } from "./conditionCheck.ts"
+import { RateLimited } from "./errors.ts"
 import {
   holderOf,
   type ObjectSnapshot,
@@ -33,6 +33,7 @@ import { acquired, extend, extendWithLongerTtl, wholeTtl } from "./renew.ts"
 import { type GcsStore, hasTried, readObject } from "./state.ts"
 import { remainingByStorageClock } from "./storageClock.ts"
 import * as StoredObservation from "./storedObservation.ts"
+import { checkConditions, checkWritesAllowed } from "./writeChecks.ts"
 
 type Reply = LockBackend.Acquired | LockBackend.Held
 
@@ -44,7 +45,7 @@ export const tryAcquire = (
   withBudget(request.budget, (budget) =>
     Effect.gen(function*() {
       if (Tombstones.has(store.tombstones, request.ownerId, (yield* stamp).monotonic)) return heldByUnknown
-      yield* checkConditions(store, budget)
+      yield* checkConditions(store, budget, request.key)
       // A repeated attempt reads first, because even a failed create counts against the limit of one change per second
       // for an object. With `onRelease: "keep"` every attempt reads first, because the object nearly always exists.
       const readsFirst = hasTried(store, request.ownerId) || store.keepsReleased
@@ -59,14 +60,17 @@ export const tryAcquire = (
           // Waiters may have stored a helper object to detect the last holder's expiry. Delete it, or it would stay in
           // the bucket for ever.
           if (outcome._tag === "Acquired" && store.storesObservations) {
-            yield* StoredObservation.removeInBackground(store, request.key)
+            yield* StoredObservation.remove(store, request.key)
           }
           return outcome
         }
         writeError = outcome.writeError
         next = outcome.write === undefined ? readAndDecide(attempt, writeError) : outcome.write
       }
-      return writeError === undefined ? heldByUnknown : yield* Effect.fail(writeError)
+      if (writeError !== undefined) return yield* Effect.fail(writeError)
+      // Every write was refused, but no read has shown a holder. That is contention only if we may write at all.
+      yield* checkWritesAllowed(store, budget, request.key)
+      return heldByUnknown
     }))
 
 // -----------------------------------------------------------------------------
@@ -166,29 +170,19 @@ const decide = (
 // Returns the milliseconds until the holder's lease expires. Returns "read again" if the lease looks expired only
 // according to a note that another process stored. The caller must then confirm that the holder has not just renewed.
 const measureRemaining = (
-  { budget, request, store }: Attempt,
+  attempt: Attempt,
   snapshot: ObjectSnapshot
 ): Effect.Effect<number | "read again", BackendReason> =>
   Effect.gen(function*() {
+    const { budget, request, store } = attempt
     const byObservation = remainingByObservation(store.observations, snapshot)
     const byDate = store.trustsDate ? remainingByDate(snapshot) : undefined
     if (byDate !== undefined) {
       const needsNoConfirmation = byObservation <= 0 || byDate > 0
       if (needsNoConfirmation) return Math.min(byObservation, byDate)
-      return yield* remainingByStorageClock(store, budget, request.key, snapshot).pipe(
-        // Throttling means that other callers are making the same check, and one of them will get the lock.
-        Effect.catch((reason) => reason._tag === "Throttled" ? Effect.succeed(rateLimitPause) : Effect.fail(reason))
-      )
+      return yield* confirmExpiry(attempt, snapshot, byObservation)
     }
-    if (byObservation > 0 && seemsLongExpired(snapshot)) {
-      // Confirm the expiry with a timestamp from Cloud Storage itself. The `Date` header is no proof, because a proxy
-      // on this machine may have set it.
-      const remainingMillis = yield* Effect.orElseSucceed(
-        remainingByStorageClock(store, budget, request.key, snapshot),
-        () => byObservation
-      )
-      return Math.min(byObservation, remainingMillis)
-    }
+    if (byObservation > 0 && seemsLongExpired(snapshot)) return yield* confirmExpiry(attempt, snapshot, byObservation)
     const wasObservedBefore = byObservation < ttlWithGrace(snapshot.object)
     if (wasObservedBefore) return byObservation
     store.storesObservations = true
@@ -198,6 +192,34 @@ const measureRemaining = (
     return age < byObservation ? byObservation - age : "read again"
   })
 
+// Returns the remaining milliseconds of a lease that has expired according to the `Date` header. That header is no
+// proof, because a proxy may have set it. If the proof can't be had, the holder is probably dead, so a caller that
+// tries once gets the error instead of `Held`.
+const confirmExpiry = (
+  { budget, request, store }: Attempt,
+  snapshot: ObjectSnapshot,
+  byObservation: number
+): Effect.Effect<number, BackendReason> =>
+  remainingByStorageClock(store, budget, request.key, snapshot).pipe(
+    Effect.catch((reason): Effect.Effect<number, BackendReason> => {
+      // Other callers are writing the same helper object, and one of them will get the lock.
+      if (reason instanceof RateLimited) return Effect.succeed(rateLimitPause)
+      if (reason.isRetryable || !request.willWait) return Effect.fail(reason)
+      // A waiter needs no helper object: it can watch the lease for a whole ttl.
+      return Effect.as(warnOfHelpers(store, request.key, reason), byObservation)
+    }),
+    Effect.map((remainingMillis) => Math.min(remainingMillis, byObservation))
+  )
+
+const warnOfHelpers = (store: GcsStore, key: string, { detail }: BackendReason): Effect.Effect<void> => {
+  if (store.hasWarnedOfHelpers) return Effect.void
+  store.hasWarnedOfHelpers = true
+  return Effect.logWarning(
+    `waiters get the expired lock ${JSON.stringify(key)} only after a whole ttl, because this process can't write `
+      + `the helper objects ${JSON.stringify(`${store.location.folder}s-*`)}: ${detail}`
+  )
+}
+
 // An earlier attempt of this owner already took the lock. The age of that lease is unknown, so renew it.
 const renewOwnGrant = ({ budget, object: { name }, request, store }: Attempt, { object }: ObjectSnapshot): Step => {
   const { generation, metageneration, record } = object
@@ -205,6 +227,6 @@ const renewOwnGrant = ({ budget, object: { name }, request, store }: Attempt, { 
   const ttl = wholeTtl(request.ttl)
   return Effect.map(
     ttl > record.ttl ? extendWithLongerTtl(store, budget, name, grant, ttl) : extend(store, budget, name, grant),
-    (renewed): Outcome => renewed === undefined ? { _tag: "Again" } : acquired(renewed)
+    (renewed): Outcome => typeof renewed === "object" ? acquired(renewed) : { _tag: "Again" }
   )
 }

@@ -1,7 +1,8 @@
 /**
  * The calls of the JSON API that locks are built from. Each is one conditional request.
  *
- * An unmet condition (412) and a missing object (404) are normal results. Any other unsuccessful status is a failure.
+ * An unmet condition (412) and a missing object (404) are normal results. Any other unsuccessful status is a failure,
+ * and so is a 412 to a request that has no condition.
  */
 import * as Effect from "effect/Effect"
 import * as HttpClientRequest from "effect/http/HttpClientRequest"
@@ -10,8 +11,9 @@ import * as Schema from "effect/Schema"
 import type { BackendReason } from "../../LockError.ts"
 import type { Budget } from "../support/budget.ts"
 import type { Exchange } from "../support/http/httpExchange.ts"
-import { type Method, notALock, reasonOf, undecodable } from "./errors.ts"
+import { isMissing, isUnmetCondition, notALock, reasonOf, undecodable } from "./errors.ts"
 import { decode, fields, type LockObject, Resource } from "./record.ts"
+import type { Method } from "./refusalAdvice.ts"
 import { send, sendWrite, type Service, url } from "./request.ts"
 
 /** The version that an object must have for a write to apply. Generation 0 means that it must not exist. */
@@ -60,7 +62,7 @@ export const insert = <A>(
       ...conditionQuery(condition)
     })
   ).pipe(HttpClientRequest.bodyText(body, `multipart/related; boundary=${boundary}`))
-  return decodeAnswer(self, "insert", name, sendWrite(self, budget, "insert", request), decode)
+  return decodeAnswer(self, { method: "insert", name, condition }, sendWrite(self, budget, "insert", request), decode)
 }
 
 /** Reads the object. */
@@ -72,8 +74,7 @@ export const get = <A>(
 ): Effect.Effect<Answer<A>, BackendReason> =>
   decodeAnswer(
     self,
-    "get",
-    name,
+    { method: "get", name, condition: undefined },
     send(self, budget, HttpClientRequest.get(url(self, objectPath(self, name), objectQuery))),
     decode
   )
@@ -90,7 +91,7 @@ export const patch = <A>(
   const request = HttpClientRequest.patch(
     url(self, objectPath(self, name), { ...objectQuery, ...conditionQuery(condition) })
   ).pipe(HttpClientRequest.bodyText(JSON.stringify({ metadata }), "application/json"))
-  return decodeAnswer(self, "patch", name, sendWrite(self, budget, "patch", request), decode)
+  return decodeAnswer(self, { method: "patch", name, condition }, sendWrite(self, budget, "patch", request), decode)
 }
 
 /** Deletes the object. Without a condition, any version of it is deleted. */
@@ -103,8 +104,8 @@ export const remove = (
   const request = HttpClientRequest.make("DELETE")(url(self, objectPath(self, name), conditionQuery(condition)))
   return Effect.flatMap(sendWrite(self, budget, "delete", request), (answer) => {
     if (answer.status === 204 || answer.status === 200) return Effect.succeed("Deleted")
-    if (answer.status === 404) return Effect.succeed("Missing")
-    if (answer.status === 412) return Effect.succeed("Mismatch")
+    if (isMissing(answer)) return Effect.succeed("Missing")
+    if (condition !== undefined && isUnmetCondition(answer)) return Effect.succeed("Mismatch")
     return Effect.fail(reasonOf("delete", self.bucket, answer))
   })
 }
@@ -165,10 +166,15 @@ const objectPath = ({ bucket }: Service, name: string): string =>
 
 const dateOf = ({ headers }: Exchange): number => Date.parse(headers["date"] ?? "")
 
+interface ObjectRequest {
+  readonly method: Method
+  readonly name: string
+  readonly condition: Condition | undefined
+}
+
 const decodeAnswer = <A>(
   self: Service,
-  method: Method,
-  name: string,
+  { condition, method, name }: ObjectRequest,
   exchange: Effect.Effect<Exchange, BackendReason>,
   decode: Decode<A>
 ): Effect.Effect<Answer<A>, BackendReason> =>
@@ -181,9 +187,9 @@ const decodeAnswer = <A>(
         ? Effect.fail(notALock(self.bucket, name))
         : Effect.succeed({ _tag: "Found", object, date: dateOf(answer) })
     }
-    if (answer.status === 412) return Effect.succeed({ _tag: "Mismatch" })
+    if (condition !== undefined && isUnmetCondition(answer)) return Effect.succeed({ _tag: "Mismatch" })
     // For an insert, 404 means that the bucket is missing.
-    if (answer.status === 404 && method !== "insert") return Effect.succeed({ _tag: "Missing" })
+    if (isMissing(answer) && method !== "insert") return Effect.succeed({ _tag: "Missing" })
     return Effect.fail(reasonOf(method, self.bucket, answer))
   })
 

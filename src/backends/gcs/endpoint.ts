@@ -116,6 +116,10 @@ const isCustom = (storage: StorageClient | StorageClient9): boolean => {
   return url?.protocol !== "https:" || !isInDomain(universeDomain, url.hostname)
 }
 
+// Locks need no project. But without one, Google's library searches for it before it returns the first token: it starts
+// `gcloud`, which takes seconds, and asks further servers.
+const unusedProjectId = "unused"
+
 const makeStorage = (
   endpoint: string | undefined
 ): Effect.Effect<StorageClient | StorageClient9, Misconfigured> =>
@@ -123,7 +127,7 @@ const makeStorage = (
     googleStorage,
     ({ Storage }) =>
       Effect.try({
-        try: () => new Storage(endpoint === undefined ? {} : { apiEndpoint: endpoint }),
+        try: () => new Storage({ projectId: unusedProjectId, ...endpoint !== undefined && { apiEndpoint: endpoint } }),
         catch: () => new Misconfigured({ detail: "@google-cloud/storage rejected its options or its environment" })
       }).pipe(
         // Refuse an emulator's URL without a scheme. Only `baseUrl` shows that, because Google's library silently adds

@@ -9,21 +9,23 @@
  */
 import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
 import { type BackendReason, Misconfigured, Protocol, Throttled, Unauthorized } from "../../LockError.ts"
 import type { Exchange } from "../support/http/httpExchange.ts"
+import * as ErrorBody from "./errorBody.ts"
+import { forbiddenAdvice, type Method, namesPolicy, policyAdvice, unknownPolicyAdvice } from "./refusalAdvice.ts"
 
-/** The calls of the JSON API that a lock makes. */
-export type Method = "insert" | "get" | "patch" | "delete" | "list"
+/** The response to exceeding an object's limit of one change per second. An outage is a plain `Throttled`. */
+export class RateLimited extends Throttled {}
 
 /** Converts an unexpected response into the reason of the `LockBackendError` that users see. */
 export const reasonOf = (method: Method, bucket: string, answer: Exchange): BackendReason => {
   const { status } = answer
-  const reasons = reasonsOf(answer.body)
+  const body = ErrorBody.parse(answer.body)
+  const { reasons } = body
   const has = (...names: ReadonlyArray<string>) => reasons.some((reason) => names.includes(reason))
   const what = `${method}: HTTP ${status}${reasons.length === 0 ? "" : ` (${reasons.join(", ")})`}`
   if (status === 429 || has(...rateLimitReasons)) {
-    return new Throttled({
+    return new RateLimited({
       detail: `${what}: an object allows about one change per second`,
       retryAfter: method === "get" || method === "list"
         ? retryAfterOf(answer)
@@ -69,14 +71,8 @@ export const reasonOf = (method: Method, bucket: string, answer: Exchange): Back
         + "project that pays (in a URL: ?userProject=PROJECT)"
     })
   }
-  if (has("userProjectAccessDenied")) {
-    return new Unauthorized({
-      detail: `${what}: the credentials need serviceusage.services.use in the project that userProject names`
-    })
-  }
-  if (status === 403) {
-    return new Unauthorized({ detail: `${what}: ${permissionAdvice(method, bucket, reasons, answer.body)}` })
-  }
+  if (status === 403) return new Unauthorized({ detail: `${what}: ${forbiddenAdvice(method, bucket, body)}` })
+  if (status === 412) return new Misconfigured({ detail: `${what}: ${policyAdvice(bucket, body)}` })
   if (status >= 300 && status < 500) {
     return new Misconfigured({
       detail: `${what}: unexpected response: check the endpoint, the bucket and the prefix`
@@ -86,12 +82,27 @@ export const reasonOf = (method: Method, bucket: string, answer: Exchange): Back
 }
 
 /**
+ * Whether a response may mean that the request's condition was not met. Cloud Storage also answers 412 when a policy
+ * forbids a request, and sometimes only its message says so.
+ */
+export const isUnmetCondition = ({ body, status }: Exchange): boolean =>
+  status === 412 && !namesPolicy(ErrorBody.parse(body))
+
+/** Whether a response means that the object or its bucket is missing. A proxy's own 404 says nothing about either. */
+export const isMissing = ({ body, status }: Exchange): boolean => status === 404 && !ErrorBody.isProxyPage(body)
+
+/**
  * Whether the response to a write proves that nothing was changed. An unmet condition, a missing object or a rate limit
  * is no proof: a proxy may have sent the request twice, and the first copy may have been applied.
  */
 export const isRefusal = (method: Method, { body, status }: Exchange): boolean =>
   status === 400 || status === 401 || (status === 404 && method === "insert") ||
-  (status === 403 && !reasonsOf(body).some((reason) => rateLimitReasons.includes(reason)))
+  (status === 403 && !ErrorBody.parse(body).reasons.some((reason) => rateLimitReasons.includes(reason))) ||
+  (status === 412 && namesPolicy(ErrorBody.parse(body)))
+
+/** The error for a server that refuses writes although their conditions are met. */
+export const writesRefused = (bucket: string): Misconfigured =>
+  new Misconfigured({ detail: `a write was refused although its condition was met: ${unknownPolicyAdvice(bucket)}` })
 
 /** The error for a successful response that lacks the expected content. */
 export const undecodable = (method: Method): Protocol =>
@@ -109,72 +120,6 @@ export const notALock = (bucket: string, name: string): Protocol =>
 // -----------------------------------------------------------------------------
 
 const rateLimitReasons: ReadonlyArray<string> = ["rateLimitExceeded", "userRateLimitExceeded"]
-
-const permissions: Readonly<Record<Method, string>> = {
-  insert: "storage.objects.create, and storage.objects.delete to replace an expired lock",
-  get: "storage.objects.get, and storage.objects.list, without which a missing object is reported as forbidden",
-  patch: "storage.objects.update",
-  delete: "storage.objects.delete",
-  list: "storage.objects.list"
-}
-
-// Returns the IAM permissions that the method needs. If the error message names another permission, returns that one.
-const permissionsFor = (method: Method, body: string): string => {
-  const message = Option.getOrUndefined(decodeError(body))?.error.message ?? ""
-  const [named] = /\bstorage\.[a-zA-Z]{1,20}\.[a-zA-Z]{1,20}\b/.exec(message) ?? []
-  return named === undefined || permissions[method].startsWith(named) ? permissions[method] : named
-}
-
-const scopeAdvice = (method: Method, reasons: ReadonlyArray<string>): string => {
-  if (method === "patch") {
-    return ", and their OAuth scope must be devstorage.full_control or cloud-platform: devstorage.read_write does not "
-      + "allow renewing a lock"
-  }
-  const isAboutScope = reasons.some((reason) => /scope|insufficientPermissions/i.test(reason))
-  return isAboutScope ? ", and an OAuth scope that covers it, such as cloud-platform" : ""
-}
-
-const permissionAdvice = (method: Method, bucket: string, reasons: ReadonlyArray<string>, body: string): string => {
-  const scope = scopeAdvice(method, reasons)
-  return `the credentials need ${permissionsFor(method, body)} on bucket ${JSON.stringify(bucket)}${scope} `
-    + "(roles/storage.objectUser has all that locks need)"
-}
-
-// Error messages show only these reasons, because unknown text could be a token that a proxy echoes. They are spelled
-// as the API sends them, and matched case-insensitively, because the documentation capitalizes some.
-const documentedReasons = new Map(
-  `accessNotConfigured accountDisabled authError authenticationRequired authenticationRequiredRequesterPays backendError
-  badRequest badRequestException billingDisabled billingNotEnabled conditionNotMet conflict countryBlocked
-  dailyLimitExceeded expired forbidden gatewayTimeout gone insufficientPermissions internalError invalid invalidArgument
-  invalidParameter lockedDomainExpired methodNotAllowed notFound objectUnderActiveHold orgPolicyConstraintFailed
-  parseError projectDisabled quotaExceeded rateLimitExceeded required retentionPolicyNotMet sslRequired turnedDown
-  uploadTooLarge userProjectAccessDenied userProjectAccountProblem userProjectInconsistent userProjectInvalid
-  userProjectMissing userRateLimitExceeded vpcServiceControls ACCESS_TOKEN_EXPIRED ACCESS_TOKEN_SCOPE_INSUFFICIENT
-  ACCESS_TOKEN_TYPE_UNSUPPORTED ACCOUNT_STATE_INVALID BILLING_DISABLED CONSUMER_INVALID CONSUMER_SUSPENDED
-  CREDENTIALS_MISSING IAM_PERMISSION_DENIED ORG_POLICY_CONSTRAINT_FAILED RATE_LIMIT_EXCEEDED RESOURCE_QUOTA_EXCEEDED
-  SECURITY_POLICY_VIOLATED SERVICE_DISABLED SERVICE_NOT_VISIBLE USER_PROJECT_DENIED`
-    .split(/\s+/).map((reason) => [reason.toLowerCase(), reason])
-)
-
-const ErrorBody = Schema.Struct({
-  error: Schema.Struct({
-    message: Schema.optional(Schema.String),
-    errors: Schema.optional(Schema.Array(Schema.Struct({ reason: Schema.optional(Schema.String) }))),
-    details: Schema.optional(Schema.Array(Schema.Struct({ reason: Schema.optional(Schema.String) })))
-  })
-})
-
-const decodeError = Schema.decodeUnknownOption(Schema.fromJsonString(ErrorBody))
-
-const reasonsOf = (body: string): ReadonlyArray<string> =>
-  Option.match(decodeError(body), {
-    onNone: () => [],
-    onSome: ({ error }) => {
-      const found = [...error.errors ?? [], ...error.details ?? []]
-        .flatMap(({ reason }) => documentedReasons.get(reason?.toLowerCase() ?? "") ?? [])
-      return [...new Set(found)].slice(0, 4)
-    }
-  })
 
 // Retry-After, in seconds or as a date. A date is compared with the response's `Date`, never with our clock.
 const retryAfterOf = ({ headers }: Exchange): Option.Option<Duration.Duration> => {

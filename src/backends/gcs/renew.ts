@@ -12,6 +12,7 @@ import type * as LockBackend from "../../LockBackend.ts"
 import { type BackendReason, Protocol } from "../../LockError.ts"
 import { type Budget, withBudget } from "../support/budget.ts"
 import * as Api from "./api.ts"
+import { writesRefused } from "./errors.ts"
 import { objectOf } from "./objectNames.ts"
 import { decode, freshSeq, type LockObject, tokenOf } from "./record.ts"
 import { type GcsStore, readObject } from "./state.ts"
@@ -61,34 +62,21 @@ export const renew = (
       const renewed = ttl > grant.ttl
         ? yield* extendWithLongerTtl(store, budget, name, grant, ttl)
         : yield* extend(store, budget, name, grant)
-      if (renewed !== undefined) {
+      if (typeof renewed === "object") {
         return { _tag: "Renewed", handle: handleOf(renewed), grantedTtl: Duration.millis(renewed.record.ttl) }
       }
-      // The lease is lost. This read only chooses between `Gone` and `Taken`, so its failure is not passed on.
-      return yield* Effect.match(readObject(store, budget, name), {
-        // A `Protocol` error means that the object was overwritten with something that is not a lock: nobody holds it.
-        onFailure: (reason) => lost(reason._tag === "Protocol" ? "Gone" : "Taken"),
-        onSuccess: (snapshot) =>
-          lost(
-            snapshot === undefined || snapshot.object.record.state === "free" ||
-              snapshot.object.record.ownerId === request.ownerId
-              ? "Gone"
-              : "Taken"
-          )
-      })
+      return yield* confirmLoss(store, budget, name, grant, renewed)
     }))
 
-/** Renews a lease for its full ttl. Returns the updated object, or `undefined` if the lease is lost. */
-export const extend = (
-  store: GcsStore,
-  budget: Budget,
-  name: string,
-  grant: Grant
-): Effect.Effect<LockObject | undefined, BackendReason> =>
-  Effect.map(
-    patchGrant(store, budget, name, grant, { generation: grant.generation }),
-    (changed) => changed === "Mismatch" ? undefined : changed
-  )
+/**
+ * The result of a renewal's write: the updated object, "Mismatch" if the server has answered 412, or "Lost" if its
+ * answer shows that the grant no longer holds the lock.
+ */
+export type Extended = Effect.Effect<LockObject | "Mismatch" | "Lost", BackendReason>
+
+/** Renews a lease for its full ttl. */
+export const extend = (store: GcsStore, budget: Budget, name: string, grant: Grant): Extended =>
+  patchGrant(store, budget, name, grant, { generation: grant.generation })
 
 /**
  * Like `extend`, but also raises the stored ttl. It reads the object first and writes only over that exact version, so
@@ -100,11 +88,11 @@ export const extendWithLongerTtl = (
   name: string,
   grant: Grant,
   ttl: number
-): Effect.Effect<LockObject | undefined, BackendReason> =>
+): Extended =>
   Effect.gen(function*() {
     for (let round = 0; round < maxRounds; round++) {
       const snapshot = yield* readObject(store, budget, name)
-      if (snapshot === undefined || !isHeldByGrant(grant, snapshot.object)) return undefined
+      if (snapshot === undefined || !isHeldByGrant(grant, snapshot.object)) return "Lost"
       const { generation, metageneration, record } = snapshot.object
       if (record.ttl >= ttl) return yield* extend(store, budget, name, { ...grant, metageneration })
       const lengthened = yield* patchGrant(
@@ -134,12 +122,34 @@ export const tooManyConflicts: Effect.Effect<never, Protocol> = Effect.fail(
 
 const lost = (reason: LockBackend.Lost["reason"]): LockBackend.Lost => ({ _tag: "Lost", reason })
 
+// Reads the lock after a renewal that did not succeed, to choose between `Gone` and `Taken`. A 412 may also come from a
+// policy, so it is an error if the read shows that the grant still holds the lock, or is refused in the same way.
+const confirmLoss = (
+  store: GcsStore,
+  budget: Budget,
+  name: string,
+  grant: Grant,
+  answer: "Mismatch" | "Lost"
+): Effect.Effect<LockBackend.Lost, BackendReason> =>
+  Effect.matchEffect(readObject(store, budget, name), {
+    onFailure: (reason) => {
+      if (answer === "Mismatch" && reason._tag === "Misconfigured") return Effect.fail(reason)
+      // A `Protocol` error means that the object was overwritten with something that is not a lock: nobody holds it.
+      return Effect.succeed(lost(reason._tag === "Protocol" ? "Gone" : "Taken"))
+    },
+    onSuccess: (snapshot) => {
+      if (snapshot === undefined) return Effect.succeed(lost("Gone"))
+      const { object } = snapshot
+      if (answer === "Mismatch" && isHeldByGrant(grant, object)) return Effect.fail(writesRefused(store.service.bucket))
+      const isTaken = object.record.state !== "free" && object.record.ownerId !== grant.ownerId
+      return Effect.succeed(lost(isTaken ? "Taken" : "Gone"))
+    }
+  })
+
 const isHeldByGrant = (grant: Grant, { generation, record }: LockObject): boolean =>
   generation === grant.generation && record.ownerId === grant.ownerId && record.state === "held"
 
-type Changed = Effect.Effect<LockObject | "Mismatch" | undefined, BackendReason>
-
-// Updates the object's metadata. Returns the updated object, or `undefined` if `grant` no longer holds the lock.
+// Updates the object's metadata.
 const patchGrant = (
   { service }: GcsStore,
   budget: Budget,
@@ -147,17 +157,17 @@ const patchGrant = (
   grant: Grant,
   condition: Api.Condition,
   changes: Readonly<Record<string, string>> = {}
-): Changed =>
+): Extended =>
   Effect.flatMap(freshSeq, (seq) =>
     Effect.flatMap(
       Api.patch(service, budget, name, condition, { ...changes, seq }, decode),
-      (answer): Changed => {
-        if (answer._tag !== "Found") return Effect.succeed(answer._tag === "Mismatch" ? answer._tag : undefined)
+      (answer): Extended => {
+        if (answer._tag !== "Found") return Effect.succeed(answer._tag === "Mismatch" ? "Mismatch" : "Lost")
         const { object } = answer
         // The generation is not compared: some emulators create a new one with each change.
         const isOurs = object.record.ownerId === grant.ownerId && object.record.state === "held"
         if (isOurs && object.seq === seq) return Effect.succeed(object)
-        return isHeldByGrant(grant, object) ? unconfirmed : Effect.succeed(undefined)
+        return isHeldByGrant(grant, object) ? unconfirmed : Effect.succeed("Lost")
       }
     ))
 

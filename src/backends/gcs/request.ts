@@ -13,7 +13,8 @@ import * as CredentialLapses from "../support/errors/credentialLapses.ts"
 import { type Exchange, exchange, unanswered } from "../support/http/httpExchange.ts"
 import * as Credentials from "./credentials.ts"
 import type { Access } from "./endpoint.ts"
-import { isRefusal, type Method } from "./errors.ts"
+import { isRefusal } from "./errors.ts"
+import type { Method } from "./refusalAdvice.ts"
 
 /** Where and how requests are sent. */
 export interface Service {

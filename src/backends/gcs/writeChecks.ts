@@ -1,36 +1,72 @@
 /**
- * Checks that the server enforces conditional writes. One that ignores conditions would grant a lock to every caller.
+ * Test writes that show whether the server's answers to conditional writes can be believed. A server that ignores
+ * conditions would grant a lock to every caller. One that answers every write with 412 would make a free lock look held.
  */
 import * as Effect from "effect/Effect"
-import { type BackendReason, Misconfigured } from "../../LockError.ts"
+import * as Option from "effect/Option"
+import { type BackendReason, Misconfigured, Throttled } from "../../LockError.ts"
 import type { Budget } from "../support/budget.ts"
+import { randomId } from "../support/randomId.ts"
 import * as Api from "./api.ts"
-import type { GcsStore } from "./state.ts"
+import { writesRefused } from "./errors.ts"
+import { objectOf } from "./objectNames.ts"
+import { type GcsStore, removeInBackground } from "./state.ts"
 
 /**
- * Sends one write that the server must refuse, because its condition names a generation that never existed. The write
- * touches no lock. The check is skipped for Google's own servers, and once it has passed.
+ * Fails unless the server refuses a write whose condition names a generation that never existed. The check is skipped
+ * for Google's own servers, and once it has passed.
  */
-export const checkConditions = (store: GcsStore, budget: Budget): Effect.Effect<void, BackendReason> =>
-  Effect.suspend(() => {
-    if (store.isConditional) return Effect.void
-    const { location, service } = store
-    const name = `${location.folder}check`
-    const checkBudget: Budget = { ...budget, mayHaveChanged: false }
-    return Api.insert(service, checkBudget, name, { generation: 1n }, { "effect-lock-check": "1" }, () => true).pipe(
-      Effect.flatMap((answer) => {
-        store.isConditional = answer._tag === "Mismatch"
-        return store.isConditional
-          ? Effect.void
-          : Effect.andThen(Effect.ignore(Api.remove(service, checkBudget, name)), Effect.fail(conditionsIgnored))
-      }),
-      // Skip the check if it is throttled, as when many processes check at once. A later attempt checks again.
-      Effect.catch((reason) => reason._tag === "Throttled" ? Effect.void : Effect.fail(reason))
+export const checkConditions = (store: GcsStore, budget: Budget, key: string): Effect.Effect<void, BackendReason> =>
+  store.isConditional ? Effect.void : Effect.gen(function*() {
+    const created = yield* writeTestObject(store, budget, key, { generation: 1n })
+    if (created !== undefined) {
+      yield* Effect.ignore(Api.remove(store.service, { ...budget, mayHaveChanged: false }, created))
+      return yield* conditionsIgnored
+    }
+    store.isConditional = true
+  })
+
+/**
+ * Fails unless the server lets this process create an object that nobody competes for. Cloud Storage answers 412 both
+ * to a lost race and to a write that it forbids, and only a forbidden write can fail here.
+ */
+export const checkWritesAllowed = (store: GcsStore, budget: Budget, key: string): Effect.Effect<void, BackendReason> =>
+  writeTestObject(store, budget, key, { generation: 0n }).pipe(
+    // An IAM condition may allow only the lock's exact name. The cause then stays unknown, so the caller should retry.
+    Effect.mapError((reason) => reason._tag === "Unauthorized" ? causeUnknown : reason),
+    Effect.flatMap((created) =>
+      created === undefined ? Effect.fail(writesRefused(store.service.bucket)) : removeInBackground(store, created)
     )
+  )
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+// Returns the name of the new object, or `undefined` after a 412. The name is random, because an object allows only one
+// write per second, and many processes may start at once. It begins with the name of the key's lock, so that an IAM
+// condition on a prefix allows both.
+const writeTestObject = (
+  { location, service }: GcsStore,
+  budget: Budget,
+  key: string,
+  condition: Api.Condition
+): Effect.Effect<string | undefined, BackendReason> =>
+  Effect.gen(function*() {
+    const { name } = yield* objectOf(location, `${key}-check-${randomId()}`)
+    const checkBudget: Budget = { ...budget, mayHaveChanged: false }
+    const answer = yield* Api.insert(service, checkBudget, name, condition, { "effect-lock-check": "1" }, () => true)
+    return answer._tag === "Found" ? name : undefined
   })
 
 const conditionsIgnored = new Misconfigured({
   detail:
     "the server at this endpoint ignores ifGenerationMatch, so it would grant a lock to every caller: use another "
     + "emulator, such as googleapis/storage-testbench"
+})
+
+const causeUnknown = new Throttled({
+  detail: "insert: HTTP 412 several times, but no holder was seen: the lock changes hands quickly, or a policy forbids "
+    + "the write",
+  retryAfter: Option.none()
 })

@@ -4,7 +4,7 @@
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { type Duration, Effect, Fiber, type Layer, Logger, Option, type Scope } from "effect"
+import { type Duration, Effect, Fiber, type Layer, Logger, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError, withLock } from "effect-lock"
 import { FetchHttpClient, type HttpClient } from "effect/http"
 import { createServer } from "node:tls"
@@ -15,7 +15,7 @@ import { certificate } from "../../support/servers/certificate.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { grantOf, open, pass, ttl, verbs } from "./gcsLocks.ts"
+import { grantOf, open, pass, ttl } from "./gcsLocks.ts"
 
 const summaryOf = ({ outcome, reason }: LockBackendError) => `${reason._tag}, ${outcome}`
 
@@ -257,33 +257,5 @@ describe("a program whose credentials' source hangs", () => {
         yield* Fiber.join(giving)
       }).pipe(Effect.scoped, Effect.provideService(LockBackend, service))
       assert.strictEqual(server.data.objects.size, 0)
-    }))
-})
-
-describe("a server that ignores conditions", () => {
-  it.effect("a server that ignores conditions causes Misconfigured, and no object is left", () =>
-    Effect.gen(function*() {
-      const server = new GcsServer()
-      server.settings.ignoresConditions = true
-      const { tryAcquire } = yield* open(server, { expiry: undefined })
-      const error = yield* Effect.flip(tryAcquire("a"))
-      assert.strictEqual(summaryOf(error), "Misconfigured, none")
-      assert.match(error.message, /ignores ifGenerationMatch/)
-      assert.strictEqual(server.data.objects.size, 0)
-    }))
-
-  it.effect("the check of conditions costs one request in all, and none with expiry by the server's date", () =>
-    Effect.gen(function*() {
-      const server = new GcsServer()
-      const { release, tryAcquire } = verbs((yield* open(server, { expiry: undefined })).service)
-      for (const ownerId of ["a", "b", "c"]) {
-        const { handle } = grantOf(yield* tryAcquire(ownerId))
-        yield* release(ownerId, handle)
-      }
-      assert.lengthOf(server.methods().filter((method) => method === "insert"), 4)
-      const known = yield* open(server)
-      grantOf(yield* known.tryAcquire("d"))
-      assert.deepStrictEqual(server.methods(), ["insert"])
-      assert.isTrue(Option.isSome((yield* known.inspect())[0]!.remaining))
     }))
 })

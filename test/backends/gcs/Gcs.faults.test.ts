@@ -256,7 +256,7 @@ describe("a create that was not answered", () => {
       const a = yield* open(server)
       server.failNext("insert", { _tag: "Hang", applied: true })
       const attempt = yield* Effect.forkChild(a.tryAcquire("a"), { startImmediately: true })
-      yield* Effect.yieldNow
+      while (server.requests.length === 0) yield* Effect.yieldNow
       yield* Fiber.interrupt(attempt)
       assert.strictEqual(server.data.objects.size, 1)
       assert.strictEqual(yield* a.release("a"), "Released")
@@ -434,7 +434,7 @@ describe("foreign and damaged objects", () => {
     Effect.gen(function*() {
       const { a, b, handle, server } = yield* held
       server.fault = ({ method, request }) =>
-        (method === "delete" || method === "insert") && request.path.includes("ifGenerationMatch")
+        (method === "delete" || method === "insert") && /ifGenerationMatch=[^0]/.test(request.path)
           ? answer(problem(412, "conditionNotMet"))
           : undefined
       fails(yield* Effect.flip(a.release("a", handle)), "Protocol", "kept changing between")

@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Storage } from "@google-cloud/storage"
 import { Effect } from "effect"
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import { createServer } from "node:http"
 import type { AddressInfo } from "node:net"
 import { tmpdir } from "node:os"
@@ -10,6 +10,7 @@ import { beforeAll, vi } from "vitest"
 import * as Credentials from "../../../src/backends/gcs/credentials.ts"
 import {
   authClientOf,
+  fromEnvironment,
   fromStorage,
   type StorageClient,
   type StorageClient9
@@ -132,7 +133,7 @@ describe("a key file that can't be used", () => {
   }
 })
 
-describe("a token that is refused before it expires", () => {
+describe("tokens", () => {
   /**
    * A server that issues a new token each time, credentials that point to it, and a function that rewrites their file.
    */
@@ -166,8 +167,23 @@ describe("a token that is refused before it expires", () => {
     write("v1")
     const where = { projectId: "p", apiEndpoint: "http://127.0.0.1:1", useAuthWithCustomEndpoint: true }
     const make = () => new Storage({ ...where, keyFilename })
-    return { storage: make(), make, write }
+    return { storage: make(), make, write, folder, keyFilename }
   })
+
+  it.live("the first token from the environment's credentials does not wait for gcloud", () =>
+    Effect.gen(function*() {
+      const { folder, keyFilename } = yield* tokens
+      const started = path.join(folder, "started")
+      // It names a project, so that Google's library does not go on to ask the machine's metadata server.
+      const config = JSON.stringify({ configuration: { properties: { core: { project: "p" } } } })
+      writeFileSync(path.join(folder, "gcloud"), `#!/bin/sh\n: > '${started}'\necho '${config}'\n`, { mode: 0o755 })
+      yield* Effect.addFinalizer(() => Effect.sync(() => vi.unstubAllEnvs()))
+      vi.stubEnv("PATH", folder + path.delimiter + process.env["PATH"])
+      vi.stubEnv("GOOGLE_APPLICATION_CREDENTIALS", keyFilename)
+      const { credentials } = yield* fromEnvironment(undefined)
+      assert.deepStrictEqual(yield* Credentials.current(credentials, 120_000), { authorization: "Bearer 1/v1/token" })
+      assert.isFalse(existsSync(started))
+    }))
 
   for (const isUsed of [false, true]) {
     const what = isUsed ? "the credentials that the Storage had before" : "the current file"

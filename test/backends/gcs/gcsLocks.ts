@@ -13,11 +13,21 @@ export const budget = Duration.seconds(6)
 /** The default ttl, in milliseconds. */
 export const ttl = 10_000
 
-/** A backend with expiry by the server's clock, unless the options say otherwise. */
+/** A `Storage` that the backend takes for Google's own service. Its address leads nowhere. */
+export const google: Gcs.StorageClient = {
+  apiEndpoint: "https://storage.invalid",
+  authClient: { getRequestHeaders: () => Promise.resolve({}) }
+}
+
+/** A backend on Google's own service. If the options name `expiry` or `endpoint`, it is on an emulator instead. */
 export const open = (server: GcsServer, options: Partial<Gcs.Options> = {}) =>
   Effect.map(
     Effect.provideService(
-      Gcs.make({ bucket: "locks", endpoint: "http://127.0.0.1:1", expiry: "serverDate", ...options }),
+      Gcs.make({
+        bucket: "locks",
+        ..."expiry" in options || "endpoint" in options ? { endpoint: "http://127.0.0.1:1" } : { storage: google },
+        ...options
+      }),
       HttpClient.HttpClient,
       server.client
     ),

@@ -10,7 +10,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from "node:ht
 import { bodyOf } from "./bodyOf.ts"
 import { GcsObjects, type Method, methodOf, type Reply, type Request, settings } from "./gcsObjects.ts"
 
-export { type Method, problem, type Reply, type Request } from "./gcsObjects.ts"
+export { type Method, problem, refusal, type Reply, type Request } from "./gcsObjects.ts"
 
 /**
  * What happens to a request. `applied`: its effect happens before.

@@ -236,9 +236,11 @@ const json = (status: number, content: unknown): Reply => ({
   body: JSON.stringify(content)
 })
 
+/** An error whose cause is named only in its message. */
+export const refusal = (status: number, reason: string, message: string): Reply =>
+  json(status, { error: { code: status, message, errors: [{ domain: "global", reason, message }] } })
+
 export const problem = (status: number, reason: string, headers: Readonly<Record<string, string>> = {}): Reply => {
-  const reply = json(status, {
-    error: { code: status, message: reason, errors: [{ domain: "global", reason, message: reason }] }
-  })
+  const reply = refusal(status, reason, reason)
   return { ...reply, headers: { ...reply.headers, ...headers } }
 }
