@@ -193,8 +193,7 @@ const measureRemaining = (
   })
 
 // Returns the remaining milliseconds of a lease that has expired according to the `Date` header. That header is no
-// proof, because a proxy may have set it. If the proof can't be had, the holder is probably dead, so a caller that
-// tries once gets the error instead of `Held`.
+// proof, because a proxy may have set it.
 const confirmExpiry = (
   { budget, request, store }: Attempt,
   snapshot: ObjectSnapshot,
@@ -204,8 +203,10 @@ const confirmExpiry = (
     Effect.catch((reason): Effect.Effect<number, BackendReason> => {
       // Other callers are writing the same helper object, and one of them will get the lock.
       if (reason instanceof RateLimited) return Effect.succeed(rateLimitPause)
-      if (reason.isRetryable || !request.willWait) return Effect.fail(reason)
-      // A waiter needs no helper object: it can watch the lease for a whole ttl.
+      if (reason.isRetryable) return Effect.fail(reason)
+      // A waiter needs no helper object: it can watch the lease for a whole ttl. A caller that tries once can't, and
+      // must not skip its work for a holder that is dead by the trusted clock.
+      if (store.trustsDate && !request.willWait) return Effect.fail(reason)
       return Effect.as(warnOfHelpers(store, request.key, reason), byObservation)
     }),
     Effect.map((remainingMillis) => Math.min(remainingMillis, byObservation))

@@ -45,6 +45,10 @@ const serving = (fault: GcsServer["fault"], scheme = "http"): Where =>
     return Effect.map(server.listen, (endpoint) => storage(endpoint.replace("http", scheme)))
   })
 
+/** Lets the check of conditions pass, so that the lock's own write meets the fault. */
+const afterCheck = (fault: Fault): GcsServer["fault"] => ({ request }) =>
+  request.path.includes("-check-") ? undefined : fault
+
 const hangingUp = Effect.map(
   tcpServer((_, peer) => {
     peer.hangUp()
@@ -85,6 +89,7 @@ const stages: ReadonlyArray<Stage> = [
     Effect.succeed(storage("http://127.0.0.1:1", () => Promise.reject({ code: "ECONNREFUSED" }))),
     /^Unreachable, none: the credentials .*ECONNREFUSED/
   ],
+  ["hangs up during the check of conditions", at(hangingUp), /^Unreachable, none: /],
   ["rejects the credentials", serving(() => answer(401, "authError")), /^Unauthorized, none: insert: HTTP 401/],
   ["denies every request", serving(() => answer(403, "forbidden")), /^Unauthorized, none: insert: HTTP 403/]
 ]
@@ -98,13 +103,18 @@ const hanging: ReadonlyArray<Stage> = [
     Effect.succeed(storage("http://127.0.0.1:1", () => new Promise(() => {}))),
     /^TimedOut, none: the credentials/
   ],
-  ["does not answer", serving(() => ({ _tag: "Hang", applied: false })), /^TimedOut, unknown: /, releaseWarning]
+  ["does not answer", serving(afterCheck({ _tag: "Hang", applied: false })), /^TimedOut, unknown: /, releaseWarning]
 ]
 
 // These may leave a lock, so the release is retried for an operation's timeout.
 const cutting: ReadonlyArray<Stage> = [
-  ["hangs up after the request", at(hangingUp), /^Unreachable, unknown: /, releaseWarning],
-  ["loses the answers", serving(() => ({ _tag: "Reset", applied: true })), /^Unreachable, unknown: /, releaseWarning]
+  ["hangs up after the request", serving(afterCheck(cut)), /^Unreachable, unknown: /, releaseWarning],
+  [
+    "loses the answers",
+    serving(afterCheck({ _tag: "Reset", applied: true })),
+    /^Unreachable, unknown: /,
+    releaseWarning
+  ]
 ]
 
 const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient>]> = [

@@ -38,7 +38,8 @@ const cycle = (options: Gcs.Options) =>
     assert.strictEqual(yield* release("a", renewed.handle), "Released")
   }).pipe(Effect.provide(NodeHttpClient.layerUndici))
 
-const methods: ReadonlyArray<Method> = ["insert", "patch", "delete"]
+/** The check of conditions, and then a lock's three requests. */
+const methods: ReadonlyArray<Method> = ["insert", "insert", "patch", "delete"]
 
 const canary = "canary-4f1e0c"
 

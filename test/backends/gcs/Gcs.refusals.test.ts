@@ -1,6 +1,6 @@
 /** A lock counts as held, and a lease as lost, only if the server's answer proves it. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Option } from "effect"
+import { Effect, Fiber, Option, Result } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { logged } from "../../support/logged.ts"
@@ -191,7 +191,8 @@ describe.each(["serverDate", "observed"] as const)("the lock of a holder that di
         onSuccess: (result) => Option.isSome(result) ? "ran" : "skipped",
         onFailure: (error) => error._tag === "LockBackendError" ? error.reason._tag : error._tag
       }),
-      Effect.provideService(LockBackend, backend)
+      Effect.provideService(LockBackend, backend),
+      Effect.zipWith(pass(ttl), (outcome) => outcome, { concurrent: true })
     )
   const noRight = answerIf(isHelper, problem(403, "forbidden"))
 
@@ -212,9 +213,13 @@ describe.each(["serverDate", "observed"] as const)("the lock of a holder that di
       assert.lengthOf(lines.filter((line) => line.includes("can't write the helper objects \"n-/s-*\"")), 1)
     }))
 
-  it.effect("without that right, a caller that tries once fails instead of skipping its work for ever", () =>
+  it.effect("without that right, a caller that tries once never skips its work in silence", () =>
     Effect.gen(function*() {
-      assert.strictEqual(yield* tryOnce(yield* abandoned(noRight)), "Unauthorized")
+      const { lines, result } = yield* logged(tryOnce(yield* abandoned(noRight)))
+      assert.deepStrictEqual(
+        [Result.getOrThrow(result), lines.length],
+        expiry === "serverDate" ? ["Unauthorized", 0] : ["skipped", 1]
+      )
     }))
 
   it.effect("an outage is not taken for a holder, but the rate limit is taken for a rival", () =>
