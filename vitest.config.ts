@@ -73,6 +73,7 @@ export default defineConfig({
     hookTimeout: 900_000,
     // The last lines of a run show only an assertion's message, so it must hold the values.
     chaiConfig: { truncateThreshold: 1000 },
+    coverage: { provider: "v8", include: ["src/**/*.ts"], reporter: ["text-summary", "html"], reportOnFailure: true },
     passWithNoTests: false,
     dangerouslyIgnoreUnhandledErrors: false
   }

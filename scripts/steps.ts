@@ -53,15 +53,18 @@ export const build = (repository = root): Promise<Results> => step("build", "nod
 
 const maxLines = 60
 
+/** Prints a failure with the first lines of its reason. */
+export const printFailure = ({ name, reason }: Failure): void => {
+  const lines = stripVTControlCharacters(reason).split("\n").filter((line) => line.trim() !== "")
+  const shown = lines.length <= maxLines
+    ? lines
+    : [...lines.slice(0, maxLines), `… ${lines.length - maxLines} more lines`]
+  console.log([`\nFAILED ${name}`, ...shown.map((line) => `    ${line.slice(0, 1000)}`)].join("\n"))
+}
+
 /** Prints each failure, then the notes, then the counts, and sets the exit code. */
 export const finish = ({ failures, passed, skipped }: Results, notes: ReadonlyArray<string> = []): void => {
-  for (const { name, reason } of failures) {
-    const lines = stripVTControlCharacters(reason).split("\n").filter((line) => line.trim() !== "")
-    const shown = lines.length <= maxLines
-      ? lines
-      : [...lines.slice(0, maxLines), `… ${lines.length - maxLines} more lines`]
-    console.log([`\nFAILED ${name}`, ...shown.map((line) => `    ${line.slice(0, 1000)}`)].join("\n"))
-  }
+  failures.forEach(printFailure)
   if (notes.length > 0) console.log(`\n${notes.join("\n")}`)
   console.log(`\n${passed} passed, ${failures.length} failed, ${skipped.length} skipped`)
   process.exitCode = failures.length === 0 ? 0 : 1

@@ -6,8 +6,9 @@ import { spawnSync } from "node:child_process"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { argumentsOf, exitWithHelp } from "../flags.ts"
-import { installPackagesOf, installReleasedVersions, root } from "../setup/dependencies.mjs"
+import { installPackagesOf, root } from "../setup/dependencies.mjs"
 import { adviceFor, installPrograms } from "../setup/programs.ts"
+import { installReleasedVersions } from "../setup/releasedVersions.ts"
 import { serversAndStores } from "../setup/servers.ts"
 
 const { positionals: names, values: { check, record } } = argumentsOf(import.meta.filename, {
@@ -37,7 +38,7 @@ if (check) {
   if (names.join() !== "runtimes") await installServers()
   runScript("checks/main.ts", ...names)
 } else if (record !== undefined) {
-  installReleasedVersions(true)
+  installReleasedVersions("all", { withStores: true })
   await installServers()
   runScript("record.ts", record)
 } else {

@@ -1,6 +1,6 @@
 // Installs the npm packages and the Node.js that the commands need. Prints nothing if they are installed already.
 import { spawnSync } from "node:child_process"
-import { existsSync, readdirSync, readFileSync, realpathSync, rmSync } from "node:fs"
+import { existsSync, readFileSync, realpathSync, rmSync } from "node:fs"
 import * as path from "node:path"
 import { fileURLToPath } from "node:url"
 
@@ -79,18 +79,6 @@ export const installPackagesOf = (name, withDev = true) => {
   if (npm.error !== undefined) fail(`npm could not be run: ${npm.error.message}`)
   if (npm.status !== 0) fail("npm ci failed, see above. It needs the npm registry.")
   return true
-}
-
-/**
- * Installs the released versions that the tests run beside this one.
- *
- * @param {boolean} withStores Also their drivers for MinIO, Azurite and MongoDB, which are their `devDependencies`.
- */
-export const installReleasedVersions = (withStores, repository = root) => {
-  const folder = path.join(repository, "test/released")
-  for (const version of readdirSync(folder).map((name) => path.join(folder, name))) {
-    if (existsSync(path.join(version, "package-lock.json"))) installPackagesOf(version, withStores)
-  }
 }
 
 /** The program of the npm package `node`. */

@@ -8,6 +8,7 @@ const patterns = {
   full: /\.full\.test\.ts$/,
   stress: /^test\/stress\//,
   integration: /\.integration\.test\.ts$/,
+  live: /\.live\.test\.ts$/,
   released: /^test\/released\//,
   laws: /\.laws\.test\.ts$/,
   repo: /^test\/repo\//,
@@ -19,9 +20,9 @@ export type Kind = keyof typeof patterns
 export const kinds = Object.keys(patterns) as ReadonlyArray<Kind>
 
 export const kindsOf = {
-  "test": ["released", "laws", "repo", "unit"],
+  "test": ["live", "released", "laws", "repo", "unit"],
   "test:unit": ["unit"],
-  "test:faults": ["stress", "integration"],
+  "test:faults": ["stress", "integration", "live"],
   "test:full": kinds
 } satisfies Record<string, ReadonlyArray<Kind>>
 

@@ -1,6 +1,7 @@
-// npm test                the set-up, the checks, the build, the unit tests, the laws, test/released and test/repo
+// npm test                the unit tests, then the set-up, the checks, the build, the laws, test/repo and test/released,
+//                         which runs beside the latest released version
 // npm run test:unit       the tests that need no server and no second process
-// npm run test:faults     *.integration.test.ts and test/stress: failovers, processes, crowds
+// npm run test:faults     *.integration.test.ts and test/stress: failovers, processes, crowds, older released versions
 // npm run test:full       the checks and every test at full size, then Redis and SQL on the newest servers
 //
 // Each of them takes, after `--`:
@@ -11,6 +12,9 @@
 //   --verbose             prints every test and its output
 //   --workers N           runs N files at a time
 //
+// test:unit also takes:
+//   --coverage            measures which lines of src the tests run, and writes a report to coverage/index.html
+//
 // test:full takes one of these, and then runs sweeps at their usual size:
 //   --busy                the tests of `npm test`, three times, beside eight busy processes, until a run fails
 //       [--faults]        those of test:faults instead
@@ -20,24 +24,25 @@
 //   --server NAME,…       only on these newest servers, of: redis, valkey, postgres, mysql
 //
 // The last line counts the tests, and each check and the build as one.
-import { availableParallelism, constants } from "node:os"
+import { constants } from "node:os"
 import { argumentsOf, exitWithHelp } from "../flags.ts"
-import { installReleasedVersions } from "../setup/dependencies.mjs"
 import { adviceFor, installPrograms, isCi } from "../setup/programs.ts"
+import { type Choice, installReleasedVersions } from "../setup/releasedVersions.ts"
 import { servers, serversAndStores } from "../setup/servers.ts"
 import { build, check, finish, type Results, sum } from "../steps.ts"
 import { besideBusyProcesses } from "./busy.ts"
-import { type Command, filesOf, kindOf } from "./kinds.ts"
+import { type Command, filesOf, kindOf, kindsOf } from "./kinds.ts"
 import { onOtherServer, otherServers, programOf } from "./otherServers.ts"
 import { onPeerVersions } from "./peerVersions.ts"
 import { showSkipped, skippedInCi } from "./skipped.ts"
-import { type Run, vitest } from "./vitest.ts"
+import { type Run, unitTests, vitest } from "./vitest.ts"
 
 const { positionals: [name, ...words], values: flags } = argumentsOf(import.meta.filename, {
   title: { type: "string", short: "t" },
   list: { type: "boolean" },
   verbose: { type: "boolean" },
   workers: { type: "string" },
+  coverage: { type: "boolean" },
   busy: { type: "boolean" },
   faults: { type: "boolean" },
   runs: { type: "string" },
@@ -50,6 +55,7 @@ const refuse = (problem: string) => exitWithHelp(import.meta.filename, problem)
 
 const [mode, otherMode] = (["busy", "lowest", "newest", "server"] as const).filter((flag) => flag in flags)
 if (mode !== undefined && command !== "test:full") refuse(`Only test:full takes --${mode}.`)
+if (flags.coverage && command !== "test:unit") refuse("Only test:unit takes --coverage.")
 if (otherMode !== undefined) refuse(`Choose either --${mode} or --${otherMode}.`)
 if (mode !== "busy" && ("faults" in flags || "runs" in flags)) refuse("--faults and --runs need --busy.")
 for (const flag of ["workers", "runs"] as const) {
@@ -76,43 +82,52 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
   process.on(signal, () => process.exit(128 + constants.signals[signal]))
 }
 
-const areUnitTests = files.every((file) => kindOf(file) === "unit")
-const workers = flags.workers ?? (areUnitTests ? availableParallelism() : undefined)
+const releasedBySuite: Readonly<Partial<Record<Command, Choice>>> = { "test": "latest", "test:faults": "older" }
 const run: Run = {
   files,
   args: [
     ...flags.title === undefined ? [] : [`--testNamePattern=${flags.title}`],
     ...flags.verbose ? ["--reporter=verbose"] : [],
-    ...workers === undefined ? [] : [`--maxWorkers=${workers}`]
+    ...flags.coverage ? ["--coverage"] : [],
+    ...flags.workers === undefined ? [] : [`--maxWorkers=${flags.workers}`]
   ],
   // Tests pack the build that is there. At full size `npm pack` builds it again, as it does for a release.
-  env: { EFFECT_LOCK_BUILT: "1" }
+  env: { EFFECT_LOCK_BUILT: "1", EFFECT_LOCK_RELEASED: releasedBySuite[suite] ?? "all" }
 }
 
+// The unit tests need no set-up, so they give their answer first. `test:full` runs them among the others.
+const isFirst = (file: string) => command !== "test:full" && kindOf(file) === "unit"
+const first: Run = { ...run, files: files.filter(isFirst) }
+const rest: Run = { ...run, files: files.filter((file) => !isFirst(file)) }
+
+const ofUnitTests = first.files.length === 0 ? [] : [await unitTests(first)]
+
 const programs = [...isFullSize ? serversAndStores : servers, ...newestServers.map(programOf)]
-const missing = areUnitTests ? [] : await installPrograms(programs)
+const missing = rest.files.length === 0 ? [] : await installPrograms(programs)
 
 const runTests = async (): Promise<Results> => {
-  if (mode === "busy") return besideBusyProcesses(run, Number(flags.runs ?? 3))
-  const all = mode === "server" ? [] : [await vitest(isFullSize ? { ...run, env: { EFFECT_LOCK_FULL: "1" } } : run)]
-  for (const server of newestServers) all.push(await onOtherServer(server, run))
+  if (mode === "busy") return besideBusyProcesses(rest, Number(flags.runs ?? 3))
+  const all = mode === "server" ? [] : [await vitest(isFullSize ? { ...rest, env: { EFFECT_LOCK_FULL: "1" } } : rest)]
+  for (const server of newestServers) all.push(await onOtherServer(server, rest))
   return sum(all)
 }
 
-const runAll = async (): Promise<Results> => {
-  if (mode === "lowest" || mode === "newest") return onPeerVersions(mode, run, words.length > 0)
-  if (areUnitTests) return runTests()
-  installReleasedVersions(isFullSize)
+const runRest = async (): Promise<Results> => {
+  if (mode === "lowest" || mode === "newest") return onPeerVersions(mode, rest, words.length > 0)
+  // A file of `test:faults` that is chosen by its path may use any released version.
+  const needsOnlyLatest = suite === "test" &&
+    rest.files.every((file) => kindsOf.test.some((kind) => kind === kindOf(file)))
+  installReleasedVersions(needsOnlyLatest ? "latest" : "all", { withStores: isFullSize })
   const built = await build()
   // The checks compute while the first tests mostly wait for servers.
   const hasChecks = isWhole && (command === "test" || isFullSize)
   return sum([built, ...await Promise.all([...hasChecks ? [check()] : [], runTests()])])
 }
 
-const { failures, passed, skipped } = await runAll()
+const { failures, passed, skipped } = sum([...ofUnitTests, ...rest.files.length === 0 ? [] : [await runRest()]])
 // vitest reports the tests that -t leaves out as skipped.
 const unexpected = flags.title === undefined ? skipped : []
-const ranNothing = failures.length === 0 && passed <= (areUnitTests ? 0 : 1) && unexpected.length === 0
+const ranNothing = failures.length === 0 && passed <= (rest.files.length === 0 ? 0 : 1) && unexpected.length === 0
 finish(
   {
     passed,

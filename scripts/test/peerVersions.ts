@@ -7,7 +7,8 @@ import { chmodSync, cpSync, existsSync, mkdtempSync, readFileSync, rmSync, symli
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { supported } from "../../src/backends/support/drivers/versions.ts"
-import { installReleasedVersions, root } from "../setup/dependencies.mjs"
+import { root } from "../setup/dependencies.mjs"
+import { installReleasedVersions } from "../setup/releasedVersions.ts"
 import { build, type Results, sum } from "../steps.ts"
 import { type Run, vitest } from "./vitest.ts"
 
@@ -93,7 +94,7 @@ const copyWith = (versions: Readonly<Record<string, string>>): string => {
   for (const servers of ["node_modules/.servers", "node_modules/.stores"]) {
     if (existsSync(path.join(root, servers))) symlinkSync(path.join(root, servers), path.join(folder, servers))
   }
-  installReleasedVersions(false, folder)
+  installReleasedVersions("all", { repository: folder })
   return folder
 }
 

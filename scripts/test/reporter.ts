@@ -1,11 +1,17 @@
-/** A reporter for vitest that prints progress and the names of failures, and writes the results to a file. */
+/** A reporter for vitest that prints progress, and each failure when it happens, and writes the results to a file. */
 import { writeFileSync } from "node:fs"
 import type { SerializedError, UserConsoleLog } from "vitest"
-import type { Reporter, TestModule, TestSpecification } from "vitest/node"
-import type { Failure, Results } from "../steps.ts"
+import type { Reporter, TestCase, TestModule, TestSpecification, Vitest } from "vitest/node"
+import { type Failure, printFailure, type Results } from "../steps.ts"
 import { nameOf } from "./kinds.ts"
 
 const progressEvery = 20_000
+
+/**
+ * For how many milliseconds a running file may report nothing. A test in an endless loop blocks the timer of its own
+ * timeout, so only this process can notice it.
+ */
+const maxSilence = Number(process.env["EFFECT_LOCK_MAX_SILENCE"] ?? Infinity)
 
 const labelOf = ({ moduleId, project }: TestModule): string =>
   `${nameOf(moduleId)}${project.name.startsWith("ioredis") ? ` (${project.name})` : ""}`
@@ -28,9 +34,15 @@ export default class ProgressReporter implements Reporter {
   readonly #output = new Map<string | undefined, string>()
   readonly #running = new Map<string, number>()
   readonly #seconds = new Map<string, number>()
+  readonly #watchdogs = new Map<string, NodeJS.Timeout>()
+  #vitest: Vitest | undefined
   #passed = 0
   #files = 0
   #timer: NodeJS.Timeout | undefined
+
+  onInit(vitest: Vitest): void {
+    this.#vitest = vitest
+  }
 
   onTestRunStart(specifications: ReadonlyArray<TestSpecification>): void {
     this.#files = specifications.length
@@ -42,6 +54,15 @@ export default class ProgressReporter implements Reporter {
 
   onTestModuleQueued(module: TestModule): void {
     this.#running.set(labelOf(module), performance.now())
+    if (maxSilence === Infinity) return
+    this.#watchdogs.set(labelOf(module), setTimeout(() => this.#endHungRun(module), maxSilence).unref())
+  }
+
+  onTestCaseResult(test: TestCase): void {
+    const file = labelOf(test.module)
+    this.#watchdogs.get(file)?.refresh()
+    const { errors = [], state } = test.result()
+    if (state === "failed") this.#fail(`${file} > ${test.fullName}`, errors, test.id)
   }
 
   onUserConsoleLog({ content, taskId }: UserConsoleLog): void {
@@ -52,16 +73,16 @@ export default class ProgressReporter implements Reporter {
     const file = labelOf(module)
     this.#seconds.set(file, (performance.now() - (this.#running.get(file) ?? performance.now())) / 1000)
     this.#running.delete(file)
+    clearTimeout(this.#watchdogs.get(file))
     // A file that does not load, or a hook that throws, fails outside any test.
     if (module.errors().length > 0) this.#fail(file, module.errors(), module.id)
     for (const suite of module.children.allSuites()) {
       if (suite.errors().length > 0) this.#fail(`${file} > ${suite.fullName}`, suite.errors(), suite.id)
     }
     for (const test of module.children.allTests()) {
-      const { errors = [], state } = test.result()
+      const { state } = test.result()
       if (state === "passed") this.#passed++
-      else if (state === "failed") this.#fail(`${file} > ${test.fullName}`, errors, test.id)
-      else this.#skipped.push(`${file} > ${test.fullName}`)
+      else if (state !== "failed") this.#skipped.push(`${file} > ${test.fullName}`)
     }
   }
 
@@ -75,6 +96,18 @@ export default class ProgressReporter implements Reporter {
     console.log(this.#progress())
     const slowest = [...this.#seconds].sort(([, a], [, b]) => b - a).slice(0, 3).filter(([, seconds]) => seconds >= 3)
     for (const [file, seconds] of slowest) console.log(`  slowest: ${file} (${seconds.toFixed(0)} s)`)
+    this.#writeResults()
+  }
+
+  // The blocked worker can't be asked to skip its test, so the whole run ends.
+  #endHungRun(module: TestModule): void {
+    const message = `A test blocks its thread: the file has reported nothing for ${maxSilence / 1000} seconds.`
+    this.#fail(labelOf(module), [{ message }], module.id)
+    this.#writeResults()
+    void this.#vitest!.exit(true)
+  }
+
+  #writeResults(): void {
     const results: Results = { passed: this.#passed, failures: this.#failures, skipped: this.#skipped }
     writeFileSync(process.env["EFFECT_LOCK_RESULTS"]!, JSON.stringify(results))
   }
@@ -83,9 +116,7 @@ export default class ProgressReporter implements Reporter {
     const output = this.#output.has(id) ? [`Output:\n${this.#output.get(id)}`] : []
     const reason = [...errors.map(showError), ...output].join("\n")
     this.#failures.push({ name, reason })
-    // At full size, the report at the end may be hours away.
-    const shown = "EFFECT_LOCK_FULL" in process.env ? reason : errors[0]?.message?.split("\n")[0]?.slice(0, 200)
-    console.log(`FAILED ${name}\n    ${shown}`)
+    printFailure({ name, reason })
   }
 
   #progress(): string {

@@ -2,7 +2,7 @@
 import { spawn } from "node:child_process"
 import { once } from "node:events"
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs"
-import { tmpdir } from "node:os"
+import { availableParallelism, tmpdir } from "node:os"
 import * as path from "node:path"
 import { root } from "../setup/dependencies.mjs"
 import type { Results } from "../steps.ts"
@@ -52,3 +52,19 @@ export const vitest = async ({ args, env, files, label, repository = root }: Run
     failures: all.map(({ name, reason }) => ({ name: label === undefined ? name : `[${label}] ${name}`, reason }))
   }
 }
+
+/** After how many milliseconds a unit test counts as hung. The slowest takes a few seconds on an idle machine. */
+const unitTestTimeout = 90_000
+
+/** Runs unit tests. They never wait, so they get one worker for each core, and a hang is reported soon. */
+export const unitTests = (run: Run): Promise<Results> =>
+  vitest({
+    ...run,
+    args: [
+      ...run.args.some((arg) => arg.startsWith("--maxWorkers")) ? [] : [`--maxWorkers=${availableParallelism()}`],
+      `--testTimeout=${unitTestTimeout}`,
+      `--hookTimeout=${unitTestTimeout}`,
+      ...run.args
+    ],
+    env: { ...run.env, EFFECT_LOCK_MAX_SILENCE: String(unitTestTimeout + 20_000) }
+  })

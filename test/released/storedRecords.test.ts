@@ -1,15 +1,13 @@
-/** This version reads the data that released versions left on servers, in fences and in marks, and the reverse. */
+/** This version reads the data that released versions left on servers, in fences and in marks. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, readFileSync } from "node:fs"
 import * as path from "node:path"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
-import { sized } from "../support/size.ts"
-import { reserved } from "./partRecords.ts"
-import { capture, captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
+import { captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
 import { testbeds } from "./stores.ts"
-import { isEarly, present, released, startVersion } from "./versions.ts"
+import { present, released, startVersion } from "./versions.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
@@ -62,32 +60,3 @@ it.live("this version reads a job's last success that it has stored, and a chang
       "job, failed, after a success: at minute 61 the last success is undefined, not -60"
     ])
   }))
-
-// As after a deployment that is rolled back.
-for (const [commit, folder] of released("records").filter(([commit]) => !isEarly(commit))) {
-  describe(`data written by this version, read by ${commit}`, { concurrent: true }, () => {
-    const old = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
-
-    for (const { isInstalled, scheme, store } of sized({ whole: testbeds, sample: [] })) {
-      it.live.skipIf(!isInstalled)(
-        `on ${scheme}, locks in every state keep their meaning`,
-        () =>
-          Effect.gen(function*() {
-            const records = yield* Effect.scoped(Effect.gen(function*() {
-              return yield* capture(yield* version, yield* store)
-            }))
-            // On a busy machine a reservation is over before it is read.
-            const parts = Object.fromEntries(
-              Object.entries(records.parts ?? {}).filter(([key]) => !key.includes(reserved))
-            )
-            assert.deepStrictEqual(yield* complaintsAbout(yield* old, yield* store, { ...records, parts }), [])
-          })
-      )
-    }
-
-    it.live("fence marks, HTTP headers, the marks of Once and what a job stores keep their meaning", () =>
-      Effect.gen(function*() {
-        assert.deepStrictEqual(yield* complaintsAboutNotes(yield* old, yield* captureNotes(yield* version)), [])
-      }))
-  })
-}

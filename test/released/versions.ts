@@ -1,19 +1,30 @@
 /** Lists the released versions in this folder, and starts worker processes for them and for this version. */
 import { Deferred, Effect, Stream } from "effect"
-import { existsSync, readdirSync } from "node:fs"
+import { existsSync } from "node:fs"
 import { createRequire } from "node:module"
 import * as path from "node:path"
+import { type Choice, releasedFolders } from "../../scripts/setup/releasedVersions.ts"
 import { start } from "../stress/process/children.ts"
 import type { Answers, Commands, Reply } from "./workerProtocol.ts"
 
 /** The folder from which this version of the package resolves. */
 export const present = path.join(import.meta.dirname, "../..")
 
-/** The folders of the released versions, by commit, that have this file. */
-export const released = (file: string): ReadonlyArray<readonly [commit: string, folder: string]> =>
-  readdirSync(import.meta.dirname, { withFileTypes: true })
-    .filter((entry) => entry.isDirectory() && existsSync(path.join(import.meta.dirname, entry.name, file)))
-    .map(({ name }) => [name, path.join(import.meta.dirname, name)] as const)
+/** A released version. */
+export type Released = readonly [commit: string, folder: string]
+
+const withCommits = (choice: Choice): ReadonlyArray<Released> =>
+  releasedFolders(choice).map((folder) => [path.basename(folder), folder])
+
+/** The released versions whose folders have this file. */
+export const released = (file: string): ReadonlyArray<Released> =>
+  withCommits("all").filter(([, folder]) => existsSync(path.join(folder, file)))
+
+/** The versions that a `*.live.test.ts` runs beside this one: the latest in `npm test`, the older in `test:faults`. */
+export const live: ReadonlyArray<Released> = withCommits(process.env["EFFECT_LOCK_RELEASED"] as Choice ?? "all")
+
+/** Whether this is the latest released version. */
+export const isLatest = (commit: string): boolean => withCommits("latest").some(([latest]) => latest === commit)
 
 /** Whether that version has a module. */
 export const has = (folder: string, module: string): boolean => {

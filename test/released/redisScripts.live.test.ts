@@ -21,13 +21,13 @@ import {
 import { isInstalled, visitor } from "../backends/redis/redisLocks.ts"
 import type { ScriptTexts } from "../stress/simulation/redis/testbed.ts"
 import { redisServer } from "../support/servers/RedisServer.ts"
-import { isBeforeStatus, released } from "./versions.ts"
+import { isBeforeStatus, live } from "./versions.ts"
 
 const steps = 1000
 
 /**
  * The scripts that a released version sends to a new server. Its package does not export them. Those that it sends only
- * in the background stay this version's; `redisQueue.test.ts` runs beside the released confirmation of a queue entry.
+ * in the background stay this version's; `redisQueue.live.test.ts` runs beside the released confirmation of a queue entry.
  */
 const scriptsOf = Effect.fnUntraced(function*(folder: string) {
   const found = createRequire(path.join(folder, "package.json"))
@@ -85,8 +85,8 @@ const transcript = Effect.fnUntraced(function*(withParts: boolean, textsForStep:
 })
 
 describe.skipIf(!isInstalled("redis-server"))("the Lua scripts beside those of a released version", () => {
-  // Earlier versions lack some of the scripts. `mixedVersions.test.ts` runs beside them too.
-  for (const [commit, folder] of released("package-lock.json").filter(([commit]) => !isBeforeStatus(commit))) {
+  // Earlier versions lack some of the scripts. `mixedVersions.live.test.ts` runs beside them too.
+  for (const [commit, folder] of live.filter(([commit]) => !isBeforeStatus(commit))) {
     it.live.each([false, true])(
       `the scripts of ${commit} and of this version are interchangeable (with parts: %s)`,
       (withParts) =>

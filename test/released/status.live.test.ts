@@ -10,7 +10,7 @@ import { connect } from "../support/connect.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { nats } from "../support/servers/stores.ts"
 import { urls } from "../support/servers/urls.ts"
-import { isBeforeStatus, isEarly, present, released, startVersion } from "./versions.ts"
+import { isBeforeStatus, isEarly, live, present, startVersion } from "./versions.ts"
 
 const testbeds = [
   ...urls.filter(({ scheme }) => scheme === "redis" || scheme === "postgres"),
@@ -36,7 +36,7 @@ const known = ({ reservation, waiters }: Status.Status) => [
 const wanting = (status: Status.Status, permits: number) =>
   known(status).find(({ part }) => Option.getOrUndefined(part)?.permits === permits)
 
-for (const [commit, folder] of released("package-lock.json").filter(([commit]) => !isEarly(commit))) {
+for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
   describe(`the status of a lock shared with ${commit}`, () => {
     for (const { isInstalled, scheme, url: start } of testbeds) {
       it.live.skipIf(!isInstalled)(

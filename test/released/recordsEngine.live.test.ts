@@ -11,7 +11,7 @@ import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { chance } from "../../src/testing/simulation/World.ts"
 import { sized } from "../support/size.ts"
-import { isEarly, released } from "./versions.ts"
+import { isEarly, live } from "./versions.ts"
 
 const ours = { effect: Effects, records: Records }
 
@@ -143,7 +143,7 @@ const playBeside = async (theirs: typeof ours): Promise<void> => {
   assert.isAbove(Math.min(stampsRenewedByOld, successorsOfOld, clocks), 0)
 }
 
-for (const [commit, folder] of released("package-lock.json").filter(([commit]) => !isEarly(commit))) {
+for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
   const theirs = await versionIn(folder)
   it(`${commit} and this version respect each other's leases for their ttl, and take over the expired ones`, () =>
     playBeside(theirs))

@@ -3,12 +3,12 @@ import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
-import { present, released, startVersion } from "./versions.ts"
+import { live, present, startVersion } from "./versions.ts"
 
 const started = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const here = started(present)
 
-for (const [commit, folder] of released("records/notes.json")) {
+for (const [commit, folder] of live) {
   describe(`the marks of ${commit} and of this version`, () => {
     const there = started(folder)
 

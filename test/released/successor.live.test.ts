@@ -9,14 +9,14 @@ import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { sized } from "../support/size.ts"
 import { maxTries } from "./partRecords.ts"
 import { isTried, recordStores } from "./recordStores.ts"
-import { isEarly, present, released, startVersion, type Version } from "./versions.ts"
+import { isEarly, live, present, startVersion, type Version } from "./versions.ts"
 import type { Commands } from "./workerProtocol.ts"
 
 const start = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const long = 600_000
 
 const waiter = start(present)
-const older = released("records").filter(([commit]) => !isEarly(commit))
+const older = live.filter(([commit]) => !isEarly(commit))
 const holders = sized({ whole: [...older, ["this version", present] as const], sample: older })
   .map(([name, folder]) => ({ name, version: start(folder) }))
 const stores = recordStores.filter(({ scheme, server }) =>

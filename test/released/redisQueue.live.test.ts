@@ -6,7 +6,7 @@ import { confirmationTtl } from "../../src/backends/redis/lua/queueExpiry.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
 import { isInstalled, recordWakeUps, refused, start, until, verbsWithin } from "../backends/redis/redisLocks.ts"
 import { startNode } from "../backends/redis/singleNodeCluster.ts"
-import { has, isBeforeStatus, released, startVersion } from "./versions.ts"
+import { has, isBeforeStatus, live, startVersion } from "./versions.ts"
 
 const queue = "lock::{k}:q"
 const reading = { part: reader, ttl: Duration.hours(1) }
@@ -15,7 +15,7 @@ describe.skipIf(!isInstalled("redis-server"))(
   "a Redis queue shared with a released version",
   { concurrent: true },
   () => {
-    for (const [commit, folder] of released("package-lock.json")) {
+    for (const [commit, folder] of live) {
       if (!has(folder, "effect-lock/fromUrl") || !isBeforeStatus(commit)) continue
       it.live(`a waiter of ${commit} keeps its place between two that lapse, and passes the lock on`, () =>
         Effect.gen(function*() {
@@ -46,7 +46,7 @@ describe.skipIf(!isInstalled("redis-server"))(
         }))
     }
 
-    for (const [commit, folder] of released("package-lock.json").filter(([commit]) => !isBeforeStatus(commit))) {
+    for (const [commit, folder] of live.filter(([commit]) => !isBeforeStatus(commit))) {
       it.live(`${commit} and this version wake each other on a Cluster of one node behind a plain URL`, () =>
         Effect.gen(function*() {
           const { open, server: { port, url }, visitor: { call } } = yield* startNode(0, 16_383)

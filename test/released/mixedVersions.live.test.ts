@@ -5,7 +5,6 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
-import * as path from "node:path"
 import { dialectOf } from "../../src/backends/sql/pool/client.ts"
 import * as Schema from "../../src/backends/sql/table/schema.ts"
 import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
@@ -31,7 +30,7 @@ import {
 } from "./scenarios.ts"
 import { databaseOf } from "./stores.ts"
 import { later } from "./tables.ts"
-import { has, isBeforeStatus, isEarly, present, released, startVersion, type Version } from "./versions.ts"
+import { has, isBeforeStatus, isEarly, isLatest, live, present, startVersion, type Version } from "./versions.ts"
 
 interface Testbed {
   readonly scheme: string
@@ -109,12 +108,11 @@ const grow = ({ ttl, url }: Parameters<Scenario>[0]) => {
   return Effect.delay(Effect.scoped(migrated), ttl / 2)
 }
 
-const pairs = released("package-lock.json").filter(([, folder]) => has(folder, "effect-lock/fromUrl")).map(
+const pairs = live.filter(([, folder]) => has(folder, "effect-lock/fromUrl")).map(
   ([commit, folder]) => {
-    // The sample leaves the servers without parts to the early version.
-    const testbeds = isEarly(commit)
-      ? common
-      : [...sized({ whole: common, sample: common.filter((testbed) => sharing.includes(testbed)) }), ...stores]
+    // The sample leaves the servers without parts to the early version and the latest.
+    const sample = isLatest(commit) ? common : common.filter((testbed) => sharing.includes(testbed))
+    const testbeds = isEarly(commit) ? common : [...sized({ whole: common, sample }), ...stores]
     /** The servers on which both versions have parts. */
     const shared = isEarly(commit) ? [] : [...sharing, ...stores, ...isBeforeStatus(commit) ? [] : [cluster]]
     // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
@@ -246,20 +244,20 @@ describe("a released version beside this one", { concurrent: true }, () => {
   }
 
   // This version has smaller tokens and treats later versions as other software. Only exclusion is promised for it.
-  const first = "56c3c74"
-
-  it.live(`${first} and this version leave each other's locks alone on Kubernetes`, () =>
-    Effect.gen(function*() {
-      const [one, other] = yield* startBoth(first, path.join(import.meta.dirname, first))
-      const at = { url: (yield* kubernetesServer()).url, ttl: 6000 }
-      const both = yield* Effect.all([keepsLock(at, one!, other!), keepsLock(at, other!, one!)], { concurrency: 2 })
-      assert.deepStrictEqual(both.flatMap(({ complaints }) => complaints), [])
-    }))
+  for (const [first, folder] of live.filter(([commit]) => commit === "56c3c74")) {
+    it.live(`${first} and this version leave each other's locks alone on Kubernetes`, () =>
+      Effect.gen(function*() {
+        const [one, other] = yield* startBoth(first, folder)
+        const at = { url: (yield* kubernetesServer()).url, ttl: 6000 }
+        const both = yield* Effect.all([keepsLock(at, one!, other!), keepsLock(at, other!, one!)], { concurrency: 2 })
+        assert.deepStrictEqual(both.flatMap(({ complaints }) => complaints), [])
+      }))
+  }
 })
 
 // These run after the others, whose doubles keep this process busy. On PostgreSQL its waiters would fall back to polling.
-describe("a released version without parts beside parts of this one", () => {
-  for (const { commit, versions } of pairs.filter(({ commit }) => isBeforeStatus(commit))) {
+for (const { commit, versions } of pairs.filter(({ commit }) => isBeforeStatus(commit))) {
+  describe("a released version without parts beside parts of this one", () => {
     const testbeds = isEarly(commit) ? [...sharing, ...sized({ whole: [cluster], sample: [] })] : [cluster]
     for (const { isInstalled, scheme, url } of testbeds) {
       for (const { name, run } of besideParts) {
@@ -270,5 +268,5 @@ describe("a released version without parts beside parts of this one", () => {
           }), { concurrent: true })
       }
     }
-  }
-})
+  })
+}

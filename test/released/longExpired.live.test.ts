@@ -13,7 +13,7 @@ import { withClockAhead } from "../support/clockAhead.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
 import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
-import { has, released, startVersion } from "./versions.ts"
+import { has, live, startVersion } from "./versions.ts"
 
 const [key, ttl, day] = ["k", 600_000, 86_400_000]
 
@@ -33,7 +33,7 @@ const tryOnce = <E, R>(backend: Effect.Effect<LockBackend["Service"], E, R>, own
     Effect.provide([FetchHttpClient.layer, NodeServices.layer])
   )
 
-for (const [commit, folder] of released("records")) {
+for (const [commit, folder] of live) {
   describe(`a holder of ${commit}`, () => {
     const version = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
     const holder = (url: string, verb: "tryAcquire" | "renew", handle = "") =>

@@ -1,0 +1,40 @@
+/** A released version reads the data that this one has left, as after a deployment that is rolled back. */
+import { NodeServices } from "@effect/platform-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { oncePerFile } from "../support/servers/oncePerFile.ts"
+import { sized } from "../support/size.ts"
+import { reserved } from "./partRecords.ts"
+import { capture, captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
+import { testbeds } from "./stores.ts"
+import { isEarly, live, present, startVersion } from "./versions.ts"
+
+const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
+
+for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
+  describe(`data written by this version, read by ${commit}`, { concurrent: true }, () => {
+    const old = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
+
+    for (const { isInstalled, scheme, store } of sized({ whole: testbeds, sample: [] })) {
+      it.live.skipIf(!isInstalled)(
+        `on ${scheme}, locks in every state keep their meaning`,
+        () =>
+          Effect.gen(function*() {
+            const records = yield* Effect.scoped(Effect.gen(function*() {
+              return yield* capture(yield* version, yield* store)
+            }))
+            // On a busy machine a reservation is over before it is read.
+            const parts = Object.fromEntries(
+              Object.entries(records.parts ?? {}).filter(([key]) => !key.includes(reserved))
+            )
+            assert.deepStrictEqual(yield* complaintsAbout(yield* old, yield* store, { ...records, parts }), [])
+          })
+      )
+    }
+
+    it.live("fence marks, HTTP headers, the marks of Once and what a job stores keep their meaning", () =>
+      Effect.gen(function*() {
+        assert.deepStrictEqual(yield* complaintsAboutNotes(yield* old, yield* captureNotes(yield* version)), [])
+      }))
+  })
+}
