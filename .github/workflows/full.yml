@@ -1,0 +1,25 @@
+name: full
+
+on:
+  schedule:
+    - cron: "43 2 * * 6"
+  workflow_dispatch:
+
+permissions: {}
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    # The run takes up to about two hours on 2 cores. GitHub allows six.
+    timeout-minutes: 300
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+      - uses: ./.github/actions/micromamba
+      - run: npm run test:full
