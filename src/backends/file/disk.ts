@@ -80,18 +80,26 @@ export const readMtime = (store: FileStore, path: string): Effect.Effect<number 
     (info) => info === undefined ? Effect.undefined : knownMtime(info)
   )
 
-/** A record's content and mtime, read through one file descriptor; `undefined` if there is no such record. */
+/**
+ * A record's content and mtime, read through one file descriptor; `undefined` if there is no such record.
+ *
+ * While Node's threads are busy, each call in a row waits for a thread again, and a renewal could time out. So the
+ * content and the mtime are read concurrently, and the file is closed in the background.
+ */
 export const read = (
   store: FileStore,
   path: string
 ): Effect.Effect<{ readonly text: string; readonly mtime: number } | undefined, FileFailure> => {
   const readFile = Effect.gen(function*() {
     const file = yield* store.fs.open(path, { flag: "r" })
-    const mtime = yield* knownMtime(yield* file.stat)
-    const bytes = yield* file.readAlloc(FileRecord.maxBytes)
-    return { mtime, text: Option.isSome(bytes) ? new TextDecoder().decode(bytes.value) : "" }
+    const [info, bytes] = yield* Effect.zip(file.stat, file.readAlloc(FileRecord.maxBytes), { concurrent: true })
+    return { mtime: yield* knownMtime(info), text: Option.isSome(bytes) ? new TextDecoder().decode(bytes.value) : "" }
   })
-  return orElseMissing(Effect.scoped(readFile), undefined)
+  return Effect.acquireUseRelease(
+    Scope.make(),
+    (opened) => orElseMissing(Scope.provide(readFile, opened), undefined),
+    (opened) => inBackground(store, Scope.close(opened, Exit.void))
+  )
 }
 
 /**

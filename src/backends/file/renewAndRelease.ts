@@ -32,6 +32,9 @@ import * as FileRecord from "./record.ts"
  *
  * It first checks that the lease may still be renewed, so that a refused renewal does not delay the expiry. It checks
  * again after the write, because the lock may have been broken or taken over meanwhile.
+ *
+ * It waits for four file calls in a row. Keep that number low: each call waits for one of Node's threads, which the
+ * holder's own work may keep busy, and all four must fit into one `operationTimeout`.
  */
 export const renew = Effect.fnUntraced(function*(
   store: FileStore,
@@ -41,13 +44,12 @@ export const renew = Effect.fnUntraced(function*(
   const { key, ownerId } = request
   const handle = handleOf(ownerId, request.handle)
   const directory = yield* directoryOf(store, key)
-  const listing = yield* list(store, directory)
   const lost = Effect.suspend(() => whyLost(store, directory, key, ownerId))
   if (handle === undefined || owner.givenUp) return yield* lost
   const { generation } = handle
+  const [listing, file] = yield* concurrently(list(store, directory), read(store, pathOf(store, directory, generation)))
   if (listing.generations[0] !== generation || FileNames.isDrainedOrBroken(listing, generation)) return yield* lost
   const clock = yield* Clock.Clock
-  const file = yield* read(store, pathOf(store, directory, generation))
   if (file === undefined || file.mtime === 0) return yield* lost
   const decoded = FileRecord.decode(file.text)
   if (decoded._tag !== "Record" || !belongsTo(decoded.record, store, key, ownerId)) return yield* lost

@@ -49,8 +49,14 @@ export const decode = (encoded: string): string | undefined => {
 export const fileName = (kind: string, text: string, maxLength = maxEncodedLength): Effect.Effect<string> => {
   const encoded = encode(text)
   if (encoded.length <= maxLength) return Effect.succeed(`${kind}-${encoded}`)
-  return Effect.map(
-    Effect.promise(() => globalThis.crypto.subtle.digest("SHA-256", utf8.encode(text))),
-    (digest) => `${kind}h-${Hex.encode(new Uint8Array(digest))}`
-  )
+  return Effect.map(sha256(utf8.encode(text)), (digest) => `${kind}h-${Hex.encode(digest)}`)
+}
+
+// Prefers `node:crypto`, which not every runtime has. On Node, Web Crypto waits for a thread of the pool, so a program
+// that keeps those threads busy would delay each renewal of a long key.
+const sha256 = (bytes: Uint8Array<ArrayBuffer>): Effect.Effect<Uint8Array> => {
+  const nodeCrypto = globalThis.process?.getBuiltinModule?.("node:crypto")
+  return nodeCrypto === undefined
+    ? Effect.promise(() => globalThis.crypto.subtle.digest("SHA-256", bytes).then((digest) => new Uint8Array(digest)))
+    : Effect.sync(() => nodeCrypto.createHash("sha256").update(bytes).digest())
 }
