@@ -29,9 +29,9 @@ export const make = (asyncFs: FileSystem.FileSystem): Effect.Effect<Calls, Misco
 // internal
 // -----------------------------------------------------------------------------
 
-// Every lock operation lists a directory. Yield before every eighth listing, so that synchronous calls can't starve the
-// event loop. Yielding before every listing would make taking a free lock a third slower.
-const listingsPerYield = 8
+// Every attempt and renewal lists a directory. Yield before every fourth listing, so that synchronous calls can't
+// starve the event loop. Yielding before every listing would make taking a free lock slower.
+const listingsPerYield = 4
 
 const yieldEvery = (times: number): Effect.Effect<void> => {
   let count = 0

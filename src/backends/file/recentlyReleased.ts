@@ -25,7 +25,7 @@ export const maxEntries = 1024
 /** An empty cache. */
 export const make = (): RecentlyReleased => new BoundedMap(maxEntries)
 
-/** Remembers that this process has just released a lock, whose latest record has the number `generation`. */
+/** Remembers that this process has just released its record of a lock, which has the number `generation`. */
 export const add = (self: RecentlyReleased, directory: string, generation: string, at: Lease.Stamp): void => {
   const before = self.get(directory)
   self.remember(directory, {

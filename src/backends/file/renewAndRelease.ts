@@ -83,7 +83,9 @@ export const release = Effect.fnUntraced(function*(
     if (handle === undefined) return "NotHeld"
     const { closedFor } = request
     if (closedFor !== undefined && (yield* startCooldown(store, request, handle, closedFor, owner))) return "Released"
-    return yield* releaseGrant(store, directory, handle, owner)
+    const mayBeHeld = request.ignoresReply === true || (yield* holdsLock(store, directory, handle))
+    const isMarked = yield* releaseGrant(store, directory, handle, owner)
+    return mayBeHeld && isMarked ? "Released" : "NotHeld"
   }
   const listing = yield* list(store, directory)
   let answer: "Released" | "NotHeld" = "NotHeld"
@@ -151,23 +153,31 @@ const whyLost = (
     return taken ? { _tag: "Lost", reason: "Taken" } : gone
   })
 
-// Releases the record that `handle` names. Older records need no release: they had all ended when this one was granted.
+// Releases the record that `handle` names, and returns false if that record is gone. Older records need no release:
+// they had all ended when this one was granted.
 const releaseGrant = Effect.fnUntraced(function*(
   store: FileStore,
   directory: string,
-  handle: FileNames.Handle,
+  { generation }: FileNames.Handle,
   owner: OwnerState
-): Effect.fn.Return<"Released" | "NotHeld", FileFailure> {
-  const path = pathOf(store, directory, handle.generation)
-  // Check whether we still hold the lock, to choose between the replies `Released` and `NotHeld`.
+): Effect.fn.Return<boolean, FileFailure> {
   const at = yield* stamp
-  const [listing, mtime] = yield* concurrently(list(store, directory), readMtime(store, path))
-  const held = isHeld(listing, handle, mtime, yield* Clock.currentTimeMillis)
-  if (held === undefined) return "NotHeld"
   owner.hasWritten = true
-  if (!(yield* markReleased(store, path)) || !held) return "NotHeld"
-  RecentlyReleased.add(store.released, directory, handle.generation, at)
-  return "Released"
+  if (!(yield* markReleased(store, pathOf(store, directory, generation)))) return false
+  // Another process may have a newer record by now. The next attempt then loses (invariant 2 of `acquire.ts`).
+  RecentlyReleased.add(store.released, directory, generation, at)
+  return true
+})
+
+// Reads whether a grant still holds its lock. That only chooses between the replies `Released` and `NotHeld`.
+const holdsLock = Effect.fnUntraced(function*(
+  store: FileStore,
+  directory: string,
+  handle: FileNames.Handle
+): Effect.fn.Return<boolean, FileFailure> {
+  const path = pathOf(store, directory, handle.generation)
+  const [listing, mtime] = yield* concurrently(list(store, directory), readMtime(store, path))
+  return isHeld(listing, handle, mtime, yield* Clock.currentTimeMillis) === true
 })
 
 // Whether a grant still holds its lock; `undefined` if its record is gone or already released.

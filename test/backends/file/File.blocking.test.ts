@@ -133,7 +133,7 @@ describe("a blocking layer", () => {
       assert.lengthOf(flushes.mock.calls, 3)
     }))
 
-  // A lock is two listings or more. Every eighth waits for the event loop, and 32 operations run at once.
+  // A lock is one listing or more. Every fourth waits for the event loop, and 32 operations run at once.
   for (const [callers, rounds, allowed] of [[1, 30, 8], [100, 4, 8 * 32]] as const) {
     it.live(`the event loop keeps running while ${callers} promises lock in a loop`, () =>
       Effect.gen(function*() {

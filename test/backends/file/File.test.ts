@@ -13,7 +13,7 @@ import {
   Scope,
   Stream
 } from "effect"
-import { withLock } from "effect-lock"
+import { LockBackend, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { createHash } from "node:crypto"
 import { readdirSync, readlinkSync } from "node:fs"
@@ -21,6 +21,7 @@ import type { FileRecord } from "../../../src/backends/file/record.ts"
 import * as File from "../../../src/layers/File.ts"
 import type { LockBackendError } from "../../../src/LockError.ts"
 import {
+  budget,
   disk,
   failing,
   failure,
@@ -862,6 +863,38 @@ describe("the layer", () => {
       steps.length = 0
       grantOf(yield* ours.tryAcquire("e"))
       assert.deepStrictEqual(withoutRemoval(steps), ["readDirectory", "stat", "link", "readDirectory"])
+    }))
+
+  it.effect("a repeated free lock makes seven calls by path, and its release reads nothing", () =>
+    Effect.gen(function*() {
+      const directory = yield* start
+      const steps: Array<string> = []
+      const { service } = yield* open(directory, { fs: intercepted((method) => void steps.push(method)) })
+      const lockOnce = Effect.gen(function*() {
+        yield* Effect.scoped(withLock("k", { ...patient, awaitRelease: true }))
+        yield* settled(`${directory}/tmp`, ({ length }) => length === 0)
+        yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1)
+      }).pipe(Effect.provideService(LockBackend, service))
+      yield* Effect.repeat(lockOnce, { times: 2 })
+      steps.length = 0
+      yield* lockOnce
+      assert.sameMembers(steps, ["open", "utimes", "link", "remove", "readDirectory", "remove", "utimes"])
+    }))
+
+  it.effect("a release that reads nothing does not let its process take the lock from the next holder", () =>
+    Effect.gen(function*() {
+      const directory = yield* start
+      const ours = yield* open(directory)
+      // The old records stay, as they do until the next holder's cleanup has run.
+      const others = yield* open(directory, failing((method) => method === "remove", failure("EIO")))
+      yield* ours.release("a", grantOf(yield* ours.tryAcquire("a")).handle)
+      const { handle } = grantOf(yield* ours.tryAcquire("b"))
+      yield* TestClock.adjust(1000)
+      grantOf(yield* others.tryAcquire("c"))
+      const request = { key: "k", ownerId: "b", handle: Option.some(handle), unanswered: false, budget }
+      yield* ours.service.release({ ...request, ignoresReply: true })
+      assert.strictEqual(holderOf(yield* ours.tryAcquire("d")), "c")
+      assert.strictEqual(yield* ours.service.release(request), "NotHeld")
     }))
 
   it.live("layerConfig reads the options from configuration", () =>

@@ -11,6 +11,7 @@ import * as RecentlyReleased from "../../../src/backends/file/recentlyReleased.t
 import * as RenewAndRelease from "../../../src/backends/file/renewAndRelease.ts"
 import * as Observations from "../../../src/backends/support/expiry/observations.ts"
 import * as Tombstones from "../../../src/backends/support/tombstones.ts"
+import { releaseRequest } from "../../../src/internal/lock/sending/releaseRequest.ts"
 import * as Lease from "../../../src/Lease.ts"
 import { type Answer, Disk, fileSystemOf, missing } from "./modelDisk.ts"
 
@@ -279,12 +280,12 @@ export class Process {
   /** Ends trust, then releases. */
   readonly release = Effect.suspend(() => this.giveBack())
 
-  private giveBack(closedFor?: Duration.Duration) {
+  private giveBack(closedFor?: number) {
     const { ownerId, store, world } = this
     const handle = Option.fromUndefinedOr(world.trusts.get(this.name)?.handle)
     world.trusts.delete(this.name)
     OwnerQueue.giveUp(store.queue, ownerId)
-    const request = { key: "k", ownerId, handle, unanswered: false, closedFor, budget: Duration.seconds(1) }
+    const request = releaseRequest({ key: "k", ownerId, part: undefined, unanswered: false }, handle, 1000, closedFor)
     return OwnerQueue.run(store.queue, ownerId, (owner) => RenewAndRelease.release(store, request, owner))
   }
 
@@ -292,7 +293,7 @@ export class Process {
   close(closedFor: number) {
     return Effect.suspend(() => {
       const until = this.world.monotonic + closedFor
-      return Effect.map(this.giveBack(Duration.millis(closedFor)), (reply) => {
+      return Effect.map(this.giveBack(closedFor), (reply) => {
         if (reply === "Released") this.world.closedUntil = until
         return reply
       })

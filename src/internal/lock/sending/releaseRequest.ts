@@ -23,7 +23,11 @@ export interface ReleaseTarget {
   readonly unanswered: boolean
 }
 
-/** Builds a request that frees the lock, or starts a cooldown if `closedFor` is given. Times are milliseconds. */
+/**
+ * Builds a request that frees the lock, or starts a cooldown if `closedFor` is given. Times are milliseconds.
+ *
+ * The reply only shows that the backend has answered: it may be `Released` for a lease that had already ended.
+ */
 export const releaseRequest = (
   { key, ownerId, part, unanswered }: ReleaseTarget,
   handle: Option.Option<string>,
@@ -36,5 +40,5 @@ export const releaseRequest = (
   }
   // Omit the handle after an unanswered attempt: that attempt may have arrived after the lease expired, and taken the
   // lock again under a handle that we don't know.
-  return { key, ownerId, part, handle: unanswered ? Option.none() : handle, unanswered, budget }
+  return { key, ownerId, part, handle: unanswered ? Option.none() : handle, unanswered, budget, ignoresReply: true }
 }
