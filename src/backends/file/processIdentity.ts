@@ -92,11 +92,14 @@ export const isDead = (
     self.bootId === other.bootId && self.host === other.host && self.pidNs === other.pidNs
   if (!comparable) return Effect.succeed(false)
   if (other.pid === self.pid) return Effect.succeed(other.startTime !== self.startTime)
-  return Effect.match(fs.readFileString(`/proc/${other.pid}/stat`), {
-    onFailure: isGone,
+  return Effect.matchEffect(fs.readFileString(`/proc/${other.pid}/stat`), {
+    // If `/proc` has been unmounted, every process seems gone, this one included.
+    onFailure: (error) =>
+      isGone(error) ? Effect.isSuccess(fs.readFileString("/proc/self/stat")) : Effect.succeed(false),
     onSuccess: (text) => {
       const found = parseStat(text)
-      return found !== undefined && found.pid === other.pid && (found.startTime !== other.startTime || found.ended)
+      const hasEnded = found?.pid === other.pid && (found.startTime !== other.startTime || found.ended)
+      return Effect.succeed(hasEnded)
     }
   })
 }

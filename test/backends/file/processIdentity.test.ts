@@ -72,8 +72,8 @@ describe("the identity of a process", () => {
   it.effect("isDead is true if the process is gone, another has its pid, or it is a zombie", () =>
     Effect.gen(function*() {
       const path = "/proc/20/stat"
-      assert(yield* isDead(machine({}), me, other))
-      assert(yield* isDead(machine({ [path]: failure("Unknown", "ESRCH") }), me, other))
+      assert(yield* isDead(machine(linux), me, other))
+      assert(yield* isDead(machine({ ...linux, [path]: failure("Unknown", "ESRCH") }), me, other))
       assert(yield* isDead(machine({ [path]: stat(20, { start: "4712" }) }), me, other))
       assert(yield* isDead(machine({ [path]: stat(20, { state: "Z", threads: 1 }) }), me, other))
       assert(yield* isDead(machine({}), me, { ...other, pid: me.pid }))
@@ -85,16 +85,18 @@ describe("the identity of a process", () => {
       assert(!(yield* isDead(machine({ [path]: stat(20) }), me, other)))
       assert(!(yield* isDead(machine({ [path]: stat(20, { state: "Z", threads: 3 }) }), me, other)))
       assert(!(yield* isDead(machine({ [path]: "garbage" }), me, other)))
-      assert(!(yield* isDead(machine({ [path]: failure("PermissionDenied", "EACCES") }), me, other)))
-      assert(!(yield* isDead(machine({ [path]: failure("Unknown", "EMFILE") }), me, other)))
-      assert(!(yield* isDead(machine({}), me, me)))
+      assert(!(yield* isDead(machine({ ...linux, [path]: failure("PermissionDenied", "EACCES") }), me, other)))
+      assert(!(yield* isDead(machine({ ...linux, [path]: failure("Unknown", "EMFILE") }), me, other)))
+      assert(!(yield* isDead(machine(linux), me, me)))
     }))
+
+  it.effect("isDead is false once /proc is unmounted", () => Effect.map(isDead(machine({}), me, other), assert.isFalse))
 
   it.effect("isDead is false across boots, hosts and namespaces, or if either start time is unknown", () =>
     Effect.gen(function*() {
       for (const change of [{ bootId: "boot-2" }, { host: "host-2" }, { pidNs: "ns-2" }, { startTime: "" }]) {
-        assert(!(yield* isDead(machine({}), me, { ...other, ...change })), JSON.stringify(change))
-        assert(!(yield* isDead(machine({}), { ...me, ...change }, other)), JSON.stringify(change))
+        assert(!(yield* isDead(machine(linux), me, { ...other, ...change })), JSON.stringify(change))
+        assert(!(yield* isDead(machine(linux), { ...me, ...change }, other)), JSON.stringify(change))
       }
     }))
 
