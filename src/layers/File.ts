@@ -18,8 +18,8 @@ import * as Acquire from "../backends/file/acquire.ts"
 import * as BackgroundCleanup from "../backends/file/backgroundCleanup.ts"
 import * as BlockingCalls from "../backends/file/blockingCalls.ts"
 import * as Directory from "../backends/file/directory.ts"
-import { directoryOf, type FileStore, joinPath, list, orElseMissing } from "../backends/file/disk.ts"
-import { type FileFailure, reasonOf, unapplied } from "../backends/file/errors.ts"
+import { directoryOf, type FileStore, joinPath, orElseMissing } from "../backends/file/disk.ts"
+import { type FileFailure, isForeignEntry, reasonOf, unapplied } from "../backends/file/errors.ts"
 import * as Expiry from "../backends/file/expiry.ts"
 import { checkFileSystem } from "../backends/file/fileSystemCheck.ts"
 import * as OwnerQueue from "../backends/file/ownerQueue.ts"
@@ -309,8 +309,8 @@ const implementation = (store: FileStore, options: Options): InnerOperations<Fil
   release: (request) => release(store, request),
   inspect: ({ key }) =>
     directoryOf(store, key).pipe(
-      Effect.flatMap((directory) => readHolder(store, directory, key)),
-      Effect.map((held) => held === undefined ? [] : [held.holder]),
+      Effect.flatMap((directory) => Expiry.readLock(store, directory, key)),
+      Effect.map(({ held }) => held === undefined ? [] : [held.holder]),
       Effect.mapError(unapplied)
     ),
   awaitTurn: ({ key }) => Effect.mapError(awaitTurn(store, key), unapplied),
@@ -358,24 +358,6 @@ const release = (
     )
   })
 
-const readHolder = (
-  store: FileStore,
-  directory: string,
-  key: string | undefined
-): Effect.Effect<Expiry.Held | undefined, FileFailure> =>
-  Effect.gen(function*() {
-    for (let round = 0; round < maxReads; round++) {
-      const listing = yield* list(store, directory)
-      const verdict = yield* Expiry.evaluate(store, { directory, listing, key, isAcquiring: false }, 0)
-      if (verdict._tag === "Held") return verdict
-      if (verdict._tag === "Free") return undefined
-    }
-    // Give up and report no holder: the lock changed hands each time we tried to read it.
-    return undefined
-  })
-
-const maxReads = 16
-
 // Lists the held locks, and skips directories that are not valid locks. A directory's name normally encodes the key.
 // Long keys are hashed instead, so they are read from the lock's file.
 const heldKeys = (store: FileStore, keyPrefix: string): Stream.Stream<LockBackend.HeldKey, FileFailure> =>
@@ -385,8 +367,8 @@ const heldKeys = (store: FileStore, keyPrefix: string): Stream.Stream<LockBacken
       Effect.gen(function*() {
         const key = name.startsWith("l-") ? decode(name.slice(2)) : undefined
         const held = yield* Effect.catchIf(
-          readHolder(store, store.path.join(store.locks, name), key),
-          (failure) => !reasonOf(failure).isRetryable,
+          Effect.map(Expiry.readLock(store, store.path.join(store.locks, name), key), ({ held }) => held),
+          isForeignEntry,
           () => Effect.undefined
         )
         const lockKey = key ?? held?.record?.key

@@ -54,7 +54,7 @@ import {
   remove,
   touch
 } from "./disk.ts"
-import type { FileFailure } from "./errors.ts"
+import { type FileFailure, filesKeepVanishing } from "./errors.ts"
 import * as Expiry from "./expiry.ts"
 import * as FileNames from "./fileNames.ts"
 import type { OwnerState } from "./ownerQueue.ts"
@@ -94,10 +94,12 @@ export const acquire = Effect.fnUntraced(function*(
     })
     if (attempt !== undefined) return attempt
   }
+  const latestSeen = new Set<string | undefined>()
   for (let round = 0; round < maxRounds && !owner.givenUp; round++) {
     const readAt = Lease.stamp(clock)
     const listing = yield* list(store, directory)
     const latest = listing.generations[0]
+    latestSeen.add(latest)
     const query = { directory, listing, key, isAcquiring: true }
     const verdict = yield* Expiry.evaluate(store, query, ttl)
     if (verdict._tag === "Changed") continue
@@ -125,7 +127,8 @@ export const acquire = Effect.fnUntraced(function*(
     if (attempt !== undefined) return attempt
     if (latest === undefined && round > maxRounds / 2) yield* checkRecordlessDirectory(store, directory)
   }
-  return refused(lastRefusal)
+  const wasHeld = lastRefusal !== heldByUnknown || latestSeen.size > 1
+  return wasHeld || owner.givenUp ? refused(lastRefusal) : yield* filesKeepVanishing(directory)
 })
 
 /**

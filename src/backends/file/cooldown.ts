@@ -11,7 +11,7 @@ import { closedBy, type ReleaseRequest } from "../../LockBackend.ts"
 import { stamp } from "../support/stamp.ts"
 import { addGeneration } from "./acquire.ts"
 import { directoryOf, type FileStore, list, markReleased, pathOf } from "./disk.ts"
-import type { FileFailure } from "./errors.ts"
+import { type FileFailure, filesKeepVanishing } from "./errors.ts"
 import * as Expiry from "./expiry.ts"
 import type { Handle } from "./fileNames.ts"
 import * as OwnerQueue from "./ownerQueue.ts"
@@ -55,7 +55,8 @@ export const startCooldown = (
         yield* markReleased(store, pathOf(store, directory, generation))
         return true
       }
-      return false
+      // The holder may still have the lock. Returning false would free that lock without its cooldown.
+      return yield* filesKeepVanishing(directory)
     }).pipe(Effect.ensuring(Effect.sync(() => {
       owner.hasWritten ||= cooldownOwner.hasWritten
     }))))

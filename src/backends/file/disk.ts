@@ -65,7 +65,12 @@ export const directoryOf = (store: FileStore, key: string): Effect.Effect<string
 export const pathOf = (store: FileStore, directory: string, generation: string): string =>
   joinPath(store, directory, FileNames.recordName(generation))
 
-/** Lists the files in a lock's directory. The listing is empty if the directory does not exist. */
+/**
+ * Lists the files in a lock's directory. The listing is empty if the directory does not exist.
+ *
+ * That holds even if the whole tree is missing, as after an unmount. The next contender creates the tree again and gets
+ * the lock, so a holder must stop at once, and not retry as in an outage.
+ */
 export const list = (store: FileStore, directory: string): Effect.Effect<FileNames.Listing, FileFailure> =>
   Effect.map(orElseMissing(store.fs.readDirectory(directory), []), FileNames.parse)
 

@@ -39,6 +39,20 @@ export const isNotFound = (failure: FileFailure): boolean =>
 export const isAlreadyExists = (failure: FileFailure): boolean =>
   isPlatformError(failure) && (failure.reason._tag === "AlreadyExists" || errorCode(failure) === "ENOTEMPTY")
 
+/** Whether a failure proves that an entry among the locks is none of ours: a file, a link, or another key's record. */
+export const isForeignEntry = (failure: FileFailure): boolean =>
+  isPlatformError(failure) ? ["ENOTDIR", "EISDIR", "ELOOP"].includes(errorCode(failure)) : failure._tag === "Protocol"
+
+/**
+ * The error of an operation that had to start again many times, although nobody took the lock meanwhile. A missing file
+ * usually means a lost race, but then the lock's newest record changes.
+ */
+export const filesKeepVanishing = (directory: string): Unreachable =>
+  new Unreachable({
+    detail: `a file of the lock in ${directory} was missing at every try, although nobody took the lock meanwhile: `
+      + "remove any broken symbolic link there, and keep cleaners of temporary files away"
+  })
+
 /** Converts an exception of the file watcher, which arrives as a defect, into a `Misconfigured` error. */
 export const reasonOfDefect = (defect: unknown): BackendReason => {
   const code = codeOf(defect)

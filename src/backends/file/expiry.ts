@@ -20,8 +20,8 @@ import { Protocol } from "../../LockError.ts"
 import { isLongExpired } from "../support/expiry/longExpired.ts"
 import * as Observations from "../support/expiry/observations.ts"
 import { stamp } from "../support/stamp.ts"
-import { type FileStore, pathOf, read, readMtime } from "./disk.ts"
-import type { FileFailure } from "./errors.ts"
+import { type FileStore, list, pathOf, read, readMtime } from "./disk.ts"
+import { type FileFailure, filesKeepVanishing } from "./errors.ts"
 import * as FileNames from "./fileNames.ts"
 import { isDead, isOfEarlierBoot, type ProcessIdentity } from "./processIdentity.ts"
 import * as FileRecord from "./record.ts"
@@ -105,9 +105,35 @@ export const evaluatePrevious = (
   return before === undefined ? Effect.succeed(released) : evaluateRecord(store, query, before, requestedTtl)
 }
 
+/** The file names in a lock's directory, and the lock's holder if it has one. */
+export interface LockState {
+  readonly listing: FileNames.Listing
+  readonly held: Held | undefined
+}
+
+/** Reads who holds a lock, for a caller that does not want to take it. Starts again if a record vanishes meanwhile. */
+export const readLock = Effect.fnUntraced(function*(
+  store: FileStore,
+  directory: string,
+  key: string | undefined
+): Effect.fn.Return<LockState, FileFailure> {
+  const latestSeen = new Set<string | undefined>()
+  for (let reads = 1;; reads++) {
+    const listing = yield* list(store, directory)
+    const verdict = yield* evaluate(store, { directory, listing, key, isAcquiring: false }, 0)
+    if (verdict._tag !== "Changed") return { listing, held: verdict._tag === "Held" ? verdict : undefined }
+    latestSeen.add(listing.generations[0])
+    if (reads < maxReads) continue
+    // A lock that has changed hands during the reads was free in between.
+    return latestSeen.size > 1 ? { listing, held: undefined } : yield* filesKeepVanishing(directory)
+  }
+})
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+const maxReads = 16
 
 const free = (expiredRecord: RecordTimes | undefined, damaged: boolean): Free => ({
   _tag: "Free",

@@ -108,11 +108,9 @@ export const breakLock = (
   Effect.gen(function*() {
     const { key } = request
     const directory = yield* directoryOf(store, key)
-    const listing = yield* Effect.mapError(list(store, directory), unapplied)
-    const evaluation = Expiry.evaluate(store, { directory, listing, key, isAcquiring: false }, 0)
-    const verdict = yield* Effect.mapError(evaluation, unapplied)
-    if (verdict._tag !== "Held" || verdict.holder.ownerId !== request.ownerId) return "NotHeld"
-    const { generation } = verdict
+    const { held, listing } = yield* Effect.mapError(Expiry.readLock(store, directory, key), unapplied)
+    if (held === undefined || held.holder.ownerId !== request.ownerId) return "NotHeld"
+    const { generation } = held
     const marked = yield* createMarker(
       store,
       store.path.join(directory, request.now ? FileNames.brokenName(generation) : FileNames.drainedName(generation))
