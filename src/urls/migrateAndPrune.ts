@@ -9,6 +9,7 @@ import type { SqlError } from "effect/sql/SqlError"
 import type { Dialect } from "../backends/sql/pool/client.ts"
 import { nodeFileSystem, nodePath } from "../backends/support/drivers/nodeFiles.ts"
 import { type BackendReason, type LockBackendError, Misconfigured, Unauthorized } from "../LockError.ts"
+import { localPathOf } from "./parsing/localPaths.ts"
 import type { Address } from "./parsing/parse.ts"
 import type { Scheme } from "./parsing/schemes.ts"
 import { text } from "./parsing/urlOptions.ts"
@@ -112,7 +113,7 @@ const pruneNonSql = (
       return Effect.gen(function*() {
         const platform = Layer.merge((yield* nodeFileSystem).layer, (yield* nodePath).layer)
         const File = yield* Effect.promise(() => import("../layers/File.ts"))
-        return yield* Effect.provide(File.prune({ directory: address.path, ...pruneOptions }), platform)
+        return yield* Effect.provide(File.prune({ directory: localPathOf(address), ...pruneOptions }), platform)
       })
     case "dynamodb":
       return Effect.gen(function*() {

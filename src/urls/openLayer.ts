@@ -6,6 +6,7 @@ import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
 import { nodeFileSystem, nodePath } from "../backends/support/drivers/nodeFiles.ts"
 import type { Misconfigured } from "../LockError.ts"
+import { localPathOf } from "./parsing/localPaths.ts"
 import type { Address } from "./parsing/parse.ts"
 import type { Scheme } from "./parsing/schemes.ts"
 import { type CommonOptions, duration, flag, type Locks, type Open, text, word } from "./parsing/urlOptions.ts"
@@ -36,7 +37,7 @@ const file: Open = (address, common) =>
     const { layer: paths } = yield* nodePath
     const File = yield* Effect.promise(() => import("../layers/File.ts"))
     const [durable, blocking] = [flag(address, "durable"), flag(address, "blocking")]
-    return File.layer({ directory: address.path, durable, blocking, ...common }).pipe(
+    return File.layer({ directory: localPathOf(address), durable, blocking, ...common }).pipe(
       Layer.provide([fileSystem, paths])
     )
   })

@@ -8,6 +8,7 @@ import { pgClient } from "../backends/support/drivers/pgClient.ts"
 import { mysqlClient, sqliteClient } from "../backends/support/drivers/sqlClients.ts"
 import type * as Sql from "../layers/Sql.ts"
 import { backendError, type Misconfigured } from "../LockError.ts"
+import { localPathOf } from "./parsing/localPaths.ts"
 import type { Address } from "./parsing/parse.ts"
 import {
   type CommonOptions,
@@ -99,7 +100,7 @@ export const mysqlClientOf = (address: Address, maxConnections = mysqlPoolSize(a
   })
 
 export const sqliteClientOf = (address: Address, busyTimeout: number): Client =>
-  Effect.map(sqliteClient, (SqliteClient) => SqliteClient.layer({ filename: address.path, busyTimeout }))
+  Effect.map(sqliteClient, (SqliteClient) => SqliteClient.layer({ filename: localPathOf(address), busyTimeout }))
 
 // -----------------------------------------------------------------------------
 // internal

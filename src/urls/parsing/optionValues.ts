@@ -4,6 +4,7 @@
 import * as Duration from "effect/Duration"
 import * as Redacted from "effect/Redacted"
 import { parseShortTime } from "../../internal/contract/timeUnits.ts"
+import { isAbsolutePath } from "./localPaths.ts"
 
 /**
  * The type of an option.
@@ -71,9 +72,9 @@ export const valueOf = (
     case "host or folder":
       return /^(\/.+|[^\s/,]+)$/.test(value) ? value : { allowed: "one host, or the directory of a socket" }
     case "path":
-      return value.startsWith("/") ? value : { allowed: "an absolute path" }
+      return isAbsolutePath(value) ? value : { allowed: "an absolute path" }
     case "path or system":
-      return value.startsWith("/") || value === "system" ? value : { allowed: "an absolute path, or system" }
+      return isAbsolutePath(value) || value === "system" ? value : { allowed: "an absolute path, or system" }
     case "http":
       return /^https?:\/\/[^@\s]+$/.test(value) ? value : { allowed: "an http: or https: URL without a password" }
     case "secret":
