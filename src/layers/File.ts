@@ -28,6 +28,7 @@ import * as Prune from "../backends/file/prune.ts"
 import * as RecentlyReleased from "../backends/file/recentlyReleased.ts"
 import * as RenewAndRelease from "../backends/file/renewAndRelease.ts"
 import { awaitTurn } from "../backends/file/watch.ts"
+import * as WindowsCalls from "../backends/file/windowsCalls.ts"
 import { type Backend, build, type InnerOperations } from "../backends/support/buildBackend.ts"
 import * as Observations from "../backends/support/expiry/observations.ts"
 import {
@@ -256,7 +257,7 @@ const open = (
     yield* warnOfSpelling("directory", directory, directories.root)
     yield* Directory.removeAbandonedTemporaryFiles(setup, directories)
     return {
-      fs: calls,
+      fs: WindowsCalls.isWindows(setup) ? WindowsCalls.make(calls) : calls,
       path,
       namespace,
       durable,

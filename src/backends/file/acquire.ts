@@ -288,7 +288,7 @@ const isGrant = Effect.fnUntraced(function*(
   generation: string,
   { directory, latest, verdict: { expiredRecord } }: FreeLock
 ): Effect.fn.Return<boolean | undefined, FileFailure> {
-  yield* flush(store, directory)
+  yield* flush(store, directory, generation)
   if (expiredRecord !== undefined) {
     const mtime = yield* readMtime(store, pathOf(store, directory, expiredRecord.generation))
     if (mtime !== undefined && mtime !== 0 && mtime !== expiredRecord.mtime) return false

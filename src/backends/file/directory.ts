@@ -11,8 +11,9 @@ import { fileName } from "../../internal/contract/encodedName.ts"
 import type { Misconfigured } from "../../LockError.ts"
 import { misconfigured } from "../support/options/layerOptions.ts"
 import { inBackground } from "./backgroundCleanup.ts"
-import { modes, mtimeOf, orElseMissing, sync } from "./disk.ts"
+import { modes, mtimeOf, orElseMissing, syncDirectory } from "./disk.ts"
 import { type FileFailure, isAlreadyExists, isNotFound } from "./errors.ts"
+import { isWindows } from "./windowsCalls.ts"
 
 /** What is needed to set up a lock directory. `name` is a unique file name, `scope` is for background cleanup. */
 export interface Setup {
@@ -79,7 +80,8 @@ export const prepare = (setup: Setup, directories: Directories): Effect.Effect<v
       yield* checkDirectory(setup, directory)
     }
     if (!setup.durable) return
-    for (const directory of [directories.root, setup.path.dirname(directories.root)]) yield* sync(setup, directory)
+    yield* syncDirectory(setup, directories.root)
+    yield* syncDirectory(setup, setup.path.dirname(directories.root))
   })
 
 /** Removes old temporary files, which crashed processes leave behind. If a file's writer is still alive, it retries. */
@@ -108,15 +110,17 @@ const makeDirectory = (setup: Setup, directory: string, isRetry = false): Effect
     // The path already exists. `checkDirectory` checks later that it is a suitable directory.
     if (isAlreadyExists(failure)) return Effect.void
     if (isRetry || !isNotFound(failure)) return Effect.fail(failure)
-    const parent = makeDirectory(setup, setup.path.dirname(directory))
-    return Effect.andThen(parent, makeDirectory(setup, directory, true))
+    const parent = setup.path.dirname(directory)
+    // Only a root is its own parent, and a root can be missing only on Windows.
+    if (parent === directory) return misconfigured(`the drive ${directory} does not exist: choose another directory`)
+    return Effect.andThen(makeDirectory(setup, parent), makeDirectory(setup, directory, true))
   })
 
 const writableByOthers = 0o022
 const octal = (mode: number): string => (mode & 0o777).toString(8)
 
 // Windows has no Unix permission bits, and the modes that Node reports there are meaningless.
-const hasModes = ({ path }: Setup): boolean => path.sep === "/"
+const hasModes = (setup: Setup): boolean => !isWindows(setup)
 
 const checkDirectory = (setup: Setup, directory: string): Effect.Effect<void, FileFailure> =>
   Effect.gen(function*() {

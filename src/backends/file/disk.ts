@@ -22,13 +22,14 @@ import type * as Observations from "../support/expiry/observations.ts"
 import { stamp } from "../support/stamp.ts"
 import type * as Tombstones from "../support/tombstones.ts"
 import { inBackground, uncancellable } from "./backgroundCleanup.ts"
-import type { Calls, Info } from "./calls.ts"
+import type { Calls, Info, OpenFile } from "./calls.ts"
 import { type FileFailure, isAlreadyExists, isNotFound } from "./errors.ts"
 import * as FileNames from "./fileNames.ts"
 import type { OwnerQueue, OwnerState } from "./ownerQueue.ts"
 import type { ProcessIdentity } from "./processIdentity.ts"
 import type * as RecentlyReleased from "./recentlyReleased.ts"
 import * as FileRecord from "./record.ts"
+import { isWindows } from "./windowsCalls.ts"
 
 /** A lock directory in use. `granularity` is the resolution of its mtimes, in milliseconds. */
 export interface FileStore {
@@ -136,16 +137,19 @@ export const remove = (store: FileStore, path: string): Effect.Effect<void> => E
 export const removeAll = (store: FileStore, path: string): Effect.Effect<void> =>
   Effect.ignore(Effect.suspend(() => store.fs.remove(path, { recursive: true, force: true })))
 
-/** With `durable`, makes a lock's directory and the names in it survive a crash of the machine. */
-export const flush = (store: FileStore, directory: string): Effect.Effect<void, FileFailure> =>
-  store.durable ? Effect.andThen(sync(store, directory), sync(store, store.locks)) : Effect.void
+/** With `durable`, makes a lock's directory and the name of its new record survive a crash of the machine. */
+export const flush = (store: FileStore, directory: string, generation: string): Effect.Effect<void, FileFailure> => {
+  if (!store.durable) return Effect.void
+  // Windows stores a file's metadata when that file is flushed. The record is gone if a later holder has removed it.
+  if (isWindows(store)) return orElseMissing(sync(store, pathOf(store, directory, generation), "r+"), undefined)
+  return Effect.andThen(syncDirectory(store, directory), syncDirectory(store, store.locks))
+}
 
-/** Flushes a directory or a file to the disk. For a file, pass the flag `r+`. */
-export const sync = (
-  store: Pick<FileStore, "fs">,
-  path: string,
-  flag: "r" | "r+" = "r"
-): Effect.Effect<void, FileFailure> => Effect.scoped(Effect.flatMap(store.fs.open(path, { flag }), (file) => file.sync))
+/** Flushes a directory to the disk, except on Windows, which flushes only what is open for writing. */
+export const syncDirectory = (
+  store: Pick<FileStore, "fs" | "path">,
+  directory: string
+): Effect.Effect<void, FileFailure> => isWindows(store) ? Effect.void : sync(store, directory, "r")
 
 /** A record file to create, for a lock that was found free at the time `readAt`. */
 export interface NewRecord {
@@ -169,26 +173,31 @@ export interface NewRecord {
  */
 export const create = <A>(
   store: FileStore,
-  { directory, generation, readAt, text, owner }: NewRecord,
+  record: NewRecord,
   then: Effect.Effect<A, FileFailure>
 ): Effect.Effect<A | false, FileFailure> =>
   Effect.suspend(() => {
     const temporary = store.freshPath()
-    const path = pathOf(store, directory, generation)
+    const path = pathOf(store, record.directory, record.generation)
     const opened = Scope.makeUnsafe()
     const link = orElseLostRace(Effect.as(store.fs.link(temporary, path), true))
-    const linked = Effect.flatMap(
-      orElsePrepare(store, Scope.provide(store.fs.open(temporary, { flag: "wx", mode: modes.file }), opened)),
-      (file) =>
-        Effect.flatMap(Effect.andThen(file.writeAll(utf8.encode(text)), stamp), (now) => {
-          if (!FileNames.isFresh(readAt, now)) return Effect.succeed(false)
-          owner.hasWritten = true
+    const linkOpenFile = (file: OpenFile): Effect.Effect<boolean, FileFailure> =>
+      Effect.andThen(
+        file.writeAll(utf8.encode(record.text)),
+        publishIfFresh(record, (now) => {
           const touched = touch(store, temporary, now.wall)
           return store.durable
             ? Effect.andThen(touched, Effect.andThen(file.sync, link))
             : linkAndSetMtime(store, path, link, touched)
         })
-    )
+      )
+    // Windows may set the mtime when a written file is closed, so a close in the background could undo a release.
+    const linked = isWindows(store)
+      ? Effect.andThen(write(store, temporary, record.text), publishIfFresh(record, () => link))
+      : Effect.flatMap(
+        orElsePrepare(store, Scope.provide(store.fs.open(temporary, { flag: "wx", mode: modes.file }), opened)),
+        linkOpenFile
+      )
     const cleanUp = inBackground(store, Effect.andThen(Scope.close(opened, Exit.void), remove(store, temporary)))
     return Effect.matchCauseEffect(linked, {
       onFailure: (cause) => Effect.andThen(cleanUp, Effect.failCause(cause)),
@@ -219,18 +228,15 @@ const linkAndSetMtime = (
  * The record is written into a temporary directory, which is then renamed into place. The rename fails if the target
  * already has files, so only one process wins. The directory never appears without its record.
  */
-export const createFirst = (
-  store: FileStore,
-  { directory, generation, readAt, text, owner }: NewRecord
-): Effect.Effect<boolean, FileFailure> => {
+export const createFirst = (store: FileStore, record: NewRecord): Effect.Effect<boolean, FileFailure> => {
+  const { directory, generation, text } = record
   const temporary = store.freshPath()
   const rename = Effect.gen(function*() {
     yield* orElsePrepare(store, store.fs.makeDirectory(temporary, { mode: modes.directory }))
     yield* write(store, pathOf(store, temporary, generation), text)
-    if (store.durable) yield* sync(store, temporary)
-    if (!FileNames.isFresh(readAt, yield* stamp)) return false
-    owner.hasWritten = true
-    return yield* orElseLostRace(orElsePrepare(store, Effect.as(store.fs.rename(temporary, directory), true)))
+    if (store.durable) yield* syncDirectory(store, temporary)
+    const moveIntoPlace = orElsePrepare(store, Effect.as(store.fs.rename(temporary, directory), true))
+    return yield* publishIfFresh(record, () => orElseLostRace(moveIntoPlace))
   })
   // Remove the temporary directory unless the rename succeeded. That is harmless if it was moved despite an error.
   return Effect.onExit(
@@ -272,6 +278,20 @@ export const concurrently = <A, E, B, E2>(
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+// Runs `publish`, which lets other processes see a record. Returns false instead if the lock was read too long ago.
+const publishIfFresh = (
+  { owner, readAt }: NewRecord,
+  publish: (now: Lease.Stamp) => Effect.Effect<boolean, FileFailure>
+): Effect.Effect<boolean, FileFailure> =>
+  Effect.flatMap(stamp, (now) => {
+    if (!FileNames.isFresh(readAt, now)) return Effect.succeed(false)
+    owner.hasWritten = true
+    return publish(now)
+  })
+
+const sync = ({ fs }: Pick<FileStore, "fs">, path: string, flag: "r" | "r+"): Effect.Effect<void, FileFailure> =>
+  Effect.scoped(Effect.flatMap(fs.open(path, { flag }), (file) => file.sync))
 
 const write = (store: FileStore, path: string, text: string): Effect.Effect<void, FileFailure> =>
   Effect.gen(function*() {
