@@ -23,6 +23,7 @@ import { type FileFailure, isForeignEntry, reasonOf, unapplied } from "../backen
 import * as Expiry from "../backends/file/expiry.ts"
 import { checkFileSystem } from "../backends/file/fileSystemCheck.ts"
 import * as OwnerQueue from "../backends/file/ownerQueue.ts"
+import { warnOfPrivateTmp } from "../backends/file/privateTmp.ts"
 import * as ProcessIdentity from "../backends/file/processIdentity.ts"
 import * as Prune from "../backends/file/prune.ts"
 import * as RecentlyReleased from "../backends/file/recentlyReleased.ts"
@@ -255,6 +256,7 @@ const open = (
     const granularity = yield* checkFileSystem(setup, directories, freshPath())
     yield* checkDefaults(options.defaults, { minTtl: minTtl(granularity), granularity })
     yield* warnOfSpelling("directory", directory, directories.root)
+    yield* warnOfPrivateTmp(fs, directories.root)
     yield* Directory.removeAbandonedTemporaryFiles(setup, directories)
     return {
       fs: WindowsCalls.isWindows(setup) ? WindowsCalls.make(calls) : calls,
