@@ -53,7 +53,7 @@ export const checkExisting = (setup: Setup, directories: Directories): Effect.Ef
     const existing: Array<string> = []
     for (const directory of [directories.root, directories.temporary, directories.locks]) {
       if (!(yield* orElseMissing(Effect.as(fs.lstat(directory), true), false))) continue
-      yield* checkDirectory(setup, directory)
+      yield* checkDirectory(setup, directories, directory)
       existing.push(directory)
     }
     if (existing.length === 0) return
@@ -77,7 +77,7 @@ export const prepare = (setup: Setup, directories: Directories): Effect.Effect<v
   Effect.gen(function*() {
     for (const directory of [directories.root, directories.temporary, directories.locks]) {
       yield* makeDirectory(setup, directory)
-      yield* checkDirectory(setup, directory)
+      yield* checkDirectory(setup, directories, directory)
     }
     if (!setup.durable) return
     yield* syncDirectory(setup, directories.root)
@@ -117,12 +117,14 @@ const makeDirectory = (setup: Setup, directory: string, isRetry = false): Effect
   })
 
 const writableByOthers = 0o022
+const writableByAll = 0o002
+const setgid = 0o2000
 const octal = (mode: number): string => (mode & 0o777).toString(8)
 
 // Windows has no Unix permission bits, and the modes that Node reports there are meaningless.
 const hasModes = (setup: Setup): boolean => !isWindows(setup)
 
-const checkDirectory = (setup: Setup, directory: string): Effect.Effect<void, FileFailure> =>
+const checkDirectory = (setup: Setup, { root }: Directories, directory: string): Effect.Effect<void, FileFailure> =>
   Effect.gen(function*() {
     const info = yield* setup.fs.lstat(directory)
     if (info.type === "SymbolicLink") {
@@ -144,9 +146,17 @@ const checkDirectory = (setup: Setup, directory: string): Effect.Effect<void, Fi
     const advice = Option.isSome(probeInfo) && (probeInfo.value.mode & writableByOthers) !== 0
       ? "its file system keeps no permissions (FAT, exFAT, some mounts), so chmod has no effect there. Choose a local one "
         + "with permissions and hard links (ext4, xfs, btrfs, APFS, tmpfs)"
-      : "chmod 700 it, or use a private subdirectory. A umask of 077 keeps new directories private"
+      : `chmod 700 it, or use a private subdirectory. ${preventionOf(mode, root)}`
     return yield* misconfigured(`${directory} can be written by others (mode ${octal(mode)}): ${advice}`)
   })
+
+// At each mount, Kubernetes makes a whole volume writable for a pod's `fsGroup`, and sets the directories' setgid bit.
+// A recursive chmod is advised only for that pattern, because it would do harm in a directory such as `/tmp`.
+const preventionOf = (mode: number, root: string): string =>
+  (mode & setgid) !== 0 && (mode & writableByAll) === 0
+    ? `If Kubernetes has changed the volume for a pod's fsGroup, run chmod -R go-w ${root} once, and set `
+      + "fsGroupChangePolicy: OnRootMismatch in the pod's securityContext"
+    : "A umask of 077 keeps new directories private"
 
 // Creates a probe file, to learn this process's user id and which permission bits the file system keeps.
 const probe = (setup: Setup, directory: string): Effect.Effect<FileSystem.File.Info, FileFailure> => {

@@ -71,6 +71,23 @@ describe("the lock directory", () => {
       assert.match(yield* refused(directory), /tmp can be written by others/)
     }))
 
+  it.live("the layer says how to mend a whole tree that Kubernetes has made writable for an fsGroup", () =>
+    Effect.gen(function*() {
+      const fs = yield* disk
+      const directory = yield* freshDirectory
+      yield* Effect.scoped(open(directory))
+      for (const path of ["/n-", "/tmp", ""]) {
+        yield* fs.chmod(directory + path, 0o2770)
+        const reason = yield* refused(directory)
+        assert.include(reason, `chmod -R go-w ${directory} once`)
+        assert.include(reason, "fsGroupChangePolicy: OnRootMismatch")
+      }
+      for (const mode of [0o1777, 0o2777]) {
+        yield* fs.chmod(directory, mode)
+        assert.notInclude(yield* refused(directory), "chmod -R")
+      }
+    }))
+
   it.live("the layer refuses a path that is a file, or a directory that it can't create", () =>
     Effect.gen(function*() {
       const fs = yield* disk
