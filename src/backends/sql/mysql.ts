@@ -128,7 +128,9 @@ const neverCommits = new Misconfigured({
 
 const now = "UTC_TIMESTAMP(6)"
 const fromNow = `${now} + INTERVAL ? MICROSECOND`
-const extendedExpiry = `GREATEST(expires_at + INTERVAL 1 MICROSECOND, ${fromNow})`
+// The extra microsecond makes an UPDATE count the row as changed, even if its other values stay the same.
+const changedExpiry = "expires_at + INTERVAL 1 MICROSECOND"
+const extendedExpiry = `GREATEST(${changedExpiry}, ${fromNow})`
 const matchesKey = "namespace = ? AND name = ?"
 const isRotationDue = `dead_since < ${now} - INTERVAL ${tombstoneRotationMillis * 1000} MICROSECOND`
 /** The columns that `checkSession` takes. */
@@ -162,7 +164,7 @@ WHERE ${matchesKey} AND owner_id = ? AND token = ? AND draining = 0 AND expires_
 WHERE ${matchesKey} AND owner_id = ? AND (? IS NULL OR token = ?)`,
   // MySQL assigns from left to right, so the expression for `expires_at` still reads the old `owner_id`.
   close: `UPDATE ${table}
-SET expires_at = IF(owner_id = ?, expires_at + INTERVAL 1 MICROSECOND, ${fromNow}), owner_id = ?, draining = 1
+SET expires_at = IF(owner_id = ?, ${changedExpiry}, ${fromNow}), owner_id = ?, draining = 1
 WHERE ${matchesKey} AND owner_id IN (?, ?) AND token = ? AND expires_at > ${now}`,
   // MySQL assigns from left to right. `dead_since` comes last, because the other two assignments need its old value.
   addTombstone: `INSERT INTO ${table}
@@ -170,7 +172,8 @@ WHERE ${matchesKey} AND owner_id IN (?, ?) AND token = ? AND expires_at > ${now}
 VALUES (?, ?, 0, NULL, ${now}, ${now}, 0, '{}', ?, '', ${now})
 ON DUPLICATE KEY UPDATE dead_before = IF(${isRotationDue}, dead, dead_before),
   dead = RIGHT(CONCAT(IF(${isRotationDue}, '', dead), VALUES(dead)), ${maxTombstoneBytes}), dead_since = IF(${isRotationDue}, ${now}, dead_since)`,
-  drain: `UPDATE ${table} SET draining = 1 WHERE ${matchesKey} AND owner_id = ? AND expires_at > ${now}`,
+  drain: `UPDATE ${table} SET draining = 1, expires_at = ${changedExpiry}
+WHERE ${matchesKey} AND owner_id = ? AND expires_at > ${now}`,
   free: `UPDATE ${table} SET owner_id = NULL, expires_at = ${now}, draining = 0
 WHERE ${matchesKey} AND owner_id = ? AND expires_at > ${now}`,
   page: `SELECT name, ${holderColumns} FROM ${table}

@@ -6,7 +6,7 @@ import { Duration, Effect, Logger, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { failureOf, refused, tokenOf, until, verbs } from "../redis/redisLocks.ts"
+import { budget, failureOf, refused, tokenOf, until, verbs } from "../redis/redisLocks.ts"
 import { locksOn, on, onEveryConnection, rewriting } from "./clients.ts"
 import { mysqlDatabase, mysqls } from "./databases.ts"
 
@@ -92,6 +92,18 @@ for (const server of mysqls) {
         for (let round = 0; round < 3; round++) {
           assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
           assert.strictEqual((yield* locks.acquire("a", { ttl: brief })).handle, handle)
+        }
+      }))
+
+    it.live("a second break finds the holder that the first one left draining", () =>
+      Effect.gen(function*() {
+        const client = yield* yield* database
+        yield* on(client)(Sql.migrate())
+        const locks = yield* locksOn(client)
+        for (const [key, part] of [["whole", undefined], ["permit", { permits: 1, limit: 2 }]] as const) {
+          yield* verbs(locks).acquire("a", { key, part })
+          const drain = locks.break!({ key, ownerId: "a", now: false, budget })
+          assert.deepStrictEqual([yield* drain, yield* drain], ["Draining", "Draining"], key)
         }
       }))
 
