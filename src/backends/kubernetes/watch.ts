@@ -1,8 +1,12 @@
 /**
  * Wakes a waiter when a watch on the lock's object reports a release.
  *
- * The watch starts at the resourceVersion at which the waiter was refused, so nothing is missed. A holder's death
- * causes no event. So the watch records the time of each renewal, and the waiter detects an expiry by polling.
+ * The watch starts at the resourceVersion at which the waiter was refused, so nothing is missed. The server keeps only
+ * a short history, so the holder's last write may be too old for that. The next watch then names no version, and the
+ * server begins it with the Lease's current state.
+ *
+ * A holder's death causes no event. So the watch records the time of each renewal, and the waiter detects an expiry by
+ * polling.
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -33,18 +37,20 @@ export const awaitTurn = (
     const target = yield* State.targetOf(store, request.key)
     const clock = yield* Effect.clockWith(Effect.succeed)
     let from = store.refusedAtVersion.get(request.ownerId)
+    let wasTooOld = false
     // Give up if watches keep ending at once, to avoid a busy loop. Polling continues.
     let earlyEnds = 0
     while (earlyEnds < maxEarlyEnds) {
       if (from === undefined) {
         const snapshot = yield* call(store, { key: request.key, budget: Duration.times(requestTimeout, 3) }, read)
         if (snapshot.lease === undefined || Expiry.evaluate(store, snapshot.lease, snapshot)._tag !== "Held") return
-        from = snapshot.lease.metadata.resourceVersion
+        from = wasTooOld ? undefined : snapshot.lease.metadata.resourceVersion
       }
       const since = Lease.stamp(clock).monotonic
-      const watch: Watch = { from, mayBeFree: false }
+      const watch: Watch = { from, mayBeFree: false, isTooOld: false }
       yield* runWatch(store, target, watch)
       if (watch.mayBeFree) return
+      wasTooOld = watch.isTooOld
       earlyEnds = Lease.stamp(clock).monotonic - since < minWatchMillis ? earlyEnds + 1 : 0
       // Make the next round read the lease first, in case it changed while no watch was open.
       from = undefined
@@ -61,9 +67,12 @@ const maxEarlyEnds = 3
 const minWatchMillis = 1000
 
 interface Watch {
-  readonly from: string
+  /** The resourceVersion after which the watch begins. Without one, it begins with the current state. */
+  readonly from: string | undefined
   /** Set when an event shows that the Lease was released or deleted. */
   mayBeFree: boolean
+  /** Set when the server answers with 410, because its history no longer reaches back to `from`. */
+  isTooOld: boolean
 }
 
 const decodeEvent = Schema.decodeUnknownOption(Schema.fromJsonString(Schema.Struct({
@@ -76,13 +85,15 @@ const decodeFailure = Schema.decodeUnknownOption(Schema.Struct({ code: Schema.Nu
 // Runs until the lock may be free or the watch ends.
 const runWatch = (store: State.Store, { location }: Target, watch: Watch): Effect.Effect<void, BackendReason> => {
   const { api } = store
+  // Ask for bookmarks only with a version. Kubernetes 1.34 treats a watch with bookmarks and no version as a streaming
+  // list, which it refuses if its etcd is too old to report the progress of watches.
+  const start = watch.from === undefined ? {} : { resourceVersion: watch.from, allowWatchBookmarks: "true" }
   const request = HttpClientRequest.get(urlOf(api), {
     acceptJson: true,
     urlParams: {
       watch: "1",
       fieldSelector: `metadata.name=${location.name}`,
-      resourceVersion: watch.from,
-      allowWatchBookmarks: "true",
+      ...start,
       timeoutSeconds: String(watchSeconds)
     }
   })
@@ -97,8 +108,8 @@ const runWatch = (store: State.Store, { location }: Target, watch: Watch): Effec
     orElse: () => Effect.fail(new TimedOut({ after: requestTimeout, detail: "no answer to a watch" }))
   })
   return Effect.flatMap(opened, ({ result, secret }) => {
-    // 410 means that our resourceVersion is too old to watch from. End this watch, so that the lease is read again.
-    if (result.status === 410) return Effect.void
+    watch.isTooOld = result.status === 410
+    if (watch.isTooOld) return Effect.void
     const lines = limitLineLength(result.bytes).pipe(Stream.decodeText, Stream.splitLines)
     if (result.status !== 200) {
       const serverMessage = result.status === 401 ? Effect.succeed("") : messageOf(result.bytes)
@@ -170,7 +181,8 @@ const onLine = (store: State.Store, watch: Watch, line: string): Effect.Effect<b
         watch.mayBeFree = true
         return Effect.succeed(true)
       case "ERROR":
-        return Option.exists(decodeFailure(event.object), ({ code }) => code === 410)
+        watch.isTooOld = Option.exists(decodeFailure(event.object), ({ code }) => code === 410)
+        return watch.isTooOld
           ? Effect.succeed(true)
           : Effect.fail(new Unreachable({ detail: "the API server ended a watch with an error" }))
       default:

@@ -1,6 +1,6 @@
 /** The Role of the documentation, and what else decides who may lock where, on a real API server. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Stream } from "effect"
+import { Effect, Stream } from "effect"
 import type { LockBackend } from "effect-lock"
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as https from "node:https"
@@ -11,7 +11,7 @@ import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import { startKubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { breakLock, grant, inspect, refused, release, renew } from "./kubernetesLocks.ts"
+import { breakLock, grant, inspect, patiently, refused, release, renew } from "./kubernetesLocks.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/kubernetes.md"), "utf8")
 // The objects as they stand in the documentation.
@@ -62,18 +62,6 @@ const pod = (namespace: string, role: string) =>
 interface Process {
   readonly backend: LockBackend["Service"]
 }
-
-const longLimits = { budget: Duration.minutes(2), ttl: Duration.minutes(10) }
-
-/** The shorthands have a budget of seconds, for the test clock. This gives their calls minutes. */
-const patiently = (backend: LockBackend["Service"]): LockBackend["Service"] => ({
-  ...backend,
-  tryAcquire: (request) => backend.tryAcquire({ ...request, ...longLimits }),
-  renew: (request) => backend.renew({ ...request, ...longLimits }),
-  release: (request) => backend.release({ ...request, ...longLimits }),
-  inspect: (request) => backend.inspect({ ...request, ...longLimits }),
-  break: (request) => backend.break!({ ...request, ...longLimits })
-})
 
 /** Every operation but `list`, which can't be limited to names either. */
 const everything = ([one, two]: readonly [Process, Process]) =>

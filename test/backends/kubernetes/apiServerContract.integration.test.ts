@@ -297,6 +297,15 @@ const probes: Readonly<Record<string, Probe>> = {
     assert.deepStrictEqual(changes.map(({ object, type }) => [type, object.metadata.name]), [["MODIFIED", client.name]])
     assert.isUndefined(changes[0].object.spec.holderIdentity)
   },
+  "a watch without a version and bookmarks begins with the current state": function*(client) {
+    const made = yield* client.made
+    is(yield* client.replace({ holderIdentity: "two" }, made.metadata), 200)
+    const [first] = yield* client.watch("", "ADDED", { allowWatchBookmarks: "false" })
+    assert.deepStrictEqual([first.type, first.object.metadata.name], ["ADDED", client.name])
+  },
+  "the 404 for a missing Lease names that Lease": function*(client) {
+    assert.include((yield* client.get).body.message, `"${client.name}" not found`)
+  },
   "a watch reports a later deletion": function*(client) {
     const made = yield* client.made
     const watching = yield* Effect.forkChild(client.watch(made.metadata.resourceVersion, "DELETED"))

@@ -113,6 +113,18 @@ export const breakLock = ({ backend }: { readonly backend: Service }, ownerId: s
 
 export const inspect = ({ backend }: { readonly backend: Service }, key = "k") => backend.inspect({ key, budget })
 
+const longLimits = { budget: Duration.minutes(2), ttl: Duration.minutes(10) }
+
+/** The shorthands have a budget of seconds, for the test clock. This gives their calls minutes. */
+export const patiently = (backend: Service): Service => ({
+  ...backend,
+  tryAcquire: (request) => backend.tryAcquire({ ...request, ...longLimits }),
+  renew: (request) => backend.renew({ ...request, ...longLimits }),
+  release: (request) => backend.release({ ...request, ...longLimits }),
+  inspect: (request) => backend.inspect({ ...request, ...longLimits }),
+  break: (request) => backend.break!({ ...request, ...longLimits })
+})
+
 export const tokenOf = (reply: Acquired): bigint => Option.getOrThrow(reply.fencingToken)
 
 // oxlint-disable-next-line typescript/no-explicit-any -- as the server has it

@@ -114,6 +114,35 @@ describe("a watch", () => {
       yield* Fiber.join(wakeUp)
     }))
 
+  it.effect("a waiter is woken although the holder's last write is older than the server's history", () =>
+    Effect.gen(function*() {
+      const { api, one, two } = yield* twoProcesses
+      const { handle } = yield* grant(one, "owner")
+      yield* grant(one, "other", { key: "other" })
+      api.compact()
+      yield* refused(two, "waiter", { willWait: true })
+      two.methods()
+      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), now)
+      yield* until(() => api.watches === 1 || wakeUp.pollUnsafe() !== undefined, "a watch that stays open")
+      assert.isTrue(yield* isOpen(wakeUp), "the holder's Lease does not wake the waiter")
+      assert.lengthOf(two.sent, 3)
+      yield* release(one, "owner", handle)
+      yield* ended(wakeUp)
+      yield* Fiber.join(wakeUp)
+    }))
+
+  it.effect("a watch that follows a 410 does not miss a release between the read and its start", () =>
+    Effect.gen(function*() {
+      const { api, one, two } = yield* twoProcesses
+      yield* grant(one, "owner")
+      two.fault = ({ query }) => {
+        if (query.has("resourceVersion")) return { when: "before", status: 410 }
+        if (query.has("watch")) edit(api, (lease) => delete lease.spec.holderIdentity)
+        return undefined
+      }
+      yield* two.backend.awaitTurn!({ key: "k", ownerId: "waiter" })
+    }))
+
   it.effect("a watch that gets the HTTP status 410 starts again", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses

@@ -89,7 +89,8 @@ const hasNamespace = (port: number, ca: string, token: string): Effect.Effect<bo
     })
   )
 
-const trusting = (ca: string): Effect.Effect<unknown, never, Scope.Scope> =>
+/** Makes this process trust `ca` until the scope closes. */
+export const trusting = (ca: string): Effect.Effect<unknown, never, Scope.Scope> =>
   Effect.acquireRelease(
     Effect.sync(() => {
       const before = getCACertificates("default")
