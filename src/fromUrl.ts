@@ -84,8 +84,10 @@ export interface ConfigOptions extends Options {
  * - PostgreSQL's `prefer` first connects with TLS, and `allow` first connects without it. If the server refuses the
  *   login, each tries the other kind of connection. Unlike `psql`, `prefer` fails if it checks a certificate and finds
  *   it wrong.
- * - MySQL: the default `ssl-mode` is `VERIFY_CA` if there is a `ca`, `cert` or `key`, and otherwise `DISABLED`. A `ca`
- *   is checked in every mode that encrypts. `ssl={"rejectUnauthorized":true}` and `sslaccept=strict` work too.
+ * - MySQL: the default `ssl-mode` is `VERIFY_IDENTITY` if there is a `servername`, `VERIFY_CA` if there is a `ca`,
+ *   `cert` or `key`, and otherwise `DISABLED`. `VERIFY_IDENTITY` checks the certificate for the `servername`, or else
+ *   for the host. In every mode that encrypts, a `ca` or `ssl={"rejectUnauthorized":true}` has the certificate checked,
+ *   and `sslaccept=strict` its name too.
  * - MongoDB: the URL must name a database. `w` and `readPreference` are ignored. For a driver option that is refused
  *   here, use `effect-lock/layers/MongoDb`.
  * - S3 and DynamoDB: the AWS SDK finds the region and the credentials. An access key can also be given as

@@ -76,8 +76,12 @@ export const mysqlClientOf = (address: Address, maxConnections = mysqlPoolSize(a
     const login = loginOf(address, 3306)
     const { makeSocketFactory } = yield* Effect.promise(() => import("./tls/mysqlHandshake.ts"))
     const { host = "localhost", port } = login
+    const servername = text(address, "servername")
+    // mysql2 ignores `ssl.servername`, and checks the certificate against its `host`. It does not connect to that host,
+    // because it gets its sockets from us.
+    const config = { ...login, host: servername ?? login.host, maxConnections }
     const clientOf = (encryption: { readonly ssl?: object | undefined }): Layer.Layer<SqlClient, SqlError> =>
-      makeSocketFactory(socketPath === undefined ? { host, port } : { path: socketPath }).pipe(
+      makeSocketFactory(socketPath === undefined ? { host, port } : { path: socketPath }, servername).pipe(
         Effect.map((stream) => {
           const poolConfig = {
             stream,
@@ -87,7 +91,7 @@ export const mysqlClientOf = (address: Address, maxConnections = mysqlPoolSize(a
               ? {}
               : { connectTimeout: Duration.toMillis(timeout) })
           }
-          return MysqlClient.layer({ ...login, maxConnections, poolConfig }) as Layer.Layer<SqlClient, SqlError>
+          return MysqlClient.layer({ ...config, poolConfig }) as Layer.Layer<SqlClient, SqlError>
         }),
         Layer.unwrap
       )

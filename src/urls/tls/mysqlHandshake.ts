@@ -9,17 +9,22 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as Net from "node:net"
 
-/** Returns a socket factory for mysql2's `stream` option. The sockets are destroyed when the scope closes. */
+/**
+ * Returns a socket factory for mysql2's `stream` option. The sockets are destroyed when the scope closes.
+ * `servername` is the name that the server's certificate must have, if that is not the host.
+ */
 export const makeSocketFactory = (
-  server: { readonly host: string; readonly port: number } | { readonly path: string }
+  server: { readonly host: string; readonly port: number } | { readonly path: string },
+  servername: string | undefined
 ): Effect.Effect<() => Net.Socket, never, Scope.Scope> =>
   Effect.suspend(() => {
     const open = new Set<Net.Socket>()
+    const certifiedName = servername ?? ("host" in server ? server.host : undefined)
     const connect = () => {
       const socket = Net.connect(server)
-      // If the host is an IP address, mysql2 gives TLS no server name. Node.js then checks the certificate against the
+      // If the name is an IP address, mysql2 gives TLS no server name. Node.js then checks the certificate against the
       // socket's `_host`, or against "localhost" if `_host` is not set.
-      if ("host" in server) Object.assign(socket, { _host: server.host })
+      if (certifiedName !== undefined) Object.assign(socket, { _host: certifiedName })
       socket.setNoDelay(true)
       socket.once("connect", () => socket.setKeepAlive(true))
       open.add(socket)

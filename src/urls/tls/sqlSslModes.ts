@@ -41,11 +41,11 @@ export const mysqlEncryption = (
 ): Effect.Effect<{ readonly ssl: object | undefined; readonly isOptional: boolean }, Misconfigured> =>
   Effect.map(tlsOf(address, !/^(DISABLED|PREFERRED)$/.test(text(address, "ssl-mode") ?? "")), (tls) => {
     const mode = mysqlSslModeOf(address, Object.keys(tls).length > 0)
-    const rejectUnauthorized = mode.startsWith("VERIFY_") || "ca" in tls
+    // If the URL's options disagree, make every check that one of them asks for.
+    const verifyIdentity = mode === "VERIFY_IDENTITY" || text(address, "sslaccept") === "strict"
+    const rejectUnauthorized = verifyIdentity || mode === "VERIFY_CA" || "ca" in tls || sslOptionVerifies(address)
     return {
-      ssl: mode === "DISABLED"
-        ? undefined
-        : Object.assign(tls, { rejectUnauthorized, verifyIdentity: mode === "VERIFY_IDENTITY" }),
+      ssl: mode === "DISABLED" ? undefined : Object.assign(tls, { rejectUnauthorized, verifyIdentity }),
       isOptional: mode === "PREFERRED"
     }
   })
@@ -62,12 +62,16 @@ export const hasNoTls = ({ reason: { cause } }: SqlError): boolean =>
 const mysqlSslModeOf = (address: Address, hasTlsOptions: boolean): string => {
   const sslMode = text(address, "ssl-mode")
   if (sslMode !== undefined) return sslMode
-  const ssl = text(address, "ssl")
-  if (ssl !== undefined) return ssl.includes("true") ? "VERIFY_CA" : "REQUIRED"
+  // `VERIFY_CA` would ignore a `servername`, because it accepts a certificate for any name.
+  const verifyingMode = text(address, "servername") === undefined ? "VERIFY_CA" : "VERIFY_IDENTITY"
+  if (text(address, "ssl") !== undefined) return sslOptionVerifies(address) ? verifyingMode : "REQUIRED"
   const sslAccept = text(address, "sslaccept")
   if (sslAccept !== undefined) return sslAccept === "strict" ? "VERIFY_IDENTITY" : "REQUIRED"
-  return hasTlsOptions ? "VERIFY_CA" : "DISABLED"
+  return hasTlsOptions ? verifyingMode : "DISABLED"
 }
+
+/** Whether a MySQL URL has mysql2's option `ssl={"rejectUnauthorized":true}`. */
+const sslOptionVerifies = (address: Address): boolean => text(address, "ssl")?.includes("true") === true
 
 /** Returns Node's TLS options for checking the server's certificate. With `{}`, Node checks chain and host name. */
 const certificateChecksOf = (address: Address, mode: string): ConnectionOptions => {

@@ -21,14 +21,25 @@ const modes: Readonly<Record<string, object | undefined>> = {
   "sslaccept=accept_invalid_certs": unchecked,
   // A URL that names a CA has the certificate checked against it.
   "ca=/dev/null": verifyCa,
-  "ssl-mode=REQUIRED&ca=/dev/null": verifyCa
+  "ssl-mode=REQUIRED&ca=/dev/null": verifyCa,
+  // A servername is checked, unless the URL chooses a mode that checks no name.
+  "servername=db": identity,
+  "ca=/dev/null&servername=db": identity,
+  "ssl={\"rejectUnauthorized\":true}&servername=db": identity,
+  "ssl-mode=VERIFY_CA&servername=db": verifyCa,
+  "ssl-mode=REQUIRED&servername=db": unchecked,
+  "sslaccept=accept_invalid_certs&servername=db": unchecked,
+  // A check that one option asks for is not dropped because of another option.
+  "ssl-mode=REQUIRED&sslaccept=strict": identity,
+  "ssl={\"rejectUnauthorized\":true}&sslaccept=strict": identity,
+  "ssl-mode=REQUIRED&ssl={\"rejectUnauthorized\":true}": verifyCa
 }
 
 for (const [query, expected] of Object.entries(modes)) {
   it.effect(`mysql://h/db?${query} selects the right TLS checks`, () =>
     Effect.gen(function*() {
       const { isOptional, ssl } = yield* mysqlEncryption(Result.getOrThrow(parse(`mysql://h/db?${query}`)))
-      const { ca: _, ...checks } = { ca: undefined, ...ssl }
+      const { ca: _ca, servername: _name, ...checks } = { ca: undefined, servername: undefined, ...ssl }
       assert.deepStrictEqual(checks, expected ?? {})
       assert.strictEqual(ssl === undefined, expected === undefined)
       assert.strictEqual(isOptional, query.endsWith("PREFERRED"))
