@@ -114,6 +114,12 @@ export const isStatus = (failure: EtcdFailure, number: number): boolean =>
 
 const authOption = "auth: { user, password } (in a URL: USER:PASSWORD@HOST)"
 
+const fullAdvice =
+  `etcd is full, usually of old history. Look up its revision with "etcdctl endpoint status -w fields", `
+  + `then run "etcdctl compact --physical REVISION", "etcdctl defrag --cluster" and "etcdctl alarm disarm". `
+  + "Start every member with --auto-compaction-mode=periodic --auto-compaction-retention=1h, and raise "
+  + "--quota-backend-bytes if etcd still fills up"
+
 const proxy = "something between here and etcd, such as a proxy,"
 
 // Whether the error is from a learner, which is an etcd member that does not vote yet. A learner refuses nearly every
@@ -167,9 +173,7 @@ const reasonOfStatus = (status: EtcdStatus): BackendReason => {
         : new Protocol({ detail: message })
     case code.exhausted:
       return status.says("space exceeded")
-        ? new Misconfigured({
-          detail: `${message}: compact and defragment etcd, or raise its quota, then disarm the alarm`
-        })
+        ? new Misconfigured({ detail: `${message}: ${fullAdvice}` })
         : new Throttled({ detail: message, retryAfter: Option.none() })
     case code.unimplemented:
       return new Misconfigured({ detail: `${message}: etcd 3.4 or newer is required` })
