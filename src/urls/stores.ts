@@ -5,6 +5,7 @@ import * as Config from "effect/Config"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
+import { warning } from "../internal/contract/optionWarnings.ts"
 import { refuseHiddenVariables } from "../internal/contract/strayEnvPrefix.ts"
 import type { Options as AzureBlobOptions } from "../layers/AzureBlob.ts"
 import type { Options as DynamoDbOptions } from "../layers/DynamoDb.ts"
@@ -67,7 +68,9 @@ export const mongodbOptions = (address: Address): Effect.Effect<MongoDbOptions, 
     // Skip our check of the private key if it has a password, because only the driver decrypts it.
     const hasPassword = Object.hasOwn(options, nameAsWritten("tlsCertificateKeyFilePassword"))
     const driverOption = (name: string) => text(address, nameAsWritten(name))
-    const isVerified = (driverOption("tls") ?? driverOption("ssl") ?? String(scheme === "mongodb+srv")) === "true"
+    const tls = driverOption("tls") ?? driverOption("ssl") ?? (scheme === "mongodb+srv" ? "true" : undefined)
+    if (tls === undefined) yield* warnOfUnusedTlsOptions(address)
+    const isVerified = tls === "true"
       && ["tlsInsecure", "tlsAllowInvalidCertificates"].every((name) => (driverOption(name) ?? "false") === "false")
       && driverOption("rejectUnauthorized") === undefined
     const pem = yield* pemOf(address, { ca: nameAsWritten("tlsCAFile"), cert, key: cert }, !hasPassword, isVerified)
@@ -109,6 +112,19 @@ export const azblobOptions = (address: Address): Effect.Effect<AzureBlobOptions,
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+// MongoDB's driver does not turn TLS on because a URL names a certificate. It would send everything in plain text.
+const warnOfUnusedTlsOptions = ({ options }: Address): Effect.Effect<void> =>
+  warning((warn) => {
+    const written = new Set(Object.keys(options).map((name) => name.toLowerCase()))
+    const name = mongodbTlsFiles.find((name) => written.has(name.toLowerCase()))
+    if (name === undefined) return
+    warn(
+      `option ${name} of the lock URL has no effect, because the connection to MongoDB is not encrypted: add tls=true`
+    )
+  })
+
+const mongodbTlsFiles: ReadonlyArray<string> = ["tlsCAFile", "tlsCertificateKeyFile", "tlsCRLFile"]
 
 const nameOf = ({ hosts }: Address): string => hosts[0]?.host ?? ""
 

@@ -1,6 +1,6 @@
 /** The TLS handshake of each scheme: the name that it sends, and what users learn of a certificate that is wrong. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Logger, Redacted } from "effect"
+import { Effect, Layer, Logger, Redacted } from "effect"
 import { Lock, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { writeFileSync } from "node:fs"
@@ -8,7 +8,9 @@ import { connect, type Socket } from "node:net"
 import { createSecureContext, TLSSocket } from "node:tls"
 import { until } from "../../backends/redis/redisLocks.ts"
 import { handshakeReply, respServer } from "../../stress/fuzz/respServer.ts"
+import { logged } from "../../support/logged.ts"
 import { type Certificate, certificateFor, filesOf } from "../../support/servers/certificate.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { server } from "../../support/servers/connectionFailures.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
@@ -101,6 +103,31 @@ describe.skipIf(!isInstalled("openssl"))("a TLS handshake", () => {
         assert.deepStrictEqual([...new Set([...names, ...peers.flatMap((peer) => [...peer.names])])], ["localhost"])
       }))
   }
+
+  for (const url of urls.filter((url) => /^(rediss|redlocks|memcacheds)/.test(url) && !url.includes("OTHER"))) {
+    it.live(`of ${url} names the servername, and refuses a certificate that has only the host's name`, () =>
+      Effect.gen(function*() {
+        const servers = yield* Effect.replicateEffect(tlsServer(url, yield* own), 3)
+        const [host = "", ...peers] = servers.map(({ port }) => `127.0.0.1:${port}`)
+        const options = `ca=${(yield* filesOf(yield* own)).cert}&servername=db.internal`
+        const report = yield* firstReport(`${url.replace("HOST", host).replace("PEERS", peers.join())}&${options}`)
+        assert.match(report, /its certificate does not match this host name/)
+        assert.deepStrictEqual([...new Set(servers.flatMap(({ names }) => [...names]))], ["db.internal"])
+      }))
+  }
+
+  it.live("needs tls=true in a mongodb: URL, and the log says so if the URL only names a certificate", () =>
+    Effect.gen(function*() {
+      const [{ cert }, port] = [yield* other, yield* closedPort]
+      const linesOf = (query: string) =>
+        Effect.map(logged(Layer.build(layerOf(`mongodb://127.0.0.1:${port}/d?${query}`))), ({ lines }) => lines.join())
+      assert.match(yield* linesOf(`tlsCAFile=${cert}`), /option tlsCAFile of the lock URL has no effect.*tls=true/)
+      for (
+        const query of ["", `tls=true&tlsCAFile=${cert}`, `SSL=true&tlsCAFile=${cert}`, `tls=false&tlsCAFile=${cert}`]
+      ) {
+        assert.strictEqual(yield* linesOf(query), "", query)
+      }
+    }))
 
   it.live("names no IP address", () =>
     Effect.gen(function*() {
