@@ -43,9 +43,11 @@ const attempt = (call: Call, request: AcquireRequest): Effect.Effect<Acquired | 
     const { store } = call
     const { metadata, ownerId, ttl } = request
     let isOurs = false
+    const versions = new Set<string | undefined>()
     for (let round = 0; round < maxRounds; round++) {
       const snapshot = yield* read(call)
       const { lease } = snapshot
+      versions.add(lease?.metadata.resourceVersion)
       isOurs = lease !== undefined && ReadLease.isHeldBy(lease, ownerId)
       const verdict = lease === undefined ? free : yield* evaluateLease(call, lease, snapshot, isOurs)
       // Check after each read, because this process may have started a release for this owner id meanwhile.
@@ -75,7 +77,9 @@ const attempt = (call: Call, request: AcquireRequest): Effect.Effect<Acquired | 
         grantedTtl: wholeSeconds(ttl)
       }
     }
-    return isOurs ? yield* Errors.tooManyConflicts() : heldByUnknown
+    // Only a new version proves that another caller won. An admission webhook can deny a write with a 409 too.
+    const hasLostRace = !isOurs && versions.size > 1
+    return hasLostRace ? heldByUnknown : yield* Errors.tooManyConflicts()
   })
 
 const free: Expiry.Verdict = { _tag: "Free" }

@@ -49,7 +49,7 @@ export const get = (api: Api, name: string, timeout: Duration.Duration): Effect.
   Effect.flatMap(
     send(api, HttpClientRequest.get(urlOf(api, name)), timeout),
     ({ times, exchange, secret }): Effect.Effect<LeaseSnapshot, BackendReason> => {
-      if (exchange.status === 404 && Errors.isStatus(exchange)) return Effect.succeed({ ...times, lease: undefined })
+      if (Errors.isMissingLease(exchange, name)) return Effect.succeed({ ...times, lease: undefined })
       return exchange.status === 200
         ? Effect.map(leaseOf(exchange), (lease) => ({ ...times, lease }))
         : refused(api, "get", exchange, secret)

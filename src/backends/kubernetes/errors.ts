@@ -99,6 +99,13 @@ export const isReason = (answer: Exchange, reason: string): boolean =>
 /** Whether the body is a Kubernetes `Status` object. This tells the API server's 404 from another server's 404. */
 export const isStatus = (answer: Exchange): boolean => Option.isSome(decodeStatus(answer.body))
 
+/**
+ * Whether the response says that the lease `name` does not exist. A 404 alone does not prove that: the API server and
+ * its proxies also send one for a path or a cluster that they don't know.
+ */
+export const isMissingLease = (answer: Exchange, name: string): boolean =>
+  answer.status === 404 && Option.exists(decodeStatus(answer.body), ({ message = "" }) => message.includes(`"${name}"`))
+
 /** The error for a successful response that lacks the expected object. */
 export const unreadable = (what: string): Protocol =>
   new Protocol({ detail: `the API server's response is not a ${what}: is the endpoint a Kubernetes API server?` })
@@ -128,10 +135,11 @@ export const clusterRestored = (highestRevision: bigint, version: bigint): Misco
       + "--mark-compacted), or restart this program once no resource remembers an earlier token"
   })
 
-/** The error for a lease that other writers changed between our read and our write, on every retry. */
+/** The error for an operation whose writes were all answered as if another writer had come first. */
 export const tooManyConflicts = (): Throttled =>
   new Throttled({
-    detail: "the lease kept changing between reading and writing it",
+    detail: "the API server answered every write of the lease with a conflict: the lease changes too fast, or an "
+      + "admission webhook or a proxy refuses the writes",
     retryAfter: Option.none()
   })
 

@@ -711,6 +711,43 @@ describe("refusals of the API server", () => {
       for (const status of [400, 405, 413, 422]) assert.strictEqual((yield* after(status))._tag, "Protocol")
     }))
 
+  it.effect("a free lock whose writes are all refused is not reported as held", () =>
+    Effect.gen(function*() {
+      // An admission webhook chooses the status and the reason of its denial.
+      for (const [status, reason] of [[409, "Conflict"], [409, ""], [404, "NotFound"]] as const) {
+        const { one, two } = yield* twoProcesses
+        yield* release(one, "earlier", (yield* grant(one, "earlier")).handle)
+        const denial = { reason, message: `admission webhook "freeze.example.com" denied the request` }
+        two.fault = ({ method }) => method === "PUT" ? { when: "before", status, fields: denial } : undefined
+        const { _tag, detail } = yield* failure(tryAcquire(two, "owner"))
+        assert.strictEqual(_tag, "Throttled")
+        assert.match(detail, /admission webhook/)
+      }
+    }))
+
+  it.effect("a caller that loses every race to other holders is refused", () =>
+    Effect.gen(function*() {
+      const { api, one, two } = yield* twoProcesses
+      yield* release(one, "earlier", (yield* grant(one, "earlier")).handle)
+      two.fault = ({ method }) => {
+        if (method === "PUT") edit(api, (lease) => lease.spec.leaseTransitions++)
+        return undefined
+      }
+      yield* refused(two, "owner")
+    }))
+
+  it.effect("a 404 that is not about the Lease does not count as a missing Lease", () =>
+    Effect.gen(function*() {
+      const { one } = yield* twoProcesses
+      const { handle } = yield* grant(one, "owner")
+      const fields = { reason: "NotFound", message: "the server could not find the requested resource" }
+      one.fault = () => ({ when: "before", status: 404, fields })
+      assert.strictEqual((yield* failure(inspect(one)))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(breakLock(one, "owner", true)))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(renew(one, "owner", handle)))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(release(one, "owner", handle)))._tag, "Misconfigured")
+    }))
+
   it.effect("a single temporary refusal does not fail a caller that does not wait", () =>
     Effect.gen(function*() {
       for (const status of [429, 500, 503]) {

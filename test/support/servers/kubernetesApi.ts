@@ -38,6 +38,12 @@ interface Watcher {
   readonly end: () => void
 }
 
+/** What the body of an error response says. */
+export interface StatusFields {
+  readonly reason: string
+  readonly message: string
+}
+
 export interface ApiOptions {
   /** The server's clock, in milliseconds since 1970. */
   readonly now?: () => number
@@ -383,8 +389,9 @@ export class FakeApi {
   }
 
   /** The response of a server that can't serve the request. */
-  refusal(status: number, retryAfter?: number): ApiReply {
-    const reply = this.#status(status, reasons[status] ?? "InternalError", "not now")
+  refusal(status: number, retryAfter?: number, fields?: StatusFields): ApiReply {
+    const { message, reason } = fields ?? { reason: reasons[status] ?? "InternalError", message: "not now" }
+    const reply = this.#status(status, reason, message)
     return retryAfter === undefined
       ? reply
       : { ...reply, headers: { ...reply.headers, "retry-after": String(retryAfter) } }

@@ -5,12 +5,17 @@
 import { Deferred, type Duration, Effect } from "effect"
 import { HttpClient, HttpClientError, HttpClientResponse } from "effect/http"
 import type { HttpClientRequest } from "effect/http/HttpClientRequest"
-import type { ApiReply, ApiRequest, FakeApi } from "./kubernetesApi.ts"
+import type { ApiReply, ApiRequest, FakeApi, StatusFields } from "./kubernetesApi.ts"
 
 /** `drop`: the connection is lost. A number is a status. `edit` changes what the server answers. A delay is served by the server, whether the client waits or not. */
 export type Fault =
   | { readonly when: "before" | "after"; readonly drop: true }
-  | { readonly when: "before" | "after"; readonly status: number; readonly retryAfter?: number }
+  | {
+    readonly when: "before" | "after"
+    readonly status: number
+    readonly retryAfter?: number
+    readonly fields?: StatusFields
+  }
   | { readonly when: "after"; readonly edit: (body: string) => string }
   | { readonly when: "before" | "after"; readonly delay: Duration.Input }
 
@@ -84,7 +89,7 @@ const serve = (
   }
   return Effect.suspend(() => {
     if (fault.when === "after") handle(apiRequest)
-    return "drop" in fault ? lost(request) : Effect.succeed(api.refusal(fault.status, fault.retryAfter))
+    return "drop" in fault ? lost(request) : Effect.succeed(api.refusal(fault.status, fault.retryAfter, fault.fields))
   })
 }
 
