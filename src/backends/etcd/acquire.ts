@@ -45,10 +45,7 @@ export const acquire = (
         })
       )
     }).pipe(
-      Effect.catchIf(
-        (failure) => isStatus(failure, code.notFound),
-        () => Effect.fail(new Unreachable({ detail: "the lease was revoked before it was used" }))
-      )
+      Effect.catchIf((failure) => isStatus(failure, code.notFound), () => Effect.fail(leaseRevoked()))
     ))
 
 // -----------------------------------------------------------------------------
@@ -127,11 +124,17 @@ const renewOwnGrant = (
   Effect.suspend(() => {
     // Remember which etcd lease the lock is attached to, so that the release revokes the right one.
     etcd.leaseIds.remember(request.ownerId, lease)
-    return Effect.map(
+    return Effect.flatMap(
       keepAliveAndVerify(etcd, limits, { ...request, revision, lease }),
-      (reply) => reply._tag === "Lost" ? held(undefined) : acquired(revision, reply.grantedTtl)
+      (reply): Effect.Effect<LockBackend.Acquired | LockBackend.Held, EtcdFailure> => {
+        if (reply._tag === "Renewed") return Effect.succeed(acquired(revision, reply.grantedTtl))
+        // If our grant has ended and nobody else has the lock, a refusal would be wrong. This error causes a retry.
+        return reply.reason === "Taken" ? Effect.succeed(held(undefined)) : Effect.fail(leaseRevoked())
+      }
     )
   })
+
+const leaseRevoked = (): Unreachable => new Unreachable({ detail: "the lease was revoked before it was used" })
 
 // The handle is the etcd revision that created the lock's key. It needs no lease id, because renewals and releases get
 // that id from the cache `leaseIds` or from the key.

@@ -590,6 +590,21 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       yield* Fiber.join(wakeUp)
     }))
 
+  it.effect("an attempt whose own grant vanishes takes the free lock again, and does not report it as held", () =>
+    Effect.gen(function*() {
+      const namespace = fresh()
+      let afterTransaction: Effect.Effect<unknown> = Effect.void
+      const a = yield* backend(
+        { endpoints, namespace },
+        (path, _body, send) => path === "kv/txn" ? Effect.tap(send, () => afterTransaction) : send
+      )
+      // The attempt is repeated, as after a lost reply. It finds its own grant, which then expires.
+      grantOf(yield* a.tryAcquire("a"))
+      const [lock] = yield* keysUnder(url, `effect-lock/${namespace}/locks/`)
+      afterTransaction = sendToEtcd(url, "lease/revoke", { ID: lock!.lease })
+      assert.notStrictEqual(grantOf(yield* a.tryAcquire("a")).handle, lock!.revision)
+    }))
+
   it.effect("a waiter is woken by a release between its read and its watch", () =>
     Effect.gen(function*() {
       let release: Effect.Effect<unknown> = Effect.void
