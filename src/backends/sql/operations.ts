@@ -2,10 +2,11 @@
  * The operations that each database implements.
  */
 import * as Duration from "effect/Duration"
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import type { Holder } from "../../Holder.ts"
 import type * as LockBackend from "../../LockBackend.ts"
-import type { Failure } from "./errors.ts"
+import { heldByUnknown } from "../support/heldByUnknown.ts"
+import { type Failure, writesRefused } from "./errors.ts"
 import type { Refusal } from "./parts/reservationView.ts"
 import type { StatusSnapshot } from "./status.ts"
 
@@ -49,8 +50,18 @@ export type IsGuarded = (key: string) => Effect.Effect<boolean, Failure>
 /** How many keys a page has, unless it is the last. */
 export const pageSize = 500
 
-/** How often an attempt starts again after a conflict. Each conflict means that another writer made progress. */
+/** How often an attempt starts again after a conflict. */
 export const maxRounds = 5
+
+/** The row's fencing token as each round of an attempt read it; `undefined` if the round found no row. */
+export type TokensRead = ReadonlyArray<bigint | string | undefined>
+
+/**
+ * Ends an attempt that has had a conflict in every round. Only a new token proves that another caller got the lock:
+ * row-level security or a trigger can also make a write change no row.
+ */
+export const giveUpAfterConflicts = (tokens: TokensRead): Effect.Effect<LockBackend.Held, Failure> =>
+  new Set(tokens).size > 1 ? Effect.succeed(heldByUnknown) : Effect.fail(writesRefused)
 
 /**
  * Returns how many milliseconds an attempt waits for a locked row or SQLite file. The wait is just long enough for

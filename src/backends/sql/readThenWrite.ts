@@ -17,11 +17,10 @@ import {
   type RenewRequest
 } from "../../LockBackend.ts"
 import { type Failure, rowLockedError } from "./errors.ts"
-import { type IsGuarded, maxRounds, type PlainOperations } from "./operations.ts"
+import { giveUpAfterConflicts, type IsGuarded, maxRounds, type PlainOperations } from "./operations.ts"
 import { type Refusal, refusalIfReserved, type ReservationView } from "./parts/reservationView.ts"
 import {
   acquired,
-  held,
   heldBy,
   heldWhileRowLocked,
   holderOf,
@@ -115,9 +114,11 @@ const tryAcquire = <L extends Snapshot>(
       ttl: millisOf(request.ttl),
       metadata: JSON.stringify(request.metadata)
     }
-    for (let round = 0; round < maxRounds; round++) {
+    const tokens: Array<bigint | undefined> = []
+    while (tokens.length < maxRounds) {
       const snapshot = yield* store.read(claim.key, claim.marker)
       const { hasTombstone, lockRow, reservationView } = snapshot
+      tokens.push(lockRow?.token)
       if (hasTombstone) return heldBy(lockRow)
       if (isLive(lockRow) && (lockRow.owner !== claim.owner || lockRow.isDraining)) {
         return { ...heldBy(lockRow), reservationView }
@@ -134,7 +135,7 @@ const tryAcquire = <L extends Snapshot>(
       const token = yield* store.take(claim, snapshot)
       if (token !== undefined) return acquired(token, request.ttl)
     }
-    return held([])
+    return yield* giveUpAfterConflicts(tokens)
   })
 
 const renew = <L extends Snapshot>(

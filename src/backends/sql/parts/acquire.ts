@@ -40,6 +40,8 @@ export interface Attempt extends Pick<AcquireRequest, "key" | "ownerId" | "ttl" 
   conflicts: number
   /** The row's fencing token at this attempt's last write conflict, and for how many conflicts it has been the same. */
   stuck?: { readonly token: bigint | undefined; readonly times: number }
+  /** Whether a write of this attempt has timed out because another transaction had locked the row. */
+  hasFoundRowLocked?: boolean
   /** Whether the caller has joined the lock's queue of waiters, which exists only on PostgreSQL. */
   isQueued?: boolean
 }
@@ -55,8 +57,15 @@ export interface LostRaces {
   readonly _tag: "LostRaces"
 }
 
+/** The attempt's writes changed nothing, although nobody else got the lock. */
+export interface WritesRefused {
+  readonly _tag: "WritesRefused"
+  /** The reply to give if the lock turns out to be held. */
+  readonly refusal: Held
+}
+
 /** The reply to one attempt of a batch. */
-export type Verdict = Acquired | Held | NoRoom | LostRaces
+export type Verdict = Acquired | Held | NoRoom | LostRaces | WritesRefused
 
 /** Starts tracking an attempt. `now` is in monotonic milliseconds. */
 export const attemptOf = (request: AcquireRequest, part: Part, now: number): Attempt => ({
@@ -112,9 +121,11 @@ type Verdicts = ReadonlyMap<Attempt, Verdict> | undefined
 const maxBackoffMillis = 100
 
 /**
- * How many times in a row an attempt's write may conflict while the row's token stays the same. The attempt is then
- * refused. An unchanged token means that nobody else got the lock, so the row is locked or the reads are stale. The
- * limit drops to two once a third of the attempt's time budget is spent.
+ * How many times in a row an attempt's write may conflict while the row's token stays the same. The limit drops to two
+ * once a third of the attempt's time budget is spent.
+ *
+ * An unchanged token means that nobody else got the lock. So the row is locked, the reads are stale, or the database
+ * drops the writes. Only a locked row justifies a refusal without a further check.
  */
 const maxStuckConflicts = 20
 
@@ -135,16 +146,16 @@ const backOffOrGiveUp = Effect.fnUntraced(
       member.stuck = { token, times: member.stuck?.token === token ? (member.stuck?.times ?? 0) + 1 : 1 }
     }
     const now = yield* monotonic
-    const refused = members.filter(({ budget, startedAt, stuck }) =>
+    const stuckMembers = members.filter(({ budget, startedAt, stuck }) =>
       stuck!.times >= (now - startedAt < Duration.toMillis(budget) / 3 ? maxStuckConflicts : 2)
     )
-    if (refused.length > 0) {
+    if (stuckMembers.length > 0) {
       return replies(
-        refused,
-        ({ budget, part }) => ({
-          ...refusalOf(snapshot, part),
-          retryAfter: Option.some(Duration.millis(lockWait(budget)))
-        })
+        stuckMembers,
+        ({ budget, hasFoundRowLocked, part }): Verdict => {
+          const refusal = { ...refusalOf(snapshot, part), retryAfter: Option.some(Duration.millis(lockWait(budget))) }
+          return hasFoundRowLocked === true ? refusal : { _tag: "WritesRefused", refusal }
+        }
       )
     }
     const maxConflicts = Math.max(...members.map(({ conflicts }) => conflicts))
@@ -297,7 +308,10 @@ const grant = Effect.fnUntraced(function*(
     ),
     // A lock timeout wrote nothing, and is no outage: other callers are writing the row, or have locked it.
     (failure: Failure) => dialect === "pg" && isLockTimeout(failure),
-    () => lockRow.owner === shared ? Effect.undefined : refuseOrRetry()
+    () => {
+      for (const member of members) member.hasFoundRowLocked = true
+      return lockRow.owner === shared ? Effect.undefined : refuseOrRetry()
+    }
   )
 })
 

@@ -12,8 +12,9 @@ import type { Holder } from "../../../Holder.ts"
 import { type Part, shared } from "../../../internal/contract/parts.ts"
 import { monotonic } from "../../../Lease.ts"
 import type * as LockBackend from "../../../LockBackend.ts"
+import { heldByUnknown } from "../../support/heldByUnknown.ts"
 import { Batches } from "../batches.ts"
-import { type Failure, lostRaces } from "../errors.ts"
+import { type Failure, lostRaces, writesRefused } from "../errors.ts"
 import { type IsGuarded, lockWait, type Operations, type PlainOperations } from "../operations.ts"
 import type { Dialect } from "../pool/client.ts"
 import type { WakeUps } from "../postgres/wakeUps.ts"
@@ -55,7 +56,11 @@ export const make = (dependencies: Dependencies): Operations => {
   }
   return {
     tryAcquire: (request) =>
-      request.part === undefined ? acquireWhole(parts, request) : acquirePart(parts, request, request.part),
+      request.part !== undefined ? acquirePart(parts, request, request.part) : Effect.catchIf(
+        acquireWhole(parts, request),
+        (failure) => failure === writesRefused,
+        () => refuseIfHeld(parts, request.key, heldByUnknown)
+      ),
     renew: (request) =>
       Effect.andThen(
         refuseSelfDeadlock,
@@ -132,6 +137,7 @@ const acquirePart = Effect.fnUntraced(
     if (attempt.isQueued) wakeUps?.beginAttempt(attempt.owner)
     const verdict = yield* parts.attempts.join(attempt)
     if (verdict._tag === "LostRaces") return yield* Effect.fail(lostRaces())
+    if (verdict._tag === "WritesRefused") return yield* refuseIfHeld(parts, request.key, verdict.refusal)
     if (verdict._tag === "Acquired") waiters.onPartAcquired(attempt.owner)
     if (verdict._tag !== "NoRoom") return verdict
     const refused = refusalOf(verdict.snapshot, part)
@@ -140,6 +146,16 @@ const acquirePart = Effect.fnUntraced(
     return yield* waiters.queueOrReserve(request, verdict.snapshot, refused)
   }
 )
+
+/**
+ * Ends an attempt whose reads found the lock available, but whose writes changed nothing. If the lock is held, a
+ * replica has misled the reads, and the caller is refused. Otherwise the attempt fails, so that no work is skipped.
+ */
+const refuseIfHeld = ({ run }: Parts, key: string, refusal: LockBackend.Held): Reply =>
+  Effect.flatMap(
+    run("touchIfHeld", key),
+    (rows) => rows.length > 0 ? Effect.succeed(refusal) : Effect.fail(writesRefused)
+  )
 
 const acquireWhole = (parts: Parts, request: LockBackend.AcquireRequest, mayRepeat = true): Reply =>
   Effect.flatMap(parts.plain.tryAcquire(request), (reply): Reply => {

@@ -296,6 +296,10 @@ const sweep: Statement = (sql) => {
 const drain: Statement = ({ indexOf, returning }) => `UPDATE {table} AS l SET parts = replace(parts, :head, :drained)
 WHERE ${matchesKey} AND ${isShared} AND ${indexOf}(parts, :head) > 0${returning}`
 
+/** Rewrites the row of a held lock without changing its meaning. Unlike a read, this is never answered by a replica. */
+const touchIfHeld: Statement = ({ expiry, now, returning }) => `UPDATE {table} AS l SET expires_at = ${expiry}
+WHERE ${matchesKey} AND owner_id IS NOT NULL AND expires_at > ${now}${returning}`
+
 const reserve: Statement = () => `UPDATE {table} AS l SET kept = :reservation WHERE ${matchesKey}`
 
 const unreserve: Statement = ({ indexOf }) =>
@@ -326,6 +330,7 @@ const statements = {
   dropAny,
   sweep,
   drain,
+  touchIfHeld,
   reserve,
   unreserve,
   enqueue,

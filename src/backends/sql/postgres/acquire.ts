@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { Acquired, AcquireRequest } from "../../../LockBackend.ts"
 import { type Failure, isLockTimeout } from "../errors.ts"
-import { lockWait, maxRounds } from "../operations.ts"
+import { giveUpAfterConflicts, lockWait, maxRounds, type TokensRead } from "../operations.ts"
 import { optionalReservationViewOf, type Refusal, refusalIfReserved } from "../parts/reservationView.ts"
 import type { Row, Send } from "../pool/client.ts"
 import {
@@ -88,12 +88,12 @@ interface FullRow extends Row {
 }
 
 /** Grants a free lock, or refuses one that another owner holds or has reserved. Else falls back to `acquireFull`. */
-const acquireFast = (context: AcquireContext, request: AcquireRequest, round = 1): Reply => {
+const acquireFast = (context: AcquireContext, request: AcquireRequest, earlierTokens: TokensRead = []): Reply => {
   const { send, statements, wakeUps } = context
   const owner = ownerOf(request.ownerId)
   const params = paramsOf(context, request, owner)
   return Effect.flatMap(send(statements.acquireFast, params), ([row]: ReadonlyArray<FastRow>) => {
-    if (row === undefined) return acquireFull(context, request, "refuse", round)
+    if (row === undefined) return acquireFull(context, request, "refuse", earlierTokens)
     if (typeof row.granted === "string") {
       wakeUps?.delete(owner)
       return grantOf(row.granted, request)
@@ -104,7 +104,7 @@ const acquireFast = (context: AcquireContext, request: AcquireRequest, round = 1
       const refusal = isHeldByOther
         ? { ...heldBy(lockRow), reservationView }
         : refusalIfReserved(reservationView, owner)
-      return refusal === undefined ? acquireFull(context, request, "refuse", round) : Effect.succeed(refusal)
+      return refusal === undefined ? acquireFull(context, request, "refuse", earlierTokens) : Effect.succeed(refusal)
     })
   })
 }
@@ -113,7 +113,7 @@ const acquireFull = (
   context: AcquireContext,
   request: AcquireRequest,
   ifHeld: "queue" | "refuse",
-  round = 1
+  earlierTokens: TokensRead = []
 ): Reply => {
   const { readRow, send, statements, wakeUps } = context
   const owner = ownerOf(request.ownerId)
@@ -143,12 +143,13 @@ const acquireFull = (
       if (ifHeld === "queue" && !isQueued) wakeUps?.wake(owner)
       if (row?.verdict === "held" || row?.verdict === "dead") return Effect.map(parseRow(row), heldBy)
       if (row?.verdict === "promised") return Effect.map(parseRow(row), ({ remaining }) => held([], remaining))
-      if (round >= maxRounds) return Effect.succeed(held([]))
+      const tokens = [...earlierTokens, row?.token]
+      if (tokens.length >= maxRounds) return giveUpAfterConflicts(tokens)
       // A concurrent writer has changed or deleted the row, so try again. Only the fast statement inserts a missing
       // row.
       return row === undefined
-        ? acquireFast(context, request, round + 1)
-        : acquireFull(context, request, ifHeld, round + 1)
+        ? acquireFast(context, request, tokens)
+        : acquireFull(context, request, ifHeld, tokens)
     }
   })
 }
