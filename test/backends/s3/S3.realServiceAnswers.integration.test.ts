@@ -151,6 +151,24 @@ describe("S3", () => {
       assert.lengthOf(self.received.filter(({ name }) => name !== ""), 3)
     }))
 
+  it.live("no refusal of a free lock's write is reported as contention", () =>
+    Effect.gen(function*() {
+      const refusals = [
+        [412, "PreconditionFailed"],
+        [409, "OperationAborted"],
+        [409, "ConditionalRequestConflict"],
+        [404, "NoSuchBucket"],
+        [404, "NoSuchKey"]
+      ] as const
+      for (const [status, code] of refusals) {
+        const self = yield* bucket()
+        self.refuse = ({ method }) => method === "PUT" ? [status, code] : undefined
+        const locks = yield* backendAt(minio.url(self.port))
+        const { reason } = yield* Effect.flip(locks.tryAcquire(claim("first")))
+        assert.oneOf(reason._tag, ["Throttled", "Misconfigured"], code)
+      }
+    }))
+
   it.live("the error names an archived object as the cause", () =>
     Effect.gen(function*() {
       const self = yield* bucket()
