@@ -2,8 +2,8 @@
  * Wakes a waiter when a watch on the lock's object reports a release.
  *
  * The watch starts at the resourceVersion at which the waiter was refused, so nothing is missed. The server keeps only
- * a short history, so the holder's last write may be too old for that. The next watch then names no version, and the
- * server begins it with the Lease's current state.
+ * a short history, so the holder's last write may be too old for that. The next watch then starts at `anyVersion`, and
+ * the server begins it with the Lease's state in its cache.
  *
  * A holder's death causes no event. So the watch records the time of each renewal, and the waiter detects an expiry by
  * polling.
@@ -44,7 +44,7 @@ export const awaitTurn = (
       if (from === undefined) {
         const snapshot = yield* call(store, { key: request.key, budget: Duration.times(requestTimeout, 3) }, read)
         if (snapshot.lease === undefined || Expiry.evaluate(store, snapshot.lease, snapshot)._tag !== "Held") return
-        from = wasTooOld ? undefined : snapshot.lease.metadata.resourceVersion
+        from = wasTooOld ? anyVersion : snapshot.lease.metadata.resourceVersion
       }
       const since = Lease.stamp(clock).monotonic
       const watch: Watch = { from, mayBeFree: false, isTooOld: false }
@@ -66,9 +66,12 @@ const requestTimeout = Duration.seconds(10)
 const maxEarlyEnds = 3
 const minWatchMillis = 1000
 
+// The resourceVersion that lets the server choose where a watch begins. An outdated state does no harm, because all
+// later changes follow it. Without any version, the server would wait for its cache to catch up, and may time out.
+const anyVersion = "0"
+
 interface Watch {
-  /** The resourceVersion after which the watch begins. Without one, it begins with the current state. */
-  readonly from: string | undefined
+  readonly from: string
   /** Set when an event shows that the Lease was released or deleted. */
   mayBeFree: boolean
   /** Set when the server answers with 410, because its history no longer reaches back to `from`. */
@@ -85,15 +88,15 @@ const decodeFailure = Schema.decodeUnknownOption(Schema.Struct({ code: Schema.Nu
 // Runs until the lock may be free or the watch ends.
 const runWatch = (store: State.Store, { location }: Target, watch: Watch): Effect.Effect<void, BackendReason> => {
   const { api } = store
-  // Ask for bookmarks only with a version. Kubernetes 1.34 treats a watch with bookmarks and no version as a streaming
-  // list, which it refuses if its etcd is too old to report the progress of watches.
-  const start = watch.from === undefined ? {} : { resourceVersion: watch.from, allowWatchBookmarks: "true" }
   const request = HttpClientRequest.get(urlOf(api), {
     acceptJson: true,
     urlParams: {
       watch: "1",
       fieldSelector: `metadata.name=${location.name}`,
-      ...start,
+      resourceVersion: watch.from,
+      // Kubernetes 1.34 treats a watch from `anyVersion` with bookmarks as a streaming list, which it refuses if its
+      // etcd is too old to report the progress of watches.
+      allowWatchBookmarks: String(watch.from !== anyVersion),
       timeoutSeconds: String(watchSeconds)
     }
   })

@@ -297,10 +297,10 @@ const probes: Readonly<Record<string, Probe>> = {
     assert.deepStrictEqual(changes.map(({ object, type }) => [type, object.metadata.name]), [["MODIFIED", client.name]])
     assert.isUndefined(changes[0].object.spec.holderIdentity)
   },
-  "a watch without a version and bookmarks begins with the current state": function*(client) {
+  "a watch from version 0, without bookmarks, begins with the Lease's state": function*(client) {
     const made = yield* client.made
     is(yield* client.replace({ holderIdentity: "two" }, made.metadata), 200)
-    const [first] = yield* client.watch("", "ADDED", { allowWatchBookmarks: "false" })
+    const [first] = yield* client.watch("0", "ADDED", { allowWatchBookmarks: "false" })
     assert.deepStrictEqual([first.type, first.object.metadata.name], ["ADDED", client.name])
   },
   "the 404 for a missing Lease names that Lease": function*(client) {

@@ -136,7 +136,7 @@ describe("a watch", () => {
       const { api, one, two } = yield* twoProcesses
       yield* grant(one, "owner")
       two.fault = ({ query }) => {
-        if (query.has("resourceVersion")) return { when: "before", status: 410 }
+        if (query.has("watch") && query.get("resourceVersion") !== "0") return { when: "before", status: 410 }
         if (query.has("watch")) edit(api, (lease) => delete lease.spec.holderIdentity)
         return undefined
       }
