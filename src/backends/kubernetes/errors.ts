@@ -101,10 +101,11 @@ export const isStatus = (answer: Exchange): boolean => Option.isSome(decodeStatu
 
 /**
  * Whether the response says that the lease `name` does not exist. A 404 alone does not prove that: the API server and
- * its proxies also send one for a path or a cluster that they don't know.
+ * its proxies also send one for a path or a cluster that they don't know. Its message then names something else.
  */
 export const isMissingLease = (answer: Exchange, name: string): boolean =>
-  answer.status === 404 && Option.exists(decodeStatus(answer.body), ({ message = "" }) => message.includes(`"${name}"`))
+  answer.status === 404 &&
+  Option.exists(decodeStatus(answer.body), ({ message }) => message?.includes(`"${name}"`) ?? true)
 
 /** The error for a successful response that lacks the expected object. */
 export const unreadable = (what: string): Protocol =>
