@@ -35,6 +35,7 @@ const remedies = [
   "The work must not await stop()",
   "Let the work wait for all that it starts",
   "Set sslmode=verify-full",
+  "add tls=true",
   "Write the namespace as ?namespace=",
   "Pass the option to the backend instead",
   "Set maxmemory-policy noeviction",
