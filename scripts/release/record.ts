@@ -12,10 +12,10 @@ import * as path from "node:path"
 import { rolldown } from "rolldown"
 import { freeze as keepPrograms } from "../../test/released/programs.ts"
 import { capture, captureNotes } from "../../test/released/records.ts"
-import { freeze as keepRights } from "../../test/released/rights.ts"
-import { allTestbeds } from "../../test/released/stores.ts"
-import { freeze as keepTables } from "../../test/released/tables.ts"
-import { startVersion } from "../../test/released/versions.ts"
+import { freeze as keepRights } from "../../test/support/released/rights.ts"
+import { allTestbeds } from "../../test/support/released/stores.ts"
+import { freeze as keepTables } from "../../test/support/released/tables.ts"
+import { startVersion } from "../../test/support/released/versions.ts"
 
 const root = path.join(import.meta.dirname, "../..")
 const run = (cwd: string, program: string, ...args: ReadonlyArray<string>): string =>

@@ -6,10 +6,10 @@
 //   --released NAME         runs the version in this folder of test/released instead
 //   --distance 20           milliseconds of a round trip
 import { Cause, Effect, Exit } from "effect"
-import { isEarly, released } from "../../test/released/versions.ts"
 import { scenarios, whole } from "../../test/stress/crowds/counts.ts"
 import { showReport } from "../../test/stress/crowds/report.ts"
 import { testbeds, trial } from "../../test/stress/crowds/trial.ts"
+import { isEarly, released } from "../../test/support/released/versions.ts"
 import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "../flags.ts"
 

@@ -9,7 +9,7 @@
 //   --runs 5
 import { Duration, Effect, Fiber, Logger, Option } from "effect"
 import { Lock } from "effect-lock"
-import { type OutageKind, outageKinds, twoProcesses } from "../../test/stress/recovery/outage.ts"
+import { type OutageKind, outageKinds, twoProcesses } from "../../test/support/recovery.ts"
 import { networkServers } from "../../test/support/servers/relayedServers.ts"
 import { azurite, dynalite, minio, mongodb, nats } from "../../test/support/servers/stores.ts"
 import { exitWithHelp, flagsOf } from "../flags.ts"

@@ -9,10 +9,10 @@
 //   --jobs 1             jobs that share a backend's rounds, side by side
 //   --beside 46b5c37     some machines run the version in this folder of test/released, and all after a rollback
 import { Cause, Effect, Exit } from "effect"
-import { isBeforeStatus, released } from "../../test/released/versions.ts"
 import { aimed, faults, showReport } from "../../test/stress/ticks/report.ts"
 import { trial } from "../../test/stress/ticks/trial.ts"
 import { furtherTestbeds, testbeds } from "../../test/stress/torture/testbeds.ts"
+import { isBeforeStatus, released } from "../../test/support/released/versions.ts"
 import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "../flags.ts"
 

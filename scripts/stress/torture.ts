@@ -9,12 +9,12 @@
 //     --beside NAME            adds a process of the version in this folder of test/released
 //     --flaw generous|lasting  a control that must fail: one permit too many, or parts that end late
 import { Effect } from "effect"
-import { isEarly, released } from "../../test/released/versions.ts"
 import { flaws } from "../../test/stress/torture/messages.ts"
 import { showProgress, showReplay, showReport } from "../../test/stress/torture/report.ts"
 import { shortRun } from "../../test/stress/torture/shortRun.ts"
 import { furtherTestbeds, separateTestbeds, type Testbed, testbeds } from "../../test/stress/torture/testbeds.ts"
 import { type Progress, torture } from "../../test/stress/torture/torture.ts"
+import { isEarly, released } from "../../test/support/released/versions.ts"
 import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
 import { stores } from "../../test/support/servers/stores.ts"
 import { flagsOf } from "../flags.ts"

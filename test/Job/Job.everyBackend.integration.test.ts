@@ -21,7 +21,7 @@ import { Job, Lock, LockBackend } from "effect-lock"
 import { FaultyBackend } from "effect-lock/testing"
 import { backendsAndStores, isMissing, type Make, withEitherExpiry } from "../support/everyBackend.ts"
 import { start } from "../support/stubBackend.ts"
-import { clockFrom } from "./clockFrom.ts"
+import { clockFrom } from "../support/wrongClocks.ts"
 
 const quiet = Effect.provide(Logger.layer([]))
 

@@ -6,10 +6,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Logger, Schedule } from "effect"
 import { Job, Lock, LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
-import { isInstalled, start, until, visitor } from "../backends/redis/redisLocks.ts"
+import { isInstalled, start, until, visitor } from "../support/backends/redisLocks.ts"
 import { redisPair } from "../support/servers/RedisPair.ts"
 import { relay } from "../support/servers/relay.ts"
-import { clockFrom } from "./clockFrom.ts"
+import { clockFrom } from "../support/wrongClocks.ts"
 
 const nightly = Schedule.cron("0 2 * * *", "UTC")
 const recordKey = "effect-lock/tick/8254c329a92850f6d539dd376f4816ee"

@@ -4,8 +4,8 @@ import { Job, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { Warned } from "../../src/internal/contract/optionWarnings.ts"
-import { settableClock } from "../stress/torture/workerFaults.ts"
 import { start } from "../support/stubBackend.ts"
+import { settableClock } from "../support/wrongClocks.ts"
 
 export type Options = Partial<Job.JobOptions> & { readonly schedule?: Schedule.Schedule<unknown, unknown, unknown> }
 

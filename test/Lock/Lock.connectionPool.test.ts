@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Option, Schedule, Scope } from "effect"
 import { Job, Lock, type LockBackend, LockBackendError, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { log, many, pooled, timed } from "../support/pooledBackend.ts"
 import { backend, hold, start } from "../support/stubBackend.ts"
-import { log, many, pooled, timed } from "./pool.ts"
 
 const fork = Effect.forkChild(start)
 

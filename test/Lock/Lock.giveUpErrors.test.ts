@@ -5,8 +5,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as core from "effect-lock"
 import * as memory from "effect-lock/layers/Memory"
+import { checkSeed } from "../support/giveUpHistories.ts"
 import { sized } from "../support/size.ts"
-import { checkSeed } from "./giveUpHistories.ts"
 
 describe("the error of a caller that gives up", () => {
   it.effect("a caller that gives up gets the error that matches the cause", () =>

@@ -4,8 +4,8 @@ import { Clock, Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
 import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { many } from "../support/pooledBackend.ts"
 import { backend as plainBackend, hold, start, unreachable } from "../support/stubBackend.ts"
-import { many } from "./pool.ts"
 
 /** A backend whose leases are handed over, unless a call says otherwise. */
 const backend: typeof plainBackend = (replace = () => ({})) =>

@@ -5,8 +5,8 @@ import { Job, Lock, LockBackend, type LockContended, type LockOptions, type Wait
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { builtIn } from "../../src/LockOptions.ts"
+import { log, many, timed } from "../support/pooledBackend.ts"
 import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
-import { log, many, timed } from "./pool.ts"
 
 const fork = Effect.forkChild(start)
 

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Schedule, Schema } from "effect"
 import { Lock, LockBackend, Status } from "effect-lock"
 import * as Memcached from "effect-lock/layers/Memcached"
-import { verbsWithin } from "../backends/redis/redisLocks.ts"
+import { verbsWithin } from "../support/backends/redisLocks.ts"
 import { backendsAndStores, type BackendUnderTest, isMissing } from "../support/everyBackend.ts"
 import { memcachedServer } from "../support/servers/MemcachedServer.ts"
 

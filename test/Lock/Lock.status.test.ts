@@ -11,7 +11,7 @@ import * as KeyValueStore from "../../examples/custom-backend/KeyValueStore.ts"
 import { holderOf } from "../../src/backends/redlock/holder.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
 import { waiterOf } from "../../src/Status.ts"
-import { MemoryRecords } from "../backends/records/memoryRecords.ts"
+import { MemoryRecords } from "../support/backends/memoryRecords.ts"
 import { backend, type Service, start } from "../support/stubBackend.ts"
 
 const { none, some } = Option

@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { Lock, type LockBackend, type LockOptions, Permits } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { log, many, pooled, timed } from "../support/pooledBackend.ts"
 import { hold, start } from "../support/stubBackend.ts"
-import { log, many, pooled, timed } from "./pool.ts"
 
 const fork = Effect.forkChild(start)
 const work = Effect.sleep("1 second")

@@ -7,7 +7,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { mysqlDatabase, mysqls } from "../backends/sql/databases.ts"
+import { mysqlDatabase, mysqls } from "../support/backends/sqlDatabases.ts"
 import { keepsApart } from "./marks.ts"
 
 describe("the mark of a step in a real store", () => {

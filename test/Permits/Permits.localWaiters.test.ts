@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Schedule } from "effect"
 import { Lock, LockBackendError, Permits } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { log, many, pooled, timed } from "../Lock/pool.ts"
 import { traces } from "../support/interruptions.ts"
+import { log, many, pooled, timed } from "../support/pooledBackend.ts"
 import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
 
 const fork = Effect.forkChild(start)

@@ -7,8 +7,10 @@ import * as File from "effect-lock/layers/File"
 import * as Records from "effect-lock/layers/Records"
 import { Doubles, FaultyBackend } from "effect-lock/testing"
 import { writeFileSync } from "node:fs"
-import { backends, sectionOf } from "../repo/documentation/pages.ts"
+import { MemoryRecords } from "../support/backends/memoryRecords.ts"
+import { backendAt, tried } from "../support/backends/storeLocks.ts"
 import { assertInFlight, type Gate, gateTo } from "../support/inFlight.ts"
+import { backends, sectionOf } from "../support/pages/pages.ts"
 import { closedPort } from "../support/servers/closedPort.ts"
 import { etcdServer } from "../support/servers/EtcdServer.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
@@ -16,8 +18,6 @@ import { kubeconfigFor, kubernetesServer } from "../support/servers/KubernetesSe
 import { memcachedServer } from "../support/servers/MemcachedServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { azurite, dynalite, minio, mongodb, nats } from "../support/servers/stores.ts"
-import { backendAt, tried } from "./records/clients/locks.ts"
-import { MemoryRecords } from "./records/memoryRecords.ts"
 
 const folder = Effect.flatMap(FileSystem.FileSystem, (fs) => fs.makeTempDirectoryScoped()).pipe(
   Effect.provide(NodeServices.layer)

@@ -4,12 +4,12 @@ import { Effect, Logger, Option, Schedule } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { createRequire } from "node:module"
 import type { Socket } from "node:net"
+import { backendAt, patient } from "../support/backends/storeLocks.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { networkServers, throughRelays } from "../support/servers/relayedServers.ts"
 import { resetConnection } from "../support/servers/reset.ts"
 import { azurite, dynalite, minio, mongodb, nats } from "../support/servers/stores.ts"
 import { sized } from "../support/size.ts"
-import { backendAt, patient } from "./records/clients/locks.ts"
 
 interface Server {
   readonly name: string

@@ -9,10 +9,10 @@ import { FetchHttpClient, HttpClient } from "effect/http"
 import { randomId } from "../../src/backends/support/randomId.ts"
 import * as Gcs from "../../src/layers/Gcs.ts"
 import * as Kubernetes from "../../src/layers/Kubernetes.ts"
-import { withClockAhead } from "../support/clockAhead.ts"
 import { GcsServer, problem } from "../support/servers/GcsServer.ts"
 import { hasKubeApiserver, kubeApiserver } from "../support/servers/KubeApiserver.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
+import { withClockAhead } from "../support/wrongClocks.ts"
 
 const [minute, hour, day] = [60_000, 3_600_000, 86_400_000]
 const budget = Duration.minutes(2)

@@ -9,11 +9,11 @@ import * as Memory from "effect-lock/layers/Memory"
 import * as Records from "effect-lock/layers/Records"
 import { HttpClient } from "effect/http"
 import { TestClock } from "effect/testing"
+import { MemoryRecords } from "../support/backends/memoryRecords.ts"
 import type { Service } from "../support/everyBackend.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
 import { FakeApi } from "../support/servers/kubernetesApi.ts"
 import { makeClient } from "../support/servers/kubernetesClient.ts"
-import { MemoryRecords } from "./records/memoryRecords.ts"
 
 interface Server {
   readonly open: Effect.Effect<Service, unknown, Scope.Scope>

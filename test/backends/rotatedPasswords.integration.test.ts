@@ -10,10 +10,10 @@ import * as Sql from "effect-lock/layers/Sql"
 import { Redis as Driver } from "ioredis"
 import { writeFileSync } from "node:fs"
 import * as path from "node:path"
+import { isInstalled, start, until, verbs } from "../support/backends/redisLocks.ts"
+import { locksOn, mysqlClient, on, postgresClient } from "../support/backends/sqlClients.ts"
 import { mariadbServer } from "../support/servers/MariadbServer.ts"
 import { hasPostgres, postgresServer } from "../support/servers/PostgresServer.ts"
-import { isInstalled, start, until, verbs } from "./redis/redisLocks.ts"
-import { locksOn, mysqlClient, on, postgresClient } from "./sql/clients.ts"
 
 type Opened = Effect.Effect<LockBackend["Service"], unknown, Scope.Scope>
 

@@ -16,6 +16,8 @@ import * as Sql from "effect-lock/layers/Sql"
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
+import { on, sqliteClient } from "../support/backends/sqlClients.ts"
+import { answering, patient } from "../support/backends/storeLocks.ts"
 import { logged } from "../support/logged.ts"
 import { closedPort } from "../support/servers/closedPort.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
@@ -23,8 +25,6 @@ import { kubeconfigFor } from "../support/servers/KubernetesServer.ts"
 import { redisServer, sendCommand } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { azureAdmin, dynalite, minio } from "../support/servers/stores.ts"
-import { answering, patient } from "./records/clients/locks.ts"
-import { on, sqliteClient } from "./sql/clients.ts"
 
 type Locks = Layer.Layer<LockBackend, { readonly message: string }>
 

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { files, run } from "./commandLine.ts"
+import { files, run } from "../support/commandLine.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../docs/cli.md"), "utf8")
 

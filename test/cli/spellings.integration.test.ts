@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { files, folder, program, run, start } from "./commandLine.ts"
+import { files, folder, program, run, start } from "../support/commandLine.ts"
 
 const withFile = (content: string | Uint8Array, args: ReadonlyArray<string>, env: Record<string, string> = {}) =>
   Effect.gen(function*() {

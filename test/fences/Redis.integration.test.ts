@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Fence } from "effect-lock"
 import * as RedisFence from "effect-lock/fences/Redis"
-import { isInstalled, start, until } from "../backends/redis/redisLocks.ts"
+import { isInstalled, start, until } from "../support/backends/redisLocks.ts"
 import { slots } from "../support/servers/RedisServer.ts"
 import { leaseWith } from "./leases.ts"
 

@@ -9,8 +9,8 @@ import { HttpClient, HttpClientRequest, HttpServer, HttpServerRequest, HttpServe
 import { SqlClient } from "effect/sql/SqlClient"
 import { Redis } from "ioredis"
 import { createServer } from "node:http"
-import { clientOf, type Open } from "../backends/sql/clients.ts"
-import { conditionalStore } from "./conditionalStore.ts"
+import { clientOf, type Open } from "../support/backends/sqlClients.ts"
+import { conditionalStore } from "../support/conditionalStore.ts"
 
 /** Access to the counter for a holder that has claimed the fence. */
 export interface Access {

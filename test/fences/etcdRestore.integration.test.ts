@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Logger, Option } from "effect"
 import { Fence, LockBackend, withLock } from "effect-lock"
-import { backend } from "../backends/etcd/etcdLocks.ts"
+import { backend } from "../support/backends/etcdLocks.ts"
 import { etcdServer, keepEtcd } from "../support/servers/EtcdServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 

@@ -3,7 +3,7 @@ import { NodeServices } from "@effect/platform-node"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as path from "node:path"
-import { clientOf } from "../backends/sql/clients.ts"
+import { clientOf } from "../support/backends/sqlClients.ts"
 import { makeTables } from "./counters.ts"
 import { crew, folder } from "./trial.ts"
 

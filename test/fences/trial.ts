@@ -5,7 +5,7 @@
 import { Effect } from "effect"
 import * as path from "node:path"
 import { temporaryFolder } from "../../src/cli/drill/temporaryFolder.ts"
-import { type Child, start } from "../stress/process/children.ts"
+import { type Child, start } from "../support/children.ts"
 import { counterOf } from "./counters.ts"
 
 /** When holders show their token. */

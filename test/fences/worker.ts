@@ -8,7 +8,7 @@ import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Duration, Effect, Logger, Random, Schedule, Stdio } from "effect"
 import { type Lease, LockBackend, withLock } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
-import { obey } from "../stress/process/children.ts"
+import { obey } from "../support/children.ts"
 import { type Counter, counterOf } from "./counters.ts"
 
 /** Blocks the whole process, with its renewals and timers, as if it had been stopped. */

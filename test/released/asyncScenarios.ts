@@ -1,8 +1,8 @@
 /** Scenarios of a deployment, in which the async code of two versions uses one handle, leader or job. */
 import { Effect, Fiber, Schedule } from "effect"
+import type { Version } from "../support/released/versions.ts"
+import type { Commands } from "../support/released/workerProtocol.ts"
 import { longEnough, type Scenario, tokensGrow } from "./scenarios.ts"
-import type { Version } from "./versions.ts"
-import type { Commands } from "./workerProtocol.ts"
 
 /** A handle excludes the other version, which sees its holder, and gets a larger token after the release. */
 export const handles: Scenario = ({ url }, one, other) =>

@@ -1,8 +1,8 @@
 /** The record `clock` of the five stores, against which a version checks the age of a lock. A part of `records.ts`. */
 import { Effect } from "effect"
+import type { Store, Stored } from "../support/released/stores.ts"
+import type { Version } from "../support/released/versions.ts"
 import { maxTries } from "./partRecords.ts"
-import type { Store, Stored } from "./stores.ts"
-import type { Version } from "./versions.ts"
 
 /** The records that are a namespace's `clock`, as texts. */
 const clocksIn = (stored: Stored): ReadonlyArray<string> =>

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { blocksOf, type CodeBlock } from "../repo/documentation/CodeBlock.ts"
+import { blocksOf, type CodeBlock } from "../support/pages/CodeBlock.ts"
 
 /** Names of members, by the name of their type. */
 type Members = Readonly<Record<string, ReadonlyArray<string>>>

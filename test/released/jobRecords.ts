@@ -5,9 +5,9 @@
  * time. Each server only has to keep one record.
  */
 import { Effect } from "effect"
+import type { Version } from "../support/released/versions.ts"
+import type { Closed, Commands } from "../support/released/workerProtocol.ts"
 import { schedule } from "./scenarios.ts"
-import type { Version } from "./versions.ts"
-import type { Closed, Commands } from "./workerProtocol.ts"
 
 /** The locks that an hourly job has left, by the name of its state. */
 export type JobStates = Readonly<Record<string, ReadonlyArray<Closed>>>

@@ -8,12 +8,12 @@ import { readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs"
 import * as File from "../../src/layers/File.ts"
 import * as Gcs from "../../src/layers/Gcs.ts"
 import * as Kubernetes from "../../src/layers/Kubernetes.ts"
-import { freshDirectory } from "../backends/file/diskLocks.ts"
-import { withClockAhead } from "../support/clockAhead.ts"
+import { freshDirectory } from "../support/backends/diskLocks.ts"
+import { has, live, startVersion } from "../support/released/versions.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
 import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
-import { has, live, startVersion } from "./versions.ts"
+import { withClockAhead } from "../support/wrongClocks.ts"
 
 const [key, ttl, day] = ["k", 600_000, 86_400_000]
 

@@ -7,6 +7,19 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { dialectOf } from "../../src/backends/sql/pool/client.ts"
 import * as Schema from "../../src/backends/sql/table/schema.ts"
+import { isTried, recordStores } from "../support/released/recordStores.ts"
+import { databaseOf } from "../support/released/stores.ts"
+import { later } from "../support/released/tables.ts"
+import {
+  has,
+  isBeforeStatus,
+  isEarly,
+  isLatest,
+  live,
+  present,
+  startVersion,
+  type Version
+} from "../support/released/versions.ts"
 import { kubernetesServer } from "../support/servers/KubernetesServer.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { redisCluster } from "../support/servers/RedisCluster.ts"
@@ -15,7 +28,6 @@ import { type ServerUrl, urls } from "../support/servers/urls.ts"
 import { sized } from "../support/size.ts"
 import { handles, jobs, leaders } from "./asyncScenarios.ts"
 import { besideParts } from "./partScenarios.ts"
-import { isTried, recordStores } from "./recordStores.ts"
 import {
   breaks,
   excludes,
@@ -28,9 +40,6 @@ import {
   ticks,
   tokensGrow
 } from "./scenarios.ts"
-import { databaseOf } from "./stores.ts"
-import { later } from "./tables.ts"
-import { has, isBeforeStatus, isEarly, isLatest, live, present, startVersion, type Version } from "./versions.ts"
 
 interface Testbed {
   readonly scheme: string

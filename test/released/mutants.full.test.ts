@@ -7,12 +7,12 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { copyFileSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { withChange } from "../stress/simulation/changedSources.ts"
+import { withChange } from "../support/changedSources.ts"
+import { testbeds } from "../support/released/stores.ts"
+import { present, startVersion } from "../support/released/versions.ts"
 import { everyNth } from "../support/size.ts"
 import { mutants } from "./mutants.ts"
 import { complaintsAbout, complaintsAboutNotes, type Records } from "./records.ts"
-import { testbeds } from "./stores.ts"
-import { present, startVersion } from "./versions.ts"
 
 const folder = path.join(import.meta.dirname, "ec0fc1f")
 

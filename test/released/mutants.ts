@@ -1,7 +1,7 @@
 /**
  * Mutants that rename something stored.
  */
-import type { Change } from "../stress/simulation/changedSources.ts"
+import type { Change } from "../support/changedSources.ts"
 
 interface Mutant extends Change {
   readonly name: string

@@ -2,8 +2,8 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { live, present, startVersion } from "../support/released/versions.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
-import { live, present, startVersion } from "./versions.ts"
 
 const started = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const here = started(present)

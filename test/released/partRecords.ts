@@ -1,9 +1,9 @@
 /** Permits and readers as a version left them on a server. A part of `records.ts`. */
 import { Effect } from "effect"
 import { type Part, reader } from "../../src/internal/contract/parts.ts"
+import type { Version } from "../support/released/versions.ts"
+import type { Commands } from "../support/released/workerProtocol.ts"
 import type { Known } from "./records.ts"
-import type { Version } from "./versions.ts"
-import type { Commands } from "./workerProtocol.ts"
 
 /** The callers of one lock, by the roles that they have in its state. */
 export type Callers = Readonly<Record<string, Known & { readonly part?: Part }>>

@@ -6,13 +6,13 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { type CodeBlock, complaintsAbout } from "../repo/documentation/CodeBlock.ts"
-import { complaintsAboutTurns, firstProgramOf } from "../repo/documentation/firstProgram.ts"
+import { type CodeBlock, complaintsAbout } from "../support/pages/CodeBlock.ts"
+import { complaintsAboutTurns, firstProgramOf } from "../support/pages/firstProgram.ts"
+import { released } from "../support/released/versions.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { doublesIn, doublesOf } from "./doubles.ts"
 import { frozenIn, isRun, programsOf } from "./programs.ts"
 import { usesOf } from "./uses.ts"
-import { released } from "./versions.ts"
 
 const root = path.join(import.meta.dirname, "../..")
 

@@ -6,9 +6,9 @@
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { blocksOf, type CodeBlock, isTest, isWhole } from "../repo/documentation/CodeBlock.ts"
-import { firstProgramOf } from "../repo/documentation/firstProgram.ts"
-import { codeOf, filesIn } from "../repo/documentation/pages.ts"
+import { blocksOf, type CodeBlock, isTest, isWhole } from "../support/pages/CodeBlock.ts"
+import { firstProgramOf } from "../support/pages/firstProgram.ts"
+import { codeOf, filesIn } from "../support/pages/pages.ts"
 import { usesOf } from "./uses.ts"
 
 /**

@@ -3,6 +3,8 @@
  * it correctly.
  */
 import { Cause, Effect } from "effect"
+import type { Store, Stored } from "../support/released/stores.ts"
+import type { Version } from "../support/released/versions.ts"
 import { checkAnAge, complaintsAboutClock } from "./clockRecord.ts"
 import {
   captureJob,
@@ -16,9 +18,7 @@ import {
   type Success
 } from "./jobRecords.ts"
 import { type Callers, captureParts, checkParts, maxTries, reserved } from "./partRecords.ts"
-import type { Store, Stored } from "./stores.ts"
 import { moved, reservationsIn, secondsSince } from "./times.ts"
-import type { Version } from "./versions.ts"
 import { captureWaiters, checkWaiter, type State, type Waiting } from "./waiterRecords.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 

@@ -10,8 +10,8 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { chance } from "../../src/testing/simulation/World.ts"
+import { isEarly, live } from "../support/released/versions.ts"
 import { sized } from "../support/size.ts"
-import { isEarly, live } from "./versions.ts"
 
 const ours = { effect: Effects, records: Records }
 

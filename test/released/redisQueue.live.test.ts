@@ -4,9 +4,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
 import { confirmationTtl } from "../../src/backends/redis/lua/queueExpiry.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
-import { isInstalled, recordWakeUps, refused, start, until, verbsWithin } from "../backends/redis/redisLocks.ts"
-import { startNode } from "../backends/redis/singleNodeCluster.ts"
-import { has, isBeforeStatus, live, startVersion } from "./versions.ts"
+import { isInstalled, recordWakeUps, refused, start, until, verbsWithin } from "../support/backends/redisLocks.ts"
+import { has, isBeforeStatus, live, startVersion } from "../support/released/versions.ts"
+import { startNode } from "../support/servers/singleNodeCluster.ts"
 
 const queue = "lock::{k}:q"
 const reading = { part: reader, ttl: Duration.hours(1) }

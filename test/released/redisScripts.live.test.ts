@@ -9,6 +9,7 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { chance } from "../../src/testing/simulation/World.ts"
+import { isInstalled, visitor } from "../support/backends/redisLocks.ts"
 import {
   callOf,
   channels,
@@ -17,11 +18,10 @@ import {
   presentTexts,
   setUp,
   tokenOf
-} from "../backends/redis/lua/randomScriptCalls.ts"
-import { isInstalled, visitor } from "../backends/redis/redisLocks.ts"
-import type { ScriptTexts } from "../stress/simulation/redis/testbed.ts"
+} from "../support/redisModel/randomScriptCalls.ts"
+import type { ScriptTexts } from "../support/redisModel/testbed.ts"
+import { isBeforeStatus, live } from "../support/released/versions.ts"
 import { redisServer } from "../support/servers/RedisServer.ts"
-import { isBeforeStatus, live } from "./versions.ts"
 
 const steps = 1000
 

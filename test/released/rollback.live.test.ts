@@ -2,12 +2,12 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { testbeds } from "../support/released/stores.ts"
+import { isEarly, live, present, startVersion } from "../support/released/versions.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { sized } from "../support/size.ts"
 import { reserved } from "./partRecords.ts"
 import { capture, captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
-import { testbeds } from "./stores.ts"
-import { isEarly, live, present, startVersion } from "./versions.ts"
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
 

@@ -7,10 +7,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option, Schedule } from "effect"
 import { Lock, Permits, type Status } from "effect-lock"
 import { connect } from "../support/connect.ts"
+import { isBeforeStatus, isEarly, live, present, startVersion } from "../support/released/versions.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { nats } from "../support/servers/stores.ts"
 import { urls } from "../support/servers/urls.ts"
-import { isBeforeStatus, isEarly, live, present, startVersion } from "./versions.ts"
 
 const testbeds = [
   ...urls.filter(({ scheme }) => scheme === "redis" || scheme === "postgres"),

@@ -4,10 +4,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, readFileSync } from "node:fs"
 import * as path from "node:path"
+import { testbeds } from "../support/released/stores.ts"
+import { present, released, startVersion } from "../support/released/versions.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
-import { testbeds } from "./stores.ts"
-import { present, released, startVersion } from "./versions.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))

@@ -5,12 +5,12 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { isTried, recordStores } from "../support/released/recordStores.ts"
+import { isEarly, live, present, startVersion, type Version } from "../support/released/versions.ts"
+import type { Commands } from "../support/released/workerProtocol.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { sized } from "../support/size.ts"
 import { maxTries } from "./partRecords.ts"
-import { isTried, recordStores } from "./recordStores.ts"
-import { isEarly, live, present, startVersion, type Version } from "./versions.ts"
-import type { Commands } from "./workerProtocol.ts"
 
 const start = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const long = 600_000

@@ -1,5 +1,5 @@
 /** Changes the times in a server's data, so that it can be loaded long after it was saved. */
-import type { Stored } from "./stores.ts"
+import type { Stored } from "../support/released/stores.ts"
 
 /**
  * Moves all times forward by whole seconds. Times are dates, or milliseconds since 1970. In a database, the end of a

@@ -4,7 +4,7 @@
  */
 import * as effect from "effect"
 import type { Node, Statement, TSSignature, TSType } from "oxc-parser"
-import { parse, type Source, visit } from "../repo/api/Source.ts"
+import { parse, type Source, visit } from "../support/pages/Source.ts"
 
 /** One export of a version. */
 interface Item {

@@ -1,11 +1,11 @@
 /** The queue entries and reservations of waiters, as a version left them on a server. A part of `records.ts`. */
 import { Effect, type Scope } from "effect"
 import { type Part, reader, whole } from "../../src/internal/contract/parts.ts"
+import type { Store, Stored } from "../support/released/stores.ts"
+import type { Version } from "../support/released/versions.ts"
+import type { Commands } from "../support/released/workerProtocol.ts"
 import { maxTries } from "./partRecords.ts"
-import type { Store, Stored } from "./stores.ts"
 import { moved, reservationsIn, secondsSince } from "./times.ts"
-import type { Version } from "./versions.ts"
-import type { Commands } from "./workerProtocol.ts"
 
 /**
  * In a queue, a waiter is alive (`placed`), has stopped to confirm its queue entry (`silent`), or Redis has noticed that

@@ -1,8 +1,8 @@
 /** The writer's time in a lock on Cloud Storage, which shows that it expired long ago. A part of `records.ts`. */
 import { Effect } from "effect"
-import type { Store, Stored } from "./stores.ts"
+import type { Store, Stored } from "../support/released/stores.ts"
+import type { Version } from "../support/released/versions.ts"
 import { moved, secondsSince } from "./times.ts"
-import type { Version } from "./versions.ts"
 
 const [key, ttl, day] = ["crashed", 600_000, 86_400]
 

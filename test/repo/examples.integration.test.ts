@@ -8,8 +8,8 @@ import * as path from "node:path"
 import * as KeyValueLock from "../../examples/custom-backend/KeyValueLock.ts"
 import * as KeyValueStore from "../../examples/custom-backend/KeyValueStore.ts"
 import { store as twoFunctions } from "../../examples/custom-backend/twoFunctions.ts"
+import { blocksOf, complaintAboutRunning } from "../support/pages/CodeBlock.ts"
 import { sized } from "../support/size.ts"
-import { blocksOf, complaintAboutRunning } from "./documentation/CodeBlock.ts"
 
 const root = path.join(import.meta.dirname, "../..")
 const read = (file: string) => readFileSync(path.join(root, file), "utf8")

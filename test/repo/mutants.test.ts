@@ -7,8 +7,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { globSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { type Change, changedText } from "../stress/simulation/changedSources.ts"
-import type { ScriptTexts } from "../stress/simulation/redis/testbed.ts"
+import { type Change, changedText } from "../support/changedSources.ts"
+import type { ScriptTexts } from "../support/redisModel/testbed.ts"
 import { type ChangedFile, faultsOfFiles, faultsOfScript } from "./compileFaults.ts"
 
 type Mutant = Change & { readonly name: string }

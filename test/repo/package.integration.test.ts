@@ -17,10 +17,10 @@ import {
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { type Outcome, run, succeed } from "../support/command.ts"
+import { blocksOf } from "../support/pages/CodeBlock.ts"
+import { complaintsAboutTurnsIn, firstProgramOf } from "../support/pages/firstProgram.ts"
 import { isValue } from "./api/declarations.ts"
 import { subpaths } from "./api/subpaths.ts"
-import { blocksOf } from "./documentation/CodeBlock.ts"
-import { complaintsAboutTurnsIn, firstProgramOf } from "./documentation/firstProgram.ts"
 
 const root = path.join(import.meta.dirname, "../..")
 const manifest = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"))

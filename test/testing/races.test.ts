@@ -6,7 +6,7 @@ import type { Store } from "effect-lock/layers/Records"
 import { BackendLaws, RecordLaws } from "effect-lock/testing"
 import { virtualTime } from "effect-lock/testing/vitest"
 import { TestClock } from "effect/testing"
-import { MemoryRecords } from "../backends/records/memoryRecords.ts"
+import { MemoryRecords } from "../support/backends/memoryRecords.ts"
 
 type Environment = BackendLaws.LawEnvironment["Service"]
 

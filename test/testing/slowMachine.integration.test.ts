@@ -12,7 +12,7 @@ import { virtualTime } from "effect-lock/testing/vitest"
 import { TestClock } from "effect/testing"
 import { Process } from "../../src/testing/simulation/Process.ts"
 import { World } from "../../src/testing/simulation/World.ts"
-import { MemoryRecords } from "../backends/records/memoryRecords.ts"
+import { MemoryRecords } from "../support/backends/memoryRecords.ts"
 import { sized } from "../support/size.ts"
 
 type Environment = BackendLaws.LawEnvironment["Service"]

@@ -5,10 +5,10 @@
 import { Effect } from "effect"
 import { cpSync, existsSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { blocksOf } from "../../../test/repo/documentation/CodeBlock.ts"
-import { complaintsAboutTurnsIn, firstProgramOf } from "../../../test/repo/documentation/firstProgram.ts"
 import { installFromGit } from "../../../test/repo/installFromGit.ts"
 import { run, succeed } from "../../../test/support/command.ts"
+import { blocksOf } from "../../../test/support/pages/CodeBlock.ts"
+import { complaintsAboutTurnsIn, firstProgramOf } from "../../../test/support/pages/firstProgram.ts"
 import { type Complaints, emptyFolder, root, tarball } from "./project.ts"
 
 export const fromGit = async (): Promise<Complaints> => {

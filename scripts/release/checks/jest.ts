@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { blocksOf, isTest } from "../../../test/repo/documentation/CodeBlock.ts"
+import { blocksOf, isTest } from "../../../test/support/pages/CodeBlock.ts"
 import { type Complaints, projectWith, root } from "./project.ts"
 
 export const jest = async (): Promise<Complaints> => {

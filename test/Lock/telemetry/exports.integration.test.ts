@@ -11,7 +11,7 @@ import { createServer, type Server } from "node:http"
 import type { AddressInfo } from "node:net"
 import { endpoints, openTelemetry } from "../../../examples/telemetry/observed.ts"
 import { definitions } from "../../../src/internal/contract/metrics.ts"
-import { start } from "../../stress/process/children.ts"
+import { start } from "../../support/children.ts"
 import { start as inBackground, unreachable } from "../../support/stubBackend.ts"
 
 const get = (url: string) =>

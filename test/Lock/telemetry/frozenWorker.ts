@@ -9,7 +9,7 @@ import * as FileLock from "effect-lock/layers/File"
 import { HttpServer } from "effect/http"
 import { createServer } from "node:http"
 import { endpoints } from "../../../examples/telemetry/observed.ts"
-import { obey } from "../../stress/process/children.ts"
+import { obey } from "../../support/children.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const stdio = yield* Stdio.Stdio

@@ -3,8 +3,8 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as AzureBlob from "effect-lock/layers/AzureBlob"
 import { request } from "node:http"
+import { answering, tried } from "../../support/backends/storeLocks.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { answering, tried } from "../records/clients/locks.ts"
 import { assertPrunesOldLock, old, type Tests, twoDays } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect

@@ -1,9 +1,9 @@
 /** Global tables, which dynalite does not have, on a double. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { backendAt, tried } from "../../support/backends/storeLocks.ts"
 import { dynalite } from "../../support/servers/stores.ts"
 import { dynamoTable } from "../records/clients/awsAndAzureDoubles.ts"
-import { backendAt, tried } from "../records/clients/locks.ts"
 
 describe("DynamoDB", () => {
   it.live("the layer accepts a global table only if the client's region is its only one", () =>

@@ -8,8 +8,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Exit, Fiber, Option } from "effect"
 import { TestClock } from "effect/testing"
 import type { ServerResponse } from "node:http"
+import { answering, backendAt, table, tried } from "../../support/backends/storeLocks.ts"
 import { dynalite } from "../../support/servers/stores.ts"
-import { answering, backendAt, table, tried } from "../records/clients/locks.ts"
 
 const hour = 3_600_000
 const budget = Duration.seconds(9)

@@ -4,8 +4,8 @@ import { Effect } from "effect"
 import * as DynamoDb from "effect-lock/layers/DynamoDb"
 import { once } from "node:events"
 import { connect } from "node:net"
+import { tried } from "../../support/backends/storeLocks.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { tried } from "../records/clients/locks.ts"
 import { assertPrunesOldLock, old, scopedClient, type Tests, twoDays } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect

@@ -15,9 +15,6 @@ import { inspect } from "node:util"
 import { afterAll } from "vitest"
 import { exchange } from "../../../src/backends/support/http/httpExchange.ts"
 import * as NodeClient from "../../../src/backends/support/http/nodeClient.ts"
-import { closedPort } from "../../support/servers/closedPort.ts"
-import { type EtcdServer, etcdServer, etcdServerWithTls, type TlsFiles } from "../../support/servers/EtcdServer.ts"
-import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import {
   answer,
   backend,
@@ -28,7 +25,10 @@ import {
   type Intercept,
   keysUnder,
   sendToEtcd
-} from "./etcdLocks.ts"
+} from "../../support/backends/etcdLocks.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
+import { type EtcdServer, etcdServer, etcdServerWithTls, type TlsFiles } from "../../support/servers/EtcdServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
 const installed = isInstalled("etcd")
 const scope = Scope.makeUnsafe()

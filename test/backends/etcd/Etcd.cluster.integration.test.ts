@@ -5,10 +5,19 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import { afterAll } from "vitest"
+import {
+  answer,
+  backend,
+  eventually,
+  grantOf,
+  holderOf,
+  type Intercept,
+  keysUnder,
+  sendToEtcd
+} from "../../support/backends/etcdLocks.ts"
 import { etcdCluster, type EtcdServer } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
-import { answer, backend, eventually, grantOf, holderOf, type Intercept, keysUnder, sendToEtcd } from "./etcdLocks.ts"
 
 const installed = isInstalled("etcd")
 const scope = Scope.makeUnsafe()

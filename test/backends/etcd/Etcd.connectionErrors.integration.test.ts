@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Redacted } from "effect"
 import type { LockBackendError } from "effect-lock"
 import type * as Etcd from "effect-lock/layers/Etcd"
+import { backend } from "../../support/backends/etcdLocks.ts"
 import { certificate } from "../../support/servers/certificate.ts"
 import {
   cutsOnRequest,
@@ -14,7 +15,6 @@ import {
   type Stage
 } from "../../support/servers/connectionFailures.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { backend } from "./etcdLocks.ts"
 
 /** An HTTP server that answers everything alike, or closes the connection instead where it is asked for `cut`. */
 const answering = (status: number, body: string, cut = "nothing"): Stage =>

@@ -26,11 +26,6 @@ import { createServer } from "node:http"
 import { afterAll } from "vitest"
 import { maxRequestTimeout } from "../../../src/backends/etcd/gateway.ts"
 import { leaseId, namesOf } from "../../../src/backends/etcd/record.ts"
-import { closedPort } from "../../support/servers/closedPort.ts"
-import { etcdServer } from "../../support/servers/EtcdServer.ts"
-import { faultProxy } from "../../support/servers/FaultProxy.ts"
-import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 import {
   answer,
   backend,
@@ -43,7 +38,12 @@ import {
   keysUnder,
   leases,
   sendToEtcd
-} from "./etcdLocks.ts"
+} from "../../support/backends/etcdLocks.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
+import { etcdServer } from "../../support/servers/EtcdServer.ts"
+import { faultProxy } from "../../support/servers/FaultProxy.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 
 const installed = isInstalled("etcd")
 const scope = Scope.makeUnsafe()

@@ -7,10 +7,10 @@ import { Duration, Effect, Exit, Layer, Scope } from "effect"
 import * as Etcd from "effect-lock/layers/Etcd"
 import { afterAll } from "vitest"
 import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
+import { backend } from "../../support/backends/etcdLocks.ts"
 import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { testLaws } from "../../support/testLaws.ts"
-import { backend } from "./etcdLocks.ts"
 
 const installed = isInstalled("etcd")
 

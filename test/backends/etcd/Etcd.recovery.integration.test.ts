@@ -3,13 +3,13 @@ import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Logger, Option } from "effect"
 import { Lock, LockBackend } from "effect-lock"
-import { has, released, startVersion } from "../../released/versions.ts"
-import { untilNothingIsPending } from "../../stress/recovery/outage.ts"
+import { backendAt, patient } from "../../support/backends/storeLocks.ts"
+import { untilNothingIsPending } from "../../support/recovery.ts"
+import { has, released, startVersion } from "../../support/released/versions.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { type Direction, type Relay, relayedUrl } from "../../support/servers/relay.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { backendAt, patient } from "../records/clients/locks.ts"
 
 const server = oncePerFile(Effect.map(etcdServer(), ({ url }) => url.replace(/^http:/, "etcd:")))
 const budget = Duration.minutes(1)

@@ -2,9 +2,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Option } from "effect"
 import { TestClock } from "effect/testing"
+import { backend, base64, grantOf, keysUnder, leases, sendToEtcd } from "../../support/backends/etcdLocks.ts"
 import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { backend, base64, grantOf, keysUnder, leases, sendToEtcd } from "./etcdLocks.ts"
 
 describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older state", { concurrent: true }, () => {
   it.live("no fencing token repeats: attempts fail with Misconfigured until the revision passes the highest known", () =>

@@ -8,7 +8,7 @@ import { TestClock } from "effect/testing"
 import * as Gateway from "../../../src/backends/etcd/gateway.ts"
 import * as Requests from "../../../src/backends/etcd/requests.ts"
 import { awaitTurn } from "../../../src/backends/etcd/watch.ts"
-import { eventually } from "./etcdLocks.ts"
+import { eventually } from "../../support/backends/etcdLocks.ts"
 
 const now = { startImmediately: true } as const
 

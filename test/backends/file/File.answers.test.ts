@@ -1,7 +1,16 @@
 /** The backend says "held" or "not held" only if the disk's answer proves it. Anything else is an error. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Stream } from "effect"
-import { budget, failing, failure, grantOf, intercepted, type Method, open, start } from "./diskLocks.ts"
+import {
+  budget,
+  failing,
+  failure,
+  grantOf,
+  intercepted,
+  type Method,
+  open,
+  start
+} from "../../support/backends/diskLocks.ts"
 
 const missing = failure("ENOENT", "NotFound")
 

@@ -9,7 +9,7 @@ import * as BlockingCalls from "../../../src/backends/file/blockingCalls.ts"
 import type { Calls } from "../../../src/backends/file/calls.ts"
 import { type FileFailure, isAlreadyExists, isNotFound, reasonOf } from "../../../src/backends/file/errors.ts"
 import * as File from "../../../src/layers/File.ts"
-import { disk, freshDirectory, intercepted, open } from "./diskLocks.ts"
+import { disk, freshDirectory, intercepted, open } from "../../support/backends/diskLocks.ts"
 
 /** The object that the layer calls, so that tests can spy on its functions. */
 const fs = process.getBuiltinModule("node:fs")

@@ -4,7 +4,7 @@ import { Clock, Effect, FileSystem, Path, PlatformError } from "effect"
 import { withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import * as File from "../../../src/layers/File.ts"
-import { Disk, fileSystemOf, type Step } from "./modelDisk.ts"
+import { Disk, fileSystemOf, type Step } from "../../support/backends/modelDisk.ts"
 
 /** A file system in memory, on which every call first runs `waitForThread`, even one that closes a file. */
 const queueing = (clock: Clock.Clock, waitForThread: Effect.Effect<void>): FileSystem.FileSystem => {

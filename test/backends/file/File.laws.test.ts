@@ -3,9 +3,9 @@ import { NodeServices } from "@effect/platform-node"
 import { Effect } from "effect"
 import * as File from "../../../src/layers/File.ts"
 import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
+import { freshDirectory } from "../../support/backends/diskLocks.ts"
 import { sized } from "../../support/size.ts"
 import { testLaws } from "../../support/testLaws.ts"
-import { freshDirectory } from "./diskLocks.ts"
 
 const environment = (blocking: boolean) =>
   Effect.gen(function*() {

@@ -5,7 +5,7 @@ import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem } from "effect"
 import * as File from "../../../src/layers/File.ts"
-import { disk, failing, failure, freshDirectory, open, settled, tokenOf } from "./diskLocks.ts"
+import { disk, failing, failure, freshDirectory, open, settled, tokenOf } from "../../support/backends/diskLocks.ts"
 
 const olderThan = "10 minutes"
 const longKey = "k".repeat(300)

@@ -34,7 +34,7 @@ import {
   settled,
   start,
   tokenOf
-} from "./diskLocks.ts"
+} from "../../support/backends/diskLocks.ts"
 
 const now = { startImmediately: true } as const
 const hour = 3_600_000

@@ -7,7 +7,16 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem, type PlatformError } from "effect"
 import { existsSync, mkdirSync, renameSync } from "node:fs"
 import * as File from "../../../src/layers/File.ts"
-import { disk, failure, freshDirectory, grantOf, holderOf, intercepted, type Method, verbs } from "./diskLocks.ts"
+import {
+  disk,
+  failure,
+  freshDirectory,
+  grantOf,
+  holderOf,
+  intercepted,
+  type Method,
+  verbs
+} from "../../support/backends/diskLocks.ts"
 
 const denied = failure("EPERM", "PermissionDenied")
 const ttl = 600_000

@@ -5,7 +5,16 @@ import { TestClock } from "effect/testing"
 import { maxTemporaryAge } from "../../../src/backends/file/directory.ts"
 import * as File from "../../../src/layers/File.ts"
 import type { LockBackendError } from "../../../src/LockError.ts"
-import { disk, failing, failure, freshDirectory, open, type Options, present, settled } from "./diskLocks.ts"
+import {
+  disk,
+  failing,
+  failure,
+  freshDirectory,
+  open,
+  type Options,
+  present,
+  settled
+} from "../../support/backends/diskLocks.ts"
 
 const refused = (directory: string, options?: Options) =>
   Effect.map(Effect.flip(open(directory, options)), (error: LockBackendError) => {

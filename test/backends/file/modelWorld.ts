@@ -13,7 +13,7 @@ import * as Observations from "../../../src/backends/support/expiry/observations
 import * as Tombstones from "../../../src/backends/support/tombstones.ts"
 import { releaseRequest } from "../../../src/internal/lock/sending/releaseRequest.ts"
 import * as Lease from "../../../src/Lease.ts"
-import { type Answer, Disk, fileSystemOf, missing } from "./modelDisk.ts"
+import { type Answer, Disk, fileSystemOf, missing } from "../../support/backends/modelDisk.ts"
 
 /** Trust that a process has in a lease, and the token it got with it. */
 interface Trust {

@@ -1,8 +1,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem } from "effect"
 import { warnOfPrivateTmp } from "../../../src/backends/file/privateTmp.ts"
+import { disk, open } from "../../support/backends/diskLocks.ts"
 import { logged } from "../../support/logged.ts"
-import { disk, open } from "./diskLocks.ts"
 
 const mount = (device: string, root: string, mountPoint: string): string =>
   `100 1 ${device} ${root} ${mountPoint} rw,relatime shared:1 - tmpfs tmpfs rw\n`

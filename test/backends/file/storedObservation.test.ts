@@ -4,7 +4,7 @@ import { Effect, Path, PlatformError } from "effect"
 import type { FileStore } from "../../../src/backends/file/disk.ts"
 import { observationName, parse, recordName } from "../../../src/backends/file/fileNames.ts"
 import { unchangedFor } from "../../../src/backends/file/storedObservation.ts"
-import { Disk, fileSystemOf, missing, type Step } from "./modelDisk.ts"
+import { Disk, fileSystemOf, missing, type Step } from "../../support/backends/modelDisk.ts"
 
 const directory = "/locks/l-k"
 const observation = { generation: "1700000000000001", mtime: 9000, length: 6 }

@@ -1,6 +1,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, type FileSystem, Stream } from "effect"
-import { disk, freshDirectory, intercepted, open } from "./diskLocks.ts"
+import { disk, freshDirectory, intercepted, open } from "../../support/backends/diskLocks.ts"
 
 /** Counts the watchers that are installed. */
 const counting = () => {

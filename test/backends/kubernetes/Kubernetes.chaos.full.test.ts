@@ -2,8 +2,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { edit, fakeApi, only, processOn } from "../../support/backends/kubernetesLocks.ts"
 import type { Fault } from "../../support/servers/kubernetesClient.ts"
-import { edit, fakeApi, only, processOn } from "./kubernetesLocks.ts"
 
 /** Numbers from 0 to 1 that are the same for the same seed (mulberry32). */
 const randomOf = (seed: number) => () => {

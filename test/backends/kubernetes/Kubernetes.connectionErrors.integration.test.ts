@@ -12,12 +12,12 @@ import type { Socket } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
+import { hashOnThisThread, tryAcquire } from "../../support/backends/kubernetesLocks.ts"
 import { inEventLoopTime } from "../../support/eventLoopTime.ts"
 import { certificate } from "../../support/servers/certificate.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { kubernetesServer, type ServerOptions } from "../../support/servers/KubernetesServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { hashOnThisThread, tryAcquire } from "./kubernetesLocks.ts"
 
 hashOnThisThread()
 

@@ -5,7 +5,6 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import { TestClock } from "effect/testing"
 import { closedBy } from "../../../src/LockBackend.ts"
-import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 import {
   breakLock,
   edit,
@@ -19,7 +18,8 @@ import {
   renew,
   tryAcquire,
   ttl
-} from "./kubernetesLocks.ts"
+} from "../../support/backends/kubernetesLocks.ts"
+import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 
 type Notes = Record<string, string | undefined>
 const notesOf = (lease: ReturnType<typeof only>): Notes => lease.metadata.annotations

@@ -24,13 +24,13 @@ import * as path from "node:path"
 import { rootCertificates } from "node:tls"
 import { inspect as inspectValue } from "node:util"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
+import { grant, inspect, refused, release, renew, tryAcquire } from "../../support/backends/kubernetesLocks.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { hasKubeApiserver, kubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { sized } from "../../support/size.ts"
 import { testLaws } from "../../support/testLaws.ts"
-import { grant, inspect, refused, release, renew, tryAcquire } from "./kubernetesLocks.ts"
 
 const now = { startImmediately: true } as const
 

@@ -8,10 +8,18 @@ import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { locationOf } from "../../../src/backends/kubernetes/leaseNames.ts"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
+import {
+  breakLock,
+  grant,
+  inspect,
+  patiently,
+  refused,
+  release,
+  renew
+} from "../../support/backends/kubernetesLocks.ts"
 import { startKubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { breakLock, grant, inspect, patiently, refused, release, renew } from "./kubernetesLocks.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/kubernetes.md"), "utf8")
 // The objects as they stand in the documentation.

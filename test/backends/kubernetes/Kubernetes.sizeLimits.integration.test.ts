@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Stream } from "effect"
 import { TestClock } from "effect/testing"
-import { grant, only, put, refused, release, twoProcesses } from "./kubernetesLocks.ts"
+import { grant, only, put, refused, release, twoProcesses } from "../../support/backends/kubernetesLocks.ts"
 
 describe("large Leases", () => {
   it.effect("list returns every lock, however long their annotations are", () =>

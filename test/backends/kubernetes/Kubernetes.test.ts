@@ -17,7 +17,6 @@ import { FetchHttpClient, HttpClient } from "effect/http"
 import { TestClock } from "effect/testing"
 import { hostname } from "node:os"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
-import { makeClient } from "../../support/servers/kubernetesClient.ts"
 import {
   breakLock,
   budget,
@@ -39,7 +38,8 @@ import {
   tryAcquire,
   ttl,
   twoProcesses
-} from "./kubernetesLocks.ts"
+} from "../../support/backends/kubernetesLocks.ts"
+import { makeClient } from "../../support/servers/kubernetesClient.ts"
 
 hashOnThisThread()
 

@@ -6,9 +6,6 @@ import { Clock, Duration, Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import * as Observations from "../../../src/backends/support/expiry/observations.ts"
 import type * as Kubernetes from "../../../src/layers/Kubernetes.ts"
-import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
-import type { FakeClient } from "../../support/servers/kubernetesClient.ts"
-import { sized } from "../../support/size.ts"
 import {
   edit,
   fakeApi,
@@ -21,7 +18,10 @@ import {
   tryAcquire,
   ttl,
   until
-} from "./kubernetesLocks.ts"
+} from "../../support/backends/kubernetesLocks.ts"
+import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
+import type { FakeClient } from "../../support/servers/kubernetesClient.ts"
+import { sized } from "../../support/size.ts"
 
 interface ProcessOptions extends Partial<Kubernetes.Options> {
   readonly ahead?: number

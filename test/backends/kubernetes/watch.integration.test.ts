@@ -4,10 +4,10 @@ import { assert, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Fiber, Layer, Redacted, Stream } from "effect"
 import { HttpClient, HttpClientResponse } from "effect/http"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
+import { base64, sendToEtcd } from "../../support/backends/etcdLocks.ts"
+import { grant, patiently, refused, release } from "../../support/backends/kubernetesLocks.ts"
 import { startKubeApiserver, trusting } from "../../support/servers/KubeApiserver.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { base64, sendToEtcd } from "../etcd/etcdLocks.ts"
-import { grant, patiently, refused, release } from "./kubernetesLocks.ts"
 
 /** The same client, which shows `onText` what each watch receives. */
 const tappingWatches = (

@@ -1,7 +1,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Redacted } from "effect"
 import { TestClock } from "effect/testing"
-import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 import {
   edit,
   fakeApi,
@@ -14,7 +13,8 @@ import {
   renew,
   twoProcesses,
   until
-} from "./kubernetesLocks.ts"
+} from "../../support/backends/kubernetesLocks.ts"
+import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 
 const now = { startImmediately: true } as const
 

@@ -3,9 +3,9 @@ import { assert, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as MongoDb from "effect-lock/layers/MongoDb"
+import { backendAt, patient, tried } from "../../support/backends/storeLocks.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { backendAt, patient, tried } from "../records/clients/locks.ts"
 import {
   assertLockSurvives,
   assertPrunesOldLock,

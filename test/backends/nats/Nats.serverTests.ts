@@ -4,11 +4,11 @@ import { Duration, Effect, Schedule, type Scope, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as Nats from "effect-lock/layers/Nats"
 import { writeFileSync } from "node:fs"
-import { folder } from "../../cli/commandLine.ts"
+import { backendAt, natsClient, onNatsCluster, patient, tried } from "../../support/backends/storeLocks.ts"
+import { folder } from "../../support/commandLine.ts"
 import { certificateFor } from "../../support/servers/certificate.ts"
 import { freePort } from "../../support/servers/ServerProcess.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { backendAt, natsClient, onNatsCluster, patient, tried } from "../records/clients/locks.ts"
 import { assertLockSurvives, eventually, type Tests, whole } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect

@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as Nats from "effect-lock/layers/Nats"
 import { threshold } from "../../../src/backends/records/spuriousConflicts.ts"
+import { natsClient } from "../../support/backends/storeLocks.ts"
 import { nats, presentStores } from "../../support/servers/stores.ts"
-import { natsClient } from "../records/clients/locks.ts"
 
 describe.skipIf(!presentStores.includes(nats))("NATS", () => {
   it.live("refusals while another write is being replicated stay Throttled, and never become Misconfigured", () =>

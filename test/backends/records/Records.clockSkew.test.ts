@@ -7,8 +7,8 @@ import { type LockBackend, Throttled, Unauthorized } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 import { sized } from "../../support/size.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
 
 const key = "k"
 const ttl = 10_000

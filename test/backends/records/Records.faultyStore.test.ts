@@ -6,8 +6,8 @@ import { Config, Effect, Fiber, Stream } from "effect"
 import { Lock, type LockBackend, LockBackendError, Unauthorized } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 import { logged } from "../../support/logged.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
 
 const once = Lock.guard(Effect.void, "k", { wait: 0 })
 

@@ -3,9 +3,9 @@ import { Effect, Stream } from "effect"
 import type { Store, StoredText } from "effect-lock/layers/Records"
 import { BackendLaws, RecordLaws } from "effect-lock/testing"
 import { virtualTime } from "effect-lock/testing/vitest"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 import { sized } from "../../support/size.ts"
 import { testLaws } from "../../support/testLaws.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
 
 const options = { ...virtualTime, ...sized({ whole: {}, sample: { contenders: 8, acquisitions: 20, positions: 20 } }) }
 

@@ -5,7 +5,7 @@ import { tryAcquire } from "../../../src/backends/records/acquireAndRenew.ts"
 import { release } from "../../../src/backends/records/release.ts"
 import * as State from "../../../src/backends/records/state.ts"
 import { recordsIn } from "../../../src/backends/records/textStore.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 
 const ttl = Duration.seconds(10)
 const budget = Duration.seconds(3)

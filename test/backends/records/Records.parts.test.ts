@@ -12,10 +12,10 @@ import * as State from "../../../src/backends/records/state.ts"
 import { recordsIn } from "../../../src/backends/records/textStore.ts"
 import { reservedFor } from "../../../src/backends/support/permitFairness.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
-import { knowingNoParts, stranger } from "../../stress/simulation/records/versionWithoutParts.ts"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
+import { knowingNoParts, stranger } from "../../support/backends/versionWithoutParts.ts"
 import { sized } from "../../support/size.ts"
 import { DistantStore } from "./distantStore.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
 
 const ttl = Duration.seconds(10)
 const budget = Duration.seconds(3)

@@ -5,7 +5,7 @@ import type { LockBackendError } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
 import { threshold, writeInProgress } from "../../../src/backends/records/spuriousConflicts.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 
 const [ttl, budget] = [Duration.minutes(10), Duration.minutes(1)]
 const claim = (ownerId: string, key = "k") => ({ key, ownerId, ttl, budget, metadata: {}, willWait: false })

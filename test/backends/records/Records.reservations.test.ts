@@ -14,7 +14,7 @@ import * as State from "../../../src/backends/records/state.ts"
 import { recordsIn } from "../../../src/backends/records/textStore.ts"
 import { reservedFor } from "../../../src/backends/support/permitFairness.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 
 const ttl = 20_000
 const base = { key: "k", ttl: Duration.millis(ttl), budget: Duration.seconds(3), metadata: {} }

@@ -6,8 +6,8 @@ import { Duration, Effect, Fiber, Option, Scheduler, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
+import { type Fault, MemoryRecords } from "../../support/backends/memoryRecords.ts"
 import { sized } from "../../support/size.ts"
-import { type Fault, MemoryRecords } from "./memoryRecords.ts"
 
 const ttl = Duration.seconds(10)
 const budget = Duration.seconds(3)

@@ -6,7 +6,7 @@ import { LockBackend } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { Process } from "../../../src/testing/simulation/Process.ts"
 import { World } from "../../../src/testing/simulation/World.ts"
-import { MemoryRecords } from "./memoryRecords.ts"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
 
 /** `wakes`: as NATS, it has a watch and reads before each write. */
 export type Kind = "polls" | "wakes"

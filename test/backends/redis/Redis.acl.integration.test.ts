@@ -3,7 +3,15 @@ import { Effect, Option, Stream } from "effect"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import type { Acquired } from "../../../src/LockBackend.ts"
-import { failureOf, inTime, isInstalled, start, until, type Verbs, visitor as visitorOf } from "./redisLocks.ts"
+import {
+  failureOf,
+  inTime,
+  isInstalled,
+  start,
+  until,
+  type Verbs,
+  visitor as visitorOf
+} from "../../support/backends/redisLocks.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/redis.md"), "utf8")
 // The rule as it stands in the documentation.

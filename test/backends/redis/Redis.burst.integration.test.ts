@@ -7,9 +7,9 @@ import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { execFileSync } from "node:child_process"
+import { isInstalled, until, verbs, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { type Faults, relay } from "../../support/servers/relay.ts"
-import { isInstalled, until, verbs, verbsWithin, visitor } from "./redisLocks.ts"
 
 const layers = [
   { name: "Redis", servers: 1, layer: ([url]: Array<string>) => Redis.layer({ url: url! }) },

@@ -3,8 +3,8 @@ import { Duration, Effect, Option } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
 import { Cluster } from "ioredis"
 import { reader } from "../../../src/internal/contract/parts.ts"
-import { failureOf, isInstalled, verbs, verbsWithin } from "./redisLocks.ts"
-import { startNode } from "./singleNodeCluster.ts"
+import { failureOf, isInstalled, verbs, verbsWithin } from "../../support/backends/redisLocks.ts"
+import { startNode } from "../../support/servers/singleNodeCluster.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true }, () => {
   it.live("all Redis keys of a lock are in one slot, however its key is spelled", () =>

@@ -2,11 +2,11 @@ import { afterAll, describe, it } from "@effect/vitest"
 import { Effect, Exit, Scope } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
 import { BackendLaws } from "effect-lock/testing"
+import { isInstalled } from "../../support/backends/redisLocks.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
+import { clientOf, startNode } from "../../support/servers/singleNodeCluster.ts"
 import { sized } from "../../support/size.ts"
 import { testLaws } from "../../support/testLaws.ts"
-import { isInstalled } from "./redisLocks.ts"
-import { clientOf, startNode } from "./singleNodeCluster.ts"
 
 if (isInstalled("redis-server")) {
   const scope = Scope.makeUnsafe()

@@ -9,13 +9,13 @@ import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { reservedFor } from "../../../src/backends/support/permitFairness.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
-import { program } from "../../cli/commandLine.ts"
+import { failureOf, granted, isInstalled, refused, tokenOf, verbsWithin } from "../../support/backends/redisLocks.ts"
 import { run } from "../../support/command.ts"
+import { program } from "../../support/commandLine.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
+import { clientOf } from "../../support/servers/singleNodeCluster.ts"
 import { sized } from "../../support/size.ts"
-import { failureOf, granted, isInstalled, refused, tokenOf, verbsWithin } from "./redisLocks.ts"
-import { clientOf } from "./singleNodeCluster.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
 const cluster = oncePerFile(redisCluster)

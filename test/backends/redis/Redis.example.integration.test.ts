@@ -2,8 +2,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
+import { isInstalled, start } from "../../support/backends/redisLocks.ts"
 import { run } from "../../support/command.ts"
-import { isInstalled, start } from "./redisLocks.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
 const original = readFileSync(path.join(root, "examples/change-one-line/main.ts"), "utf8")

@@ -3,9 +3,19 @@ import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
+import {
+  failureOf,
+  granted,
+  inTime,
+  isInstalled,
+  start,
+  tokenOf,
+  until,
+  type Verbs,
+  verbs
+} from "../../support/backends/redisLocks.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
-import { failureOf, granted, inTime, isInstalled, start, tokenOf, until, type Verbs, verbs } from "./redisLocks.ts"
 
 const now = { startImmediately: true } as const
 const some = Option.some

@@ -20,8 +20,6 @@ import { Cluster, Redis as Driver, type RedisOptions } from "ioredis"
 import { inspect, isDeepStrictEqual } from "node:util"
 import type { LockBackendError } from "../../../src/LockError.ts"
 import { isBuiltIn } from "../../../src/LockOptions.ts"
-import { logged } from "../../support/logged.ts"
-import { redisServer } from "../../support/servers/RedisServer.ts"
 import {
   budget,
   failureOf,
@@ -33,7 +31,9 @@ import {
   until,
   verbs,
   visitor as visitorOf
-} from "./redisLocks.ts"
+} from "../../support/backends/redisLocks.ts"
+import { logged } from "../../support/logged.ts"
+import { redisServer } from "../../support/servers/RedisServer.ts"
 
 const reasonOf = (error: LockBackendError) => `${error.reason._tag}: ${error.reason.detail}`
 const misconfigured = (error: LockBackendError, about: RegExp) => {

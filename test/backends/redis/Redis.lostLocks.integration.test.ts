@@ -2,10 +2,10 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
+import { isInstalled, start, visitor } from "../../support/backends/redisLocks.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
+import { clientOf, startNode } from "../../support/servers/singleNodeCluster.ts"
 import { hold, holdAll } from "./holders.ts"
-import { isInstalled, start, visitor } from "./redisLocks.ts"
-import { clientOf, startNode } from "./singleNodeCluster.ts"
 
 describe.skipIf(!isInstalled("redis-server")).concurrent("holders are stopped at once", () => {
   it.live("when one server restarts", () =>

@@ -3,10 +3,19 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, Option, Schedule } from "effect"
 import { LockBackend, Permits } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
+import {
+  budget,
+  inTime,
+  isInstalled,
+  start,
+  until,
+  type Verbs,
+  verbs,
+  visitor as visit
+} from "../../support/backends/redisLocks.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
-import { budget, inTime, isInstalled, start, until, type Verbs, verbs, visitor as visit } from "./redisLocks.ts"
 
 const now = { startImmediately: true } as const
 const some = Option.some

@@ -7,7 +7,16 @@ import { LockBackend, Permits } from "effect-lock"
 import * as LockScripts from "../../../src/backends/redis/lua/lockScripts.ts"
 import { releasePart } from "../../../src/backends/redis/lua/partScripts.ts"
 import { maxInspected, reader } from "../../../src/internal/contract/parts.ts"
-import { budget, failureOf, inTime, isInstalled, refused, start, tokenOf, until } from "./redisLocks.ts"
+import {
+  budget,
+  failureOf,
+  inTime,
+  isInstalled,
+  refused,
+  start,
+  tokenOf,
+  until
+} from "../../support/backends/redisLocks.ts"
 
 const record = "lock::{k}"
 const queue = `${record}:q`

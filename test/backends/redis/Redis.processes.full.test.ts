@@ -1,9 +1,9 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { type Child, kill, start as startChild } from "../../stress/process/children.ts"
 import { audit } from "../../support/audit.ts"
-import { isInstalled, start, until } from "./redisLocks.ts"
+import { isInstalled, start, until } from "../../support/backends/redisLocks.ts"
+import { type Child, kill, start as startChild } from "../../support/children.ts"
 
 const script = import.meta.resolve("./Redis.worker.ts")
 

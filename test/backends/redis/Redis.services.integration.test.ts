@@ -8,11 +8,19 @@ import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { Cluster } from "ioredis"
 import { type AddressInfo, connect, createServer } from "node:net"
-import { commandIn } from "../../stress/fuzz/respServer.ts"
+import {
+  budget,
+  failureOf,
+  isInstalled,
+  recordWakeUps,
+  start,
+  until,
+  verbs
+} from "../../support/backends/redisLocks.ts"
 import { logged } from "../../support/logged.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
-import { budget, failureOf, isInstalled, recordWakeUps, start, until, verbs } from "./redisLocks.ts"
-import { startNode } from "./singleNodeCluster.ts"
+import { commandIn } from "../../support/servers/respServer.ts"
+import { startNode } from "../../support/servers/singleNodeCluster.ts"
 
 interface Changes {
   readonly script?: (source: string) => string

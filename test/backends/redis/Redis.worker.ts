@@ -9,7 +9,7 @@ import { Effect, Stdio } from "effect"
 import { LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { Redis } from "ioredis"
-import { obey } from "../../stress/process/children.ts"
+import { obey } from "../../support/children.ts"
 import { journalRounds } from "../../support/journalRounds.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {

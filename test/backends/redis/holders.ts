@@ -2,8 +2,8 @@
 import { assert } from "@effect/vitest"
 import { Clock, Effect, Logger, Schedule } from "effect"
 import { Job, Leader, Lock, LockBackend, Permits } from "effect-lock"
-import { clockFrom } from "../../Job/clockFrom.ts"
-import { until } from "./redisLocks.ts"
+import { until } from "../../support/backends/redisLocks.ts"
+import { clockFrom } from "../../support/wrongClocks.ts"
 
 const options = { ttl: "6 hours" } as const
 

@@ -2,7 +2,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as Redlock from "effect-lock/layers/Redlock"
-import { handshakeReply, respServer } from "../../stress/fuzz/respServer.ts"
 import {
   type Address,
   cutsOnRequest,
@@ -14,6 +13,7 @@ import {
   server,
   type Stage
 } from "../../support/servers/connectionFailures.ts"
+import { handshakeReply, respServer } from "../../support/servers/respServer.ts"
 
 type OutcomeOf = (
   backend: Parameters<typeof outcomeOfOneAttempt>[0],

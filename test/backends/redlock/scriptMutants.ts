@@ -2,7 +2,7 @@
  * Deliberate bugs in the script of Redlock, which its checks must detect.
  */
 import { take } from "../../../src/backends/redlock/scripts.ts"
-import { changedScripts, type ScriptChange } from "../redis/lua/changedScripts.ts"
+import { changedScripts, type ScriptChange } from "../../support/redisModel/changedScripts.ts"
 
 export const mutants: ReadonlyArray<ScriptChange & { readonly name: string }> = [
   {

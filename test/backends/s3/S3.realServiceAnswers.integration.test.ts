@@ -7,9 +7,9 @@ import * as S3 from "effect-lock/layers/S3"
 import { createRequire } from "node:module"
 import { pathToFileURL } from "node:url"
 import { threshold } from "../../../src/backends/records/spuriousConflicts.ts"
+import { backendAt, tried } from "../../support/backends/storeLocks.ts"
 import { awsOptions, azurite, dynalite, minio } from "../../support/servers/stores.ts"
 import { bucket } from "../records/clients/awsAndAzureDoubles.ts"
-import { backendAt, tried } from "../records/clients/locks.ts"
 
 type Locks = LockBackend["Service"]
 

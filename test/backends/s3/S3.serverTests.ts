@@ -2,8 +2,8 @@
 import { assert, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import * as S3 from "effect-lock/layers/S3"
+import { tried } from "../../support/backends/storeLocks.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { tried } from "../records/clients/locks.ts"
 import { scopedClient, type Tests } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect

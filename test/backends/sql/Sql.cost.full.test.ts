@@ -5,10 +5,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { CurrentTransformer } from "effect/sql/Statement"
+import { refused, until, verbs } from "../../support/backends/redisLocks.ts"
+import { locksOn, on, postgresClient } from "../../support/backends/sqlClients.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
-import { refused, until, verbs } from "../redis/redisLocks.ts"
-import { locksOn, on, postgresClient } from "./clients.ts"
 
 const server = oncePerFile(postgresServer())
 

@@ -13,14 +13,14 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { reasonOf } from "../../../src/backends/sql/errors.ts"
+import { failureOf, until, verbs } from "../../support/backends/redisLocks.ts"
+import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "../../support/backends/sqlClients.ts"
+import { mysqls, postgresDatabase } from "../../support/backends/sqlDatabases.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { failureOf, until, verbs } from "../redis/redisLocks.ts"
-import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "./clients.ts"
-import { mysqls, postgresDatabase } from "./databases.ts"
 
 /** `before` has the superuser's statements that prepare the fault, and `client` connects afterwards. */
 interface Case {

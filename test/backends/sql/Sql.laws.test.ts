@@ -7,12 +7,7 @@ import { Duration, Effect, type Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { BackendLaws } from "effect-lock/testing"
 import type { SqlError } from "effect/sql/SqlError"
-import { oncePerFile } from "../../support/servers/oncePerFile.ts"
-import { hasPostgres } from "../../support/servers/PostgresServer.ts"
-import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { sized } from "../../support/size.ts"
-import { testLaws } from "../../support/testLaws.ts"
-import { locksOn, on, type Open, warmLocksOn } from "./clients.ts"
+import { locksOn, on, type Open, warmLocksOn } from "../../support/backends/sqlClients.ts"
 import {
   allMysqls,
   mysqlDatabase,
@@ -20,7 +15,12 @@ import {
   pgliteDatabase,
   postgresDatabase,
   sqliteDatabase
-} from "./databases.ts"
+} from "../../support/backends/sqlDatabases.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
+import { hasPostgres } from "../../support/servers/PostgresServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { sized } from "../../support/size.ts"
+import { testLaws } from "../../support/testLaws.ts"
 
 const keeps = async (
   name: string,

@@ -7,9 +7,9 @@ import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
+import { locksOn, on } from "../../support/backends/sqlClients.ts"
+import { sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
 import { logged } from "../../support/logged.ts"
-import { locksOn, on } from "./clients.ts"
-import { sqliteDatabase } from "./databases.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/sql.md"), "utf8")
 

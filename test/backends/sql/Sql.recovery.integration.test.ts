@@ -2,10 +2,10 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Logger } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
-import { databaseOf } from "../../released/stores.ts"
-import { untilNothingIsPending } from "../../stress/recovery/outage.ts"
+import { backendAt } from "../../support/backends/storeLocks.ts"
+import { untilNothingIsPending } from "../../support/recovery.ts"
+import { databaseOf } from "../../support/released/stores.ts"
 import { urls } from "../../support/servers/urls.ts"
-import { backendAt } from "../records/clients/locks.ts"
 
 describe.concurrent.each(urls.filter(({ scheme }) => ["postgres", "mysql"].includes(scheme)))(
   "on $scheme",

@@ -1,10 +1,10 @@
 /** Databases that drop a lock's write without an error, or with the error of a lost race. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { failureOf } from "../../support/backends/redisLocks.ts"
+import { postgresClient } from "../../support/backends/sqlClients.ts"
+import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
-import { failureOf } from "../redis/redisLocks.ts"
-import { postgresClient } from "./clients.ts"
-import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "./databases.ts"
 import { intercepting, of, partsOn, setUp } from "./parts/parts.ts"
 
 type Locks = Effect.Success<ReturnType<typeof partsOn>>

@@ -9,10 +9,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Option, Random, type Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlError } from "effect/sql/SqlError"
+import { locksOn, on, type Open } from "../../support/backends/sqlClients.ts"
+import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"
 import { sized } from "../../support/size.ts"
-import { locksOn, on, type Open } from "./clients.ts"
-import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "./databases.ts"
 
 const budget = Duration.seconds(10)
 

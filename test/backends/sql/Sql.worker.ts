@@ -8,9 +8,9 @@ import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Effect, Stdio } from "effect"
 import { LockBackend } from "effect-lock"
-import { obey } from "../../stress/process/children.ts"
+import { clientOf, locksOn } from "../../support/backends/sqlClients.ts"
+import { obey } from "../../support/children.ts"
 import { journalRounds } from "../../support/journalRounds.ts"
-import { clientOf, locksOn } from "./clients.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const stdio = yield* Stdio.Stdio

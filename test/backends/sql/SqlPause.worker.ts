@@ -7,8 +7,8 @@ import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, Layer, Logger, Stdio } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
-import { obey } from "../../stress/process/children.ts"
-import { clientOf, locksOn, on } from "./clients.ts"
+import { clientOf, locksOn, on } from "../../support/backends/sqlClients.ts"
+import { obey } from "../../support/children.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const stdio = yield* Stdio.Stdio

@@ -6,8 +6,8 @@ import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, Stdio } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
-import { obey } from "../../stress/process/children.ts"
-import { clientOf, locksOn, on } from "./clients.ts"
+import { clientOf, locksOn, on } from "../../support/backends/sqlClients.ts"
+import { obey } from "../../support/children.ts"
 
 const worker = Effect.fn(function*() {
   const stdio = yield* Stdio.Stdio

@@ -4,8 +4,8 @@ import { Effect, Fiber } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import type * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { until } from "../redis/redisLocks.ts"
-import { locksOn } from "./clients.ts"
+import { until } from "../../support/backends/redisLocks.ts"
+import { locksOn } from "../../support/backends/sqlClients.ts"
 
 // SQLite has one writer at a time, so without a pause no other client would get a turn.
 const pause = Effect.sleep("20 millis")

@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Layer, Logger, Schedule } from "effect"
 import { Job } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { clockFrom } from "../../Job/clockFrom.ts"
-import { files, run, until } from "../commandLine.ts"
+import { files, run, until } from "../../support/commandLine.ts"
+import { clockFrom } from "../../support/wrongClocks.ts"
 
 const hour = 3_600_000
 // File locks expire by the reader's clock. So the machines are ahead of the command line.

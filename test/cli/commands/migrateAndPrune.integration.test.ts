@@ -3,13 +3,13 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
 import { readdirSync, utimesSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { mysqlClient, type Open, postgresClient, sqliteClient } from "../../backends/sql/clients.ts"
+import { mysqlClient, type Open, postgresClient, sqliteClient } from "../../support/backends/sqlClients.ts"
+import { files, folder, run } from "../../support/commandLine.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { awsOptions, mongoCommand, presentStores } from "../../support/servers/stores.ts"
-import { files, folder, run } from "../commandLine.ts"
 
 /** Runs a command that must succeed, and gives its output. */
 const stdout = (url: string, args: ReadonlyArray<string>, env: Readonly<Record<string, string>> = {}) =>

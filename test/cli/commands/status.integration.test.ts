@@ -3,9 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { maxStatusRequests, withStatus } from "../../../src/cli/commands/statuses.ts"
-import { isInstalled, start, verbsWithin } from "../../backends/redis/redisLocks.ts"
+import { isInstalled, start, verbsWithin } from "../../support/backends/redisLocks.ts"
+import { run } from "../../support/commandLine.ts"
 import { backend, hold, unreachable } from "../../support/stubBackend.ts"
-import { run } from "../commandLine.ts"
 
 const budget = Duration.minutes(1)
 const ttl = Duration.hours(1)

@@ -1,11 +1,11 @@
 /** `verify` on a real server, and on two masters behind one address. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { run } from "../../support/commandLine.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
-import { run } from "../commandLine.ts"
 
 // More than a minute, in which leases end.
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })

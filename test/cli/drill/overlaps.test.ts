@@ -1,7 +1,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { overlapsOf } from "../../../src/cli/drill/checker.ts"
 import type { Hold } from "../../../src/cli/drill/history.ts"
-import { classifyOverlaps } from "../../stress/topologies/trial.ts"
 
 const hold = (id: string, grantedAt: number, endedAt: number | undefined, deadline = 1000): Hold => ({
   id,
@@ -22,16 +21,5 @@ describe("overlaps", () => {
     assert.strictEqual(count(hold("a", 0, 100), hold("b", 10, 20), hold("c", 20, 30)), 2)
     assert.strictEqual(count(hold("a", 0, undefined, 10), hold("b", 10, 20)), 0)
     assert.strictEqual(count(hold("a", 0, undefined, 11), hold("b", 10, 20)), 1)
-  })
-
-  it("an overlap is excused only if the first lock was requested before the server recovered", () => {
-    const upheavals = [{ from: 50, to: 60 }]
-    const both = (...holds: ReadonlyArray<Hold>) => {
-      const { excused, found } = classifyOverlaps(holds, upheavals)
-      return [found.length, excused]
-    }
-    assert.deepStrictEqual(both(hold("a", 0, 100), hold("b", 40, 45)), [1, 0])
-    assert.deepStrictEqual(both(hold("a", 40, 100), hold("b", 70, 80)), [0, 1])
-    assert.deepStrictEqual(both(hold("a", 62, 100), hold("b", 70, 80)), [1, 0])
   })
 })

@@ -10,12 +10,7 @@ import * as Sql from "effect-lock/layers/Sql"
 import { spawn } from "node:child_process"
 import { existsSync, readFileSync, statSync } from "node:fs"
 import * as path from "node:path"
-import { on, postgresClient } from "../../backends/sql/clients.ts"
-import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
-import { redisServer } from "../../support/servers/RedisServer.ts"
-import { relayedUrl } from "../../support/servers/relay.ts"
-import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { sized } from "../../support/size.ts"
+import { on, postgresClient } from "../../support/backends/sqlClients.ts"
 import {
   childrenOf,
   effectLock,
@@ -27,7 +22,12 @@ import {
   type Running,
   runsUntil,
   until
-} from "../commandLine.ts"
+} from "../../support/commandLine.ts"
+import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
+import { redisServer } from "../../support/servers/RedisServer.ts"
+import { relayedUrl } from "../../support/servers/relay.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { sized } from "../../support/size.ts"
 
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 

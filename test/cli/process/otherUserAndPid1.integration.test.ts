@@ -3,7 +3,18 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { execFileSync, spawnSync } from "node:child_process"
 import { chmodSync, chownSync, copyFileSync, existsSync, mkdirSync, readFileSync, statSync } from "node:fs"
-import { effectLock, files, folder, inTime, isRunning, program, run, runsUntil, start, until } from "../commandLine.ts"
+import {
+  effectLock,
+  files,
+  folder,
+  inTime,
+  isRunning,
+  program,
+  run,
+  runsUntil,
+  start,
+  until
+} from "../../support/commandLine.ts"
 
 const isRoot = process.getuid?.() === 0
 const nobody = 65_534

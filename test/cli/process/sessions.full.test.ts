@@ -3,9 +3,20 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
+import {
+  childrenOf,
+  effectLock,
+  files,
+  folder,
+  isRunning,
+  program,
+  quoted,
+  run,
+  start,
+  until
+} from "../../support/commandLine.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { childrenOf, effectLock, files, folder, isRunning, program, quoted, run, start, until } from "../commandLine.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/cli.md"), "utf8")
 const block = (language: string) => new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``).exec(page)?.[1] ?? ""

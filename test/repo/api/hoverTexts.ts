@@ -4,7 +4,7 @@
  */
 import * as path from "node:path"
 import type { Node } from "oxc-parser"
-import { at, type Source, visit } from "./Source.ts"
+import { at, type Source, visit } from "../../support/pages/Source.ts"
 
 /** Users pass these on, and never look inside. */
 export const opaque: ReadonlyArray<readonly [file: string, name: string]> = [

@@ -1,8 +1,8 @@
 /** The programs of docs/promises.md on real servers. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { blocksOf, isWhole } from "./CodeBlock.ts"
-import { read } from "./pages.ts"
+import { blocksOf, isWhole } from "../../support/pages/CodeBlock.ts"
+import { read } from "../../support/pages/pages.ts"
 import { complaintsAboutWhole, hasServersFor } from "./wholePrograms.ts"
 
 const programs = blocksOf("docs/promises.md", read("docs/promises.md")).filter(isWhole)

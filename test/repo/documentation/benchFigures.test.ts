@@ -1,6 +1,6 @@
 import { assert, it } from "@effect/vitest"
 import type { Results } from "../../../bench/harness/Table.ts"
-import { read } from "./pages.ts"
+import { read } from "../../support/pages/pages.ts"
 
 /** The rows of the table whose first heading is `heading`, by their first cell. */
 const tableOf = (page: string, heading: string): ReadonlyMap<string, ReadonlyArray<string>> => {

@@ -1,11 +1,11 @@
 /** Compiles and runs the code that the pages and the doc comments show. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { blocksOf, complaintsAbout } from "../../support/pages/CodeBlock.ts"
+import { complaintsAboutTurns, type FirstProgram, firstProgramOf, onRedis } from "../../support/pages/firstProgram.ts"
+import { codeOf, read, root } from "../../support/pages/pages.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { blocksOf, complaintsAbout } from "./CodeBlock.ts"
 import { completed, isRun } from "./completed.ts"
-import { complaintsAboutTurns, type FirstProgram, firstProgramOf, onRedis } from "./firstProgram.ts"
-import { codeOf, read, root } from "./pages.ts"
 
 const readme = blocksOf("README.md", read("README.md"))
 

@@ -1,6 +1,6 @@
 /** What a reader adds to the blocks of the manual that do nothing by themselves. */
 import { strictEqual } from "node:assert"
-import { type CodeBlock, isTest, isWhole } from "./CodeBlock.ts"
+import { type CodeBlock, isTest, isWhole } from "../../support/pages/CodeBlock.ts"
 
 /** Each ending follows the one block that has its text. */
 const endings: Readonly<Record<string, string>> = {

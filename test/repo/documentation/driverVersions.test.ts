@@ -2,7 +2,7 @@ import { assert, it } from "@effect/vitest"
 import { readdirSync } from "node:fs"
 import * as path from "node:path"
 import { type Name, supported, toInstall, versionsOf } from "../../../src/backends/support/drivers/versions.ts"
-import { backends, read, root, sectionOf } from "./pages.ts"
+import { backends, read, root, sectionOf } from "../../support/pages/pages.ts"
 
 const names = Object.keys(supported) as Array<Name>
 

@@ -1,6 +1,6 @@
 import { assert, it } from "@effect/vitest"
-import { blocksOf } from "./CodeBlock.ts"
-import { read } from "./pages.ts"
+import { blocksOf } from "../../support/pages/CodeBlock.ts"
+import { read } from "../../support/pages/pages.ts"
 
 it("every message that docs/errors.md quotes is in messages.txt", () => {
   const messages = new Set(read("test/repo/messages/messages.txt").split("\n").map((line) => line.trim()))

@@ -10,10 +10,10 @@ import { build } from "esbuild"
 import { Redis } from "ioredis"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
-import { start } from "../../stress/process/children.ts"
+import { start } from "../../support/children.ts"
+import { blocksOf } from "../../support/pages/CodeBlock.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { blocksOf } from "./CodeBlock.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
 const page = "docs/deploying.md"

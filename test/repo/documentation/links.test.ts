@@ -1,7 +1,7 @@
 import { assert, it } from "@effect/vitest"
 import { existsSync } from "node:fs"
 import * as path from "node:path"
-import { pagesOf, read, root } from "./pages.ts"
+import { pagesOf, read, root } from "../../support/pages/pages.ts"
 
 const anchorsOf = (page: string) =>
   [...read(page).matchAll(/^#+ (.*)$/gm)].map(([, title = ""]) =>

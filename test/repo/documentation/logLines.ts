@@ -1,6 +1,6 @@
 /** Finds the package's log lines in its source. `…` stands for text that is only known at run time. */
 import type { Expression, Node } from "oxc-parser"
-import { type Source, visit } from "../api/Source.ts"
+import { type Source, visit } from "../../support/pages/Source.ts"
 
 export interface LogLine {
   readonly file: string

@@ -5,9 +5,9 @@ import { readdirSync } from "node:fs"
 import * as path from "node:path"
 import { type Definition, definitions } from "../../../src/internal/contract/metrics.ts"
 import { spanNames } from "../../../src/internal/lock/support/spans.ts"
-import { parse } from "../api/Source.ts"
+import { read, root } from "../../support/pages/pages.ts"
+import { parse } from "../../support/pages/Source.ts"
 import { logLinesOf } from "./logLines.ts"
-import { read, root } from "./pages.ts"
 
 const page = read("docs/operations.md")
 

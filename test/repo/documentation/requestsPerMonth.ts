@@ -9,8 +9,8 @@ import * as Records from "effect-lock/layers/Records"
 import { setImmediate } from "node:timers/promises"
 import { Process } from "../../../src/testing/simulation/Process.ts"
 import { World } from "../../../src/testing/simulation/World.ts"
-import { MemoryRecords } from "../../backends/records/memoryRecords.ts"
-import { backends, sectionOf } from "./pages.ts"
+import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
+import { backends, sectionOf } from "../../support/pages/pages.ts"
 
 /** Numbers of requests. */
 export interface Sent {

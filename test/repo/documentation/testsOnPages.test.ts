@@ -2,8 +2,8 @@
 import { afterAll, describe } from "@effect/vitest"
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { blocksOf, isTest } from "./CodeBlock.ts"
-import { pagesOf, read, root } from "./pages.ts"
+import { blocksOf, isTest } from "../../support/pages/CodeBlock.ts"
+import { pagesOf, read, root } from "../../support/pages/pages.ts"
 
 // Inside the repository, so that the package's own name leads to src.
 mkdirSync(path.join(root, ".tmp"), { recursive: true })

@@ -2,9 +2,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as path from "node:path"
+import { isWhole } from "../../support/pages/CodeBlock.ts"
+import { codeOf, needsStore } from "../../support/pages/pages.ts"
 import { sized } from "../../support/size.ts"
-import { isWhole } from "./CodeBlock.ts"
-import { codeOf, needsStore } from "./pages.ts"
 import { complaintsAboutWhole, hasServersFor } from "./wholePrograms.ts"
 
 describe("whole programs", () => {

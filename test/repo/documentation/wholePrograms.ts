@@ -12,6 +12,7 @@ import { mkdirSync, writeFileSync } from "node:fs"
 import { devNull } from "node:os"
 import * as path from "node:path"
 import { temporaryFolder } from "../../../src/cli/drill/temporaryFolder.ts"
+import { type CodeBlock, printsOf, withoutComments } from "../../support/pages/CodeBlock.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
 import { kubeconfigFor, kubernetesServer } from "../../support/servers/KubernetesServer.ts"
@@ -20,7 +21,6 @@ import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { freePort, isInstalled } from "../../support/servers/ServerProcess.ts"
-import { type CodeBlock, printsOf, withoutComments } from "./CodeBlock.ts"
 
 type Environment = Readonly<Record<string, string>>
 

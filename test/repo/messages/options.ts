@@ -14,7 +14,7 @@ import * as Sql from "effect-lock/layers/Sql"
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { on, sqliteClient } from "../../backends/sql/clients.ts"
+import { on, sqliteClient } from "../../support/backends/sqlClients.ts"
 import { logged } from "../../support/logged.ts"
 import { type Entry, type Section } from "./Section.ts"
 

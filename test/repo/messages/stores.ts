@@ -5,7 +5,7 @@ import * as DynamoDb from "effect-lock/layers/DynamoDb"
 import * as MongoDb from "effect-lock/layers/MongoDb"
 import * as Nats from "effect-lock/layers/Nats"
 import * as S3 from "effect-lock/layers/S3"
-import { answering, backendAt, type Made, reported, table } from "../../backends/records/clients/locks.ts"
+import { answering, backendAt, type Made, reported, table } from "../../support/backends/storeLocks.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { server } from "../../support/servers/connectionFailures.ts"
 import {

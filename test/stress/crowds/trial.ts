@@ -3,8 +3,8 @@ import { Effect, type Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import * as path from "node:path"
 import { startWorker } from "../../../src/cli/drill/workerProcess.ts"
-import { visitor } from "../../backends/redis/redisLocks.ts"
-import { on, postgresClient } from "../../backends/sql/clients.ts"
+import { visitor } from "../../support/backends/redisLocks.ts"
+import { on, postgresClient } from "../../support/backends/sqlClients.ts"
 import { postgresProgram, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
 import { relay } from "../../support/servers/relay.ts"
@@ -85,7 +85,7 @@ export const trial = ({ distance, testbed, onVerdict, released, ...rest }: Optio
     const setup: Setup = { ...rest, port, url: server.url.replace(`127.0.0.1:${server.port}`, `127.0.0.1:${port}`) }
     const folder = released === undefined
       ? import.meta.dirname
-      : path.join(yield* releasedCopy(released, "test/stress/crowds", "test/support/servers"), "test/stress/crowds")
+      : path.join(yield* releasedCopy(released, "test/stress/crowds"), "test/stress/crowds")
     const verdicts: Array<Verdict> = []
     let standstill = 0
     const promised = distance <= 30 ? testbed : { isPipelined: testbed.isPipelined }

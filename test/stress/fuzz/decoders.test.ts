@@ -29,7 +29,6 @@ import { isPart } from "../../../src/internal/contract/parts.ts"
 import { statusOf } from "../../../src/internal/lock/inspecting/status.ts"
 import type { BackendReason } from "../../../src/LockError.ts"
 import { Status } from "../../../src/Status.ts"
-import { assertHolder } from "./assertions.ts"
 import {
   corrupted,
   corruptedJson,
@@ -43,7 +42,8 @@ import {
   sampleLabel,
   text,
   values
-} from "./corpus.ts"
+} from "../../support/corpus.ts"
+import { assertHolder } from "./assertions.ts"
 
 const draws = (salt: number, see: (draw: Draw) => void, maxCount = count): void => {
   const draw = new Draw(salt)

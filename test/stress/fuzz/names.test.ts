@@ -11,7 +11,17 @@ import type { RedisClient } from "../../../src/backends/redis/connection/client.
 import * as redisKeys from "../../../src/backends/redis/keys.ts"
 import * as redlockNode from "../../../src/backends/redlock/redisNode.ts"
 import * as encodedName from "../../../src/internal/contract/encodedName.ts"
-import { count, Draw, hostileKeys, key, namespace, nearPairs, type Pair, sampleLabel, text } from "./corpus.ts"
+import {
+  count,
+  Draw,
+  hostileKeys,
+  key,
+  namespace,
+  nearPairs,
+  type Pair,
+  sampleLabel,
+  text
+} from "../../support/corpus.ts"
 
 const utf8 = new TextEncoder()
 const bytesOf = (name: string): number => utf8.encode(name).length

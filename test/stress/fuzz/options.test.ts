@@ -5,8 +5,6 @@ import { assert, describe, it } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Option, Result } from "effect"
 import { InvalidLockRequest, Lock, LockDefaults, type LockOptions, withLock } from "effect-lock"
 import { optionNames, resolve } from "../../../src/LockOptions.ts"
-import { logged } from "../../support/logged.ts"
-import { backend } from "../../support/stubBackend.ts"
 import {
   corrupted,
   count,
@@ -19,7 +17,9 @@ import {
   sampleLabel,
   text,
   values
-} from "./corpus.ts"
+} from "../../support/corpus.ts"
+import { logged } from "../../support/logged.ts"
+import { backend } from "../../support/stubBackend.ts"
 
 const names = [...optionNames]
 

@@ -13,6 +13,8 @@ import * as Redlock from "effect-lock/layers/Redlock"
 import { HttpClient, HttpClientError, HttpClientResponse } from "effect/http"
 import { leaseId, namesOf, valueOf } from "../../../src/backends/etcd/record.ts"
 import { locationOf } from "../../../src/backends/kubernetes/leaseNames.ts"
+import { type BadAnswer, badAnswers, corruptedJson, Draw, isPolluted, values } from "../../support/corpus.ts"
+import { handshakeReply, respServer, tcpServer } from "../../support/servers/respServer.ts"
 import { sized } from "../../support/size.ts"
 import {
   assertAllFailed,
@@ -24,8 +26,6 @@ import {
   typedFailure,
   type Verdict
 } from "./assertions.ts"
-import { type BadAnswer, badAnswers, corruptedJson, Draw, isPolluted, values } from "./corpus.ts"
-import { handshakeReply, respServer, tcpServer } from "./respServer.ts"
 
 type Service = LockBackend["Service"]
 

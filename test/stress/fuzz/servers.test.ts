@@ -17,6 +17,7 @@ import * as Redlock from "effect-lock/layers/Redlock"
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
+import { Draw, hostileKeys, isPolluted, key, metadata, nearPairs, type Pair } from "../../support/corpus.ts"
 import type { Make, Service } from "../../support/everyBackend.ts"
 import { retryTimeouts } from "../../support/retryTimeouts.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
@@ -27,7 +28,6 @@ import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 import { sized } from "../../support/size.ts"
-import { Draw, hostileKeys, isPolluted, key, metadata, nearPairs, type Pair } from "./corpus.ts"
 
 /** A server that also has data other than locks. */
 interface World {

@@ -9,7 +9,7 @@ import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, FileSystem, Stdio } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
-import { obey } from "./children.ts"
+import { obey } from "../../support/children.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const fs = yield* FileSystem.FileSystem

@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem, Option, Path } from "effect"
 import { Lock, withLock } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
+import { deathIsProvable, start } from "../../support/children.ts"
 import { sized } from "../../support/size.ts"
-import { deathIsProvable, start } from "./children.ts"
 
 const processes = 4
 const increments = sized({ whole: 250, sample: 50 })
@@ -99,7 +99,12 @@ const count = Effect.fn(function*(mode: "with-lock" | "without-lock", ofEverySec
     Array.from(
       { length: processes },
       (_, index) =>
-        start("counterWorker.ts", [directory, file, String(increments), index % 2 === 0 ? mode : ofEverySecond])
+        start(import.meta.resolve("./counterWorker.ts"), [
+          directory,
+          file,
+          String(increments),
+          index % 2 === 0 ? mode : ofEverySecond
+        ])
     )
   )
   for (const child of children) yield* child.expect("ready")
@@ -116,7 +121,12 @@ const count = Effect.fn(function*(mode: "with-lock" | "without-lock", ofEverySec
 const held = Effect.fn(function*(ttlMillis: number, blocking: boolean) {
   const fs = yield* FileSystem.FileSystem
   const directory = yield* fs.makeTempDirectoryScoped({ prefix: "effect-lock-" })
-  const holder = yield* start("holderWorker.ts", [directory, "k", String(ttlMillis), String(blocking)])
+  const holder = yield* start(import.meta.resolve("./holderWorker.ts"), [
+    directory,
+    "k",
+    String(ttlMillis),
+    String(blocking)
+  ])
   const [token = "", ownerId = ""] = yield* holder.expect("holds")
   return { directory, holder, ownerId, token: BigInt(token) }
 })

@@ -1,7 +1,7 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem } from "effect"
-import { start } from "./children.ts"
+import { start } from "../../support/children.ts"
 
 describe("locks in files under Node's permission model", () => {
   it.live("the file layer needs the rights to read and write its directory, and rejects durable: true", () =>
@@ -9,7 +9,11 @@ describe("locks in files under Node's permission model", () => {
       const fs = yield* FileSystem.FileSystem
       const directory = yield* fs.makeTempDirectoryScoped({ prefix: "effect-lock-" })
       const say = (args: ReadonlyArray<string>, ...flags: ReadonlyArray<string>) =>
-        start("restrictedWorker.ts", [directory, ...args], ["--permission", "--allow-fs-read=*", ...flags]).pipe(
+        start(
+          import.meta.resolve("./restrictedWorker.ts"),
+          [directory, ...args],
+          ["--permission", "--allow-fs-read=*", ...flags]
+        ).pipe(
           Effect.flatMap(({ hear }) => hear),
           Effect.map((words) => words.join(" "))
         )

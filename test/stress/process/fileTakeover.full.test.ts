@@ -1,8 +1,8 @@
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem } from "effect"
+import { type Child, deathIsProvable, kill, start } from "../../support/children.ts"
 import { sized } from "../../support/size.ts"
-import { type Child, deathIsProvable, kill, start } from "./children.ts"
 
 interface Grant {
   readonly key: string
@@ -67,7 +67,7 @@ const takeovers = Effect.fn(function*(
     const children = yield* Effect.all(
       Array.from(
         { length: round === 0 ? 1 : 8 },
-        (_, index) => start("takeoverWorker.ts", [...args, String(index % 2 === 1)])
+        (_, index) => start(import.meta.resolve("./takeoverWorker.ts"), [...args, String(index % 2 === 1)])
       )
     )
     for (const child of children) yield* child.expect("ready")

@@ -9,7 +9,7 @@ import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, Layer, Logger, Option, References, Stdio } from "effect"
 import { withLock } from "effect-lock"
 import * as FileLock from "effect-lock/layers/File"
-import { obey } from "./children.ts"
+import { obey } from "../../support/children.ts"
 
 const worker = Effect.fn(function*(next: Effect.Effect<string>) {
   const stdio = yield* Stdio.Stdio

@@ -6,7 +6,7 @@ import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Effect, Layer, Logger, Option, Stdio } from "effect"
 import { Job, Leader, Lock } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
-import { obey } from "./children.ts"
+import { obey } from "../../support/children.ts"
 
 const key = "succession"
 

@@ -3,10 +3,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import { Job } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
+import { start } from "../../support/children.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
-import { start } from "./children.ts"
 
 /** Longer than the test, so a takeover can't be the result of an expiry. */
 const ttl = 3_600_000
@@ -20,7 +20,7 @@ describe.skipIf(!isInstalled("redis-server"))("a process that gets SIGTERM", () 
       () =>
         Effect.gen(function*() {
           const { url } = yield* redisServer()
-          const candidate = start("standbyWorker.ts", [url, String(ttl), kind])
+          const candidate = start(import.meta.resolve("./standbyWorker.ts"), [url, String(ttl), kind])
           let present = yield* candidate
           yield* present.expect("stands")
           let [token = ""] = yield* present.expect("has")
@@ -42,7 +42,7 @@ describe.skipIf(!isInstalled("redis-server"))("a process that gets SIGTERM", () 
   it.live("a run with a gracePeriod finishes, and counts as done", () =>
     Effect.gen(function*() {
       const { url } = yield* redisServer()
-      const child = yield* start("graceWorker.ts", [url])
+      const child = yield* start(import.meta.resolve("./graceWorker.ts"), [url])
       yield* child.expect("begins")
       yield* child.signal("SIGTERM")
       yield* child.expect("terminated")

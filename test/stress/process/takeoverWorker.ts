@@ -9,7 +9,7 @@ import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Clock, Console, Duration, Effect, FileSystem, Option, Path, Stdio } from "effect"
 import * as FileLock from "effect-lock/layers/File"
-import { obey } from "./children.ts"
+import { obey } from "../../support/children.ts"
 
 // Longer than the test: a holder is over when its process is dead, and not before.
 const ttl = Duration.minutes(10)

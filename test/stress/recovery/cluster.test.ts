@@ -2,10 +2,10 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Logger, Schedule } from "effect"
 import { Lock, LockBackend } from "effect-lock"
-import { backendAt, patient } from "../../backends/records/clients/locks.ts"
+import { backendAt, patient } from "../../support/backends/storeLocks.ts"
+import { untilNothingIsPending } from "../../support/recovery.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { untilNothingIsPending } from "./outage.ts"
 
 const options = { ttl: "20 minutes", operationTimeout: "1 second" } as const
 

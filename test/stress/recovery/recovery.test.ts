@@ -5,12 +5,12 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Logger, Option, Schedule } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
-import { patient } from "../../backends/records/clients/locks.ts"
+import { patient } from "../../support/backends/storeLocks.ts"
+import { outageKinds, twoProcesses, untilNothingIsPending } from "../../support/recovery.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { networkServers } from "../../support/servers/relayedServers.ts"
 import { azurite, dynalite, minio, mongodb, nats } from "../../support/servers/stores.ts"
 import { sized } from "../../support/size.ts"
-import { outageKinds, twoProcesses, untilNothingIsPending } from "./outage.ts"
 
 const servers = networkServers(sized({ whole: [dynalite, nats, minio, mongodb, azurite], sample: [dynalite, nats] }))
   .map(({ name, url }) => ({ name, url: oncePerFile(url) }))

@@ -1,7 +1,7 @@
 /**
  * Mutants of the choice between contention and outage.
  */
-import type { Change } from "./changedSources.ts"
+import type { Change } from "../../support/changedSources.ts"
 
 export const mutants: ReadonlyArray<Change & { readonly name: string }> = [
   {

@@ -3,7 +3,7 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Simulation } from "effect-lock/testing"
-import { withChange } from "./changedSources.ts"
+import { withChange } from "../../support/changedSources.ts"
 import { withStaleOutage } from "./outageMutants.ts"
 import { recordsModel } from "./records/model.ts"
 import { redisMixes } from "./redis/mixes.ts"

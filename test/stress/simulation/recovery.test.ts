@@ -1,7 +1,7 @@
 /** The rule of recovery must notice a core that leaves failed releases to their ttl. */
 import { assert, it } from "@effect/vitest"
 import type { Simulation } from "effect-lock/testing"
-import { withChange } from "./changedSources.ts"
+import { withChange } from "../../support/changedSources.ts"
 import type * as Recovery from "./recovery.ts"
 import { withoutRetries } from "./recoveryMutants.ts"
 

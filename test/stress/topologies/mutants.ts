@@ -2,7 +2,7 @@
  * The mutant that the trials must detect. `program.ts` runs it with the argument `careless`.
  */
 import { acquire } from "../../../src/backends/redis/lua/lockScripts.ts"
-import { changedScripts, type ScriptChange } from "../../backends/redis/lua/changedScripts.ts"
+import { changedScripts, type ScriptChange } from "../../support/redisModel/changedScripts.ts"
 
 export const mutants: readonly [ScriptChange & { readonly name: string }] = [
   {

@@ -13,7 +13,7 @@ import { script } from "../../../src/backends/redis/connection/client.ts"
 import * as Scripts from "../../../src/backends/redis/lua/lockScripts.ts"
 import { type CounterClient, counterClient } from "../../../src/cli/drill/counterClient.ts"
 import { hostTime } from "../../../src/cli/drill/time.ts"
-import { obey } from "../process/children.ts"
+import { obey } from "../../support/children.ts"
 import { changed, mutants } from "./mutants.ts"
 import { type Access, key, type Task } from "./task.ts"
 

@@ -5,7 +5,7 @@ import { counterServer, type Counts } from "../../../src/cli/drill/counterServer
 import type { Hold } from "../../../src/cli/drill/history.ts"
 import { hostTime, until } from "../../../src/cli/drill/time.ts"
 import type { Span } from "../../../src/cli/drill/timeline.ts"
-import { type Child, start } from "../process/children.ts"
+import { type Child, start } from "../../support/children.ts"
 import { randomOf } from "../torture/plan.ts"
 import { key, type Task } from "./task.ts"
 import type { Topology } from "./topologies.ts"
@@ -37,7 +37,7 @@ export const programs = (count: number, ...args: ReadonlyArray<"careless">) =>
   Effect.gen(function*() {
     const children = yield* Effect.forEach(
       Array.from({ length: count }),
-      () => start("../topologies/program.ts", args),
+      () => start(import.meta.resolve("./program.ts"), args),
       { concurrency: "unbounded" }
     )
     for (const child of children) yield* child.expect("ready")

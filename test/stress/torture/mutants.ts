@@ -1,7 +1,7 @@
 /**
  * The mutant that the torture must detect.
  */
-import type { Change } from "../simulation/changedSources.ts"
+import type { Change } from "../../support/changedSources.ts"
 
 export const mutants: readonly [Change & { readonly name: string }] = [
   {

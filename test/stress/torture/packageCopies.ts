@@ -12,7 +12,7 @@ export const copyOf = (...more: ReadonlyArray<string>): Effect.Effect<string, ne
       const folder = path.join(root, ".tmp")
       mkdirSync(folder, { recursive: true })
       const copy = mkdtempSync(path.join(folder, "torture-"))
-      for (const each of ["src", "test/stress/torture", "test/backends/sql/clients.ts", ...more]) {
+      for (const each of ["src", "test/stress/torture", "test/support", ...more]) {
         cpSync(path.join(root, each), path.join(copy, each), { recursive: true })
       }
       return copy

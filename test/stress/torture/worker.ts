@@ -23,9 +23,10 @@ import * as Scope from "effect/Scope"
 import { type CounterClient, counterClient, type ReportedLease } from "../../../src/cli/drill/counterClient.ts"
 import { onLines } from "../../../src/cli/drill/protocol.ts"
 import { hostTime } from "../../../src/cli/drill/time.ts"
+import { settableClock } from "../../support/wrongClocks.ts"
 import type { Order, WorkerSetup } from "./messages.ts"
 import { backendOf, flawed } from "./workerBackend.ts"
-import { failingDisk, openHandles, settableClock, watchStalls } from "./workerFaults.ts"
+import { failingDisk, openHandles, watchStalls } from "./workerFaults.ts"
 import { type Lane, run, type Terms } from "./workloads.ts"
 
 const setup: WorkerSetup = JSON.parse(process.argv[2] ?? "")

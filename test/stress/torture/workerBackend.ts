@@ -73,13 +73,13 @@ export const backendOf = (
         return Context.get(yield* Layer.build(FromUrl.layer(Redacted.make(setup.url), { namespace })), LockBackend)
       }
       case "sql": {
-        const { clientOf, locksOn } = yield* Effect.promise(() => import("../../backends/sql/clients.ts"))
+        const { clientOf, locksOn } = yield* Effect.promise(() => import("../../support/backends/sqlClients.ts"))
         const client = yield* clientOf(setup.kind, `${setup.port}/${setup.kind}`, 0)
         const listens = setup.kind === "postgres" && setup.polls !== true
         return yield* locksOn(client, { namespace, wakeUp: listens ? "listen" : "poll" })
       }
       case "sqlite": {
-        const { locksOn, sqliteClient } = yield* Effect.promise(() => import("../../backends/sql/clients.ts"))
+        const { locksOn, sqliteClient } = yield* Effect.promise(() => import("../../support/backends/sqlClients.ts"))
         return yield* locksOn(yield* sqliteClient(setup.file), { namespace })
       }
       case "gcs": {

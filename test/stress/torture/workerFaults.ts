@@ -1,33 +1,9 @@
 /** Faults inside a worker, and checks for its stalls and leaked handles. */
-import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as FileSystem from "effect/FileSystem"
 import * as PlatformError from "effect/PlatformError"
 import { readdirSync, readlinkSync, watch } from "node:fs"
 import { hostTime } from "../../../src/cli/drill/time.ts"
-
-/** A clock whose wall time can be set; the monotonic time is unchanged. */
-export const settableClock = (
-  real: Clock.Clock
-): { readonly clock: Clock.Clock; readonly set: (millis: number) => void } => {
-  let offset = 0
-  const millis = () => real.currentTimeMillisUnsafe() + offset
-  const nanos = () => real.currentTimeNanosUnsafe() + BigInt(offset) * 1_000_000n
-  return {
-    set: (by) => {
-      offset = Math.round(by)
-    },
-    clock: {
-      currentTimeMillisUnsafe: millis,
-      currentTimeMillis: Effect.sync(millis),
-      currentTimeNanosUnsafe: nanos,
-      currentTimeNanos: Effect.sync(nanos),
-      monotonicTimeNanosUnsafe: () => real.monotonicTimeNanosUnsafe(),
-      monotonicTimeNanos: real.monotonicTimeNanos,
-      sleep: (duration) => real.sleep(duration)
-    }
-  }
-}
 
 /**
  * A file system on which a share of the operations fails with EIO, either before or after they take effect.

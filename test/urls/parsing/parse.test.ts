@@ -3,8 +3,8 @@ import { Duration, Effect, Layer, Redacted, Result, Schema } from "effect"
 import * as FromUrl from "effect-lock/fromUrl"
 import { type Address, optionNames, parse } from "../../../src/urls/parsing/parse.ts"
 import { type Form, forms } from "../../../src/urls/parsing/schemes.ts"
-import { backends, sectionOf } from "../../repo/documentation/pages.ts"
 import { logged } from "../../support/logged.ts"
+import { backends, sectionOf } from "../../support/pages/pages.ts"
 
 const secret = "s3cr3t"
 

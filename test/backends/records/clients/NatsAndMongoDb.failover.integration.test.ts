@@ -10,14 +10,14 @@ import * as Nats from "effect-lock/layers/Nats"
 import { readFileSync, writeFileSync } from "node:fs"
 import type { Socket } from "node:net"
 import { addressesIn } from "../../../../src/backends/nats/connection.ts"
-import { folder, until } from "../../../cli/commandLine.ts"
+import { backendAt, type Made, tried } from "../../../support/backends/storeLocks.ts"
+import { folder, until } from "../../../support/commandLine.ts"
 import { certificateFor } from "../../../support/servers/certificate.ts"
 import { server as stage } from "../../../support/servers/connectionFailures.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { freePort, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import * as Stores from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
-import { backendAt, type Made, tried } from "./locks.ts"
 
 const { mongodb, nats, presentStores, secret, user } = Stores
 const { promise } = Effect

@@ -9,10 +9,6 @@ import { execFileSync } from "node:child_process"
 import { cpSync, renameSync, rmSync } from "node:fs"
 import * as Replicas from "../../../../src/backends/nats/replicas.ts"
 import * as Requests from "../../../../src/backends/records/clients/requests.ts"
-import { run } from "../../../cli/commandLine.ts"
-import { pathOf, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
-import * as Stores from "../../../support/servers/stores.ts"
-import { sized } from "../../../support/size.ts"
 import {
   answering,
   backendAt,
@@ -22,7 +18,11 @@ import {
   reported,
   rewriteStreamInfo,
   tried
-} from "./locks.ts"
+} from "../../../support/backends/storeLocks.ts"
+import { run } from "../../../support/commandLine.ts"
+import { pathOf, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
+import * as Stores from "../../../support/servers/stores.ts"
+import { sized } from "../../../support/size.ts"
 
 const { minio, nats, presentStores, seaweedfs } = Stores
 const { promise } = Effect

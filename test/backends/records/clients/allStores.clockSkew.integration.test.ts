@@ -9,7 +9,8 @@ import { createServer, request } from "node:http"
 import type { AddressInfo } from "node:net"
 import * as path from "node:path"
 import type { Part } from "../../../../src/internal/contract/parts.ts"
-import { startVersion } from "../../../released/versions.ts"
+import { backendAt } from "../../../support/backends/storeLocks.ts"
+import { startVersion } from "../../../support/released/versions.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { serverClock } from "../../../support/servers/ServerClock.ts"
@@ -25,7 +26,6 @@ import {
   presentStores
 } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
-import { backendAt } from "./locks.ts"
 
 const budget = Duration.minutes(1)
 const oneOfTwo = { permits: 1, limit: 2 }

@@ -9,6 +9,7 @@ import * as S3 from "effect-lock/layers/S3"
 import { MongoClient } from "mongodb"
 import { Agent } from "node:https"
 import { poolOf } from "../../../../src/backends/records/clients/aws/client.ts"
+import { backendAt, type Made, tried } from "../../../support/backends/storeLocks.ts"
 import { assertInFlight, gateTo } from "../../../support/inFlight.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import {
@@ -22,7 +23,6 @@ import {
   presentStores,
   type Store
 } from "../../../support/servers/stores.ts"
-import { backendAt, type Made, tried } from "./locks.ts"
 
 const declaredBy = (made: Made) => Effect.map(made, ({ connections }) => connections)
 

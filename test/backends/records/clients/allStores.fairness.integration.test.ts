@@ -4,11 +4,11 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
+import { backendAt, patient } from "../../../support/backends/storeLocks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { relay } from "../../../support/servers/relay.ts"
 import { nats, presentStores } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
-import { backendAt, patient } from "./locks.ts"
 
 type Guard = (work: Effect.Effect<unknown>, key: string) => Effect.Effect<unknown, unknown, LockBackend>
 

@@ -6,13 +6,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Logger, Scope, Stream } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as path from "node:path"
-import { effectLock, run, start, until } from "../../../cli/commandLine.ts"
-import { blocksOf } from "../../../repo/documentation/CodeBlock.ts"
-import { needsStore } from "../../../repo/documentation/pages.ts"
-import { showReplay, showReport } from "../../../stress/torture/report.ts"
-import { shortRun } from "../../../stress/torture/shortRun.ts"
-import { testbedOf } from "../../../stress/torture/testbeds.ts"
-import { torture } from "../../../stress/torture/torture.ts"
+import { backendAt, patient, tried } from "../../../support/backends/storeLocks.ts"
+import { effectLock, run, start, until } from "../../../support/commandLine.ts"
+import { blocksOf } from "../../../support/pages/CodeBlock.ts"
+import { needsStore } from "../../../support/pages/pages.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { dynalite, pageOf, presentStores, seaweedfs, secret } from "../../../support/servers/stores.ts"
@@ -22,7 +19,6 @@ import { dynaliteTests } from "../../dynamodb/DynamoDb.serverTests.ts"
 import { mongodbTests } from "../../mongodb/MongoDb.serverTests.ts"
 import { natsTests } from "../../nats/Nats.serverTests.ts"
 import { minioTests } from "../../s3/S3.serverTests.ts"
-import { backendAt, patient, tried } from "./locks.ts"
 import type { Tests } from "./serverTests.ts"
 
 const isWhole = sized({ whole: true, sample: false })
@@ -129,16 +125,6 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
         const { code, stderr, stdout } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: yield* url } })
         assert.strictEqual(code, 0, stdout + stderr)
         assert.notMatch(stdout, /s3cr3t|sig%3D/)
-      }))
-
-    it.live("five processes exclude each other under kills, stops and cut connections", () =>
-      Effect.gen(function*() {
-        const seed = process.env["EFFECT_LOCK_TORTURE_SEED"] ?? new Date().toISOString().slice(0, 10)
-        const report = yield* torture({ ...shortRun, testbed: testbedOf(store), seed, workers: 5, millis: 60_000 })
-        assert.isTrue(
-          report.violations.length === 0 && report.counts.writes > 0,
-          `${showReport(report)}\n${showReplay(report, 60)}`
-        )
       }))
   })
 }

@@ -5,10 +5,10 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Logger, Stream } from "effect"
 import { BackendLaws } from "effect-lock/testing"
+import { backendAt } from "../../../support/backends/storeLocks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { nats, presentStores, seaweedfs } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
-import { backendAt } from "./locks.ts"
 
 const isWhole = sized({ whole: true, sample: false })
 const sample = /^(exclusion|inspect|namespace)\/|renewal\/replay|list-prefix|break\/now|release-wakes/

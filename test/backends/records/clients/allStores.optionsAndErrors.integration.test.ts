@@ -11,12 +11,12 @@ import * as Nats from "effect-lock/layers/Nats"
 import * as S3 from "effect-lock/layers/S3"
 import { reasonOf as mongoReasonOf } from "../../../../src/backends/mongodb/errors.ts"
 import { noAnswer, onDemand } from "../../../../src/backends/records/clients/requests.ts"
+import { answering, backendAt, tried } from "../../../support/backends/storeLocks.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { server } from "../../../support/servers/connectionFailures.ts"
 import { awsOptions, azureAdmin, azurite, minio, mongodb, nats, natsAdmin } from "../../../support/servers/stores.ts"
 import { wrongTypesAccepted } from "../../../support/wrongOptionTypes.ts"
 import { bucket as s3Double } from "./awsAndAzureDoubles.ts"
-import { answering, backendAt, tried } from "./locks.ts"
 
 const budget = Duration.minutes(1)
 const conditions = ["if-match", "if-none-match"]

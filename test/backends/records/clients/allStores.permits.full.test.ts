@@ -3,9 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import { maxHolders } from "../../../../src/backends/records/parts.ts"
+import { backendAt, patient } from "../../../support/backends/storeLocks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { presentStores } from "../../../support/servers/stores.ts"
-import { backendAt, patient } from "./locks.ts"
 
 for (const store of presentStores) {
   describe(`parts on ${store.name}`, () => {

@@ -2,7 +2,7 @@
 import { Effect } from "effect"
 import { createHash } from "node:crypto"
 import type { IncomingHttpHeaders } from "node:http"
-import { answering, table } from "./locks.ts"
+import { answering, table } from "../../../support/backends/storeLocks.ts"
 
 export interface ReceivedRequest {
   readonly method: string

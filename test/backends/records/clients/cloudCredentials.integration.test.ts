@@ -9,14 +9,14 @@ import * as Kubernetes from "effect-lock/layers/Kubernetes"
 import * as S3 from "effect-lock/layers/S3"
 import { HttpClient } from "effect/http"
 import { writeFileSync } from "node:fs"
-import { folder, until } from "../../../cli/commandLine.ts"
+import { endpoint, fakeApi } from "../../../support/backends/kubernetesLocks.ts"
+import { answering, backendAt, type Made, patient, tried } from "../../../support/backends/storeLocks.ts"
+import { folder, until } from "../../../support/commandLine.ts"
 import { GcsServer, problem } from "../../../support/servers/GcsServer.ts"
 import { makeClient } from "../../../support/servers/kubernetesClient.ts"
 import { awsOptions, azurite, dynalite, minio } from "../../../support/servers/stores.ts"
 import { withVariables } from "../../../support/servers/variables.ts"
-import { endpoint, fakeApi } from "../../kubernetes/kubernetesLocks.ts"
 import { bucket, dynamoTable, type ReceivedRequest, type Refusal } from "./awsAndAzureDoubles.ts"
-import { answering, backendAt, type Made, patient, tried } from "./locks.ts"
 
 /** Whether the next request is refused for its credentials, or for a missing right. */
 type Verdict = () => "credentials" | "right" | undefined

@@ -2,10 +2,10 @@
 import { assert, it } from "@effect/vitest"
 import { Clock, Effect, Schedule } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
-import { settableClock } from "../../../stress/torture/workerFaults.ts"
+import { type Made, patient, tried } from "../../../support/backends/storeLocks.ts"
 import { type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import { sized } from "../../../support/size.ts"
-import { type Made, patient, tried } from "./locks.ts"
+import { settableClock } from "../../../support/wrongClocks.ts"
 
 export type Tests = (port: Effect.Effect<number>) => void
 

@@ -7,11 +7,11 @@ import { Duration, Effect, Fiber, Logger, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
-import { handshakeReply, respServer, tcpServer } from "../../../stress/fuzz/respServer.ts"
+import { failureOf, inTime, isInstalled, start, until, verbs } from "../../../support/backends/redisLocks.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
-import { failureOf, inTime, isInstalled, start, until, verbs } from "../redisLocks.ts"
+import { handshakeReply, respServer, tcpServer } from "../../../support/servers/respServer.ts"
 
 const installed = isInstalled("redis-server")
 const now = { startImmediately: true } as const

@@ -9,10 +9,10 @@ import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { Redis as Client } from "ioredis"
 import { hashSlotOf } from "../../../../src/backends/redis/connection/hashSlot.ts"
+import { isInstalled } from "../../../support/backends/redisLocks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { redisCluster } from "../../../support/servers/RedisCluster.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
-import { isInstalled } from "../redisLocks.ts"
 
 type LayerOf = (hosts: ReadonlyArray<string>, connections: number) => Layer.Layer<LockBackend, Error>
 

@@ -5,9 +5,9 @@ import { Redis as Driver } from "ioredis"
 import { Socket } from "node:net"
 import { script } from "../../../../src/backends/redis/connection/client.ts"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
+import { failureOf, inTime, isInstalled, start, until } from "../../../support/backends/redisLocks.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { relay } from "../../../support/servers/relay.ts"
-import { failureOf, inTime, isInstalled, start, until } from "../redisLocks.ts"
 
 const now = { startImmediately: true } as const
 const timeout = Duration.minutes(1)

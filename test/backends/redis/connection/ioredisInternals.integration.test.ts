@@ -8,7 +8,7 @@ import * as path from "node:path"
 import { script } from "../../../../src/backends/redis/connection/client.ts"
 import { make } from "../../../../src/backends/redis/connection/driver.ts"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
-import { failureOf, isInstalled, start, until, verbs } from "../redisLocks.ts"
+import { failureOf, isInstalled, start, until, verbs } from "../../../support/backends/redisLocks.ts"
 
 const timeout = Duration.seconds(20)
 const set = script("return redis.call('SET', KEYS[1], 1)")

@@ -1,9 +1,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit } from "effect"
+import { isInstalled } from "../../../support/backends/redisLocks.ts"
+import { checks, on, startServers, texts } from "../../../support/redisModel/scriptChecks.ts"
+import { changed, mutants } from "../../../support/redisModel/scriptMutants.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { isInstalled } from "../redisLocks.ts"
-import { checks, on, startServers, texts } from "./scriptChecks.ts"
-import { changed, mutants } from "./scriptMutants.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("deliberate bugs in the Lua scripts", () => {
   const started = oncePerFile(startServers)

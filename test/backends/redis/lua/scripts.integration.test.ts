@@ -1,8 +1,8 @@
 import { describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { isInstalled } from "../../../support/backends/redisLocks.ts"
+import { checks, on, startServers, texts } from "../../../support/redisModel/scriptChecks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { isInstalled } from "../redisLocks.ts"
-import { checks, on, startServers, texts } from "./scriptChecks.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("the Lua scripts", () => {
   const started = oncePerFile(startServers)

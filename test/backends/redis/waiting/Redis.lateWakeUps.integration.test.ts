@@ -7,9 +7,17 @@ import { Lock, LockBackend, withLock } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
 import { execFileSync } from "node:child_process"
+import {
+  inTime,
+  isInstalled,
+  recordWakeUps,
+  start,
+  until,
+  verbs,
+  visitor as visit
+} from "../../../support/backends/redisLocks.ts"
 import { redisBalancer } from "../../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../../support/servers/RedisPair.ts"
-import { inTime, isInstalled, recordWakeUps, start, until, verbs, visitor as visit } from "../redisLocks.ts"
 
 const now = { startImmediately: true } as const
 const some = Option.some

@@ -2,8 +2,15 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Option, Scheduler } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as LockScripts from "../../../../src/backends/redis/lua/lockScripts.ts"
+import {
+  inTime,
+  isInstalled,
+  recordWakeUps,
+  start,
+  until,
+  type visitor as visitorOf
+} from "../../../support/backends/redisLocks.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
-import { inTime, isInstalled, recordWakeUps, start, until, type visitor as visitorOf } from "../redisLocks.ts"
 
 const now = { startImmediately: true } as const
 const some = Option.some

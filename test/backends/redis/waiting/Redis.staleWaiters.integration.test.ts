@@ -9,12 +9,20 @@ import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { confirmationTtl, maxUnconfirmedMillis } from "../../../../src/backends/redis/lua/queueExpiry.ts"
 import { reader } from "../../../../src/internal/contract/parts.ts"
+import {
+  inTime,
+  isInstalled,
+  refused,
+  until,
+  type Verbs,
+  verbsWithin,
+  visitor as visit
+} from "../../../support/backends/redisLocks.ts"
 import { redisBalancer } from "../../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../../support/servers/RedisPair.ts"
 import { redisServerIn } from "../../../support/servers/RedisServer.ts"
 import { relay } from "../../../support/servers/relay.ts"
 import { serverClock } from "../../../support/servers/ServerClock.ts"
-import { inTime, isInstalled, refused, until, type Verbs, verbsWithin, visitor as visit } from "../redisLocks.ts"
 
 const record = "lock:app:{k}"
 const queue = `${record}:q`

@@ -15,14 +15,15 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { inspect } from "node:util"
-import { released } from "../../../released/versions.ts"
-import { faultProxy } from "../../../support/servers/FaultProxy.ts"
-import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { hasPostgres, postgresServer, postgresServerIn } from "../../../support/servers/PostgresServer.ts"
-import { isInstalled } from "../../../support/servers/ServerProcess.ts"
-import { sized } from "../../../support/size.ts"
-import { inTime, refused, tokenOf, until, verbs } from "../../redis/redisLocks.ts"
-import { locksOn, mysqlClient, on, onEveryConnection, type Open, postgresClient } from "../clients.ts"
+import { inTime, refused, tokenOf, until, verbs } from "../../../support/backends/redisLocks.ts"
+import {
+  locksOn,
+  mysqlClient,
+  on,
+  onEveryConnection,
+  type Open,
+  postgresClient
+} from "../../../support/backends/sqlClients.ts"
 import {
   mysqlDatabase,
   mysqls,
@@ -30,7 +31,13 @@ import {
   pgliteDatabase,
   postgresDatabase,
   sqliteDatabase
-} from "../databases.ts"
+} from "../../../support/backends/sqlDatabases.ts"
+import { released } from "../../../support/released/versions.ts"
+import { faultProxy } from "../../../support/servers/FaultProxy.ts"
+import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
+import { hasPostgres, postgresServer, postgresServerIn } from "../../../support/servers/PostgresServer.ts"
+import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { sized } from "../../../support/size.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 import { outcome } from "../transactionOutcome.ts"
 

@@ -5,8 +5,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Logger, Option } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
 import { type Part, reader } from "../../../../src/internal/contract/parts.ts"
+import { tokenOf } from "../../../support/backends/redisLocks.ts"
 import { sized } from "../../../support/size.ts"
-import { tokenOf } from "../../redis/redisLocks.ts"
 import {
   budget,
   type Database,

@@ -6,10 +6,10 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Part } from "../../../../src/internal/contract/parts.ts"
 import type { Acquired } from "../../../../src/LockBackend.ts"
+import { granted, verbs } from "../../../support/backends/redisLocks.ts"
+import { locksOn, on, type Open } from "../../../support/backends/sqlClients.ts"
+import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
-import { granted, verbs } from "../../redis/redisLocks.ts"
-import { locksOn, on, type Open } from "../clients.ts"
-import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../databases.ts"
 
 export interface Database {
   readonly name: string

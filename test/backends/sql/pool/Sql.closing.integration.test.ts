@@ -8,13 +8,13 @@ import * as Sql from "effect-lock/layers/Sql"
 import { subscribe, unsubscribe } from "node:diagnostics_channel"
 import { createRequire } from "node:module"
 import type { Socket } from "node:net"
+import { until } from "../../../support/backends/redisLocks.ts"
+import { locksOn, mysqlClient, on } from "../../../support/backends/sqlClients.ts"
+import { backendAt, patient } from "../../../support/backends/storeLocks.ts"
 import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { relay } from "../../../support/servers/relay.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
-import { backendAt, patient } from "../../records/clients/locks.ts"
-import { until } from "../../redis/redisLocks.ts"
-import { locksOn, mysqlClient, on } from "../clients.ts"
 
 const server = oncePerFile(
   Effect.tap(

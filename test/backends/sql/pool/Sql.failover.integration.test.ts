@@ -10,13 +10,21 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { writeFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { join } from "node:path"
+import { failureOf, until, verbs } from "../../../support/backends/redisLocks.ts"
+import {
+  locksOn,
+  mysqlClient,
+  on,
+  onEveryConnection,
+  type Open,
+  postgresClient,
+  rewriting
+} from "../../../support/backends/sqlClients.ts"
 import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../../support/servers/PostgresServer.ts"
 import { resetConnection } from "../../../support/servers/reset.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
-import { failureOf, until, verbs } from "../../redis/redisLocks.ts"
-import { locksOn, mysqlClient, on, onEveryConnection, type Open, postgresClient, rewriting } from "../clients.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
 /** New connections go where it leads now, and open ones stay where they are. A proxy may `reset` those that end. */

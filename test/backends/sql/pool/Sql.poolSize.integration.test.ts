@@ -10,10 +10,10 @@ import * as FromUrl from "effect-lock/fromUrl"
 import type * as Sql from "effect-lock/layers/Sql"
 import * as Reactivity from "effect/reactivity/Reactivity"
 import type { SqlClient } from "effect/sql/SqlClient"
+import { locksOn, mysqlClient, postgresClient } from "../../../support/backends/sqlClients.ts"
+import { mysqls, sqliteDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
-import { locksOn, mysqlClient, postgresClient } from "../clients.ts"
-import { mysqls, sqliteDatabase } from "../databases.ts"
 
 const declaredBy = (client: SqlClient, options?: Sql.Options) =>
   Effect.map(locksOn(client, options), ({ connections }) => connections)

@@ -6,7 +6,7 @@ import { Effect, Layer, Logger, Redacted, Schedule } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as SqlLock from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { untilNothingIsPending } from "../../../stress/recovery/outage.ts"
+import { untilNothingIsPending } from "../../../support/recovery.ts"
 import { throughRelays } from "../../../support/servers/relayedServers.ts"
 import { urls } from "../../../support/servers/urls.ts"
 

@@ -9,14 +9,21 @@ import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"
+import { until } from "../../../support/backends/redisLocks.ts"
+import {
+  locksOn,
+  mysqlClient,
+  on,
+  onEveryConnection,
+  postgresClient,
+  rewriting
+} from "../../../support/backends/sqlClients.ts"
+import { mysqlDatabase, mysqls, pgbouncerDatabase, postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { logged } from "../../../support/logged.ts"
 import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
-import { until } from "../../redis/redisLocks.ts"
-import { locksOn, mysqlClient, on, onEveryConnection, postgresClient, rewriting } from "../clients.ts"
-import { mysqlDatabase, mysqls, pgbouncerDatabase, postgresDatabase } from "../databases.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
 const options = { ttl: "10 minutes", operationTimeout: "1 second" } as const

@@ -4,7 +4,7 @@
  */
 import { Effect, Redacted } from "effect"
 import { LockBackend, withLock } from "effect-lock"
-import { locksOn, mysqlClient } from "../clients.ts"
+import { locksOn, mysqlClient } from "../../../support/backends/sqlClients.ts"
 
 const [port, source] = process.argv.slice(2) as [string, "poolConfig" | "url" | "uri"]
 const uri = `mysql://${source}@127.0.0.1:${port}/mysql?maxIdle=1&waitForConnections=false`

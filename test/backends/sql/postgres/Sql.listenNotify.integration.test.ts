@@ -6,13 +6,13 @@ import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
+import { failureOf, inTime, refused, until, type Verbs, verbs } from "../../../support/backends/redisLocks.ts"
+import { locksOn, on, type Open, postgresClient } from "../../../support/backends/sqlClients.ts"
+import { pgbouncerDatabase, postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 import { sized } from "../../../support/size.ts"
-import { failureOf, inTime, refused, until, type Verbs, verbs } from "../../redis/redisLocks.ts"
-import { locksOn, on, type Open, postgresClient } from "../clients.ts"
-import { pgbouncerDatabase, postgresDatabase } from "../databases.ts"
 
 const size = sized({ whole: { waiters: 100, cuts: 20 }, sample: { waiters: 20, cuts: 3 } })
 

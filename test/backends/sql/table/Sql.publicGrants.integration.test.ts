@@ -4,10 +4,10 @@ import { Effect, Result } from "effect"
 import * as SqlFence from "effect-lock/fences/Sql"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
+import { on, postgresClient, rewriting } from "../../../support/backends/sqlClients.ts"
 import { logged } from "../../../support/logged.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
-import { on, postgresClient, rewriting } from "../clients.ts"
 
 const root = oncePerFile(Effect.orDie(Effect.gen(function*() {
   const sql = yield* postgresClient((yield* postgresServer()).port)

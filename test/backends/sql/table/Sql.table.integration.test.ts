@@ -10,14 +10,20 @@ import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import * as Schema from "../../../../src/backends/sql/table/schema.ts"
-import { later, releases } from "../../../released/tables.ts"
+import { failureOf, inTime, refused, tokenOf, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { locksOn, on, onEveryConnection, type Open } from "../../../support/backends/sqlClients.ts"
+import {
+  mysqlDatabase,
+  mysqls,
+  pgbouncerDatabase,
+  postgresDatabase,
+  sqliteDatabase
+} from "../../../support/backends/sqlDatabases.ts"
+import { later, releases } from "../../../support/released/tables.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 import { sized } from "../../../support/size.ts"
-import { failureOf, inTime, refused, tokenOf, until, verbs } from "../../redis/redisLocks.ts"
 import { backgroundLoad } from "../backgroundLoad.ts"
-import { locksOn, on, onEveryConnection, type Open } from "../clients.ts"
-import { mysqlDatabase, mysqls, pgbouncerDatabase, postgresDatabase, sqliteDatabase } from "../databases.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>

@@ -10,8 +10,8 @@ import { createServer as createSecureServer } from "node:https"
 import { gzipSync } from "node:zlib"
 import { exchange, maxBodyBytes } from "../../../../src/backends/support/http/httpExchange.ts"
 import * as NodeClient from "../../../../src/backends/support/http/nodeClient.ts"
-import { tcpServer } from "../../../stress/fuzz/respServer.ts"
 import { certificate } from "../../../support/servers/certificate.ts"
+import { tcpServer } from "../../../support/servers/respServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 
 const now = { startImmediately: true } as const

@@ -1,7 +1,7 @@
 /** Odd spellings of a storage location, on random and very long texts. */
 import { assert, describe, it } from "@effect/vitest"
 import { findMisspelling, type LocationOption } from "../../../../src/backends/support/options/spelling.ts"
-import { count, Draw, sampleLabel, text } from "../../../stress/fuzz/corpus.ts"
+import { count, Draw, sampleLabel, text } from "../../../support/corpus.ts"
 
 const options: ReadonlyArray<LocationOption> = [
   "namespace",

@@ -1,7 +1,7 @@
 /** The etcd page's command keeps etcd's history from filling it, and the error of a full etcd says how to empty it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { base64, eventually, sendToEtcd } from "../../../backends/etcd/etcdLocks.ts"
+import { base64, eventually, sendToEtcd } from "../../../support/backends/etcdLocks.ts"
 import { etcdServer } from "../../../support/servers/EtcdServer.ts"
 import { canLock, connect } from "./locks.ts"
 import { blockWith, lacksAny, shellWith } from "./terminal.ts"

@@ -5,10 +5,10 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { succeed } from "../../../support/command.ts"
+import { blocksOf } from "../../../support/pages/CodeBlock.ts"
+import { read } from "../../../support/pages/pages.ts"
 import { postgresProgram } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled, pathOf } from "../../../support/servers/ServerProcess.ts"
-import { blocksOf } from "../CodeBlock.ts"
-import { read } from "../pages.ts"
 
 /** Runs pasted text, and returns its output. The test fails unless the exit code is 0. */
 export type Terminal = (text: string) => Effect.Effect<string>

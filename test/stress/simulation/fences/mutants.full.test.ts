@@ -3,8 +3,8 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { withChange } from "../../../support/changedSources.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
-import { withChange } from "../changedSources.ts"
 import { mutants } from "./mutants.ts"
 import { type Counter, inMemory, inRedis, rules, type Sources } from "./rules.ts"
 

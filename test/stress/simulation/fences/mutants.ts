@@ -1,7 +1,7 @@
 /**
  * Mutants of the fences. Each names the rule that detects it.
  */
-import type { Change } from "../changedSources.ts"
+import type { Change } from "../../../support/changedSources.ts"
 import type { rules } from "./rules.ts"
 
 interface Mutant extends Change {

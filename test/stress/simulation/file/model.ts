@@ -9,8 +9,8 @@ import type { Simulation } from "effect-lock/testing"
 import type { Process } from "../../../../src/testing/simulation/Process.ts"
 import { fenceOf } from "../../../../src/testing/simulation/Truth.ts"
 import { chance, type World } from "../../../../src/testing/simulation/World.ts"
-import { type Answer, Disk, failure, fileSystemOf, missing } from "../../../backends/file/modelDisk.ts"
-import { observed } from "../observedBackend.ts"
+import { type Answer, Disk, failure, fileSystemOf, missing } from "../../../support/backends/modelDisk.ts"
+import { observed } from "../../../support/observedBackend.ts"
 
 /**
  * The mixes of faults for files. A machine has one clock.

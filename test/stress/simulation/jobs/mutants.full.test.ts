@@ -2,8 +2,8 @@
  * The simulation of jobs must detect code that is wrong on purpose.
  */
 import { assert, describe, it } from "@effect/vitest"
+import { withChange } from "../../../support/changedSources.ts"
 import { sized } from "../../../support/size.ts"
-import { withChange } from "../changedSources.ts"
 import type { Version } from "./history.ts"
 import { mutants } from "./mutants.ts"
 import { jobMixes, simulateJob } from "./simulate.ts"

@@ -1,7 +1,7 @@
 /**
  * Mutants of jobs. Each names the mix of faults that detects it.
  */
-import type { Change } from "../changedSources.ts"
+import type { Change } from "../../../support/changedSources.ts"
 
 interface Mutant extends Change {
   readonly name: string

@@ -1,7 +1,7 @@
 /**
  * Mutants of the core that generated programs detect.
  */
-import type { Change } from "../changedSources.ts"
+import type { Change } from "../../../support/changedSources.ts"
 
 interface Mutant extends Change {
   readonly name: string

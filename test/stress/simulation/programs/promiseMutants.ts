@@ -1,7 +1,7 @@
 /**
  * Mutants that only the generated programs with promises detect.
  */
-import type { Change } from "../changedSources.ts"
+import type { Change } from "../../../support/changedSources.ts"
 
 export const mutants: ReadonlyArray<Change & { readonly name: string }> = [
   {

@@ -14,7 +14,7 @@ import type { Model, Surroundings } from "../../../../src/testing/simulation/Mod
 import type { Process } from "../../../../src/testing/simulation/Process.ts"
 import { fenceOf, type Grant, type Truth } from "../../../../src/testing/simulation/Truth.ts"
 import { chance } from "../../../../src/testing/simulation/World.ts"
-import { observed } from "../observedBackend.ts"
+import { observed } from "../../../support/observedBackend.ts"
 
 /** The store of one history. */
 export interface StoreTraits {

@@ -1,7 +1,7 @@
 /**
  * Mutants of the protocol over versioned records. Each breaks one rule, and names the mix or the law that detects it.
  */
-import type { Change } from "../changedSources.ts"
+import type { Change } from "../../../support/changedSources.ts"
 import type { StoreTraits } from "./model.ts"
 
 export type RecordsMutant =

@@ -7,7 +7,7 @@ import { type Part, whole } from "../../../../src/internal/contract/parts.ts"
 import * as Lease from "../../../../src/Lease.ts"
 import type { Surroundings } from "../../../../src/testing/simulation/Model.ts"
 import { instanceOf, type ProcessBackend } from "../../../../src/testing/simulation/ProcessBackend.ts"
-import { stranger } from "./versionWithoutParts.ts"
+import { stranger } from "../../../support/backends/versionWithoutParts.ts"
 
 /** A holder in a record. `left`: its milliseconds when the record was written, by its own lease and by the record's. */
 interface Holding extends Part {

@@ -19,9 +19,9 @@ import { instanceOf, ProcessBackend } from "../../../../src/testing/simulation/P
 import { Runs } from "../../../../src/testing/simulation/RunInvariants.ts"
 import type * as Simulation from "../../../../src/testing/simulation/Simulation.ts"
 import { type Chance, chance, World } from "../../../../src/testing/simulation/World.ts"
+import { knowingNoParts } from "../../../support/backends/versionWithoutParts.ts"
 import { modelledStore, type StoreTraits } from "./model.ts"
 import { Checker } from "./partsChecker.ts"
-import { knowingNoParts } from "./versionWithoutParts.ts"
 
 const key = "lock"
 const maxSteps = 400_000

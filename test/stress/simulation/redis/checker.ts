@@ -5,8 +5,8 @@ import * as Keys from "../../../../src/backends/redis/keys.ts"
 import type { Surroundings } from "../../../../src/testing/simulation/Model.ts"
 import type { Process } from "../../../../src/testing/simulation/Process.ts"
 import type { Grant, Truth } from "../../../../src/testing/simulation/Truth.ts"
-import type { RedisPair } from "./server.ts"
-import { names, type Testbed } from "./testbed.ts"
+import type { RedisPair } from "../../../support/redisModel/server.ts"
+import { names, type Testbed } from "../../../support/redisModel/testbed.ts"
 
 /**
  * How many milliseconds a lock with waiters may stay unused: without faults, and after a fault or a cooldown, when

@@ -6,9 +6,9 @@ import * as Scripts from "../../../../src/backends/redis/lua/lockScripts.ts"
 import type { LockBackend } from "../../../../src/LockBackend.ts"
 import type { Model, Surroundings } from "../../../../src/testing/simulation/Model.ts"
 import type { Process } from "../../../../src/testing/simulation/Process.ts"
+import type { RedisFaults } from "../../../support/redisModel/faults.ts"
+import { type ScriptTexts, Testbed } from "../../../support/redisModel/testbed.ts"
 import { Records } from "./checker.ts"
-import type { RedisFaults } from "./faults.ts"
-import { type ScriptTexts, Testbed } from "./testbed.ts"
 
 /** The model. */
 export const redisModel = (redisFaults: RedisFaults, texts: ScriptTexts = {}) => (of: Surroundings): Model => {

@@ -4,11 +4,11 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { chance } from "../../../../src/testing/simulation/World.ts"
-import { callOf, channels, listener, listening, setUp, tokenOf } from "../../../backends/redis/lua/randomScriptCalls.ts"
-import { isInstalled, visitor } from "../../../backends/redis/redisLocks.ts"
+import { isInstalled, visitor } from "../../../support/backends/redisLocks.ts"
+import { ReplyError } from "../../../support/redisModel/lua.ts"
+import { callOf, channels, listener, listening, setUp, tokenOf } from "../../../support/redisModel/randomScriptCalls.ts"
+import { RedisServer } from "../../../support/redisModel/server.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
-import { ReplyError } from "./lua.ts"
-import { RedisServer } from "./server.ts"
 
 const steps = 1000
 

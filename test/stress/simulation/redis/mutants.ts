@@ -2,10 +2,10 @@
  * The histories in which mutants of the Redis scripts fail. The mutants themselves are in `scriptMutants.ts`.
  */
 import { Simulation } from "effect-lock/testing"
-import * as ScriptMutants from "../../../backends/redis/lua/scriptMutants.ts"
+import * as ScriptMutants from "../../../support/redisModel/scriptMutants.ts"
+import type { ScriptTexts } from "../../../support/redisModel/testbed.ts"
 import { redisMixes } from "./mixes.ts"
 import { redisModel } from "./model.ts"
-import type { ScriptTexts } from "./testbed.ts"
 
 /** A mutant by its name, and the history that shows it. */
 export interface Shown {

@@ -2,8 +2,8 @@
  * The simulation of Redlock must detect code that is wrong on purpose.
  */
 import { assert, describe, it } from "@effect/vitest"
+import { withChange } from "../../../support/changedSources.ts"
 import { everyNth } from "../../../support/size.ts"
-import { withChange } from "../changedSources.ts"
 import { mixes } from "./mixes.ts"
 import { mutants } from "./mutants.ts"
 import type * as Simulate from "./simulate.ts"

@@ -1,7 +1,7 @@
 /**
  * Mutants of Redlock. Each changes one file, and names the mix of faults that detects it.
  */
-import type { Change } from "../changedSources.ts"
+import type { Change } from "../../../support/changedSources.ts"
 import type { MixName } from "./mixes.ts"
 
 export interface QuorumMutant extends Change {

@@ -5,7 +5,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type * as Package from "effect-lock"
 import { TestClock } from "effect/testing"
-import { withChange } from "../changedSources.ts"
+import { withChange } from "../../../support/changedSources.ts"
 import { mutants } from "./mutants.ts"
 import { scenarios, type Sources } from "./scenarios.ts"
 

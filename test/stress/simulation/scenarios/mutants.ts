@@ -1,7 +1,7 @@
 /**
  * Mutants of the features that are built on locks. Each names the scenario that detects it.
  */
-import type { Change } from "../changedSources.ts"
+import type { Change } from "../../../support/changedSources.ts"
 import type { scenarios } from "./scenarios.ts"
 
 interface Mutant extends Change {

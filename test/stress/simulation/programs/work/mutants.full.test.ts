@@ -1,6 +1,6 @@
 /** The programs with misbehaving work must detect code that is wrong on purpose. */
 import { assert, describe, it } from "@effect/vitest"
-import { withChange } from "../../changedSources.ts"
+import { withChange } from "../../../../support/changedSources.ts"
 import { checkHistory } from "./checker.ts"
 import { mutants } from "./mutants.ts"
 import { generate } from "./program.ts"

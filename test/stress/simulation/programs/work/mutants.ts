@@ -1,5 +1,5 @@
 /** Mutants that the programs with misbehaving work detect, each with the beginning of the rule that it breaks. */
-import type { Change } from "../../changedSources.ts"
+import type { Change } from "../../../../support/changedSources.ts"
 
 const [siblingStops, finishesOnce] = ["code that checks its signal stops", "each tick finishes once"]
 const lastStepFinishes = "an undisturbed run that stops its job"

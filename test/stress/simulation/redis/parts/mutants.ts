@@ -3,9 +3,9 @@
  */
 import * as PartScripts from "../../../../../src/backends/redis/lua/partScripts.ts"
 import * as QueueExpiry from "../../../../../src/backends/redis/lua/queueExpiry.ts"
-import { changedScripts, textsOf } from "../../../../backends/redis/lua/changedScripts.ts"
+import { changedScripts, textsOf } from "../../../../support/redisModel/changedScripts.ts"
+import type { ScriptTexts } from "../../../../support/redisModel/testbed.ts"
 import type { redisMixes } from "../mixes.ts"
-import type { ScriptTexts } from "../testbed.ts"
 
 /** One change, in every script of parts that has the place. */
 export interface PartMutant {

@@ -3,9 +3,9 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { acquirePart, breakPart } from "../../../../../src/backends/redis/lua/partScripts.ts"
+import { RedisServer } from "../../../../support/redisModel/server.ts"
 import { everyNth, sized } from "../../../../support/size.ts"
 import { redisMixes } from "../mixes.ts"
-import { RedisServer } from "../server.ts"
 import { mutants } from "./mutants.ts"
 import { simulate } from "./simulate.ts"
 import { stateOf } from "./state.ts"

@@ -6,7 +6,7 @@
  */
 import type { LockBackend } from "../../../../../src/LockBackend.ts"
 import { instanceOf } from "../../../../../src/testing/simulation/ProcessBackend.ts"
-import type { OnAttempt } from "../../observedBackend.ts"
+import type { OnAttempt } from "../../../../support/observedBackend.ts"
 
 type Backend = LockBackend["Service"]
 

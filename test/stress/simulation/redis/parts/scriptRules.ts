@@ -6,8 +6,8 @@ import * as PartScripts from "../../../../../src/backends/redis/lua/partScripts.
 import { confirmQueueEntry } from "../../../../../src/backends/redis/lua/queueExpiry.ts"
 import { isSamePart } from "../../../../../src/internal/contract/parts.ts"
 import type { Oracle } from "../../../../../src/testing/simulation/Invariants.ts"
-import type { Reply } from "../lua.ts"
-import type { Arrival } from "../testbed.ts"
+import type { Reply } from "../../../../support/redisModel/lua.ts"
+import type { Arrival } from "../../../../support/redisModel/testbed.ts"
 import { fits, type Held, partOf, type State, type Waiting, words } from "./state.ts"
 
 /** One script that has run on the master. */

@@ -18,9 +18,9 @@ import { instanceOf, ProcessBackend } from "../../../../../src/testing/simulatio
 import { Runs } from "../../../../../src/testing/simulation/RunInvariants.ts"
 import type { Options, Outcome } from "../../../../../src/testing/simulation/Simulation.ts"
 import { chance, World } from "../../../../../src/testing/simulation/World.ts"
-import type { ModelClient } from "../client.ts"
+import type { ModelClient } from "../../../../support/redisModel/client.ts"
+import type { ScriptTexts } from "../../../../support/redisModel/testbed.ts"
 import type { RedisMix } from "../mixes.ts"
-import type { ScriptTexts } from "../testbed.ts"
 import { caller, deserters, freshCall, type Habits } from "./callers.ts"
 import { Checker, key } from "./checker.ts"
 

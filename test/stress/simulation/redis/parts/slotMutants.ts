@@ -2,8 +2,8 @@
  * Mutants of the renewal in a slot that moves.
  */
 import * as ClusterScripts from "../../../../../src/backends/redis/lua/clusterScripts.ts"
-import { changedScripts, type ScriptChange, textsOf } from "../../../../backends/redis/lua/changedScripts.ts"
-import type { ScriptTexts } from "../testbed.ts"
+import { changedScripts, type ScriptChange, textsOf } from "../../../../support/redisModel/changedScripts.ts"
+import type { ScriptTexts } from "../../../../support/redisModel/testbed.ts"
 
 export const mutants: ReadonlyArray<ScriptChange & { readonly name: string }> = [
   {

@@ -2,8 +2,8 @@
  * What the modelled master has of one lock, read off its keys.
  */
 import { type Part, summaryOf, whole } from "../../../../../src/internal/contract/parts.ts"
-import type { RedisServer } from "../server.ts"
-import { names } from "../testbed.ts"
+import type { RedisServer } from "../../../../support/redisModel/server.ts"
+import { names } from "../../../../support/redisModel/testbed.ts"
 
 /** The holder of all of a lock, or of a part. */
 export interface Held extends Part {

@@ -1,0 +1,21 @@
+/** The torture on S3, DynamoDB, Azure Blob, MongoDB and NATS, one server at a time. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { presentStores } from "../../support/servers/stores.ts"
+import { showReplay, showReport } from "./report.ts"
+import { seed, shortRun } from "./shortRun.ts"
+import { testbedOf } from "./testbeds.ts"
+import { torture } from "./torture.ts"
+
+for (const store of presentStores) {
+  describe(`${store.backend} on ${store.name}`, () => {
+    it.live("five processes exclude each other under kills, stops and cut connections", () =>
+      Effect.gen(function*() {
+        const report = yield* torture({ ...shortRun, testbed: testbedOf(store), seed, workers: 5, millis: 60_000 })
+        assert.isTrue(
+          report.violations.length === 0 && report.counts.writes > 0,
+          `${showReport(report)}\n${showReplay(report, 60)}`
+        )
+      }))
+  })
+}

@@ -1,0 +1,82 @@
+/** Lists the released versions in `test/released`, and starts worker processes for them and for this version. */
+import { Deferred, Effect, Stream } from "effect"
+import { existsSync } from "node:fs"
+import { createRequire } from "node:module"
+import * as path from "node:path"
+import { type Choice, releasedFolders } from "../../../scripts/setup/releasedVersions.ts"
+import { start } from "../children.ts"
+import type { Answers, Commands, Reply } from "./workerProtocol.ts"
+
+/** The folder from which this version of the package resolves. */
+export const present = path.join(import.meta.dirname, "../../..")
+
+/** A released version. */
+export type Released = readonly [commit: string, folder: string]
+
+const withCommits = (choice: Choice): ReadonlyArray<Released> =>
+  releasedFolders(choice).map((folder) => [path.basename(folder), folder])
+
+/** The released versions whose folders have this file. */
+export const released = (file: string): ReadonlyArray<Released> =>
+  withCommits("all").filter(([, folder]) => existsSync(path.join(folder, file)))
+
+/** The versions that a `*.live.test.ts` runs beside this one: the latest in `npm test`, the older in `test:faults`. */
+export const live: ReadonlyArray<Released> = withCommits(process.env["EFFECT_LOCK_RELEASED"] as Choice ?? "all")
+
+/** Whether this is the latest released version. */
+export const isLatest = (commit: string): boolean => withCommits("latest").some(([latest]) => latest === commit)
+
+/** Whether that version has a module. */
+export const has = (folder: string, module: string): boolean => {
+  try {
+    return createRequire(path.join(folder, "package.json")).resolve(module) !== ""
+  } catch {
+    return false
+  }
+}
+
+/** Whether a version is from before parts, the five stores, and jobs that stand by for each other. */
+export const isEarly = (commit: string): boolean => ["56c3c74", "6233748"].includes(commit)
+
+/** Whether a version predates parts on Redis Cluster, and waiters that confirm and describe their queue entries. */
+export const isBeforeStatus = (commit: string): boolean => isEarly(commit) || commit === "ec0fc1f"
+
+/** A worker process for one version. Its failures are defects. */
+export interface Version {
+  readonly send: <Name extends keyof Commands>(name: Name, request: Commands[Name]) => Effect.Effect<Answers[Name]>
+  readonly kill: Effect.Effect<void>
+}
+
+/** Starts a worker for the version that resolves from `folder`. */
+export const startVersion = Effect.fn(function*(folder: string) {
+  const child = yield* start(import.meta.resolve("./worker.ts"), [folder])
+  yield* child.expect("ready")
+  const waiting = new Map<number, (reply: Partial<Reply>) => void>()
+  yield* child.rest.pipe(
+    Stream.runForEach((line) =>
+      Effect.sync(() => {
+        const reply: Reply = JSON.parse(line)
+        waiting.get(reply.id)?.(reply)
+        waiting.delete(reply.id)
+      })
+    ),
+    Effect.ensuring(Effect.sync(() => waiting.forEach((answer) => answer({ failure: "the process has ended" })))),
+    Effect.forkScoped
+  )
+  let last = 0
+  const send = (name: keyof Commands, request: object): Effect.Effect<unknown> =>
+    Effect.gen(function*() {
+      const [id, reply] = [++last, yield* Deferred.make<unknown>()]
+      waiting.set(id, ({ answer, failure }) => {
+        const outcome = failure === undefined ? Effect.succeed(answer) : Effect.die(new Error(`${name}: ${failure}`))
+        Deferred.doneUnsafe(reply, outcome)
+      })
+      yield* child.say(JSON.stringify({ id, do: name, ...request }))
+      return yield* Deferred.await(reply)
+    })
+  const version: Version = {
+    send: send as Version["send"],
+    kill: Effect.andThen(child.signal("SIGKILL"), child.ended)
+  }
+  return version
+})
