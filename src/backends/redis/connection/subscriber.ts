@@ -106,10 +106,7 @@ export class Subscriber {
       if (isCluster(this.commands)) {
         return this.settleAll(new Misconfigured({ detail: "there are no subscriptions on a Redis Cluster" }))
       }
-      const { retryStrategy } = this
-      // The cast is needed because the types of ioredis 5 don't allow `undefined` as an option's value.
-      const options = { ...subscriberOptions, retryStrategy, natMap: natMapFor(this.commands) } as object
-      this.driver = this.commands.duplicate(options)
+      this.driver = this.commands.duplicate(this.ownOptions(this.commands))
       closeSentinelsAtOnce(this.driver)
       nameHostsBehindSentinel(this.driver)
       this.driver.on("error", this.onError)
@@ -160,10 +157,22 @@ export class Subscriber {
     }
   }
 
+  /**
+   * The options in which this connection differs from the command connection. With a shared `natMap`, the command
+   * connection would take this connection's master for its own, and could stay on an old one.
+   *
+   * The type is `object` because the types of ioredis 5 don't allow `undefined` as an option's value.
+   */
+  private ownOptions(commands: Redis): object {
+    return { ...subscriberOptions, retryStrategy: this.retryStrategy, natMap: natMapFor(commands) }
+  }
+
   private readonly retryStrategy = (times: number): number => {
-    const { driver, retryStrategy } = this
+    const { commands, driver } = this
     // Credentials rotate and endpoints move, so copy the options again. ioredis reads them when it connects.
-    if (driver !== undefined) Object.assign(driver.options, this.commands.options, subscriberOptions, { retryStrategy })
+    if (driver !== undefined && !isCluster(commands)) {
+      Object.assign(driver.options, commands.options, this.ownOptions(commands))
+    }
     return Math.min(
       50 * 2 ** Math.min(Math.max(times - 1, this.failuresInARow), 7),
       this.failuresInARow === 0 ? 1000 : 5000

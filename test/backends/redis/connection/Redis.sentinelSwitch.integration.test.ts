@@ -160,6 +160,26 @@ describe.skipIf(!isInstalled("redis-server"))("a planned switch by Sentinel", ()
         for (const { reaches } of [restricted, behindNat, late]) yield* reaches(next)
       }))
 
+    it.live(`with ${driver}, the layer leaves the old master after a switch while both its connections reconnect`, () =>
+      Effect.gen(function*() {
+        const { next, old, plannedSwitch, port } = yield* pair()
+        const door = yield* relay(old.server.port)
+        const natMap = { [`${host}:${old.server.port}`]: { host, port: door.port } }
+        const { client, reaches } = yield* clientOf([port], { natMap })
+        yield* reaches(old)
+        yield* client.subscribe("c", () => {}, () => {})
+
+        door.set({ withholdReplies: true })
+        door.reset()
+        yield* until("both connect to the old master again", Effect.sync(() => door.clients().length === 2))
+        yield* plannedSwitch
+        // The connection for wake-ups gives up on the silent server, and asks Sentinel again. The other one waits.
+        const hasSubscriber = Effect.map(next.visitor.call("PUBSUB", "CHANNELS", "c"), (all) => String(all) === "c")
+        yield* until("the connection for wake-ups is on the new master", hasSubscriber)
+        door.heal("arrives")
+        yield* reaches(next)
+      }))
+
     it.live(`with ${driver}, a Sentinel that never named the layer's master can't make it leave`, () =>
       Effect.gen(function*() {
         const [master, other] = [yield* start(), yield* start()]
