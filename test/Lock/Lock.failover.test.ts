@@ -100,6 +100,48 @@ describe("after a possible failover", () => {
       assert.strictEqual(count("renew"), 550)
     }))
 
+  it.effect("early renewals leave half of the connections to callers", () =>
+    Effect.gen(function*() {
+      const { count, failOver, hold, provide } = yield* setUp((real) => ({ ...slowReplies(real), connections: 8 }))
+      for (let nth = 0; nth < 40; nth++) yield* hold(`k${nth}`)
+      yield* failOver(50)
+      assert.strictEqual(count("renew"), 4)
+      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "free")), start)
+      yield* TestClock.adjust(1)
+      assert.deepStrictEqual(caller.pollUnsafe(), Exit.void)
+      yield* TestClock.adjust("1 second")
+      assert.strictEqual(count("renew"), 40)
+    }))
+
+  it.effect("so do the retries of early renewals, which end with an answer", () =>
+    Effect.gen(function*() {
+      let isDown = true
+      const { count, failOver, hold } = yield* setUp((real) => ({
+        connections: 8,
+        renew: (request) => isDown ? Effect.fail(unreachable("renew")) : slowReplies(real).renew!(request)
+      }))
+      for (let nth = 0; nth < 40; nth++) yield* hold(`k${nth}`)
+      yield* failOver(0)
+      assert.strictEqual(count("renew"), 40)
+      isDown = false
+      yield* TestClock.adjust(1050)
+      assert.strictEqual(count("renew"), 44)
+      yield* TestClock.adjust("5 seconds")
+      assert.strictEqual(count("renew"), 80)
+    }))
+
+  it.effect("a lease that waits for its early renewal is renewed on schedule all the same", () =>
+    Effect.gen(function*() {
+      const { failOver, hold, real } = yield* setUp((real) => ({ ...slowReplies(real), connections: 2 }))
+      for (let nth = 0; nth < 100; nth++) yield* hold(`k${nth}`, { ttl: "1 hour" })
+      const last = yield* hold("last", { ttl: "3 seconds" })
+      yield* steal(real, "last")
+      yield* failOver(1100)
+      assert.isDefined(last.pollUnsafe())
+      assert.include(yield* Fiber.join(last), { _tag: "LockLost", reason: "Taken" })
+      yield* TestClock.adjust("10 seconds")
+    }))
+
   it.effect("a backend that has closed no longer listens", () =>
     Effect.gen(function*() {
       let listeners = 0

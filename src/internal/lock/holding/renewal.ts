@@ -56,7 +56,10 @@ export class Renewal {
   lastSentAt: number
   inFlight: Fiber.Fiber<RenewalFailure> | undefined
   private readonly grant: Renewable
+  /** How many regular renewals in a row have failed. */
   private failures = 0
+  /** Whether the latest renewal was sent ahead of schedule, because of a possible failover. */
+  private isEarly = false
 
   constructor(grant: Renewable, reply: Acquired, sentAt: Lease.Stamp, now: Lease.Stamp) {
     this.grant = grant
@@ -142,8 +145,9 @@ export class Renewal {
   }
 
   /** Starts a renewal unless one is in flight, so the timer, `lease.renew` and `lease.ensure` share one request. */
-  start(): void {
+  start({ isEarly } = { isEarly: false }): void {
     if (this.inFlight !== undefined) return
+    this.isEarly = isEarly
     this.nextAt = Infinity
     const { context, client } = this.grant
     const attributes = client.telemetry.attributes(this.grant)
@@ -169,8 +173,14 @@ export class Renewal {
     const hasRunOut = this.remaining(now) <= Lease.roundOff
     const isNearMaxHold = this.skipNearMaxHold(now.monotonic) === Infinity
     if (hasRunOut || isNearMaxHold) return
-    this.start()
+    // After a regular renewal has failed, this one is its retry, and so is not ahead of schedule.
+    this.start({ isEarly: this.failures === 0 })
     grant.schedule(now)
+  }
+
+  /** Whether the latest renewal was an early one, and failed. `FailoverCheck` retries those. */
+  get hasFailedEarly(): boolean {
+    return this.isEarly && this.lastError !== undefined
   }
 
   /** Waits until the renewal in flight, if any, has ended. Never fails: a backend error is stored in `lastError`. */
@@ -263,6 +273,11 @@ export class Renewal {
     if (renewEvery === false) return error
     const remainingMillis = Math.max(this.remaining(now), 0)
     outage.onFailed({ context, timer, key }, error, sentAt, remainingMillis)
+    if (this.isEarly) {
+      // Keep the regular schedule. A retry from here would escape the limit that `FailoverCheck` sets.
+      this.plan(this.trust.sentAt)
+      return error
+    }
     // Back off less as expiry nears: a busy server may recover just in time, and a long pause would miss that.
     const isBusy = error.reason._tag === "Throttled" || error.reason._tag === "TimedOut"
     const maxBackoff = isBusy ? Math.min(renewEvery, Math.max(remainingMillis / 4, 100)) : renewEvery
