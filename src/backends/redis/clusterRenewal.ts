@@ -9,7 +9,7 @@ import type { RedisScript } from "./connection/client.ts"
 import { escapeOwner, setOf } from "./keys.ts"
 import * as ClusterScripts from "./lua/clusterScripts.ts"
 import { RenewReply } from "./lua/protocol.ts"
-import { millis } from "./scriptCalls.ts"
+import { millis, renewalArgs } from "./scriptCalls.ts"
 import { integerOf } from "./scriptReply.ts"
 
 type Answer = Effect.Effect<unknown, BackendReason>
@@ -20,7 +20,7 @@ type Answer = Effect.Effect<unknown, BackendReason>
  */
 export const renewOnCluster = (call: Call, record: string, request: RenewRequest): Answer => {
   const [owner, ttl] = [escapeOwner(request.ownerId), millis(request.ttl)]
-  const args = [owner, request.handle, ttl]
+  const args = renewalArgs(request)
   const run = (script: RedisScript, key: string, args: ReadonlyArray<string>): Answer =>
     call.run({ script, keys: [key], args }, Effect.succeed)
   if (request.part === undefined) return run(ClusterScripts.renew, record, args)

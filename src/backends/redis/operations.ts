@@ -17,7 +17,7 @@ import * as LockScripts from "./lua/lockScripts.ts"
 import { inspectParts } from "./lua/partScripts.ts"
 import { BreakReply, ReleaseReply, RenewReply } from "./lua/protocol.ts"
 import { holderOf } from "./record.ts"
-import { closeRequest, millis, releaseRequest, type ScriptSet, scriptsFor, wakeRemaining } from "./scriptCalls.ts"
+import { closeRequest, releaseRequest, renewalArgs, type ScriptSet, scriptsFor, wakeRemaining } from "./scriptCalls.ts"
 import { integerOf } from "./scriptReply.ts"
 import type { RedisState } from "./state.ts"
 
@@ -27,7 +27,7 @@ export { make, type RedisState } from "./state.ts"
 export const renew = (state: RedisState, request: RenewRequest): Effect.Effect<Renewed | Lost, BackendReason> =>
   perform(state, request.budget, (call) => {
     const { client, names } = state
-    const { handle, key, ownerId, part, ttl } = request
+    const { handle, key, part, ttl } = request
     const read = (reply: unknown): Effect.Effect<Renewed | Lost, BackendReason> => {
       switch (integerOf(reply)) {
         case RenewReply.renewed:
@@ -43,7 +43,7 @@ export const renew = (state: RedisState, request: RenewRequest): Effect.Effect<R
     const { fence, record } = names.keysOf(key)
     if (client.kind === "cluster") return Effect.flatMap(renewOnCluster(call, record, request), read)
     const script = scriptsFor(part !== undefined).renew
-    return call.run({ script, keys: [record, fence], args: [escapeOwner(ownerId), handle, millis(ttl)] }, read)
+    return call.run({ script, keys: [record, fence], args: renewalArgs(request) }, read)
   })
 
 type ReleaseOutcome = Effect.Effect<"Released" | "NotHeld", BackendReason>

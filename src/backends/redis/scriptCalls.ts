@@ -4,10 +4,11 @@
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
+import type { RenewRequest } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { type Call, perform, type ScriptRequest, type Server } from "./call.ts"
 import type { RedisScript } from "./connection/client.ts"
-import { type Names, tombstoneOf } from "./keys.ts"
+import { escapeOwner, type Names, tombstoneOf } from "./keys.ts"
 import * as LockScripts from "./lua/lockScripts.ts"
 import * as PartScripts from "./lua/partScripts.ts"
 import { WakeNextReply } from "./lua/protocol.ts"
@@ -27,6 +28,14 @@ const partScripts: ScriptSet = {
   breakLock: PartScripts.breakPart,
   wakeNext: PartScripts.serveParts
 }
+
+/** The arguments of a renewal's script. */
+export const renewalArgs = ({ early, handle, ownerId, ttl }: RenewRequest): ReadonlyArray<string> => [
+  escapeOwner(ownerId),
+  handle,
+  millis(ttl),
+  early === true ? "early" : ""
+]
 
 /**
  * What to release. `grant` is the lease's fencing token, or empty for any lease of this owner. `member` is the owner's

@@ -36,6 +36,7 @@ import {
   State,
   WakeNextReply
 } from "./protocol.ts"
+import { failOnReplica } from "./replicaCheck.ts"
 import { withWakeUps } from "./wakingScript.ts"
 
 /** How long a lock stays reserved for a woken waiter, in milliseconds. Never longer than the waiter's ttl. */
@@ -222,9 +223,19 @@ export const acquire: RedisScript = script(acquireInputs + grantOrRefuse + withW
 export const renewKeys = `
 local recordKey, fenceKey = KEYS[1], KEYS[2]`
 
+/**
+ * Lua that fails an early renewal on a replica, which a new connection may have reached by mistake.
+ *
+ * A regular renewal believes a replica that lacks the lease. That replica may be the demoted master, and without its
+ * answer the holder would work beside a new one until its trust ends.
+ */
+export const failEarlyRenewalOnReplica: string = `
+if ARGV[4] == "early" then${failOnReplica}
+end`
+
 /** The Lua of `renew`, without the line that names its keys. */
 export const renewWith = (extendCounter: string): string => `
-local owner, fence, ttl = ARGV[1], ARGV[2], ARGV[3]
+local owner, fence, ttl = ARGV[1], ARGV[2], ARGV[3]${failEarlyRenewalOnReplica}
 ${recordFunctions}
 local value = redis.call("GET", recordKey)
 if not value then return ${RenewReply.gone} end

@@ -31,6 +31,7 @@ import {
   counterTtl,
   enqueue,
   extendCounter,
+  failEarlyRenewalOnReplica,
   lastTokenOffset,
   lockKeys,
   maxSkipped,
@@ -317,7 +318,7 @@ export const acquirePart: RedisScript = scriptWithUndeclaredKeys(
 
 /** Returns the Lua body of `renewPart`. The Lua in `check` runs before the script reads the holder's own key. */
 export const renewPartWith = (extendCounter: string, check = ""): string => `
-local owner, fence, ttl = ARGV[1], ARGV[2], tonumber(ARGV[3])
+local owner, fence, ttl = ARGV[1], ARGV[2], tonumber(ARGV[3])${failEarlyRenewalOnReplica}
 ${recordHelpers}${setKeyFunction}
 local held = read(recordKey)
 if not held then return ${RenewReply.gone} end

@@ -219,7 +219,8 @@ export class Renewal {
       const { context, client, timer, key, options: { ttl }, ownerId, part } = grant
       const { backend, outage, telemetry } = client
       let sentAt = timer.now()
-      const request = { key, ownerId, part, ttl: Duration.millis(ttl), handle, budget: Duration.millis(call.budget) }
+      const budget = Duration.millis(call.budget)
+      const request = { key, ownerId, part, ttl: Duration.millis(ttl), handle, budget, early: this.isEarly }
       const sent = Effect.suspend(() => {
         // A lease that has ended while its renewal waited for a connection must not be prolonged.
         if (!grant.isLive) return Effect.interrupt
