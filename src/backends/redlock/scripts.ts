@@ -14,6 +14,7 @@
  */
 import { type RedisScript, script } from "../redis/connection/client.ts"
 import { State } from "../redis/lua/protocol.ts"
+import { failOnReplica } from "../redis/lua/replicaCheck.ts"
 import { maxTokenAgeMicros, tokensPerGrant } from "./node.ts"
 
 /** For how long a token is remembered after the last grant of its key, in milliseconds: longer than any lease. */
@@ -42,7 +43,9 @@ if record or tombstone then
     local holder, storedTry, storedFence, _, state = string.match(record, "${recordPattern}")
     if not holder then return ${foreignDataError} end
     local remaining = redis.call("PTTL", lockKey)
-    if holder ~= owner or state ~= "${State.held}" then return {clock, "Held", remaining, record} end
+    if holder ~= owner or state ~= "${State.held}" then${failOnReplica}
+      return {clock, "Held", remaining, record}
+    end
     storedTry = tonumber(storedTry)
     if storedTry > try then return {clock, "Dead"} end
     if storedTry == try and (not mode or token <= tonumber(storedFence)) then
@@ -92,11 +95,15 @@ if tombstoneKey then
   if not tombstone or tonumber(tombstone) < try then redis.call("SET", tombstoneKey, lastDeadTry, "PX", tombstoneTtl) end
 end
 local record = redis.call("GET", lockKey)
-if not record then return "NotHeld" end
+if not record then${failOnReplica}
+  return "NotHeld"
+end
 local holder, storedTry = string.match(record, "^1|([^|]*)|(%d+)|")
 if not holder then return ${foreignDataError} end
 if holder == cooldownOwner then return "Released" end
-if holder ~= owner or tonumber(storedTry) > try then return "NotHeld" end
+if holder ~= owner or tonumber(storedTry) > try then${failOnReplica}
+  return "NotHeld"
+end
 if cooldownOwner then
   local grant, metadata = string.match(record, "^1|[^|]*(|%d+|%d+|[%d.]+|)%a(|.*)$")
   if not grant then return ${foreignDataError} end
@@ -119,7 +126,7 @@ return {redis.call("PTTL", lockKey), record}
 /** Frees another holder's lock (`mode` is `now`), or stops its renewals (`drain`). */
 export const breakLock: RedisScript = script(`
 local lockKey = KEYS[1]
-local owner, mode = ARGV[1], ARGV[2]
+local owner, mode = ARGV[1], ARGV[2]${failOnReplica}
 local record = redis.call("GET", lockKey)
 if not record then return "NotFound" end
 local holder, try, token, since, _, metadata = string.match(record, "${recordPattern}")

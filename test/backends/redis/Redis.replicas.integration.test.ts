@@ -1,18 +1,21 @@
-/** Which answers of a replica a holder believes. Each history runs on real servers, with every kind of client. */
+/** Which answers of a replica count. Each history runs on real servers. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Latch, Layer, Logger, type Scope } from "effect"
-import { type Lease, Lock, LockBackend, type LockOptions, Permits } from "effect-lock"
+import { Effect, Latch, Layer, Logger, Option, type Scope } from "effect"
+import { type Lease, Lock, LockBackend, type LockBackendError, type LockOptions, Permits } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
+import * as Redlock from "effect-lock/layers/Redlock"
 import { Redis as Driver } from "ioredis"
 import * as ClusterScripts from "../../../src/backends/redis/lua/clusterScripts.ts"
 import type { RenewRequest } from "../../../src/LockBackend.ts"
+import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
-import { budget, inTime, isInstalled, start, until, verbs, visitor } from "./redisLocks.ts"
+import { patient } from "../redlock/masters.ts"
+import { budget, failureOf, inTime, isInstalled, start, until, verbs, visitor } from "./redisLocks.ts"
 
 type Service = LockBackend["Service"]
 type Connect = (port: number, connections?: number) => Effect.Effect<Service, unknown, Scope.Scope>
@@ -258,4 +261,57 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       }
     })
   )
+})
+
+describe.skipIf(!isInstalled("redis-server"))("other operations on a server that refuses writes", () => {
+  const backends: Readonly<Record<string, Connect>> = {
+    Redis: byUrl,
+    Redlock: (port) => Redlock.make({ nodes: [`redis://${host}:${port}`], ...patient })
+  }
+  for (const [name, connect] of Object.entries(backends)) {
+    history(
+      `${name} takes neither "held" nor "not held" from a replica`,
+      Effect.fnUntraced(function*() {
+        const { server, visitor } = yield* start()
+        const locks = verbs(yield* connect(server.port))
+        yield* locks.acquire("former holder")
+        // The replica keeps its old data, because it never reaches its master.
+        yield* visitor.call("REPLICAOF", host, yield* closedPort)
+        const parts = locks.backend.capabilities.parts === true ? [undefined, { permits: 1, limit: 2 }] : [undefined]
+        const calls: ReadonlyArray<Effect.Effect<unknown, LockBackendError>> = [
+          ...parts.flatMap((part) => [
+            locks.tryAcquire("a", { part }),
+            locks.release("a", { part, handle: Option.some("1") }),
+            locks.release("a", { part, handle: Option.some("1"), key: "missing" })
+          ]),
+          locks.break("a", true)
+        ]
+        for (const call of calls) {
+          // Each refusal ends the connection, so the next call may fail for that reason at first.
+          const isRefused = Effect.map(failureOf(call), ({ reason }) => reason.detail.includes("READONLY"))
+          yield* until("the replica refuses", isRefused)
+        }
+      })
+    )
+
+    history(
+      `${name} takes both from a master, and writes nothing for them`,
+      Effect.fnUntraced(function*() {
+        const { server, visitor } = yield* start()
+        const locks = verbs(yield* connect(server.port))
+        yield* locks.acquire("holder")
+        const writes = Effect.map(
+          visitor.call("INFO", "persistence"),
+          (info) => /rdb_changes\S+/.exec(String(info))![0]
+        )
+        const before = yield* writes
+        for (const replicas of [0, 1]) {
+          yield* visitor.call("CONFIG", "SET", "min-replicas-to-write", replicas)
+          assert.strictEqual((yield* locks.tryAcquire("a"))._tag, "Held")
+          assert.strictEqual(yield* locks.break("a", true), "NotHeld")
+        }
+        assert.strictEqual(yield* writes, before)
+      })
+    )
+  }
 })

@@ -168,7 +168,7 @@ else
   if string.find(value, "^1|[^|]*|%d+|%d+|%a|") and string.sub(value, 3, #owner + 3) ~= owner .. "|" then
     local hasTombstone = keysFound == 2
     if member ~= "" and not hasTombstone then ${enqueue}
-    end
+    end${failOnReplica}
     return {${AcquireReply.refused}, redis.call("PTTL", recordKey), value, hasNoSubscriber}
   end
 end`
@@ -182,7 +182,7 @@ if value then
   local held, parseError = parse(value)
   if parseError then return parseError end
   local remaining = redis.call("PTTL", recordKey)
-  if held.owner ~= owner or held.state == "${State.draining}" then
+  if held.owner ~= owner or held.state == "${State.draining}" then${failOnReplica}
     return {${AcquireReply.refused}, remaining, value, ${Flag.no}}
   end
   local since, claimed = held.since, ${Flag.no}
@@ -302,7 +302,7 @@ if firstWaiter and tonumber(grant) then
   end
 end`
 
-const releaseOtherwise = `${recordFunctions}${queueFunctions}
+const releaseOtherwise = `${failOnReplica}${recordFunctions}${queueFunctions}
 local wasHeld = false
 if value then
   local held, parseError = parse(value)
@@ -361,7 +361,7 @@ return found
 
 /** Frees another holder's lock (`mode` is `now`) or stops its renewals (`drain`). Replies with a `BreakReply`. */
 export const breakLock: RedisScript = script(withWakeUps(`${lockKeys}
-local owner, mode, channels = ARGV[1], ARGV[2], ARGV[3]
+local owner, mode, channels = ARGV[1], ARGV[2], ARGV[3]${failOnReplica}
 ${recordFunctions}${queueFunctions}
 local value = redis.call("GET", recordKey)
 if not value then return ${BreakReply.notHeld} end

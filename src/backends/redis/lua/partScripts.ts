@@ -42,6 +42,7 @@ import {
 } from "./lockScripts.ts"
 import { AcquireReply, BreakReply, Flag, RenewReply, State, WakeNextReply } from "./protocol.ts"
 import { expireQueueEntries } from "./queueExpiry.ts"
+import { failOnReplica } from "./replicaCheck.ts"
 import { withWakeUps } from "./wakingScript.ts"
 
 /**
@@ -353,6 +354,7 @@ local wasHeld = false
 if own and (grant == "" or grant == own.fence or grant == own.fence .. own.state) then
   freeLease(own)
   wasHeld = true
+else${failOnReplica}
 end
 admitWaiters()${replyToRelease}`))
 
@@ -367,7 +369,7 @@ return hasMoreWaiters and ${WakeNextReply.moreWaiters} or ${WakeNextReply.done}
 
 /** Like `breakLock`, for a holder of permits or a read lock. */
 export const breakPart: RedisScript = scriptWithUndeclaredKeys(withWakeUps(`${lockKeys}
-local owner, mode, channels = ARGV[1], ARGV[2], ARGV[3]
+local owner, mode, channels = ARGV[1], ARGV[2], ARGV[3]${failOnReplica}
 ${prelude}
 local held = read(recordKey)
 if not held or held.state ~= "${State.shared}" then return ${BreakReply.notHeld} end
