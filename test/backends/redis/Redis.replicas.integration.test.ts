@@ -2,7 +2,7 @@
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Latch, Layer, Logger, Option, type Scope } from "effect"
-import { type Lease, Lock, LockBackend, type LockBackendError, type LockOptions, Permits } from "effect-lock"
+import { Lock, LockBackend, type LockBackendError, type LockOptions, Permits } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
@@ -77,12 +77,10 @@ const holdBoth = Effect.fnUntraced(function*(
         Effect.tapError(({ reason }) => record(request, /READONLY/.test(reason.detail) ? "READONLY" : "failed"))
       )
   })
-  const use = Effect.provideService(LockBackend, backend)
-  yield* Effect.orDie(use(before))
-  const leases: ReadonlyArray<Lease.Lease> = [
-    yield* use(Lock.withLock("lock", options)),
-    yield* use(Permits.make("permit", 2, options).takeScoped(1))
-  ]
+  const services = Layer.merge(Layer.succeed(LockBackend, backend), Logger.layer([]))
+  yield* Effect.provide(before, services)
+  const takeBoth = Effect.all([Lock.withLock("lock", options), Permits.make("permit", 2, options).takeScoped(1)])
+  const leases = yield* Effect.provide(takeBoth, services)
   // Effect's service reconnects only when a request needs the connection.
   const reconnect = Effect.ignore(inner.inspect({ key: "other", budget }))
   return {
@@ -97,14 +95,10 @@ const holdBoth = Effect.fnUntraced(function*(
   }
 })
 
-const history = <E>(title: string, run: () => Effect.Effect<void, E, Scope.Scope>): void =>
-  it.live(title, () => Effect.provide(run(), Logger.layer([])))
-
 describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
   for (const [client, connect] of Object.entries(clients)) {
-    history(
-      `with ${client}, leases survive a connection to an empty replica`,
-      Effect.fnUntraced(function*() {
+    it.live(`with ${client}, leases survive a connection to an empty replica`, () =>
+      Effect.gen(function*() {
         const { master, replica } = yield* withEmptyReplica
         const { leadTo, port } = yield* address(master.port)
         const { held, outcomes, untilBoth } = yield* holdBoth(yield* connect(port), longLease)
@@ -117,12 +111,10 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
         yield* leadTo(master.port)
         yield* untilBoth("early Renewed")
         assert.deepStrictEqual(yield* held, [true, true])
-      })
-    )
+      }))
 
-    history(
-      `with ${client}, an empty replica is believed once it is promoted`,
-      Effect.fnUntraced(function*() {
+    it.live(`with ${client}, an empty replica is believed once it is promoted`, () =>
+      Effect.gen(function*() {
         const { master, replica } = yield* withEmptyReplica
         const { leadTo, port } = yield* address(master.port)
         const { held, untilBoth } = yield* holdBoth(yield* connect(port), longLease)
@@ -132,12 +124,10 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
         yield* replica.visitor.call("REPLICAOF", "NO", "ONE")
         yield* untilBoth("early Lost")
         assert.deepStrictEqual(yield* held, [false, false])
-      })
-    )
+      }))
 
-    history(
-      `with ${client}, a regular renewal believes the demoted master`,
-      Effect.fnUntraced(function*() {
+    it.live(`with ${client}, a regular renewal believes the demoted master`, () =>
+      Effect.gen(function*() {
         const pair = yield* redisPair()
         const old = pair.master().port
         const { leadTo, port } = yield* address(old)
@@ -149,8 +139,7 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
         yield* leadTo(old)
         yield* untilBoth("regular Lost")
         assert.deepStrictEqual(yield* held, [false, false])
-      })
-    )
+      }))
   }
 
   for (
@@ -160,9 +149,8 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       ["has no memory left", "maxmemory", "1"]
     ] as const
   ) {
-    history(
-      `an early renewal believes a new master that lacks the lock and ${state}`,
-      Effect.fnUntraced(function*() {
+    it.live(`an early renewal believes a new master that lacks the lock and ${state}`, () =>
+      Effect.gen(function*() {
         const pair = yield* redisPair()
         const { leadTo, port } = yield* address(pair.master().port)
         yield* pair.part
@@ -172,13 +160,11 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
         yield* leadTo(pair.master().port)
         yield* untilBoth("early Lost")
         assert.deepStrictEqual(yield* held, [false, false])
-      })
-    )
+      }))
   }
 
-  history(
-    "leases survive a planned switch, although the address lags behind",
-    Effect.fnUntraced(function*() {
+  it.live("leases survive a planned switch, although the address lags behind", () =>
+    Effect.gen(function*() {
       const pair = yield* redisPair()
       const { leadTo, port } = yield* address(pair.master().port)
       const { held, outcomes, untilBoth } = yield* holdBoth(yield* byUrl(port), longLease)
@@ -189,12 +175,10 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       yield* leadTo(pair.master().port)
       yield* untilBoth("early Renewed")
       assert.deepStrictEqual(yield* held, [true, true])
-    })
-  )
+    }))
 
-  history(
-    "a loss is noticed although the first connection to the new master is dead",
-    Effect.fnUntraced(function*() {
+  it.live("a loss is noticed although the first connection to the new master is dead", () =>
+    Effect.gen(function*() {
       const pair = yield* redisPair()
       const { leadTo, port } = yield* address(pair.master().port)
       yield* pair.part
@@ -211,12 +195,10 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       yield* untilBoth("early Lost")
       assert.isDefined(dead)
       assert.deepStrictEqual(yield* held, [false, false])
-    })
-  )
+    }))
 
-  history(
-    "a loss is noticed on schedule while early renewals are at their limit",
-    Effect.fnUntraced(function*() {
+  it.live("a loss is noticed on schedule while early renewals are at their limit", () =>
+    Effect.gen(function*() {
       const pair = yield* redisPair()
       const { leadTo, port } = yield* address(pair.master().port)
       const real = yield* byUrl(port, 2)
@@ -235,12 +217,10 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       yield* untilBoth("regular Lost")
       assert.isEmpty([...outcomes].filter((outcome) => outcome.includes("early")))
       assert.deepStrictEqual(yield* held, [false, false])
-    })
-  )
+    }))
 
-  history(
-    "on a Cluster, an early renewal fails on a replica, but not while a slot moves",
-    Effect.fnUntraced(function*() {
+  it.live("on a Cluster, an early renewal fails on a replica, but not while a slot moves", () =>
+    Effect.gen(function*() {
       const { masterOf, move, nodes, url } = yield* redisCluster
       const locks = verbs(yield* Redis.make({ url }))
       const replica = yield* visitor(nodes[nodes.indexOf(yield* masterOf("k")) + 3]!.port)
@@ -259,8 +239,7 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
         yield* moving.carry(name)
         assert.strictEqual((yield* locks.renew("a", handle, { part, early: true }))._tag, "Renewed", name)
       }
-    })
-  )
+    }))
 })
 
 describe.skipIf(!isInstalled("redis-server"))("other operations on a server that refuses writes", () => {
@@ -269,9 +248,8 @@ describe.skipIf(!isInstalled("redis-server"))("other operations on a server that
     Redlock: (port) => Redlock.make({ nodes: [`redis://${host}:${port}`], ...patient })
   }
   for (const [name, connect] of Object.entries(backends)) {
-    history(
-      `${name} takes neither "held" nor "not held" from a replica`,
-      Effect.fnUntraced(function*() {
+    it.live(`${name} takes neither "held" nor "not held" from a replica`, () =>
+      Effect.gen(function*() {
         const { server, visitor } = yield* start()
         const locks = verbs(yield* connect(server.port))
         yield* locks.acquire("former holder")
@@ -291,12 +269,10 @@ describe.skipIf(!isInstalled("redis-server"))("other operations on a server that
           const isRefused = Effect.map(failureOf(call), ({ reason }) => reason.detail.includes("READONLY"))
           yield* until("the replica refuses", isRefused)
         }
-      })
-    )
+      }))
 
-    history(
-      `${name} takes both from a master, and writes nothing for them`,
-      Effect.fnUntraced(function*() {
+    it.live(`${name} takes both from a master, and writes nothing for them`, () =>
+      Effect.gen(function*() {
         const { server, visitor } = yield* start()
         const locks = verbs(yield* connect(server.port))
         yield* locks.acquire("holder")
@@ -311,7 +287,6 @@ describe.skipIf(!isInstalled("redis-server"))("other operations on a server that
           assert.strictEqual(yield* locks.break("a", true), "NotHeld")
         }
         assert.strictEqual(yield* writes, before)
-      })
-    )
+      }))
   }
 })
