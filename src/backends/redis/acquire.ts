@@ -8,7 +8,7 @@ import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { type Call, perform, performWithRetry, thirdOf } from "./call.ts"
-import { notUnderstood } from "./errors.ts"
+import { notUnderstood, queueTooLong } from "./errors.ts"
 import { escapeOwner } from "./keys.ts"
 import { AcquireReply, Flag } from "./lua/protocol.ts"
 import { holderOf, isShared, withPart } from "./record.ts"
@@ -144,20 +144,10 @@ class Attempt {
     return Effect.map(reservations.onRefused(call, request, reply, refusal), (held) => this.reportingUnanswered(held))
   }
 
-  // The script stopped partway through a long queue, so run it again. If the reruns take more than a tenth of the
-  // remaining time, report the lock as held. The caller's next attempt continues through the queue.
+  // The script stopped partway through a long queue, so run it again. The lock may be free, so an attempt that does not
+  // get through the queue fails, and never reports the lock as held. The next attempt continues through the queue.
   private onMoreWaiters(): Outcome {
-    this.queueSteps++
-    if (this.queueSteps >= maxQueueSteps) return Effect.succeed(this.reportingUnanswered(heldByUnknown))
-    if (this.queueSteps > 1) return this.send()
-    return Effect.timeoutOrElse(this.send(), {
-      duration: Duration.times(this.call.nextTimeout(), 0.1),
-      orElse: () => {
-        // The script that is in flight may still grant the lock.
-        this.call.hasUnanswered = true
-        return Effect.succeed(this.reportingUnanswered(heldByUnknown))
-      }
-    })
+    return ++this.queueSteps < maxQueueSteps ? this.send() : Effect.fail(queueTooLong(this.state.client.endpoint))
   }
 
   /** Sets `unanswered` if a delayed attempt may still reach Redis, so that the release blocks it with a tombstone. */

@@ -109,6 +109,14 @@ export const foreignData = (endpoint: string, outcome?: "none"): BackendReason =
     outcome
   })
 
+/** The error for an attempt that has removed as many dead waiters as it may, without reaching the queue's end. */
+export const queueTooLong = (endpoint: string): BackendReason =>
+  new Throttled({
+    detail: `${endpoint} is still removing dead waiters from the lock's queue. Try again`,
+    outcome: "none",
+    retryAfter: Option.none()
+  })
+
 /** Fails with a `Protocol` error. Use it when a script's reply has an unexpected form. */
 export const notUnderstood = ({ endpoint }: { readonly endpoint: string }): Effect.Effect<never, BackendReason> =>
   Effect.fail(new Protocol({ detail: `${endpoint} gave an answer that is not part of the lock protocol` }))

@@ -58,9 +58,15 @@ describe("an attempt on Redis", () => {
       assert.include(outcome, { _tag: "TimedOut", outcome: "unknown" })
     }))
 
-  it.effect("an attempt that gives up on a long queue reports the script that may still grant the lock", () =>
+  it.effect("silence partway through a long queue is no contention, and the script may still grant the lock", () =>
     Effect.gen(function*() {
-      const { outcome } = yield* attempt(after100([AcquireReply.moreWaiters]), silence)
-      assert.include(outcome, { _tag: "Held", unanswered: true })
+      const { outcome } = yield* attempt(after100([AcquireReply.moreWaiters]), silence, silence)
+      assert.include(outcome, { _tag: "TimedOut", outcome: "unknown" })
+    }))
+
+  it.effect("a free lock is granted behind a long queue that takes a while", () =>
+    Effect.gen(function*() {
+      const steps = Array.from({ length: 5 }, () => after100([AcquireReply.moreWaiters]))
+      assert.include((yield* attempt(...steps, after100(grant))).outcome, { _tag: "Acquired" })
     }))
 })

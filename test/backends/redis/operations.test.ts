@@ -51,8 +51,8 @@ describe("the operations of the Redis backend", () => {
       const { locks } = yield* start((script) =>
         script === LockScripts.acquire ? [2] : script === LockScripts.wakeNext ? 1 : 3
       )
-      const reply = yield* Operations.tryAcquire(locks, { ...request, willWait: false })
-      assert.deepStrictEqual(reply, { _tag: "Held", holders: [], retryAfter: Option.none() })
+      const reason = yield* Effect.flip(Operations.tryAcquire(locks, { ...request, willWait: false }))
+      assert.include(reason, { _tag: "Throttled", isRetryable: true })
       assert.strictEqual(yield* Operations.release(locks, release), "Released")
       assert.strictEqual(yield* Operations.breakLock(locks, { ...request, now: true }), "Broken")
     }))
