@@ -97,13 +97,14 @@ const integer = (text: string | undefined): number => {
   return Number(text)
 }
 
-const set: Run = (data, key, [value = "", unit, life]) => {
+const set: Run = (data, key, [value = "", unit, life, condition]) => {
   if (unit === "KEEPTTL") {
     data.change(key, value, data.find(key)?.expiresAt)
     return "OK"
   }
   if (unit !== undefined && unit !== "PX") throw new ReplyError("ERR syntax error")
   if (unit !== undefined && integer(life) <= 0) throw new ReplyError("ERR invalid expire time in 'set' command")
+  if (condition === (data.find(key) === undefined ? "XX" : "NX")) return null
   data.change(key, value, unit === undefined ? Infinity : data.millis + integer(life))
   return "OK"
 }

@@ -8,16 +8,18 @@
 /**
  * Lua that ends the script with the error READONLY on a replica. That error also makes our own client reconnect.
  *
- * It deletes a key that never exists, in the hash slot of the script's first key. That needs no further ACL right, and
- * adds nothing to the append-only file or the replication stream.
+ * It sets the lock's record, the script's first key, on a condition that is false. That needs no further key or ACL
+ * right, and adds nothing to the append-only file or the replication stream. If a server lets the record expire in the
+ * middle of a script, the record returns for one millisecond.
  *
  * Other errors are ignored, because they come from a master, whose data counts. For example, a replica that was just
  * promoted answers NOREPLICAS. Redis tests for READONLY first (`scriptVerifyWriteCommandAllow` in its `script.c`).
  */
 export const failOnReplica: string = `
 do
-  local deleted = redis.pcall("DEL", KEYS[1] .. ":none")
-  if type(deleted) == "table" and string.find(deleted.err, "READONLY ", 1, true) then
+  local stored = redis.call("GET", KEYS[1])
+  local answer = redis.pcall("SET", KEYS[1], stored or "", "PX", "1", stored and "NX" or "XX")
+  if type(answer) == "table" and string.find(answer.err or "", "READONLY ", 1, true) then
     return redis.error_reply("READONLY You can't write against a read only replica.")
   end
 end`

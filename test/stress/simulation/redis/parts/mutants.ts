@@ -123,7 +123,10 @@ end`
   },
   {
     name: "a caller that leaves the queue causes no grant to the next waiter",
-    changes: [[`  wasHeld = true\nend\nadmitWaiters()`, `  wasHeld = true\n  admitWaiters()\nend`]],
+    changes: [[
+      `admitWaiters()\nif hasMoreWaiters then\n`,
+      `if wasHeld then admitWaiters() end\nif hasMoreWaiters then\n`
+    ]],
     shownBy: ["redis/healthy", 4]
   },
   {
