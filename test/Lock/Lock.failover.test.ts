@@ -130,6 +130,23 @@ describe("after a possible failover", () => {
       assert.strictEqual(count("renew"), 80)
     }))
 
+  it.effect("callers get connections while the leases that a failover has lost are released", () =>
+    Effect.gen(function*() {
+      const { count, failOver, hold, provide, real } = yield* setUp((real) => ({
+        ...slowReplies(real),
+        release: (request) => Effect.tap(real.release(request), Effect.sleep(200)),
+        connections: 8
+      }))
+      for (let nth = 0; nth < 100; nth++) yield* Effect.andThen(hold(`k${nth}`), steal(real, `k${nth}`))
+      yield* failOver(550)
+      let hasRun = false
+      yield* Effect.forkChild(provide(Lock.guard(Effect.sync(() => hasRun = true), "free")), start)
+      yield* TestClock.adjust(300)
+      assert.isTrue(hasRun)
+      yield* TestClock.adjust("20 seconds")
+      assert.strictEqual(count("release"), 101)
+    }))
+
   it.effect("a lease that waits for its early renewal is renewed on schedule all the same", () =>
     Effect.gen(function*() {
       const { failOver, hold, real } = yield* setUp((real) => ({ ...slowReplies(real), connections: 2 }))
