@@ -2,7 +2,7 @@
  * The functions of `effect-lock/promises` that are not methods of `Locks`. All but `inspect` also work with a test stub
  * of `Locks` or `Held`.
  */
-import { abortReleasedOnRead } from "../internal/lock/guarding/checkedSignal.ts"
+import { abortReleasedOnRead } from "../internal/lock/guarding/abortSignal.ts"
 import { invalid, InvalidLockRequest } from "../LockError.ts"
 import { runDetached } from "./internal/enclosingWork.ts"
 import { extendHeld } from "./internal/held.ts"

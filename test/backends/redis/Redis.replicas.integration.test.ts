@@ -9,13 +9,22 @@ import * as Redlock from "effect-lock/layers/Redlock"
 import { Redis as Driver } from "ioredis"
 import * as ClusterScripts from "../../../src/backends/redis/lua/clusterScripts.ts"
 import type { RenewRequest } from "../../../src/LockBackend.ts"
+import {
+  budget,
+  failureOf,
+  inTime,
+  isInstalled,
+  start,
+  until,
+  verbs,
+  visitor
+} from "../../support/backends/redisLocks.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
 import { patient } from "../redlock/masters.ts"
-import { budget, failureOf, inTime, isInstalled, start, until, verbs, visitor } from "./redisLocks.ts"
 
 type Service = LockBackend["Service"]
 type Connect = (port: number, connections?: number) => Effect.Effect<Service, unknown, Scope.Scope>

@@ -1,24 +1,19 @@
 /**
- * Retries of a failing backend: the backoff, and the log lines at the start and end of an outage.
+ * A failing backend: which errors are an outage, and the log lines at its start and end.
  */
-import * as Context from "effect/Context"
+import type * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
-import * as Option from "effect/Option"
-import * as Random from "effect/Random"
 import { rounded } from "../../../Holder.ts"
 import type * as Lease from "../../../Lease.ts"
-import { backendError, LockBackendError, retryAfter } from "../../../LockError.ts"
+import { backendError, LockBackendError } from "../../../LockError.ts"
 import { behindBurst } from "../../contract/burst.ts"
 import { withOutcome } from "../../contract/outcome.ts"
-import { tryOr } from "../support/catchThrows.ts"
 import { reasonText, type Telemetry } from "../support/telemetry.ts"
 import type { Timer } from "../support/timer.ts"
+import { maxPause, retryAfterMillis } from "./backoff.ts"
 
 /** At most one outage is logged in this many milliseconds: a flapping server would fill the log. */
 const logInterval = 60_000
-
-/** The longest backoff, in milliseconds. */
-const maxPause = 2000
 
 /** An outage in progress. */
 interface Ongoing {
@@ -121,32 +116,6 @@ export class Outage {
     )
   }
 }
-
-/**
- * Returns the pause in milliseconds after `failures` failures in a row. It grows exponentially from 50 ms with full
- * jitter, and exceeds neither 2 s nor `maxBackoff`. If the backend asked for a longer pause (`Retry-After`), that pause
- * is used instead, capped at `maxRetryAfter`.
- */
-export const backoffAfter = (
-  error: LockBackendError,
-  context: Context.Context<never>,
-  failures: number,
-  { maxRetryAfter = Infinity, maxBackoff = Infinity }: {
-    readonly maxRetryAfter?: number
-    readonly maxBackoff?: number
-  } = {}
-): number => {
-  const ceiling = Math.min(50 * 2 ** Math.min(failures, 10), maxPause, maxBackoff)
-  return Math.max(1, ceiling * randomFraction(context), Math.min(retryAfterMillis(error), maxRetryAfter))
-}
-
-/** The pause that the backend asked for with `Retry-After` or the like, in milliseconds; otherwise 0. */
-export const retryAfterMillis = (error: LockBackendError): number =>
-  Option.match(retryAfter(error), { onNone: () => 0, onSome: Duration.toMillis })
-
-/** A random number from 0 to 1, for jitter. */
-export const randomFraction = (context: Context.Context<never>): number =>
-  tryOr(() => Context.get(context, Random.Random).nextDoubleUnsafe(), () => 0.5)
 
 /** Whether the server answered with a temporary rejection: it is busy, or a session has expired. */
 export const isThrottledOrUnauthorized = ({ isRetryable, reason }: LockBackendError): boolean =>

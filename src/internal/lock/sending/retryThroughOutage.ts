@@ -7,7 +7,8 @@ import * as Effect from "effect/Effect"
 import type { LockBackendError } from "../../../LockError.ts"
 import type { Restore } from "../support/waitForCallback.ts"
 import type { BackendClient } from "./backendClient.ts"
-import { backoffAfter, errorToReport, isOutage, mayHaveTakenLock } from "./outage.ts"
+import { backoffAfter } from "./backoff.ts"
+import { errorToReport, isOutage, mayHaveTakenLock } from "./outage.ts"
 import { isOverload } from "./sendQueue.ts"
 
 /**
