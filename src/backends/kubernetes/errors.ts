@@ -38,6 +38,12 @@ export const reasonOf = (
       outcome: "none"
     })
   }
+  if (status === 403 && /\b(admission webhook|ValidatingAdmissionPolicy) .* denied\b/.test(serverMessage)) {
+    return new Unauthorized({
+      detail: `not allowed to ${verb} ${where} (403)${serverMessage}: exempt these Leases from that admission rule`,
+      outcome: "none"
+    })
+  }
   // Don't suggest a Role here: rights for the anonymous user are rights for everybody.
   if (status === 403 && /\bsystem:anonymous\b/.test(serverMessage)) {
     return new Unauthorized({

@@ -141,6 +141,7 @@ const status = (status: number, message: string) => ({
 const kubernetes = section("kubernetes", [
   ["the credentials are not valid", status(401, "Unauthorized")],
   ["the account lacks a right", status(403, "leases.coordination.k8s.io is forbidden")],
+  ["an admission webhook refuses", status(403, "admission webhook \"freeze.example.com\" denied the request")],
   ["the request is anonymous", status(403, "User \"system:anonymous\" cannot create resource \"leases\"")],
   ["the namespace is being deleted", status(403, "unable to create new content because it is being terminated")],
   ["there is no such namespace", status(404, "namespaces \"app\" not found")],
