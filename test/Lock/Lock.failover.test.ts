@@ -1,6 +1,6 @@
 /** When a backend reports a possible failover, the core renews the held leases early. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber, Logger, Scope } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger, Scope } from "effect"
 import { Lock, LockBackend, type LockOptions } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
@@ -145,6 +145,23 @@ describe("after a possible failover", () => {
       assert.isTrue(hasRun)
       yield* TestClock.adjust("20 seconds")
       assert.strictEqual(count("release"), 101)
+    }))
+
+  it.effect("the release of a lease that an operator has drained still goes before callers", () =>
+    Effect.gen(function*() {
+      const { hold, holder, real } = yield* setUp((real) => ({
+        tryAcquire: (request) => Effect.tap(real.tryAcquire(request), Effect.sleep(100)),
+        connections: 2
+      }))
+      yield* hold("k", { renewEvery: "1 second" })
+      yield* TestClock.adjust(100)
+      yield* real.break!({ key: "k", ownerId: (yield* holder("k"))!, now: false, budget: Duration.seconds(1) })
+      for (let nth = 0; nth < 100; nth++) {
+        yield* steal(real, `busy${nth}`)
+        yield* hold(`busy${nth}`)
+      }
+      yield* TestClock.adjust(1500)
+      assert.isUndefined(yield* holder("k"))
     }))
 
   it.effect("a lease that waits for its early renewal is renewed on schedule all the same", () =>

@@ -60,7 +60,7 @@ export const tryAcquire = (
           // Waiters may have stored a helper object to detect the last holder's expiry. Delete it, or it would stay in
           // the bucket for ever.
           if (outcome._tag === "Acquired" && store.storesObservations) {
-            yield* StoredObservation.remove(store, request.key)
+            yield* StoredObservation.removeInBackground(store, request.key)
           }
           return outcome
         }

@@ -3,7 +3,6 @@
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import type { BackendReason } from "../../LockError.ts"
 import type { BoundedSet } from "../support/boundedCollections.ts"
@@ -89,13 +88,3 @@ export const readCheckingBucket = (
     })
     return undefined
   })
-
-/** Starts deleting an object that is not a lock. Does not wait for the result. */
-export const removeInBackground = ({ scope, service }: GcsStore, name: string): Effect.Effect<void> =>
-  Api.remove(service, { timeout: 5000, deadline: Infinity, mayHaveChanged: false }, name).pipe(
-    // Retry, because Cloud Storage allows one change per second to an object, and this one may just have been written.
-    Effect.retry({ schedule: Schedule.spaced("2 seconds"), times: 3 }),
-    Effect.ignore,
-    Effect.forkIn(scope),
-    Effect.asVoid
-  )

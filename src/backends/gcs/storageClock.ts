@@ -22,7 +22,7 @@ export const remainingByStorageClock = (
 ): Effect.Effect<number, BackendReason> =>
   Effect.gen(function*() {
     const written = yield* StoredObservation.write(store, { ...budget, mayHaveChanged: false }, key, snapshot)
-    yield* StoredObservation.remove(store, key)
+    yield* StoredObservation.removeInBackground(store, key)
     const age = written - snapshot.object.updated
     return ttlWithGrace(snapshot.object) - (Number.isNaN(age) ? 0 : Math.max(age, 0))
   })

@@ -21,6 +21,7 @@
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
 import type { BackendReason } from "../../LockError.ts"
 import type { Budget } from "../support/budget.ts"
 import * as Api from "./api.ts"
@@ -28,7 +29,7 @@ import type { ObjectSnapshot } from "./expiry.ts"
 import { observationOf } from "./objectNames.ts"
 import { freshSeq, type Resource, stampsOf, versionOf } from "./record.ts"
 import { optionalBudget } from "./request.ts"
-import { type GcsStore, removeInBackground } from "./state.ts"
+import type { GcsStore } from "./state.ts"
 
 /**
  * Returns how many milliseconds the lock has certainly gone without a renewal. The first process that sees a version of
@@ -73,12 +74,23 @@ export const write = (
   })
 
 /** Starts deleting the helper object that processes use to detect this lock's expiry. Does not wait for the result. */
-export const remove = (store: GcsStore, key: string): Effect.Effect<void> =>
-  Effect.flatMap(observationOf(store.location, key), (name) => removeInBackground(store, name))
+export const removeInBackground = (store: GcsStore, key: string): Effect.Effect<void> =>
+  Effect.gen(function*() {
+    const budget: Budget = { timeout: removeTimeout, deadline: Infinity, mayHaveChanged: false }
+    yield* Api.remove(store.service, budget, yield* observationOf(store.location, key))
+  }).pipe(
+    // Retry, because Cloud Storage allows one change per second to an object, and this one may just have been written.
+    Effect.retry({ schedule: Schedule.spaced("2 seconds"), times: 3 }),
+    Effect.ignore,
+    Effect.forkIn(store.scope),
+    Effect.asVoid
+  )
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+const removeTimeout = 5000
 
 interface Observation extends ReturnType<typeof stampsOf> {
   readonly version: string

@@ -4,13 +4,14 @@
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
 import { type BackendReason, Misconfigured, Throttled } from "../../LockError.ts"
 import type { Budget } from "../support/budget.ts"
 import { randomId } from "../support/randomId.ts"
 import * as Api from "./api.ts"
 import { writesRefused } from "./errors.ts"
 import { objectOf } from "./objectNames.ts"
-import { type GcsStore, removeInBackground } from "./state.ts"
+import type { GcsStore } from "./state.ts"
 
 /**
  * Fails unless the server refuses a write whose condition names a generation that never existed. The check is skipped
@@ -35,7 +36,7 @@ export const checkWritesAllowed = (store: GcsStore, budget: Budget, key: string)
     // An IAM condition may allow only the lock's exact name. The cause then stays unknown, so the caller should retry.
     Effect.mapError((reason) => reason._tag === "Unauthorized" ? causeUnknown : reason),
     Effect.flatMap((created) =>
-      created === undefined ? Effect.fail(writesRefused(store.service.bucket)) : removeInBackground(store, created)
+      created === undefined ? Effect.fail(writesRefused(store.service.bucket)) : removeTestObject(store, created)
     )
   )
 
@@ -58,6 +59,16 @@ const writeTestObject = (
     const answer = yield* Api.insert(service, checkBudget, name, condition, { "effect-lock-check": "1" }, () => true)
     return answer._tag === "Found" ? name : undefined
   })
+
+// Deletes in the background, but makes a closing layer wait: nobody else would ever delete an object with a random name.
+const removeTestObject = ({ scope, service }: GcsStore, name: string): Effect.Effect<void> =>
+  Api.remove(service, { timeout: 2000, deadline: Infinity, mayHaveChanged: false }, name).pipe(
+    // The first try may exceed the object's limit of one change per second.
+    Effect.retry({ schedule: Schedule.spaced("1 second"), times: 1 }),
+    Effect.ignore,
+    Effect.forkIn(scope, { startImmediately: true, uninterruptible: true }),
+    Effect.asVoid
+  )
 
 const conditionsIgnored = new Misconfigured({
   detail:

@@ -4,6 +4,7 @@ import * as Cli from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { type Holder, toJson } from "../../Holder.ts"
+import { runOf } from "../../internal/job/format.ts"
 import * as Lock from "../../Lock.ts"
 import { LockBackend } from "../../LockBackend.ts"
 import { hidesWaiters, type Status } from "../../Status.ts"
@@ -15,7 +16,7 @@ import { reportNamespace } from "../output/otherNamespaces.ts"
 import { printError, printLine } from "../output/print.ts"
 import { breakCommand, drainCommand } from "../output/shellCommands.ts"
 import { isDrawn, type Snapshot, watch } from "../output/watchMode.ts"
-import { lastTickLines, lastTickOf } from "./jobs.ts"
+import { hasRecord, lastTickLines, lastTickOf } from "./jobs.ts"
 import { type Listing, maxStatusRequests, statusOfOne, toFields, withStatus } from "./statuses.ts"
 
 const watchFlag = toggle("watch", "Check every second. Redraws on a terminal; otherwise prints a JSON line per change")
@@ -89,10 +90,13 @@ export const inspect = Cli.make(
     Effect.flatMap(selectBackend(given), (selection) => {
       const snapshot = Effect.gen(function*() {
         const { json, key } = given
+        // Look for a job's record first. If a run is just replacing it, the lock's holder then shows that run.
+        const isRecorded = !given.quiet && (yield* hasRecord(key))
         const status = yield* statusOfOne(key, showsStatus(given))
         const { holders } = status
         const { drain } = (yield* LockBackend).capabilities
-        const job = given.quiet ? undefined : yield* lastTickOf(key)
+        const isJob = isRecorded || runOf(holders[0]) !== undefined
+        const job = isJob && !given.quiet ? yield* lastTickOf(key) : undefined
         return {
           isHeld: holders.length > 0,
           lines: json

@@ -3,9 +3,10 @@ import * as Argument from "effect/cli/Argument"
 import * as Cli from "effect/cli/Command"
 import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
-import { lastSuccessOf, runOf } from "../../internal/job/format.ts"
+import { lastSuccessOf, recordKeyOf, runOf } from "../../internal/job/format.ts"
 import { progressOf, readSnapshotOn } from "../../internal/job/statusAndRerun.ts"
 import * as Job from "../../Job.ts"
+import * as Lock from "../../Lock.ts"
 import { LockBackend } from "../../LockBackend.ts"
 import { flags, selectBackend, withBackend } from "../backendFlags.ts"
 import { asJson, quiet } from "../flags.ts"
@@ -24,6 +25,10 @@ export interface LastTick {
   /** When the job last succeeded; `null` if no success is recorded. */
   readonly lastSuccess: string | null
 }
+
+/** Whether a job's record is stored for `key`. It is also missing for a moment while a run replaces it. */
+export const hasRecord = (key: string): Effect.Effect<boolean, never, LockBackend> =>
+  Effect.match(Lock.inspect(recordKeyOf(key)), { onFailure: () => false, onSuccess: ({ length }) => length > 0 })
 
 /**
  * Reads the stored state of a job's latest scheduled run. Returns `undefined` if it is missing, stale or unreadable.

@@ -1,6 +1,6 @@
 /** A lock counts as held, and a lease as lost, only if the server's answer proves it. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Option, Result } from "effect"
+import { Effect, Exit, Fiber, Option, Result, Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { logged } from "../../support/logged.ts"
@@ -93,6 +93,21 @@ describe("creates that are refused again and again, while the reads show no hold
       const { server, slow } = yield* alwaysSecond
       assert.isUndefined(holderOf(yield* slow.tryAcquire("slow")))
       yield* pass("1 second")
+      assert.strictEqual(server.data.objects.size, 0)
+    }))
+
+  it.effect("a layer that closes at once still deletes that object, also under the rate limit", () =>
+    Effect.gen(function*() {
+      const scope = yield* Scope.make()
+      const { server, slow } = yield* Scope.provide(alwaysSecond, scope)
+      const race = server.fault
+      let deletes = 0
+      const isFirstDelete = (received: ReceivedRequest) =>
+        isCheck(received) && received.method === "delete" && ++deletes === 1
+      server.fault = (received) =>
+        answerIf(isFirstDelete, problem(429, "rateLimitExceeded"))(received) ?? race(received)
+      yield* slow.tryAcquire("slow")
+      yield* Effect.zip(Scope.close(scope, Exit.void), pass("2 seconds"), { concurrent: true })
       assert.strictEqual(server.data.objects.size, 0)
     }))
 

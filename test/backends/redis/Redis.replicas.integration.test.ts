@@ -151,6 +151,44 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       }))
   }
 
+  it.live("an early renewal believes a demoted master that shows later holders", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const [old, promoted] = [pair.master().port, pair.replica().port]
+      const { leadTo, port } = yield* address(old)
+      yield* pair.part
+      const { held, untilBoth } = yield* holdBoth(yield* byUrl(port), longLease)
+      yield* (yield* visitor(promoted)).call("REPLICAOF", "NO", "ONE")
+      yield* holdBoth(yield* byUrl(promoted), longLease)
+      const { call } = yield* visitor(old)
+      yield* call("REPLICAOF", host, promoted)
+      yield* until(
+        "it has the new master's data",
+        Effect.map(call("ROLE"), (role) => String(role).includes("connected"))
+      )
+      yield* leadTo(old)
+      yield* untilBoth("early Lost")
+      assert.deepStrictEqual(yield* held, [false, false])
+    }))
+
+  it.live("leases survive a connection to a replica that still shows earlier holders", () =>
+    Effect.gen(function*() {
+      const pair = yield* redisPair()
+      const { leadTo, port } = yield* address(pair.master().port)
+      const backend = yield* byUrl(port)
+      const { call } = yield* visitor(pair.replica().port)
+      yield* Effect.scoped(Effect.gen(function*() {
+        yield* holdBoth(backend, longLease)
+        const copies = call("EXISTS", "lock::{lock}", "lock::{permit}")
+        yield* until("the replica has both", Effect.map(copies, (count) => count === 2))
+        yield* call("REPLICAOF", host, yield* closedPort)
+      }))
+      const { held, untilBoth } = yield* holdBoth(backend, longLease)
+      yield* leadTo(pair.replica().port)
+      yield* untilBoth("early READONLY")
+      assert.deepStrictEqual(yield* held, [true, true])
+    }))
+
   for (
     const [state, setting, value] of [
       ["accepts writes", "min-replicas-to-write", "0"],

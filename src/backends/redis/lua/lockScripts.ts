@@ -224,13 +224,18 @@ export const renewKeys = `
 local recordKey, fenceKey = KEYS[1], KEYS[2]`
 
 /**
- * Lua that fails an early renewal on a replica, which a new connection may have reached by mistake.
+ * Lua that fails an early renewal on a replica, which a new connection may have reached by mistake. The exception is a
+ * record that was created after this lease's grant: old data can't have one, so it proves the loss. The lease's fencing
+ * token stands for the time of its grant, because a token is never below the server's clock.
  *
  * A regular renewal believes a replica that lacks the lease. That replica may be the demoted master, and without its
  * answer the holder would work beside a new one until its trust ends.
  */
 export const failEarlyRenewalOnReplica: string = `
-if ARGV[4] == "early" then${failOnReplica}
+if ARGV[4] == "early" then
+  local since = string.match(redis.call("GET", recordKey) or "", "^1|[^|]*|%d+|(%d+)|")
+  if (tonumber(since) or 0) <= (tonumber(fence) or math.huge) then${failOnReplica}
+  end
 end`
 
 /** The Lua of `renew`, without the line that names its keys. */

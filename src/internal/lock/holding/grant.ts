@@ -344,9 +344,8 @@ export class Grant implements LeaseGrant, TimerEntry {
     // not retried in the background, because leaving the lock held preserves more of the cooldown.
     const isCooldownCutShort = closedFor === undefined && closedUntil !== undefined
     // A failover can lose thousands of leases at once. Their releases rarely free anything, and must not keep callers
-    // from the connections.
-    const wasLostOnServer = this.holder?.ended === "Gone" || this.holder?.ended === "Taken"
-    const hasLowPriority = wasLostOnServer && client.sendQueue !== undefined
+    // from the connections. Any other lost lease may be draining, and then its release is what frees the lock.
+    const hasLowPriority = this.renewal.wasLostEarly && client.sendQueue !== undefined
     const send = sendRelease({
       client,
       key,
