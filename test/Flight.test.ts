@@ -4,7 +4,8 @@ import { Context, Deferred, Effect, Exit, Fiber, Option, Tracer } from "effect"
 import { Flight, Lock, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { backend, hold, start } from "./support/stubBackend.ts"
+import { immediately } from "./support/immediately.ts"
+import { backend, hold } from "./support/stubBackend.ts"
 
 /** Some processes that share a cache and compute for a second. */
 const processes = (
@@ -57,7 +58,7 @@ describe("a flight", () => {
       const { flights, observed } = yield* processes(5, (nth) => nth <= 2 ? Effect.fail("broken") : Effect.succeed("v"))
       const fibers = []
       for (const flight of flights) {
-        for (let i = 0; i < 20; i++) fibers.push(yield* Effect.forkChild(Effect.exit(flight.get("k")), start))
+        for (let i = 0; i < 20; i++) fibers.push(yield* Effect.forkChild(Effect.exit(flight.get("k")), immediately))
       }
       for (let i = 0; i < 60; i++) yield* TestClock.adjust("250 millis")
       const exits = yield* Effect.forEach(fibers, Fiber.join)
@@ -67,14 +68,14 @@ describe("a flight", () => {
   it.effect("a flight survives its first caller, and ends when its last caller leaves", () =>
     Effect.gen(function*() {
       const { cache, flights: [flight], observed, store } = yield* processes(1)
-      const first = yield* Effect.forkChild(flight!.get("k"), start)
-      const second = yield* Effect.forkChild(flight!.get("k"), start)
+      const first = yield* Effect.forkChild(flight!.get("k"), immediately)
+      const second = yield* Effect.forkChild(flight!.get("k"), immediately)
       yield* TestClock.adjust("100 millis")
       yield* Fiber.interrupt(first)
       yield* TestClock.adjust("1 second")
       assert.strictEqual(yield* Fiber.join(second), "v1")
       cache.clear()
-      const third = yield* Effect.forkChild(flight!.get("k"), start)
+      const third = yield* Effect.forkChild(flight!.get("k"), immediately)
       yield* TestClock.adjust("100 millis")
       yield* Fiber.interrupt(third)
       assert.deepStrictEqual([observed.computed, observed.now], [2, 0])
@@ -85,14 +86,14 @@ describe("a flight", () => {
   it.effect("a new caller joins the flight after its first caller has left", () =>
     Effect.gen(function*() {
       const { flights: [flight], observed } = yield* processes(1)
-      const first = yield* Effect.forkChild(flight!.get("k"), start)
+      const first = yield* Effect.forkChild(flight!.get("k"), immediately)
       const others = [
-        yield* Effect.forkChild(flight!.get("k"), start),
-        yield* Effect.forkChild(flight!.get("k"), start)
+        yield* Effect.forkChild(flight!.get("k"), immediately),
+        yield* Effect.forkChild(flight!.get("k"), immediately)
       ]
       yield* TestClock.adjust("100 millis")
       yield* Fiber.interrupt(first)
-      others.push(yield* Effect.forkChild(flight!.get("k"), start))
+      others.push(yield* Effect.forkChild(flight!.get("k"), immediately))
       yield* TestClock.adjust("1 second")
       assert.deepStrictEqual(yield* Effect.forEach(others, Fiber.join), ["v1", "v1", "v1"])
       assert.strictEqual(observed.computed, 1)
@@ -108,7 +109,7 @@ describe("a flight", () => {
           compute: () => step("compute", Effect.succeed("v")),
           write: () => step("write", Effect.void)
         }).pipe(Effect.provideService(LockBackend, yield* Memory.make()))
-        const caller = yield* Effect.forkChild(Effect.timeoutOption(flight.get("k"), "5 seconds"), start)
+        const caller = yield* Effect.forkChild(Effect.timeoutOption(flight.get("k"), "5 seconds"), immediately)
         yield* TestClock.adjust("5 seconds")
         assert.isTrue(Option.isNone(yield* Fiber.join(caller)), stage)
         isStuck = false
@@ -128,11 +129,11 @@ describe("a flight", () => {
           ),
         write: () => Effect.void
       }).pipe(Effect.provideService(LockBackend, yield* Memory.make({ store })))
-      const first = yield* Effect.forkChild(flight.get("k"), start)
+      const first = yield* Effect.forkChild(flight.get("k"), immediately)
       yield* TestClock.adjust("100 millis")
-      const leaving = yield* Effect.forkChild(Fiber.interrupt(first), start)
+      const leaving = yield* Effect.forkChild(Fiber.interrupt(first), immediately)
       yield* TestClock.adjust("20 millis")
-      const next = yield* Effect.forkChild(flight.get("k"), start)
+      const next = yield* Effect.forkChild(flight.get("k"), immediately)
       yield* TestClock.adjust("3 seconds")
       yield* Fiber.join(leaving)
       assert.strictEqual(yield* Fiber.join(next), "v2")
@@ -248,7 +249,7 @@ describe("a flight", () => {
       const traced = Effect.provideService(Tracer.Tracer, tracer)
       const { flights: [flight] } = yield* traced(processes(1))
       const callers = ["a", "b"].map((name) => Effect.withSpan(flight!.get("k"), name))
-      const waiting = yield* Effect.forkChild(traced(Effect.all(callers, { concurrency: 2 })), start)
+      const waiting = yield* Effect.forkChild(traced(Effect.all(callers, { concurrency: 2 })), immediately)
       yield* TestClock.adjust("2 seconds")
       yield* Fiber.join(waiting)
       const [compute, ...more] = spans.filter(({ name }) => name === "Flight.compute")
@@ -299,14 +300,14 @@ describe("invalidate", () => {
       const { cache, flights } = yield* processes(2)
       const reads: Array<string> = []
       // A computation of each is under way, or queued, when the value it will write becomes old.
-      for (const flight of flights) yield* Effect.forkChild(Effect.exit(flight.get("k")), start)
+      for (const flight of flights) yield* Effect.forkChild(Effect.exit(flight.get("k")), immediately)
       yield* TestClock.adjust("500 millis")
       const remove = Effect.sync(() => void cache.delete("k"))
-      const invalidating = yield* Effect.forkChild(invalidate(flights[1]!, remove), start)
+      const invalidating = yield* Effect.forkChild(invalidate(flights[1]!, remove), immediately)
       yield* TestClock.adjust("5 seconds")
       yield* Fiber.join(invalidating)
       for (const flight of flights) {
-        const reading = yield* Effect.forkChild(flight.get("k"), start)
+        const reading = yield* Effect.forkChild(flight.get("k"), immediately)
         yield* TestClock.adjust("2 seconds")
         reads.push(yield* Fiber.join(reading))
       }
@@ -326,7 +327,10 @@ describe("a flight that waits for another process", () => {
     Effect.gen(function*() {
       const { cache, flights: [flight], observed, store } = yield* processes(1)
       yield* hold(yield* Memory.make({ store }), "k", "another")
-      const callers = yield* Effect.forkChild(Effect.replicateEffect(flight!.get("k"), 3, { concurrency: 3 }), start)
+      const callers = yield* Effect.forkChild(
+        Effect.replicateEffect(flight!.get("k"), 3, { concurrency: 3 }),
+        immediately
+      )
       yield* TestClock.adjust("1 second")
       cache.set("k", "theirs")
       yield* TestClock.adjust("10 seconds")
@@ -349,13 +353,13 @@ describe("a flight that waits for another process", () => {
         compute: () => Effect.succeed("new"),
         write: (_, value) => Effect.sync(() => cached = value)
       }))
-      const first = yield* Effect.forkChild(flight.get("k"), start)
+      const first = yield* Effect.forkChild(flight.get("k"), immediately)
       cached = "old"
       while (!(yield* Deferred.isDone(wasRead))) yield* TestClock.adjust("100 millis")
       // The other process invalidates it, and is done.
       cached = undefined
       yield* held.release
-      const second = yield* Effect.forkChild(flight.get("k"), start)
+      const second = yield* Effect.forkChild(flight.get("k"), immediately)
       yield* Deferred.succeed(arrives, undefined)
       yield* TestClock.adjust("10 seconds")
       assert.deepStrictEqual([yield* Fiber.join(first), yield* Fiber.join(second)], ["old", "new"])

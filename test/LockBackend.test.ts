@@ -4,7 +4,8 @@ import { Lock, LockBackend, LockBackendError, withLock, withLockIfAvailable } fr
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { BackendState } from "../src/internal/lock/backendState.ts"
-import { backend, type Service, start } from "./support/stubBackend.ts"
+import { immediately } from "./support/immediately.ts"
+import { backend, type Service } from "./support/stubBackend.ts"
 
 const misconfigured = (error: { readonly _tag: string }): string => {
   assert.instanceOf(error, LockBackendError)
@@ -184,7 +185,7 @@ describe("a backend whose layer is closed", () => {
       })).pipe(Scope.provide(scope))
       yield* withLock("a").pipe(provide)
       yield* withLock("b").pipe(provide)
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("999 millis")
       assert.deepStrictEqual([driver, observed, closing.pollUnsafe()], ["open", [], undefined])
       yield* TestClock.adjust("1 millis")

@@ -20,7 +20,7 @@ import {
 import { Job, Lock, LockBackend } from "effect-lock"
 import { FaultyBackend } from "effect-lock/testing"
 import { backendsAndStores, isMissing, type Make, withEitherExpiry } from "../support/everyBackend.ts"
-import { start } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
 import { clockFrom } from "../support/wrongClocks.ts"
 
 const quiet = Effect.provide(Logger.layer([]))
@@ -73,7 +73,7 @@ describe("an interrupted job on every backend", { concurrent: true }, () => {
               const fiber = yield* job.pipe(
                 Effect.provideService(LockBackend, service),
                 Effect.provideService(Clock.Clock, clock),
-                Effect.forkChild(start)
+                Effect.forkChild(immediately)
               )
               return { fiber, isRefused, service }
             }))

@@ -4,7 +4,8 @@ import { Clock, Effect, Fiber, Option } from "effect"
 import { Job, Lock, LockBackend, LockBackendError, Permits, Unreachable } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { isRecordKey } from "../../src/internal/job/format.ts"
-import { backend, hold, type Service, start, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, hold, type Service, unreachable } from "../support/stubBackend.ts"
 import { machines, type Options } from "./machines.ts"
 
 type Operation = "tryAcquire" | "renew" | "release" | "inspect" | "break"
@@ -69,7 +70,7 @@ describe("Job.guard", () => {
     Job.guard(Effect.succeed("ran"), "k", { atMostFor: "1 minute", operationTimeout: "500 millis", ...options })
   const withTimeout = <A, E>(seconds: number, call: Effect.Effect<A, E>) =>
     Effect.flatMap(
-      Effect.forkChild(call, start),
+      Effect.forkChild(call, immediately),
       (fiber) => Effect.andThen(TestClock.adjust(seconds * 1000), Fiber.join(fiber))
     )
 
@@ -233,7 +234,7 @@ describe("a job behind another caller's failed release in its process", () => {
       })
       yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k")))
       yield* toSecond(10)
-      const call = yield* Effect.forkChild(Effect.flip(provide(guard())), start)
+      const call = yield* Effect.forkChild(Effect.flip(provide(guard())), immediately)
       yield* toSecond(30)
       assert.include((yield* Fiber.join(call)).message, "still has the lock")
     }))
@@ -250,7 +251,7 @@ describe("a job behind another caller's failed release in its process", () => {
       })
       const keys = Array.from({ length: 40 }, (_, index) => `tenant/${index}`)
       const forEachKey = <A, E>(call: (key: string) => Effect.Effect<A, E, LockBackend>) =>
-        Effect.forkChild(provide(Effect.forEach(keys, call, { concurrency: "unbounded" })), start)
+        Effect.forkChild(provide(Effect.forEach(keys, call, { concurrency: "unbounded" })), immediately)
       const work = Effect.sleep("2 seconds")
       const earlier = yield* forEachKey((key) => Lock.guard(work, key, { ...quick, operationTimeout: "2 seconds" }))
       yield* toSecond(19.9)

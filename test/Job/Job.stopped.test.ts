@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Option, Schedule } from "effect"
 import { Job, Lock, type LockBackend, type LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, start, unreachable } from "../support/stubBackend.ts"
+import { backend, unreachable } from "../support/stubBackend.ts"
 import { machines, pass } from "./machines.ts"
 
 const tick = "its tick of 1970-01-01T01:00:00.000Z"
@@ -16,7 +17,7 @@ describe("a run that stops its own job", () => {
       for (const name of ["a", "b", "c"]) {
         const sent = yield* Deferred.make<void>()
         const { fiber } = yield* begin(name, Effect.delay(Deferred.succeed(sent, undefined), "1 minute"))
-        yield* Effect.forkChild(Effect.andThen(Deferred.await(sent), Fiber.interrupt(fiber)), start)
+        yield* Effect.forkChild(Effect.andThen(Deferred.await(sent), Fiber.interrupt(fiber)), immediately)
       }
       yield* pass(70)
       assert.deepStrictEqual([runs, lines], [["a begins 60", "a done 61"], []])
@@ -43,7 +44,7 @@ describe("a run that is cut short", () => {
       const { promise, resolve } = Promise.withResolvers<void>()
       const a = yield* begin("a", work(promise))
       yield* TestClock.setTime(3_600_500)
-      const stopping = yield* Effect.forkChild(Fiber.interrupt(a.fiber), start)
+      const stopping = yield* Effect.forkChild(Fiber.interrupt(a.fiber), immediately)
       yield* TestClock.adjust("600 millis")
       resolve()
       yield* Fiber.join(stopping)
@@ -88,7 +89,7 @@ describe("a run that is cut short", () => {
       const { begin, linesWith } = yield* machines
       const started = yield* Deferred.make<void>()
       const a = yield* begin("a", Effect.andThen(Deferred.succeed(started, undefined), Effect.never))
-      yield* Effect.forkChild(Effect.andThen(Deferred.await(started), Fiber.interrupt(a.fiber)), start)
+      yield* Effect.forkChild(Effect.andThen(Deferred.await(started), Fiber.interrupt(a.fiber)), immediately)
       yield* pass(61)
       assert.isDefined(a.fiber.pollUnsafe())
       assert.isEmpty(linesWith("Warn"))
@@ -97,7 +98,10 @@ describe("a run that is cut short", () => {
   it.effect("is named in a warning if the same process starts it again", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
-      const job = Effect.forkChild(Job.schedule(Effect.never, "k", Job.every("1 hour"), { atMostFor: "1 hour" }), start)
+      const job = Effect.forkChild(
+        Job.schedule(Effect.never, "k", Job.every("1 hour"), { atMostFor: "1 hour" }),
+        immediately
+      )
       const { lines } = yield* logged(provide(Effect.gen(function*() {
         const first = yield* job
         yield* pass(61)
@@ -113,7 +117,7 @@ describe("a run that is cut short", () => {
       const { provide } = yield* backend()
       const work = Effect.addFinalizer(() => Effect.interruptible(Effect.never))
       const layer = Job.layer(work, "k", Job.every("1 hour"), { atMostFor: "30 minutes", gracePeriod: "1 minute" })
-      const job = yield* Effect.forkChild(provide(Layer.launch(layer)), start)
+      const job = yield* Effect.forkChild(provide(Layer.launch(layer)), immediately)
       yield* pass(61)
       job.interruptUnsafe()
       yield* pass(2)
@@ -124,11 +128,11 @@ describe("a run that is cut short", () => {
   it.effect("is finished instead if only its child fibers are left to stop", () =>
     Effect.gen(function*() {
       const { begin, begun, lines } = yield* machines
-      const child = Effect.forkChild(Effect.ensuring(Effect.never, Effect.sleep("65 seconds")), start)
+      const child = Effect.forkChild(Effect.ensuring(Effect.never, Effect.sleep("65 seconds")), immediately)
       const a = yield* begin("a", child)
       yield* begin("b", Effect.void)
       yield* pass(61)
-      yield* Effect.forkChild(Fiber.interrupt(a.fiber), start)
+      yield* Effect.forkChild(Fiber.interrupt(a.fiber), immediately)
       yield* pass(5)
       assert.deepStrictEqual([begun(), lines], [["a begins 60"], []])
     }))
@@ -180,7 +184,7 @@ describe("a tick that finishes twice is named in a warning", () => {
 
 describe("two jobs of one process", () => {
   const job = (key: string, work: Effect.Effect<void> = Effect.sleep(1), schedule = Job.every("1 day")) =>
-    Effect.forkChild(Job.schedule(work, key, schedule, { atMostFor: "1 hour", gracePeriod: "1 minute" }), start)
+    Effect.forkChild(Job.schedule(work, key, schedule, { atMostFor: "1 hour", gracePeriod: "1 minute" }), immediately)
   const warningsOf = Effect.fnUntraced(function*<R>(program: Effect.Effect<unknown, never, R>) {
     const { provide } = yield* backend()
     const { lines } = yield* logged(provide(Effect.andThen(program, TestClock.adjust("5 minutes"))))
@@ -211,7 +215,7 @@ describe("two jobs of one process", () => {
       const replaced = Effect.gen(function*() {
         const first = yield* job("k", Effect.sleep("50 seconds"), Job.every("1 minute"))
         yield* TestClock.adjust("61 seconds")
-        yield* Effect.forkChild(Fiber.interrupt(first), start)
+        yield* Effect.forkChild(Fiber.interrupt(first), immediately)
         yield* job("k")
       })
       assert.isEmpty(yield* warningsOf(replaced))

@@ -4,7 +4,8 @@ import { Clock, Duration, Effect, Exit, Fiber, Layer, Logger, Option, References
 import { Job, Lock, LockBackend, Permits } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { start, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { unreachable } from "../support/stubBackend.ts"
 
 type Store = ReturnType<typeof Memory.makeStoreUnsafe>
 
@@ -44,7 +45,7 @@ describe("Job.guard", () => {
             yield* Job.guard(job, "report", { atMostFor, atLeastFor: "45 seconds" })
           }
         })
-        yield* Effect.forkChild(on(ticks), start)
+        yield* Effect.forkChild(on(ticks), immediately)
       }
       for (let i = 0; i < 70; i++) yield* TestClock.adjust("5 seconds")
       assert.strictEqual(runs, 5)
@@ -65,7 +66,7 @@ describe("Job.guard", () => {
           const [a, b] = [yield* machine(store), yield* machine(store)]
           const first = yield* Effect.forkChild(
             Effect.exit(a.on(Job.guard(effect, "k", { ...options, ifCrashed }))),
-            start
+            immediately
           )
           if (name === "overrun") yield* TestClock.adjust(atMostFor)
           yield* Fiber.join(first)
@@ -85,7 +86,7 @@ describe("Job.guard", () => {
           const store = Memory.makeStoreUnsafe()
           const [a, b] = [yield* machine(store), yield* machine(store)]
           const options = { atMostFor, atLeastFor: "45 seconds", ifCrashed } as const
-          const running = yield* Effect.forkChild(Effect.exit(a.on(Job.guard(Effect.never, "k", options))), start)
+          const running = yield* Effect.forkChild(Effect.exit(a.on(Job.guard(Effect.never, "k", options))), immediately)
           yield* TestClock.adjust("1 second")
           yield* end === "closed" ? a.close : Fiber.interrupt(running)
           const second = yield* b.on(Job.guard(Effect.void, "k", options))
@@ -99,7 +100,7 @@ describe("Job.guard", () => {
       for (const ifCrashed of ["again", "skip"] as const) {
         const { on } = yield* machine(Memory.makeStoreUnsafe())
         const options = { atMostFor: "2 hours", atLeastFor: "1 hour", ifCrashed } as const
-        const running = yield* Effect.forkChild(Effect.flip(on(Job.guard(Effect.never, "k", options))), start)
+        const running = yield* Effect.forkChild(Effect.flip(on(Job.guard(Effect.never, "k", options))), immediately)
         const [holder] = yield* on(Lock.inspect("k"))
         yield* on(Lock.break("k", holder!.ownerId, { now: true }))
         yield* TestClock.adjust("30 seconds")
@@ -116,13 +117,13 @@ describe("Job.guard", () => {
           tryAcquire: (request) => isDown ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
         }))
         const job = on(Job.guard(Effect.void, "k", { atMostFor, atLeastFor }))
-        const running = yield* Effect.forkChild(Effect.exit(job), start)
+        const running = yield* Effect.forkChild(Effect.exit(job), immediately)
         yield* TestClock.adjust("8 seconds")
         isDown = false
         yield* TestClock.adjust("8 seconds")
         assert.strictEqual(Exit.isSuccess(yield* Fiber.join(running)), isRun, atLeastFor)
         isDown = true
-        const leaving = yield* Effect.forkChild(job, start)
+        const leaving = yield* Effect.forkChild(job, immediately)
         yield* TestClock.adjust("1 second")
         yield* Fiber.interrupt(leaving)
       }
@@ -131,7 +132,7 @@ describe("Job.guard", () => {
   it.effect("a run that takes too long is interrupted, and fails with `JobOverran`", () =>
     Effect.gen(function*() {
       const { on } = yield* machine(Memory.makeStoreUnsafe())
-      const running = yield* Effect.forkChild(Effect.flip(on(Job.guard(Effect.never, "k", { atMostFor }))), start)
+      const running = yield* Effect.forkChild(Effect.flip(on(Job.guard(Effect.never, "k", { atMostFor }))), immediately)
       yield* TestClock.adjust(atMostFor)
       const error = yield* Fiber.join(running)
       assert.instanceOf(error, Job.JobOverran)
@@ -149,7 +150,7 @@ describe("Job.guard", () => {
         a.on,
         Effect.provide(layer),
         Effect.exit,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("30 seconds")
       yield* a.on(Job.health)
@@ -172,7 +173,7 @@ describe("Job.guard", () => {
       const store = Memory.makeStoreUnsafe()
       const [a, b] = [yield* machine(store), yield* machine(store)]
       const hung = Lock.guard(Effect.never, "k", { metadata: { host: "web-3" } })
-      yield* Effect.forkChild(a.on(hung), start)
+      yield* Effect.forkChild(a.on(hung), immediately)
       const { layer, lines } = logs()
       const tick = Effect.provide(b.on(Job.guard(Effect.void, "k", { atMostFor: "1 hour" })), layer)
       for (let i = 0; i < 7; i++) {
@@ -247,7 +248,7 @@ describe("Job.schedule", () => {
         on,
         Effect.provide(layer),
         Effect.provideService(References.MinimumLogLevel, "Debug"),
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       for (let i = 0; i < 32; i++) yield* TestClock.adjust("15 seconds")
       assert.isAtLeast(runs, 5)

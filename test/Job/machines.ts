@@ -4,7 +4,7 @@ import { Job, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { Warned } from "../../src/internal/contract/optionWarnings.ts"
-import { start } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
 import { settableClock } from "../support/wrongClocks.ts"
 
 export type Options = Partial<Job.JobOptions> & { readonly schedule?: Schedule.Schedule<unknown, unknown, unknown> }
@@ -54,7 +54,7 @@ const machinesOf = (time: Clock.Clock) => {
         Effect.provide(Logger.layer([logger])),
         Effect.provideService(Warned, warned),
         Effect.provideService(References.MinimumLogLevel, "Info"),
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* Effect.addFinalizer(() => Effect.andThen(Fiber.interrupt(fiber), Scope.close(scope, Exit.void)))
       return { awake, fiber, clock, on: Effect.provideService(LockBackend, service) }

@@ -4,8 +4,9 @@ import { Effect, Exit, Fiber, Scheduler, Scope, Stream } from "effect"
 import { Leader, Lock, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { sized } from "../support/size.ts"
-import { start, unreachable } from "../support/stubBackend.ts"
+import { unreachable } from "../support/stubBackend.ts"
 
 type Service = LockBackend["Service"]
 
@@ -42,10 +43,10 @@ describe("a leader", () => {
           )
           const states: Array<string> = []
           const note = ({ _tag }: Leader.Status) => Effect.sync(() => states.push(_tag))
-          const watching = yield* Effect.forkChild(Stream.runForEach(leader.changes, note), start)
+          const watching = yield* Effect.forkChild(Stream.runForEach(leader.changes, note), immediately)
           for (let i = 0; i < yields; i++) yield* Effect.yieldNow
           const slowly = Effect.onInterrupt(Effect.never, () => Effect.repeat(Effect.yieldNow, { times: 50 }))
-          const working = yield* Effect.forkChild(Effect.exit(leader.whileLeader(slowly)), start)
+          const working = yield* Effect.forkChild(Effect.exit(leader.whileLeader(slowly)), immediately)
           if (way === "stepDown") yield* leader.stepDown
           else if (way === "close") yield* Scope.close(scope, Exit.void)
           else {
@@ -73,12 +74,12 @@ describe("a leader", () => {
       const leader = yield* Scope.provide(on!(Leader.make("k")), scope)
       yield* pass(1)
       const slowly = Effect.onInterrupt(Effect.never, () => Effect.sleep("3 seconds"))
-      yield* Effect.forkChild(Effect.exit(leader.whileLeader(slowly)), start)
-      const first = yield* Effect.forkChild(leader.stepDown, start)
+      yield* Effect.forkChild(Effect.exit(leader.whileLeader(slowly)), immediately)
+      const first = yield* Effect.forkChild(leader.stepDown, immediately)
       yield* pass(1)
-      const second = yield* Effect.forkChild(leader.stepDown, start)
+      const second = yield* Effect.forkChild(leader.stepDown, immediately)
       assert.isUndefined(second.pollUnsafe(), "the lead has not been given back yet")
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* pass(5)
       assert.deepStrictEqual([first, second, closing].map((fiber) => fiber.pollUnsafe()?._tag), [
         "Success",
@@ -107,7 +108,7 @@ describe("a leader", () => {
         () => Effect.sync(() => leading--)
       )
       for (const on of all) {
-        yield* Effect.forkChild(on(Leader.run("k", () => term, { outageBudget: "20 seconds" })), start)
+        yield* Effect.forkChild(on(Leader.run("k", () => term, { outageBudget: "20 seconds" })), immediately)
       }
       yield* pass(5)
       assert.strictEqual(leading, 1)
@@ -126,10 +127,10 @@ describe("a leader", () => {
         tryAcquire: (request) => Effect.tap(real.tryAcquire(request), () => Effect.sleep("2 seconds"))
       }))
       let works = 0
-      const running = yield* Effect.forkChild(late!(Leader.run("k", () => Effect.sync(() => works++))), start)
+      const running = yield* Effect.forkChild(late!(Leader.run("k", () => Effect.sync(() => works++))), immediately)
       yield* TestClock.adjust("1 second")
       assert.lengthOf(yield* late!(Lock.inspect("k")), 1)
-      const ending = yield* Effect.forkChild(Fiber.interrupt(running), start)
+      const ending = yield* Effect.forkChild(Fiber.interrupt(running), immediately)
       yield* pass(2)
       yield* Fiber.join(ending)
       assert.strictEqual(works, 0)
@@ -142,7 +143,7 @@ describe("a leader", () => {
       const [on] = yield* processes(1, (real) => ({
         renew: (request) => Effect.andThen(Effect.sync(() => renewals++), real.renew(request))
       }))
-      const running = yield* Effect.forkChild(on!(Leader.run("k", () => Effect.sleep("25 seconds"))), start)
+      const running = yield* Effect.forkChild(on!(Leader.run("k", () => Effect.sleep("25 seconds"))), immediately)
       yield* pass(26)
       yield* Fiber.join(running)
       const during = renewals
@@ -185,10 +186,10 @@ describe("a leader whose work is a promise", () => {
             signal?.addEventListener("abort", end)
           })
         const [a, b] = yield* processes(2)
-        const first = yield* Effect.forkChild(a!(Leader.run("k", () => way(work("a")))), start)
-        const second = yield* Effect.forkChild(b!(Leader.run("k", () => way(work("b")))), start)
+        const first = yield* Effect.forkChild(a!(Leader.run("k", () => way(work("a")))), immediately)
+        const second = yield* Effect.forkChild(b!(Leader.run("k", () => way(work("b")))), immediately)
         yield* Effect.repeat(tick, { times: 2 })
-        const ending = yield* Effect.forkChild(Fiber.interrupt(first), start)
+        const ending = yield* Effect.forkChild(Fiber.interrupt(first), immediately)
         for (let i = 0; i < 30; i++) {
           yield* TestClock.adjust("100 millis")
           yield* tick

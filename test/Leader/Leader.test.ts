@@ -4,8 +4,9 @@ import { Deferred, Effect, Exit, Fiber, Layer, Logger, Option, Result, Schedule,
 import { Leader, type Lease, Lock, LockBackend, LockBackendError, Unauthorized } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { start, unreachable } from "../support/stubBackend.ts"
+import { unreachable } from "../support/stubBackend.ts"
 
 type Replace = (real: LockBackend["Service"]) => Partial<LockBackend["Service"]>
 
@@ -40,15 +41,15 @@ describe("Leader.run", () => {
         Effect.andThen(Effect.sync(() => log.push(name)), Effect.never).pipe(
           Effect.ensuring(Effect.andThen(Effect.sleep("3 seconds"), Effect.sync(() => log.push(`${name} ended`))))
         )
-      const first = yield* Effect.forkChild(a!(Leader.run("k", work("a"))), start)
-      const second = yield* Effect.forkChild(b!(Leader.run("k", work("b"))), start)
+      const first = yield* Effect.forkChild(a!(Leader.run("k", work("a"))), immediately)
+      const second = yield* Effect.forkChild(b!(Leader.run("k", work("b"))), immediately)
       yield* pass(60)
       assert.deepStrictEqual(log, ["a"])
-      const stopping = yield* Effect.forkChild(Fiber.interrupt(first), start)
+      const stopping = yield* Effect.forkChild(Fiber.interrupt(first), immediately)
       yield* pass(5)
       yield* Fiber.join(stopping)
       assert.deepStrictEqual(log, ["a", "a ended", "b"])
-      yield* Effect.forkChild(Fiber.interrupt(second), start)
+      yield* Effect.forkChild(Fiber.interrupt(second), immediately)
       yield* pass(5)
     }))
 
@@ -61,7 +62,7 @@ describe("Leader.run", () => {
         Effect.andThen(Effect.sync(() => terms.push(tokenOf(term))), Effect.never).pipe(
           Effect.onInterrupt(() => Effect.sync(() => stopped++))
         )
-      const running = yield* Effect.forkChild(a!(Leader.run("k", work, { ttl: "9 seconds" })), start)
+      const running = yield* Effect.forkChild(a!(Leader.run("k", work, { ttl: "9 seconds" })), immediately)
       const [holder] = yield* a!(Lock.inspect("k"))
       yield* a!(Lock.break("k", holder!.ownerId, { now: true }))
       yield* pass(10)
@@ -79,7 +80,7 @@ describe("Leader.run", () => {
         const fibers = []
         for (const [index, on] of both.entries()) {
           const work = () => Effect.andThen(Effect.sync(() => leading.push(index)), Effect.never)
-          fibers.push(yield* Effect.forkChild(on(Leader.run("k", work, { ttl: "9 seconds", maxHold })), start))
+          fibers.push(yield* Effect.forkChild(on(Leader.run("k", work, { ttl: "9 seconds", maxHold })), immediately))
           yield* pass(1)
         }
         const [holder] = yield* both[0]!(Lock.inspect("k"))
@@ -96,7 +97,7 @@ describe("Leader.run", () => {
       assert.strictEqual(yield* a!(Leader.run("k", () => Effect.succeed("done"))), "done")
       assert.strictEqual(yield* Effect.flip(a!(Leader.run("k", () => Effect.fail("no")))), "no")
       const inner = () => Lock.guard(Effect.never, "inner", { ttl: "9 seconds" })
-      const running = yield* Effect.forkChild(Effect.flip(a!(Leader.run("k", inner))), start)
+      const running = yield* Effect.forkChild(Effect.flip(a!(Leader.run("k", inner))), immediately)
       const [holder] = yield* a!(Lock.inspect("inner"))
       yield* a!(Lock.break("inner", holder!.ownerId, { now: true }))
       yield* pass(10)
@@ -110,7 +111,7 @@ describe("Leader.run", () => {
       const [a] = yield* processes(1, (real) => ({
         tryAcquire: (request) => failure === undefined ? real.tryAcquire(request) : Effect.fail(failure())
       }))
-      const running = yield* Effect.forkChild(a!(Leader.run("k", () => Effect.succeed("done"))), start)
+      const running = yield* Effect.forkChild(a!(Leader.run("k", () => Effect.succeed("done"))), immediately)
       yield* pass(90)
       assert.isUndefined(running.pollUnsafe())
       failure = undefined
@@ -125,14 +126,14 @@ describe("Leader.run", () => {
       for (let yields = 0; yields < 60; yields++) {
         const [a, b] = yield* processes(2)
         let works = 0
-        const first = yield* Effect.forkChild(a!(Leader.run("k", () => Effect.never)), start)
+        const first = yield* Effect.forkChild(a!(Leader.run("k", () => Effect.never)), immediately)
         const second = yield* Effect.forkChild(
           b!(Leader.run("k", () => Effect.andThen(Effect.sync(() => works++), Effect.never))),
-          start
+          immediately
         )
         yield* TestClock.adjust("100 millis")
         // The lead comes to it while it is interrupted.
-        const leaving = yield* Effect.forkChild(Fiber.interrupt(first), start)
+        const leaving = yield* Effect.forkChild(Fiber.interrupt(first), immediately)
         for (let i = 0; i < yields; i++) yield* Effect.yieldNow
         const worked = works
         yield* Fiber.interrupt(second)
@@ -244,7 +245,7 @@ describe("Leader.make", () => {
       const states: Array<string> = []
       yield* Effect.forkChild(
         Stream.runForEach(first.changes, ({ _tag }) => Effect.sync(() => states.push(_tag))),
-        start
+        immediately
       )
       yield* pass(1)
       assert.deepStrictEqual(yield* first.whileLeader(Effect.succeed(1)), Option.some(1))
@@ -253,9 +254,9 @@ describe("Leader.make", () => {
         Effect.onInterrupt(() => Effect.sleep("3 seconds")),
         first.whileLeader,
         Effect.result,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
-      const leaving = yield* Effect.forkChild(first.stepDown, start)
+      const leaving = yield* Effect.forkChild(first.stepDown, immediately)
       yield* pass(2)
       assert.strictEqual((yield* first.status)._tag, "Stopping")
       assert.strictEqual((yield* second.status)._tag, "Follower")
@@ -295,14 +296,17 @@ describe("Leader.make", () => {
       assert.isTrue(status._tag === "Follower" && Option.isSome(status.outage))
       isDown = false
       // Somebody else leads by now: that is no outage.
-      const other = yield* Effect.forkChild(b!(Leader.run("k", () => Effect.never)), start)
+      const other = yield* Effect.forkChild(b!(Leader.run("k", () => Effect.never)), immediately)
       yield* pass(15)
       yield* leader.health
       yield* Fiber.interrupt(other)
       yield* pass(3)
       assert.strictEqual((yield* leader.status)._tag, "Leader")
       const stop = yield* Deferred.make<void>()
-      yield* Effect.forkChild(Effect.exit(leader.whileLeader(Effect.uninterruptible(Deferred.await(stop)))), start)
+      yield* Effect.forkChild(
+        Effect.exit(leader.whileLeader(Effect.uninterruptible(Deferred.await(stop)))),
+        immediately
+      )
       const [holder] = yield* b!(Lock.inspect("k"))
       yield* b!(Lock.break("k", holder!.ownerId, { now: true }))
       yield* pass(15)
@@ -332,11 +336,11 @@ describe("Leader.watch", () => {
       const who = Stream.map(Leader.watch("k"), Option.map(({ metadata }) => metadata["host"]))
       yield* Effect.forkChild(
         a!(Stream.runForEach(who, (host) => Effect.sync(() => observed.push(Option.getOrUndefined(host))))),
-        start
+        immediately
       )
       const running = yield* Effect.forkChild(
         b!(Leader.run("k", () => Effect.never, { metadata: { host: "b" } })),
-        start
+        immediately
       )
       yield* pass(3)
       assert.strictEqual(Option.getOrThrow(yield* a!(Leader.inspect("k"))).metadata["host"], "b")
@@ -352,11 +356,11 @@ describe("Leader.watch", () => {
         inspect: (request) => isDown ? Effect.fail(unreachable("inspect")) : real.inspect(request)
       }))
       const { lines, result } = yield* logged(Effect.gen(function*() {
-        const two = yield* Effect.forkChild(a!(Stream.runCollect(Stream.take(Leader.watch("k"), 2))), start)
+        const two = yield* Effect.forkChild(a!(Stream.runCollect(Stream.take(Leader.watch("k"), 2))), immediately)
         yield* pass(2)
         isDown = true
         yield* pass(300)
-        yield* Effect.forkChild(b!(Leader.run("k", () => Effect.never)), start)
+        yield* Effect.forkChild(b!(Leader.run("k", () => Effect.never)), immediately)
         isDown = false
         yield* pass(3)
         return (yield* Fiber.join(two)).map(Option.isSome)
@@ -390,7 +394,7 @@ describe("a leader in a fiber that is never joined", () => {
       const [on] = yield* processes(1, () => failure === undefined ? {} : { tryAcquire: fails, inspect: fails })
       const lines: Array<string> = []
       const logger = Logger.make(({ logLevel, message }) => void (logLevel === "Error" && lines.push(String(message))))
-      const fiber = yield* Effect.forkChild(Effect.provide(on!(effect), Logger.layer([logger])), start)
+      const fiber = yield* Effect.forkChild(Effect.provide(on!(effect), Logger.layer([logger])), immediately)
       yield* pass(60)
       yield* Fiber.interrupt(fiber)
       return lines

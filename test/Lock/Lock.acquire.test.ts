@@ -12,8 +12,9 @@ import {
   withLockIfAvailable
 } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
 type Errors = InvalidLockRequest | LockBackendError | LockContended
 
@@ -118,7 +119,7 @@ describe("waiting", () => {
       const at = yield* Clock.currentTimeMillis.pipe(
         Lock.guard("k", { schedule: Schedule.spaced("1 hour") }),
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("3 seconds")
       yield* other.release
@@ -135,7 +136,7 @@ describe("waiting", () => {
           Schedule.modifyDelay(({ duration }) => Effect.map(Random.next, (n) => Duration.times(duration, n))),
           Schedule.upTo({ times: 5 })
         )
-      })).pipe(Effect.flip, fixedRandom(0.5), provide, Effect.forkChild(start))
+      })).pipe(Effect.flip, fixedRandom(0.5), provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("1 minute")
       const error = yield* Fiber.join(fiber)
       assert.strictEqual(error._tag, "LockContended")
@@ -158,7 +159,7 @@ describe("waiting", () => {
       const fiber = yield* Effect.scoped(withLock("k", { wait: "10 seconds" })).pipe(
         Effect.flip,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("9999 millis")
       assert.isUndefined(fiber.pollUnsafe())
@@ -177,7 +178,7 @@ describe("waiting", () => {
           Effect.flip,
           Random.withSeed(`s${seed}`),
           provide,
-          Effect.forkChild(start)
+          Effect.forkChild(immediately)
         )
         yield* TestClock.adjust("10 seconds")
         assert.isDefined(fiber.pollUnsafe(), `seed s${seed}`)
@@ -191,7 +192,7 @@ describe("waiting", () => {
       const at = yield* Clock.currentTimeMillis.pipe(
         Lock.guard("k", { schedule: Schedule.spaced("1 hour") }),
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("5001 millis")
       assert.strictEqual(yield* Fiber.join(at), 5001)
@@ -204,7 +205,7 @@ describe("waiting", () => {
       yield* Effect.scoped(withLock("k", { schedule: Schedule.spaced("1 hour"), wait: "10 seconds" })).pipe(
         Effect.flip,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("10 seconds")
       assert.isAtMost(count("acquire"), 10_000 / 50 + 10)
@@ -217,7 +218,7 @@ describe("waiting", () => {
       const fiber = yield* Effect.void.pipe(
         Lock.guard("k", { schedule: Schedule.spaced("1 second") }),
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* other.release
       yield* TestClock.adjust("999 millis")
@@ -254,7 +255,7 @@ describe("the local queue", () => {
           yield* Effect.sync(() => served.push(i)).pipe(
             Lock.guard("k", { schedule: Schedule.spaced("1 second") }),
             provide,
-            Effect.forkChild(start)
+            Effect.forkChild(immediately)
           )
         )
       }
@@ -274,7 +275,7 @@ describe("the local queue", () => {
       const fibers = []
       for (let i = 0; i < 20; i++) {
         fibers.push(
-          yield* Effect.sync(() => served.push(i)).pipe(Lock.guard("k"), provide, Effect.forkChild(start))
+          yield* Effect.sync(() => served.push(i)).pipe(Lock.guard("k"), provide, Effect.forkChild(immediately))
         )
       }
       for (const i of [0, 1, 7, 8, 19]) yield* Fiber.interrupt(fibers[i]!)
@@ -290,9 +291,9 @@ describe("the local queue", () => {
       const { provide, real } = yield* backend()
       yield* hold(real, "k", "other")
       const waiter = Effect.void.pipe(Lock.guard("k", { maxWaiters: 2 }), provide)
-      yield* Effect.forkChild(waiter, start) // at the head: it does not wait in line
-      yield* Effect.forkChild(waiter, start)
-      yield* Effect.forkChild(waiter, start)
+      yield* Effect.forkChild(waiter, immediately) // at the head: it does not wait in line
+      yield* Effect.forkChild(waiter, immediately)
+      yield* Effect.forkChild(waiter, immediately)
       const error = yield* Effect.flip(waiter)
       assert.deepInclude(error, { _tag: "LockContended", reason: "QueueFull" })
     }))
@@ -305,7 +306,7 @@ describe("the local queue", () => {
         const fiber = yield* Effect.void.pipe(
           Lock.guard("k", { schedule: Schedule.spaced("1 second").pipe(Schedule.upTo({ times: 3 })) }),
           Effect.flip,
-          Effect.forkChild(start)
+          Effect.forkChild(immediately)
         )
         yield* TestClock.adjust("3 seconds")
         const error = yield* Fiber.join(fiber)
@@ -322,7 +323,7 @@ describe("the local queue", () => {
       yield* Effect.never.pipe(
         Lock.guard("k", { schedule: Schedule.spaced("1 hour") }),
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* other.release // free now, but the waiter does not know yet
       const before = count("acquire")
@@ -337,11 +338,11 @@ describe("the local queue", () => {
       const patient = yield* Clock.currentTimeMillis.pipe(
         Lock.guard("k", { schedule: Schedule.spaced("1 hour") }),
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("1 minute")
       yield* other.release
-      yield* Effect.forkChild(Effect.void.pipe(Lock.guard("k"), provide), start)
+      yield* Effect.forkChild(Effect.void.pipe(Lock.guard("k"), provide), immediately)
       yield* TestClock.adjust("1 millis")
       assert.isAtMost(yield* Fiber.join(patient), 60_001)
     }))
@@ -354,7 +355,7 @@ describe("the local queue", () => {
         const fiber = yield* Effect.void.pipe(
           Lock.guard("k", { wait: "5 seconds" }),
           Effect.flip,
-          Effect.forkChild(start)
+          Effect.forkChild(immediately)
         )
         yield* TestClock.adjust("5 seconds")
         const error = yield* Fiber.join(fiber)
@@ -407,7 +408,7 @@ describe("a caller that waits for itself", () => {
   const refusalOf = <A, E>(program: Effect.Effect<A, E, LockBackend | Scope.Scope>) =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
-      const fiber = yield* program.pipe(Effect.scoped, Effect.flip, provide, Effect.forkChild(start))
+      const fiber = yield* program.pipe(Effect.scoped, Effect.flip, provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("1 minute")
       return yield* fiber.pollUnsafe() ?? Effect.as(Fiber.interrupt(fiber), undefined)
     })
@@ -445,7 +446,7 @@ describe("a caller that waits for itself", () => {
           yield* Effect.forkChild(Effect.delay(lease.release, "1 second"))
           yield* acquire
         })
-        const fiber = yield* program.pipe(Effect.scoped, provide, Effect.forkChild(start))
+        const fiber = yield* program.pipe(Effect.scoped, provide, Effect.forkChild(immediately))
         yield* TestClock.adjust("1 second")
         yield* Fiber.join(fiber)
       }
@@ -462,7 +463,7 @@ describe("a caller that waits for itself", () => {
         Lock.guard("k"),
         Effect.flip,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("1 second")
       assert.deepInclude(yield* Fiber.join(bounded), { _tag: "LockContended", reason: "WaitOver" })
@@ -470,7 +471,7 @@ describe("a caller that waits for itself", () => {
       yield* Effect.sync(() => log.push("detached")).pipe(
         Lock.guard("k"),
         Lock.detached,
-        Effect.forkDetach(start),
+        Effect.forkDetach(immediately),
         Effect.andThen(Effect.sync(() => log.push("first"))),
         Lock.guard("k"),
         provide

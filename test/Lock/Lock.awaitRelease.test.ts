@@ -4,7 +4,8 @@ import { Deferred, Effect, Exit, Fiber, Option, Scope } from "effect"
 import { Lock, LockBackend, type Lost, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { backend, type Service, start } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, type Service } from "../support/stubBackend.ts"
 
 const options = { awaitRelease: false, ttl: "30 seconds" } as const
 
@@ -32,7 +33,7 @@ describe("a release that is not awaited", () => {
         const { count, provide } = yield* backend(slow(ordered))
         yield* TestClock.adjust(0)
         yield* provide(Lock.guard(Effect.void, "k", options))
-        const next = yield* Effect.forkChild(provide(Lock.guard(Effect.succeed("in"), "k", options)), start)
+        const next = yield* Effect.forkChild(provide(Lock.guard(Effect.succeed("in"), "k", options)), immediately)
         yield* TestClock.adjust("1 milli")
         // Refused, it may ask again within the same millisecond: the first delay is random from 0 on.
         assert.strictEqual(count("acquire") > 1, ordered)
@@ -46,7 +47,10 @@ describe("a release that is not awaited", () => {
       const { provide } = yield* backend(slow(false))
       yield* TestClock.adjust(0)
       yield* provide(Lock.guard(Effect.void, "k", options))
-      const next = yield* Effect.forkChild(provide(Lock.guardIfAvailable(Effect.succeed("in"), "k", options)), start)
+      const next = yield* Effect.forkChild(
+        provide(Lock.guardIfAvailable(Effect.succeed("in"), "k", options)),
+        immediately
+      )
       yield* TestClock.adjust("3 seconds")
       assert.deepStrictEqual(yield* Fiber.join(next), Option.some("in"))
     }))
@@ -55,7 +59,7 @@ describe("a release that is not awaited", () => {
     Effect.gen(function*() {
       const { holder, provide } = yield* backend(slow(false))
       yield* TestClock.adjust(0)
-      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.never, "k", options)), start)
+      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.never, "k", options)), immediately)
       yield* Fiber.interrupt(caller)
       assert.isDefined(yield* holder("k"))
       yield* TestClock.adjust("1 second")
@@ -70,7 +74,7 @@ describe("a release that is not awaited", () => {
       const service = yield* Scope.provide(LockBackend.make({ ...real, ...slow(false)(real) }), scope)
       yield* TestClock.adjust(0)
       yield* Lock.guard(Effect.void, "k", options).pipe(Effect.provideService(LockBackend, service))
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("900 millis")
       assert.isUndefined(closing.pollUnsafe())
       yield* TestClock.adjust("100 millis")
@@ -110,7 +114,7 @@ describe("a release that is not awaited", () => {
           yield* Deferred.succeed(lostReply, { _tag: "Lost", reason: "Taken" } as const)
           yield* Lock.guard(Effect.void, "k")
         })
-        const fiber = yield* Effect.forkChild(provide(again), start)
+        const fiber = yield* Effect.forkChild(provide(again), immediately)
         yield* TestClock.adjust("1 second")
         yield* Fiber.join(fiber)
         assert.strictEqual(count("acquire"), 2)
@@ -122,7 +126,7 @@ describe("a release that is not awaited", () => {
         const scope = yield* Scope.make()
         const service = yield* Scope.provide(Memory.make({ store, defaults: handing().defaults }), scope)
         yield* Lock.guard(Effect.void, "k").pipe(Effect.provideService(LockBackend, service))
-        const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+        const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
         yield* TestClock.adjust(1)
         yield* Fiber.join(closing)
         const other = yield* Memory.make({ store })

@@ -3,10 +3,11 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Option, Schedule, Scope } from "effect"
 import { Job, Lock, type LockBackend, LockBackendError, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { log, many, pooled, timed } from "../support/pooledBackend.ts"
-import { backend, hold, start } from "../support/stubBackend.ts"
+import { backend, hold } from "../support/stubBackend.ts"
 
-const fork = Effect.forkChild(start)
+const fork = Effect.forkChild(immediately)
 
 const assertOverload = (error: unknown): void => {
   assert.instanceOf(error, LockBackendError)

@@ -5,7 +5,7 @@ import { Job, Lock, LockBackend, LockBackendError, Throttled, withLock, withLock
 import * as Memory from "effect-lock/layers/Memory"
 import { FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
-import { start } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
 
 /** Two programs on one store, whose backend can keep a lock closed or not. */
 const programs = (closes: boolean) =>
@@ -42,7 +42,7 @@ for (const closes of [true, false]) {
           const [a, b] = yield* programs(closes)
           yield* Effect.exit(way(Effect.fail("no")).pipe(a.on))
           assert.isTrue(yield* isFree.pipe(b.on), `${name}: after a failure`)
-          const stopped = yield* Effect.forkChild(way(Effect.never).pipe(a.on), start)
+          const stopped = yield* Effect.forkChild(way(Effect.never).pipe(a.on), immediately)
           yield* Fiber.interrupt(stopped)
           assert.isTrue(yield* isFree.pipe(b.on), `${name}: after an interruption`)
           yield* way(Effect.void).pipe(a.on)
@@ -63,11 +63,11 @@ for (const closes of [true, false]) {
         const end = yield* Deferred.make<void>()
         const first = yield* Effect.forkChild(
           Lock.guard(Deferred.await(end), "k", { restFor: "1 minute" }).pipe(a.on),
-          start
+          immediately
         )
         const waiting = yield* Effect.forEach(
           [a, b],
-          ({ on }) => Effect.forkChild(Lock.guard(Effect.void, "k").pipe(on), start)
+          ({ on }) => Effect.forkChild(Lock.guard(Effect.void, "k").pipe(on), immediately)
         )
         yield* TestClock.adjust("1 second")
         yield* Deferred.succeed(end, undefined)
@@ -100,7 +100,7 @@ describe("the loss of a cooldown that the process keeps", () => {
       const lines: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
       const holder = Lock.guard(Effect.void, "k", { restFor: "1 hour" }).pipe(a.on, Effect.provide(logger))
-      yield* Fiber.join(yield* Effect.forkChild(holder, start))
+      yield* Fiber.join(yield* Effect.forkChild(holder, immediately))
       const refused = yield* Effect.flip(Lock.guard(Effect.void, "k", { wait: 0 }).pipe(a.on))
       assert.match(refused.message, /^lock "k" stays closed after its last run: owner \w+, since .*, opens in: 1h\. /)
       const [resting] = yield* Lock.inspect("k").pipe(b.on)
@@ -137,7 +137,7 @@ describe("a cooldown after an attempt that got no answer", () => {
         effect.pipe(
           Effect.provideService(LockBackend, faulty.service),
           Effect.provide(logger),
-          Effect.forkChild(start),
+          Effect.forkChild(immediately),
           Effect.tap(() => TestClock.adjust("1 second"))
         ),
       lateCopy: Effect.flatMap(faulty.calls, ([first]) => {
@@ -242,7 +242,7 @@ describe("a cooldown after an attempt that got no answer", () => {
         const work = yield* run(Lock.guard(Deferred.await(end), "k", options))
         yield* Deferred.succeed(end, undefined)
         yield* TestClock.adjust(0)
-        const fiber = ending === "the work" ? work : yield* Effect.forkChild(close, start)
+        const fiber = ending === "the work" ? work : yield* Effect.forkChild(close, immediately)
         yield* TestClock.adjust("9 seconds")
         assert.isUndefined(fiber.pollUnsafe())
         yield* TestClock.adjust("1 second")

@@ -6,7 +6,8 @@ import { Clock, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { Lock, type LockBackend, LockLost, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { CurrentLeaseContext } from "../../src/internal/lock/guarding/leaseContext.ts"
-import { backend, start, steal, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, steal, unreachable } from "../support/stubBackend.ts"
 
 const lossOf = <A, E>(exit: Exit.Exit<A, E> | undefined): LockLost => {
   const error = exit === undefined ? Option.none() : Exit.findErrorOption(exit)
@@ -27,10 +28,10 @@ describe("the release of a lost lease", () => {
     Effect.gen(function*() {
       const world = yield* backend()
       const { count, holder, provide } = world
-      const work = yield* Effect.forkChild(Lock.guard(slowly(4), "k", { ttl: "30 seconds" }).pipe(provide), start)
+      const work = yield* Effect.forkChild(Lock.guard(slowly(4), "k", { ttl: "30 seconds" }).pipe(provide), immediately)
       yield* TestClock.adjust("5 seconds")
       yield* drain(world)
-      const next = yield* Effect.forkChild(Lock.guard(Effect.succeed("in"), "k").pipe(provide), start)
+      const next = yield* Effect.forkChild(Lock.guard(Effect.succeed("in"), "k").pipe(provide), immediately)
       yield* TestClock.adjust("6 seconds")
       // The renewal of the tenth second was refused at the latest: the work is interrupted, and cleans up.
       assert.deepStrictEqual([work.pollUnsafe(), count("release"), next.pollUnsafe()], [undefined, 0, undefined])
@@ -48,7 +49,7 @@ describe("the release of a lost lease", () => {
         let offset = 0
         const clock = { ...real, currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + offset }
         const guards = [Lock.guard(slowly(4), "k", { maxHold: "5 seconds" }), Lock.guard(Effect.never, "other")]
-        yield* Effect.forEach(guards, (each) => Effect.forkChild(each, start)).pipe(
+        yield* Effect.forEach(guards, (each) => Effect.forkChild(each, immediately)).pipe(
           provide,
           Effect.provideService(Clock.Clock, clock)
         )
@@ -70,7 +71,7 @@ describe("the release of a lost lease", () => {
         yield* Effect.addFinalizer(() => Effect.sleep("4 seconds"))
         return yield* Effect.never
       })
-      const work = yield* Effect.forkChild(Lock.scoped(leaseContext).pipe(provide), start)
+      const work = yield* Effect.forkChild(Lock.scoped(leaseContext).pipe(provide), immediately)
       yield* TestClock.adjust("5 seconds")
       yield* drain(world)
       yield* TestClock.adjust("6 seconds")
@@ -87,19 +88,22 @@ describe("the release of a lost lease", () => {
       const { count, provide } = world
       const work = yield* Effect.forkChild(
         Effect.scoped(Effect.andThen(withLock("k", { ttl: "30 seconds" }), slowly(4))).pipe(provide),
-        start
+        immediately
       )
       yield* drain(world)
       yield* TestClock.adjust("11 seconds")
       assert.deepStrictEqual([count("release"), work.pollUnsafe()], [1, undefined])
-      yield* Fiber.interrupt(work).pipe(Effect.forkChild(start))
+      yield* Fiber.interrupt(work).pipe(Effect.forkChild(immediately))
       yield* TestClock.adjust("5 seconds")
     }))
 
   it.effect("the release waits at most one ttl after the last renewal was sent", () =>
     Effect.gen(function*() {
       const { count, provide, real, sent } = yield* backend()
-      const work = yield* Effect.forkChild(Lock.guard(slowly(600), "k", { ttl: "30 seconds" }).pipe(provide), start)
+      const work = yield* Effect.forkChild(
+        Lock.guard(slowly(600), "k", { ttl: "30 seconds" }).pipe(provide),
+        immediately
+      )
       yield* TestClock.adjust("5 seconds")
       yield* steal(real, "k")
       yield* TestClock.adjust("5 seconds")
@@ -125,9 +129,9 @@ describe("the release of a lost lease", () => {
         const { count, provide } = yield* Scope.provide(backend(), scope)
         const work = yield* Effect.forkChild(
           Lock.guard(slowly(seconds), "k", { ttl: "30 seconds" }).pipe(provide),
-          start
+          immediately
         )
-        const closed = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+        const closed = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
         yield* TestClock.adjust("2 seconds")
         assert.deepStrictEqual([closed.pollUnsafe(), count("release")], [undefined, 0])
         // Two operation timeouts of 5 seconds.
@@ -147,8 +151,8 @@ describe("a layer that closes", () => {
       for (const work of [Lock.guard(Effect.never, "k"), Lock.scoped(Effect.andThen(withLock("k"), Effect.never))]) {
         const scope = yield* Scope.make()
         const { holder, provide } = yield* Scope.provide(backend(), scope)
-        const caller = yield* Effect.forkChild(provide(work), start)
-        const closed = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+        const caller = yield* Effect.forkChild(provide(work), immediately)
+        const closed = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
         yield* TestClock.adjust(1)
         assert.deepStrictEqual([closed.pollUnsafe(), yield* holder("k")], [Exit.void, undefined])
         assert.strictEqual(lossOf(caller.pollUnsafe()).reason, "BackendClosed")
@@ -164,8 +168,8 @@ describe("work whose lease ends before it starts", () => {
         const scope = yield* Scope.make()
         const slow = backend((real) => ({ tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 20) }))
         const { holder, provide } = yield* Scope.provide(slow, scope)
-        const caller = yield* Effect.forkChild(Effect.flip(provide(program)), start)
-        const closed = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+        const caller = yield* Effect.forkChild(Effect.flip(provide(program)), immediately)
+        const closed = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
         yield* TestClock.adjust(20)
         assert.include((yield* Fiber.join(caller)).message, "the layer of this backend is closed")
         yield* Fiber.join(closed)
@@ -226,7 +230,7 @@ describe("memory after a lease has ended", () => {
               leaseContext = leaseContext.outer
             ) count++
             regions.push(count)
-            return remaining === 0 ? Effect.void : Effect.forkDetach(daemon(isScoped)(remaining - 1), start)
+            return remaining === 0 ? Effect.void : Effect.forkDetach(daemon(isScoped)(remaining - 1), immediately)
           })
           return isScoped(remaining)
             ? Lock.scoped(Effect.andThen(withLock("k", { wait: "1 minute" }), work))
@@ -252,7 +256,7 @@ describe("maxHold", () => {
         const began = yield* Effect.clockWith((clock) => Effect.sync(() => clock.currentTimeMillisUnsafe()))
         const work = yield* Effect.forkChild(
           Lock.guard(Effect.never, "k", { ttl: "30 seconds", maxHold: "25 seconds" }).pipe(provide),
-          start
+          immediately
         )
         yield* TestClock.adjust("24 seconds")
         assert.isUndefined(work.pollUnsafe())
@@ -275,7 +279,7 @@ describe("maxHold", () => {
             renew: (request) => remaining-- > 0 ? Effect.fail(unreachable("renew")) : real.renew(request)
           }))
           const guarded = Lock.guard(Effect.never, "k", { renewEvery: "20 seconds", maxHold })
-          const work = yield* Effect.forkChild(provide(guarded), start)
+          const work = yield* Effect.forkChild(provide(guarded), immediately)
           yield* TestClock.adjust(maxHold - 1)
           assert.deepStrictEqual(yield* provide(Lock.health), { held: 1, waiting: 0 }, `${maxHold}, ${failures}`)
           yield* TestClock.adjust(1)
@@ -288,7 +292,7 @@ describe("maxHold", () => {
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const options = { ttl: "30 seconds", maxHold: "4 seconds", renewEvery: false } as const
-      const work = yield* Effect.forkChild(Lock.guard(Effect.never, "k", options).pipe(provide), start)
+      const work = yield* Effect.forkChild(Lock.guard(Effect.never, "k", options).pipe(provide), immediately)
       yield* TestClock.adjust("4 seconds")
       assert.strictEqual(lossOf(work.pollUnsafe()).reason, "Expired")
     }))
@@ -320,7 +324,10 @@ describe("a late grant that could not be used", () => {
             Effect.onExit(Effect.never, () => Effect.sync(() => listening.splice(listening.indexOf(ownerId), 1)))
           )
       }))
-      const work = yield* Effect.forkChild(Lock.guard(Effect.void, "k", { ttl: "30 seconds" }).pipe(provide), start)
+      const work = yield* Effect.forkChild(
+        Lock.guard(Effect.void, "k", { ttl: "30 seconds" }).pipe(provide),
+        immediately
+      )
       yield* TestClock.adjust("20 seconds")
       assert.isFalse(late)
       const ids = sent.filter(({ verb }) => verb === "acquire").map(({ ownerId }) => ownerId)

@@ -5,7 +5,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Cause, Duration, Effect, Exit, Fiber, Option } from "effect"
 import { Lock, LockBackendError, LockContended, LockLost, type LockOptions, Throttled, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { backend, start, steal, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, steal, unreachable } from "../support/stubBackend.ts"
 
 const errorOf = <A, E>(exit: Exit.Exit<A, E> | undefined): unknown =>
   exit === undefined ? undefined : Option.getOrUndefined(Exit.findErrorOption(exit))
@@ -24,11 +25,11 @@ describe("a wait that ends in the local queue", () => {
         const { count, provide } = yield* backend()
         const holder = yield* Effect.forkChild(
           Lock.guard(Effect.sleep(200 + offset), "k", { ttl: "30 seconds" }).pipe(provide),
-          start
+          immediately
         )
         const waiter = yield* Effect.forkChild(
           Effect.exit(Lock.guard(Effect.void, "k", { wait: "200 millis" }).pipe(provide)),
-          start
+          immediately
         )
         yield* TestClock.adjust("1 second")
         yield* Fiber.join(holder)
@@ -44,7 +45,7 @@ describe("a wait that ends in the local queue", () => {
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.never }))
       const call = (options: LockOptions) =>
-        Effect.forkChild(Effect.exit(Lock.guard(Effect.void, "k", options).pipe(provide)), start)
+        Effect.forkChild(Effect.exit(Lock.guard(Effect.void, "k", options).pipe(provide)), immediately)
       yield* call({ outageBudget: "1 second" })
       const parked = yield* call({ wait: "1 second" })
       yield* TestClock.adjust("1 minute")
@@ -57,7 +58,7 @@ describe("a wait that ends in the local queue", () => {
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
       const call = (options: LockOptions) =>
-        Effect.forkChild(Effect.exit(Lock.guard(Effect.void, "k", options).pipe(provide)), start)
+        Effect.forkChild(Effect.exit(Lock.guard(Effect.void, "k", options).pipe(provide)), immediately)
       const patient = yield* call({ outageBudget: "1 hour" })
       const parked = yield* call({ outageBudget: "5 seconds" })
       const bounded = yield* call({ outageBudget: "1 hour", wait: "5 seconds" })
@@ -84,15 +85,15 @@ describe("a wait that ends in the local queue", () => {
         renew: (request) => Effect.andThen(Effect.ignore(steal(real, "k")), real.renew(request)),
         release: (request) => Effect.delay(real.release(request), "1 second")
       }))
-      const first = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k", { ttl: "30 seconds" })), start)
+      const first = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k", { ttl: "30 seconds" })), immediately)
       const second = yield* Effect.forkChild(
         Effect.exit(provide(Lock.guard(Effect.void, "k", { wait: "200 millis" }))),
-        start
+        immediately
       )
       yield* TestClock.adjust("500 millis")
       assert.instanceOf(errorOf(yield* Fiber.join(second)), LockContended)
       assert.lengthOf(yield* real.inspect({ key: "k", budget: real.capabilities.minTtl }), 1)
-      yield* Effect.forkChild(Fiber.interrupt(first), start)
+      yield* Effect.forkChild(Fiber.interrupt(first), immediately)
     }))
 })
 
@@ -100,7 +101,7 @@ describe("a caller that does not wait", () => {
   it.effect("the caller fails with the first waiter's outage, not with contention", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
-      const patient = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide), start)
+      const patient = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide), immediately)
       yield* TestClock.adjust("1 second")
       const tries = count("acquire")
       for (
@@ -122,13 +123,16 @@ describe("a caller that does not wait", () => {
         yield* TestClock.adjust(0)
         const holder = yield* Effect.forkChild(
           Lock.guard(Effect.sleep("1 second"), "k", { ttl: "30 seconds" }).pipe(provide),
-          start
+          immediately
         )
         yield* TestClock.adjust("500 millis")
         const during = yield* Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide)
         assert.isTrue(Option.isNone(during))
         yield* TestClock.adjust("600 millis")
-        const next = yield* Effect.forkChild(Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide), start)
+        const next = yield* Effect.forkChild(
+          Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide),
+          immediately
+        )
         const third = yield* Lock.guardIfAvailable(Effect.succeed("in"), "k").pipe(provide)
         assert.isTrue(Option.isNone(third), "the earlier caller is ahead of it")
         yield* TestClock.adjust("30 seconds")
@@ -146,7 +150,7 @@ describe("a caller that does not wait", () => {
         }))
         const call = yield* Effect.forkChild(
           Effect.exit(Lock.guardIfAvailable(Effect.succeed("in"), "k", { ttl: "30 seconds" }).pipe(provide)),
-          start
+          immediately
         )
         yield* TestClock.adjust("5 seconds")
         assert.isAbove(requestCount, 2)
@@ -169,7 +173,7 @@ describe("the errors of a lost lease", () => {
           provide,
           Effect.exit
         ),
-        start
+        immediately
       )
       yield* steal(real, "k")
       yield* TestClock.adjust("30 seconds")
@@ -196,7 +200,7 @@ describe("a caller that was interrupted", () => {
           assert.isUndefined(yield* holder("k"))
           yield* withLock("k", { ttl: "30 seconds" })
         })).pipe(provide),
-        start
+        immediately
       )
       yield* TestClock.adjust("10 seconds")
       yield* Fiber.join(caller)
@@ -213,7 +217,7 @@ describe("a caller that waits for itself", () => {
             yield* withLock("k", { ttl: "30 seconds", ...options })
             yield* withLock("k", { ttl: "30 seconds" })
           })).pipe(provide),
-          start
+          immediately
         )
         yield* TestClock.adjust("1 minute")
         yield* Fiber.join(caller)

@@ -23,8 +23,9 @@ import {
 import { Lock, LockBackend, type LockOptions, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { sized } from "../support/size.ts"
-import { hold, start, steal, unreachable } from "../support/stubBackend.ts"
+import { hold, steal, unreachable } from "../support/stubBackend.ts"
 
 const kinds = ["tracer", "span", "logger", "metric", "clock", "random", "schedule", "observer", "options"] as const
 type Kind = (typeof kinds)[number]
@@ -132,9 +133,9 @@ const run = (fault?: Fault) =>
     const holderOf = (key: string) => Effect.map(real.inspect({ key, budget }), (holders) => holders[0])
 
     yield* TestClock.adjust(0)
-    const beside = yield* Effect.forkChild(withTimeout(forever("beside")), start)
-    const apart = yield* Effect.forkChild(forever("apart"), start)
-    const third = yield* Effect.forkChild(withTimeout(forever("third")), start)
+    const beside = yield* Effect.forkChild(withTimeout(forever("beside")), immediately)
+    const apart = yield* Effect.forkChild(forever("apart"), immediately)
+    const third = yield* Effect.forkChild(withTimeout(forever("third")), immediately)
     const other = yield* hold(real, "mine", "other")
     supplied.armed = true
 
@@ -143,12 +144,12 @@ const run = (fault?: Fault) =>
       const changes = yield* Effect.forkChild(
         Stream.runForEach(lease.changes, () => Effect.sync(() => supplied.called("observer")))
       )
-      const observed = yield* Effect.forkChild(lease.guard(Effect.never), start)
+      const observed = yield* Effect.forkChild(lease.guard(Effect.never), immediately)
       observed.addObserver(() => supplied.called("observer"))
       yield* Effect.exit(Fiber.join(observed))
       yield* Fiber.interrupt(changes)
     })).pipe(Effect.provideService(LockBackend, service))
-    const first = yield* Effect.forkChild(withTimeout(work), start)
+    const first = yield* Effect.forkChild(withTimeout(work), immediately)
     yield* TestClock.adjust("1 second")
     yield* other.release
     yield* TestClock.adjust("5 seconds")
@@ -169,7 +170,7 @@ const run = (fault?: Fault) =>
           Effect.provideService(LockBackend, service)
         )
       ),
-      start
+      immediately
     )
     yield* TestClock.adjust("30 seconds")
 

@@ -5,7 +5,8 @@ import { Lock, LockBackend, type LockOptions } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { Failovers } from "../../src/backends/support/connection/failovers.ts"
-import { backend, type Service, start, steal, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, type Service, steal, unreachable } from "../support/stubBackend.ts"
 
 const setUp = Effect.fnUntraced(function*(replace: (real: Service) => Partial<Service> = () => ({})) {
   const failovers = new Failovers()
@@ -17,7 +18,7 @@ const setUp = Effect.fnUntraced(function*(replace: (real: Service) => Partial<Se
         stub.provide,
         Effect.provide(Logger.layer([])),
         Effect.flip,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       ),
     /** Reports a failover, and lets `millis` pass. */
     failOver: (millis: number) =>
@@ -106,7 +107,7 @@ describe("after a possible failover", () => {
       for (let nth = 0; nth < 40; nth++) yield* hold(`k${nth}`)
       yield* failOver(50)
       assert.strictEqual(count("renew"), 4)
-      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "free")), start)
+      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "free")), immediately)
       yield* TestClock.adjust(1)
       assert.deepStrictEqual(caller.pollUnsafe(), Exit.void)
       yield* TestClock.adjust("1 second")
@@ -140,7 +141,7 @@ describe("after a possible failover", () => {
       for (let nth = 0; nth < 100; nth++) yield* Effect.andThen(hold(`k${nth}`), steal(real, `k${nth}`))
       yield* failOver(550)
       let hasRun = false
-      yield* Effect.forkChild(provide(Lock.guard(Effect.sync(() => hasRun = true), "free")), start)
+      yield* Effect.forkChild(provide(Lock.guard(Effect.sync(() => hasRun = true), "free")), immediately)
       yield* TestClock.adjust(300)
       assert.isTrue(hasRun)
       yield* TestClock.adjust("20 seconds")

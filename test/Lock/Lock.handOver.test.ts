@@ -4,8 +4,9 @@ import { Clock, Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
 import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { many } from "../support/pooledBackend.ts"
-import { backend as plainBackend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { backend as plainBackend, hold, unreachable } from "../support/stubBackend.ts"
 
 /** A backend whose leases are handed over, unless a call says otherwise. */
 const backend: typeof plainBackend = (replace = () => ({})) =>
@@ -29,7 +30,9 @@ describe("hand-over", () => {
       const { provide, real, sent } = yield* backend()
       const got: Array<{ ownerId: string; token: bigint }> = []
       const fibers = []
-      for (let i = 0; i < 10; i++) fibers.push(yield* provide(caller(got, "5 millis")).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 10; i++) {
+        fibers.push(yield* provide(caller(got, "5 millis")).pipe(Effect.forkChild(immediately)))
+      }
       yield* TestClock.adjust("60 millis")
       yield* Fiber.awaitAll(fibers)
       assert.strictEqual(verbsOf(sent), "acquire release")
@@ -49,7 +52,7 @@ describe("hand-over", () => {
       const callers = [{}, { maxHold: "2 seconds" } as const, {}].map((options, index) =>
         Lock.guard(Effect.map(Effect.sleep("5 millis"), () => order.push(index)), "k", options)
       )
-      const all = yield* provide(Effect.all(callers, { concurrency: "unbounded" })).pipe(Effect.forkChild(start))
+      const all = yield* provide(Effect.all(callers, { concurrency: "unbounded" })).pipe(Effect.forkChild(immediately))
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(all)
       assert.deepStrictEqual([order, verbsOf(sent)], [[0, 1, 2], "acquire release"])
@@ -63,12 +66,12 @@ describe("hand-over", () => {
       const busy = (): Effect.Effect<void, unknown, LockBackend> =>
         Effect.suspend(() => Effect.andThen(Lock.guard(Effect.sleep("20 millis"), "k"), busy()))
       for (let i = 0; i < 3; i++) {
-        yield* busy().pipe(Effect.provideService(LockBackend, ours), Effect.forkChild(start))
+        yield* busy().pipe(Effect.provideService(LockBackend, ours), Effect.forkChild(immediately))
       }
       const other = yield* Effect.clockWith((clock) => Effect.sync(() => clock.currentTimeMillisUnsafe())).pipe(
         Lock.guard("k"),
         Effect.provideService(LockBackend, theirs),
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("400 millis")
       const exit = other.pollUnsafe()
@@ -84,7 +87,7 @@ describe("hand-over", () => {
       const busy = (): Effect.Effect<void, unknown, LockBackend> =>
         Effect.suspend(() => Effect.andThen(Lock.guard(Effect.sleep("1 milli"), "k"), busy()))
       for (let i = 0; i < 5; i++) {
-        yield* busy().pipe(Effect.provideService(LockBackend, ours), Effect.forkChild(start))
+        yield* busy().pipe(Effect.provideService(LockBackend, ours), Effect.forkChild(immediately))
       }
       const now = Effect.map(Clock.Clock, (clock) => clock.currentTimeMillisUnsafe())
       const waits: Array<number> = []
@@ -97,7 +100,7 @@ describe("hand-over", () => {
           .pipe(Lock.guard("k"))
         yield* Effect.sleep("20 millis")
       })
-      yield* Effect.forever(other).pipe(Effect.provideService(LockBackend, theirs), Effect.forkChild(start))
+      yield* Effect.forever(other).pipe(Effect.provideService(LockBackend, theirs), Effect.forkChild(immediately))
       yield* TestClock.adjust("2 seconds")
       // The first grant serves 64 callers. Once another process is known to wait, a grant serves 10.
       assert.isAtMost(Math.max(...waits.slice(1)), 20)
@@ -110,7 +113,9 @@ describe("hand-over", () => {
         tryAcquire: (request) => Effect.andThen(Effect.sleep("3 seconds"), real.tryAcquire(request))
       }))
       const fibers = []
-      for (let i = 0; i < 2; i++) fibers.push(yield* provide(caller([], "1 second")).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 2; i++) {
+        fibers.push(yield* provide(caller([], "1 second")).pipe(Effect.forkChild(immediately)))
+      }
       yield* TestClock.adjust("10 seconds")
       yield* Fiber.awaitAll(fibers)
       assert.strictEqual(verbsOf(sent), "acquire release acquire release")
@@ -129,13 +134,13 @@ describe("hand-over", () => {
             Effect.andThen(Effect.sleep("30 millis"), Effect.sync(() => order.push("cleaned up")))
           ),
           lease.guard,
-          Effect.forkDetach(start)
+          Effect.forkDetach(immediately)
         )
         yield* Effect.sleep("1 milli")
         yield* lease.release
       })
-      yield* provide(slow).pipe(Effect.forkChild(start))
-      yield* provide(caller([], "1 second")).pipe(Effect.forkChild(start))
+      yield* provide(slow).pipe(Effect.forkChild(immediately))
+      yield* provide(caller([], "1 second")).pipe(Effect.forkChild(immediately))
       yield* TestClock.adjust("10 millis")
       assert.strictEqual(verbsOf(sent), "acquire release acquire")
       yield* TestClock.adjust("2 seconds")
@@ -147,8 +152,8 @@ describe("hand-over", () => {
       const scope = yield* Scope.make()
       yield* provide(withLock("k")).pipe(Scope.provide(scope))
       const got: Array<{ ownerId: string; token: bigint }> = []
-      const second = yield* provide(caller([], 1)).pipe(Effect.forkChild(start))
-      const third = yield* provide(caller(got, 1)).pipe(Effect.forkChild(start))
+      const second = yield* provide(caller([], 1)).pipe(Effect.forkChild(immediately))
+      const third = yield* provide(caller(got, 1)).pipe(Effect.forkChild(immediately))
       yield* Effect.sync(() => {
         Effect.runSync(Scope.close(scope, Exit.void))
         second.interruptUnsafe()
@@ -159,7 +164,7 @@ describe("hand-over", () => {
       assert.strictEqual(verbsOf(sent), "acquire release")
       const alone = yield* Scope.make()
       yield* provide(withLock("k")).pipe(Scope.provide(alone))
-      const last = yield* provide(caller([], 1)).pipe(Effect.forkChild(start))
+      const last = yield* provide(caller([], 1)).pipe(Effect.forkChild(immediately))
       yield* Effect.sync(() => {
         Effect.runSync(Scope.close(alone, Exit.void))
         last.interruptUnsafe()
@@ -186,7 +191,7 @@ describe("hand-over", () => {
       const second = yield* provide(Effect.scoped(Effect.flatMap(
         withLock("k", { ttl: "10 seconds", renewEvery: false }),
         (lease) => lease.remaining
-      ))).pipe(here, Effect.forkChild(start))
+      ))).pipe(here, Effect.forkChild(immediately))
       yield* Effect.sync(() => {
         Effect.runSync(Scope.close(scope, Exit.void))
         lead = 9_000
@@ -213,7 +218,7 @@ describe("hand-over", () => {
         const { provide, sent } = yield* backend()
         const fibers = []
         for (const options of [first, second]) {
-          fibers.push(yield* provide(caller([], 1, options)).pipe(Effect.forkChild(start)))
+          fibers.push(yield* provide(caller([], 1, options)).pipe(Effect.forkChild(immediately)))
         }
         yield* TestClock.adjust("10 millis")
         yield* Fiber.awaitAll(fibers)
@@ -225,12 +230,14 @@ describe("hand-over", () => {
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const fibers = []
-      for (let i = 0; i < 16 * 3; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 16 * 3; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(immediately)))
       yield* TestClock.adjust("100 millis")
       yield* Fiber.awaitAll(fibers)
       assert.strictEqual(count("acquire"), 3)
       const slow = []
-      for (let i = 0; i < 3; i++) slow.push(yield* provide(caller([], "300 millis")).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 3; i++) {
+        slow.push(yield* provide(caller([], "300 millis")).pipe(Effect.forkChild(immediately)))
+      }
       yield* TestClock.adjust("2 seconds")
       yield* Fiber.awaitAll(slow)
       assert.strictEqual(count("acquire"), 6)
@@ -246,7 +253,7 @@ describe("hand-over", () => {
         }
       }))
       const fibers = []
-      for (let i = 0; i < 65; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 65; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(immediately)))
       yield* TestClock.adjust("100 millis")
       yield* Fiber.awaitAll(fibers)
       assert.strictEqual(count("acquire"), 2)
@@ -258,7 +265,7 @@ describe("hand-over", () => {
       const options = { ttl: "4 seconds", handOver: "4 seconds" } as const
       const fibers = []
       for (let i = 0; i < 3; i++) {
-        fibers.push(yield* provide(caller([], "600 millis", options)).pipe(Effect.forkChild(start)))
+        fibers.push(yield* provide(caller([], "600 millis", options)).pipe(Effect.forkChild(immediately)))
       }
       yield* TestClock.adjust("2 seconds")
       yield* Fiber.awaitAll(fibers)
@@ -270,7 +277,7 @@ describe("hand-over", () => {
       const { count, provide } = yield* backend()
       const fibers = []
       for (let i = 0; i < 2; i++) {
-        fibers.push(yield* provide(caller([], 1, { restFor: "1 second" })).pipe(Effect.forkChild(start)))
+        fibers.push(yield* provide(caller([], 1, { restFor: "1 second" })).pipe(Effect.forkChild(immediately)))
       }
       yield* TestClock.adjust("10 seconds")
       yield* Fiber.awaitAll(fibers)
@@ -281,7 +288,9 @@ describe("hand-over", () => {
     Effect.gen(function*() {
       const { count, provide } = yield* backend()
       const fibers = []
-      for (let i = 0; i < 10; i++) fibers.push(yield* provide(caller([], "60 millis")).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 10; i++) {
+        fibers.push(yield* provide(caller([], "60 millis")).pipe(Effect.forkChild(immediately)))
+      }
       yield* TestClock.adjust("1 second")
       yield* Fiber.awaitAll(fibers)
       assert.strictEqual(count("acquire"), 2)
@@ -298,7 +307,7 @@ describe("hand-over", () => {
       const options = { ttl: "1 second", renewEvery: false } as const
       const fibers = []
       for (let i = 0; i < 2; i++) {
-        fibers.push(yield* provide(caller([], "230 millis", options)).pipe(Effect.forkChild(start)))
+        fibers.push(yield* provide(caller([], "230 millis", options)).pipe(Effect.forkChild(immediately)))
       }
       yield* TestClock.adjust("2 seconds")
       yield* Fiber.awaitAll(fibers)
@@ -311,7 +320,7 @@ describe("hand-over", () => {
         capabilities: { ...real.capabilities, tokensPerGrant: undefined }
       }))
       const fibers = []
-      for (let i = 0; i < 3; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 3; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(immediately)))
       yield* TestClock.adjust("100 millis")
       yield* Fiber.awaitAll(fibers)
       assert.strictEqual(count("acquire"), 3)
@@ -323,7 +332,7 @@ describe("hand-over", () => {
       const options = { ttl: "400 millis", renewEvery: "40 millis", handOver: "100 millis" } as const
       const fibers = []
       for (let i = 0; i < 2; i++) {
-        fibers.push(yield* provide(caller([], "60 millis", options)).pipe(Effect.forkChild(start)))
+        fibers.push(yield* provide(caller([], "60 millis", options)).pipe(Effect.forkChild(immediately)))
       }
       yield* TestClock.adjust("400 millis")
       yield* Fiber.awaitAll(fibers)
@@ -336,10 +345,12 @@ describe("hand-over", () => {
         renew: () => Effect.delay(Effect.succeed({ _tag: "Lost" as const, reason: "Gone" as const }), "20 millis")
       }))
       const options = { ttl: "1 second", renewEvery: "100 millis" } as const
-      const first = yield* provide(Lock.guard(Effect.sleep("105 millis"), "k", options)).pipe(Effect.forkChild(start))
+      const first = yield* provide(Lock.guard(Effect.sleep("105 millis"), "k", options)).pipe(
+        Effect.forkChild(immediately)
+      )
       const second = yield* provide(Lock.guard(Effect.sleep("1 second"), "k", options)).pipe(
         Effect.flip,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("140 millis")
       assert.isTrue(Exit.isSuccess(yield* Fiber.await(first)))
@@ -354,7 +365,7 @@ describe("hand-over", () => {
         tryAcquire: (request) => ++tries === 1 ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
       }))
       const fibers = []
-      for (let i = 0; i < 2; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(start)))
+      for (let i = 0; i < 2; i++) fibers.push(yield* provide(caller([], 1)).pipe(Effect.forkChild(immediately)))
       yield* TestClock.adjust("1 second")
       yield* Fiber.awaitAll(fibers)
       assert.strictEqual(count("release"), 2)
@@ -367,7 +378,7 @@ describe("hand-over", () => {
       const provide = Effect.provideService(LockBackend, service)
       const exits = []
       for (let i = 0; i < 3; i++) {
-        exits.push(yield* Lock.guard(Effect.never, "k").pipe(provide, Effect.exit, Effect.forkChild(start)))
+        exits.push(yield* Lock.guard(Effect.never, "k").pipe(provide, Effect.exit, Effect.forkChild(immediately)))
       }
       yield* Scope.close(scope, Exit.void)
       for (const fiber of exits) {
@@ -381,7 +392,7 @@ describe("hand-over", () => {
       const { provide } = yield* backend()
       const scope = yield* Scope.make()
       const lease = yield* provide(withLock("k")).pipe(Scope.provide(scope))
-      const second = yield* provide(caller([], "1 second")).pipe(Effect.forkChild(start))
+      const second = yield* provide(caller([], "1 second")).pipe(Effect.forkChild(immediately))
       yield* Scope.close(scope, Exit.void)
       const lost = yield* Effect.flip(lease.check)
       assert.strictEqual(lost.reason, "Released")
@@ -395,9 +406,12 @@ describe("hand-over", () => {
   it.effect("a hand-over skips a caller whose wait has ended", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
-      yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(start))
-      const impatient = yield* provide(caller([], 1, { wait: "10 millis" })).pipe(Effect.flip, Effect.forkChild(start))
-      const patient = yield* provide(caller([], 1)).pipe(Effect.forkChild(start))
+      yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(immediately))
+      const impatient = yield* provide(caller([], 1, { wait: "10 millis" })).pipe(
+        Effect.flip,
+        Effect.forkChild(immediately)
+      )
+      const patient = yield* provide(caller([], 1)).pipe(Effect.forkChild(immediately))
       yield* TestClock.adjust("40 millis")
       assert.strictEqual((yield* Fiber.join(impatient))._tag, "LockContended")
       yield* Fiber.join(patient)
@@ -409,10 +423,10 @@ describe("hand-over", () => {
       const { provide, sent } = yield* backend()
       const clock = yield* Clock.Clock
       const other: Clock.Clock = Object.assign(Object.create(clock), {})
-      const first = yield* provide(caller([], "5 millis")).pipe(Effect.forkChild(start))
+      const first = yield* provide(caller([], "5 millis")).pipe(Effect.forkChild(immediately))
       const second = yield* provide(caller([], 1)).pipe(
         Effect.provideService(Clock.Clock, other),
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("20 millis")
       yield* Fiber.awaitAll([first, second])
@@ -426,7 +440,7 @@ describe("hand-over", () => {
         const other = yield* hold(real, "k", "other")
         const got: Array<{ ownerId: string; token: bigint }> = []
         const fibers = []
-        for (let i = 0; i < 20; i++) fibers.push(yield* provide(caller(got, work)).pipe(Effect.forkChild(start)))
+        for (let i = 0; i < 20; i++) fibers.push(yield* provide(caller(got, work)).pipe(Effect.forkChild(immediately)))
         yield* TestClock.adjust("10 millis")
         yield* other.release
         yield* TestClock.adjust("10 seconds")
@@ -447,7 +461,7 @@ describe("hand-over", () => {
         const other = yield* hold(real, "k", "other")
         const owners: Array<string> = []
         const work = Effect.flatMap(take, ({ ownerId }) => Effect.as(Effect.sleep("30 millis"), owners.push(ownerId)))
-        const callers = yield* many(100, () => Effect.scoped(work)).pipe(provide, Effect.forkChild(start))
+        const callers = yield* many(100, () => Effect.scoped(work)).pipe(provide, Effect.forkChild(immediately))
         yield* TestClock.adjust("10 millis")
         yield* other.release
         // Each grant lets more callers ask. They all must have asked before the time moves on.
@@ -461,8 +475,8 @@ describe("hand-over", () => {
   it.effect("a lease is not handed over to a caller whose wait ends at that moment", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
-      const first = yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(start))
-      const late = yield* provide(caller([], 1, { wait: "20 millis" })).pipe(Effect.exit, Effect.forkChild(start))
+      const first = yield* provide(caller([], "20 millis")).pipe(Effect.forkChild(immediately))
+      const late = yield* provide(caller([], 1, { wait: "20 millis" })).pipe(Effect.exit, Effect.forkChild(immediately))
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(first)
       assert.isTrue(Exit.isFailure(yield* Fiber.join(late)))

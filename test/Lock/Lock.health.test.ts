@@ -3,7 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { DateTime, Duration, Effect, Fiber, Option } from "effect"
 import { Leader, Lock } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
 describe("Lock.health", () => {
   it.effect("health counts holders and waiters, and contention is healthy", () =>
@@ -13,7 +14,7 @@ describe("Lock.health", () => {
       yield* hold(real, "theirs", "other")
       yield* Effect.forEach(
         ["ours", "ours", "theirs"],
-        (key) => Effect.forkChild(provide(Lock.guard(Effect.never, key)), start)
+        (key) => Effect.forkChild(provide(Lock.guard(Effect.never, key)), immediately)
       )
       yield* TestClock.adjust("1 minute")
       const before = sent.length
@@ -28,7 +29,7 @@ describe("Lock.health", () => {
         tryAcquire: (request) => down ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
       }))
       yield* hold(real, "lead", "other")
-      yield* Effect.forkChild(provide(Leader.run("lead", () => Effect.never)), start)
+      yield* Effect.forkChild(provide(Leader.run("lead", () => Effect.never)), immediately)
       yield* TestClock.adjust("10 seconds")
       assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })
       down = true
@@ -43,7 +44,10 @@ describe("Lock.health", () => {
         renew: (request) => down ? Effect.fail(unreachable("renew")) : real.renew(request)
       }))
       const begin = (key: string) =>
-        Effect.forkChild(provide(Effect.exit(Lock.guard(Effect.uninterruptible(Effect.sleep("1 minute")), key))), start)
+        Effect.forkChild(
+          provide(Effect.exit(Lock.guard(Effect.uninterruptible(Effect.sleep("1 minute")), key))),
+          immediately
+        )
       const fiber = yield* begin("k")
       yield* TestClock.adjust("15 seconds")
       assert.deepStrictEqual(yield* provide(Lock.health), { held: 1, waiting: 0 })
@@ -72,7 +76,7 @@ describe("Lock.health", () => {
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) => down ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
       }))
-      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k")), start)
+      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k")), immediately)
       yield* TestClock.adjust("10 seconds")
       const { leases, outage } = yield* Effect.flip(provide(Lock.health))
       assert.deepStrictEqual(leases, [])
@@ -88,7 +92,7 @@ describe("Lock.health", () => {
   it.effect("health ignores an outage once no caller waits", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
-      const caller = yield* Effect.forkChild(Effect.exit(provide(Lock.guard(Effect.void, "k"))), start)
+      const caller = yield* Effect.forkChild(Effect.exit(provide(Lock.guard(Effect.void, "k"))), immediately)
       yield* TestClock.adjust("40 seconds")
       yield* Fiber.join(caller)
       assert.deepStrictEqual(yield* provide(Lock.health), { held: 0, waiting: 0 })

@@ -2,7 +2,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Cause, Clock, Duration, Effect, Exit, Fiber, Option, Random, Schedule, Stream } from "effect"
 import { Lock, type LockBackendError, type LockLost, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { backend, start, steal, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, steal, unreachable } from "../support/stubBackend.ts"
 
 const noJitter = Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0, nextIntUnsafe: () => 0 })
 
@@ -17,7 +18,7 @@ describe("renewal", () => {
   it.effect("a lease is renewed every third of its ttl for an hour, until it is released", () =>
     Effect.gen(function*() {
       const { count, holder, provide } = yield* backend()
-      const fiber = yield* Effect.never.pipe(Lock.guard("k"), noJitter, provide, Effect.forkChild(start))
+      const fiber = yield* Effect.never.pipe(Lock.guard("k"), noJitter, provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("1 hour")
       assert.isUndefined(fiber.pollUnsafe())
       assert.strictEqual(count("renew"), 360)
@@ -31,7 +32,7 @@ describe("renewal", () => {
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       for (let i = 0; i < 20; i++) {
-        yield* Effect.never.pipe(Lock.guard(`k${i}`), provide, Random.withSeed(`s${i}`), Effect.forkChild(start))
+        yield* Effect.never.pipe(Lock.guard(`k${i}`), provide, Random.withSeed(`s${i}`), Effect.forkChild(immediately))
       }
       yield* TestClock.adjust("10 seconds")
       const times = new Set(sent.filter((each) => each.verb === "renew").map((each) => each.at))
@@ -58,7 +59,7 @@ describe("renewal", () => {
         Lock.guard("k", { ttl: "3 seconds", maxHold: "1 minute" }),
         Effect.exit,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("59 seconds")
       assert.isUndefined(fiber.pollUnsafe())
@@ -74,7 +75,7 @@ describe("renewal", () => {
       }))
       yield* Effect.scoped(Effect.gen(function*() {
         const lease = yield* withLock("k", { ttl: "30 seconds" })
-        const states = yield* Stream.runCollect(lease.changes).pipe(Effect.forkChild(start))
+        const states = yield* Stream.runCollect(lease.changes).pipe(Effect.forkChild(immediately))
         down = true
         yield* TestClock.adjust("25 seconds")
         assert.strictEqual(yield* lease.state, "InJeopardy")
@@ -97,7 +98,7 @@ describe("renewal", () => {
         yield* TestClock.adjust("10 seconds")
         const all = yield* Effect.all([lease.renew, lease.renew, lease.ensure("20 seconds")], {
           concurrency: "unbounded"
-        }).pipe(Effect.forkChild(start))
+        }).pipe(Effect.forkChild(immediately))
         yield* TestClock.adjust("1 second")
         yield* Fiber.join(all)
         assert.strictEqual(count("renew"), 1)
@@ -146,7 +147,7 @@ describe("renewal", () => {
       for (const [maxHold, cause] of causes) {
         const lease = yield* provide(withLock(maxHold, { renewEvery: false, maxHold }))
         yield* TestClock.adjust("2 seconds")
-        const ensuring = yield* Effect.forkChild(Effect.flip(lease.ensure("28 seconds")), start)
+        const ensuring = yield* Effect.forkChild(Effect.flip(lease.ensure("28 seconds")), immediately)
         yield* TestClock.adjust("2 seconds")
         assert.include((yield* Fiber.join(ensuring)).message, cause)
       }
@@ -164,7 +165,7 @@ describe("loss", () => {
           Lock.guard("k", { ttl: "10 seconds" }),
           Effect.exit,
           provide,
-          Effect.forkChild(start)
+          Effect.forkChild(immediately)
         )
         yield* TestClock.adjust("9499 millis")
         assert.isUndefined(fiber.pollUnsafe())
@@ -182,7 +183,7 @@ describe("loss", () => {
   it.effect("the cause of LockLost is the last backend error", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ renew: () => Effect.fail(unreachable("renew")) }))
-      const fiber = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, provide, Effect.forkChild(start))
+      const fiber = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("30 seconds")
       const lost = lostOf(yield* Fiber.join(fiber))
       assert.strictEqual((lost.cause as LockBackendError).reason._tag, "Unreachable")
@@ -191,13 +192,13 @@ describe("loss", () => {
   it.effect("a renewal reports Taken or Gone, and the new holder's lock is not released", () =>
     Effect.gen(function*() {
       const { holder, provide, real } = yield* backend()
-      const fiber = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, provide, Effect.forkChild(start))
+      const fiber = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, provide, Effect.forkChild(immediately))
       yield* steal(real, "k")
       yield* TestClock.adjust("10 seconds")
       assert.strictEqual(lostOf(yield* Fiber.join(fiber)).reason, "Taken")
       assert.strictEqual(yield* holder("k"), "thief")
 
-      const gone = yield* Effect.never.pipe(Lock.guard("k2"), Effect.exit, provide, Effect.forkChild(start))
+      const gone = yield* Effect.never.pipe(Lock.guard("k2"), Effect.exit, provide, Effect.forkChild(immediately))
       const ownerId = (yield* holder("k2"))!
       assert.strictEqual(yield* Lock.break("k2", ownerId, { now: true }).pipe(provide), "Broken")
       yield* TestClock.adjust("10 seconds")
@@ -220,7 +221,7 @@ describe("loss", () => {
           })
       }))
       const work = Effect.never.pipe(Lock.guard("k"), Effect.exit, provide, Effect.provideService(Clock.Clock, pausing))
-      const fiber = yield* Effect.forkChild(work, start)
+      const fiber = yield* Effect.forkChild(work, immediately)
       yield* TestClock.adjust("10 seconds")
       assert.strictEqual(lostOf(yield* Fiber.join(fiber)).reason, "Expired")
     }))
@@ -233,7 +234,7 @@ describe("loss", () => {
       const fiber = yield* Effect.scoped(Effect.flatMap(
         withLock("k", { ttl: "10 seconds", renewEvery: false }),
         (lease) => lease.remaining
-      )).pipe(provide, Effect.forkChild(start))
+      )).pipe(provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("2 seconds")
       assert.strictEqual(Duration.toMillis(yield* Fiber.join(fiber)), 7500)
     }))
@@ -251,7 +252,7 @@ describe("loss", () => {
       } as const
       const fiber = yield* Effect.scoped(Effect.flatMap(withLock("k", options), (lease) => lease.remaining)).pipe(
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("3300 millis")
       assert.strictEqual(Duration.toMillis(yield* Fiber.join(fiber)), 8000)
@@ -268,7 +269,7 @@ describe("loss", () => {
       const fiber = yield* Effect.scoped(withLock("k", { ...options, wait: 0 })).pipe(
         Effect.flip,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("5 seconds")
       assert.strictEqual((yield* Fiber.join(fiber))._tag, "LockContended")
@@ -292,7 +293,7 @@ describe("loss", () => {
         safetyMargin: "2 seconds",
         renewEvery: "2 seconds"
       } as const
-      const fiber = yield* Effect.scoped(withLock("k", options)).pipe(provide, Effect.forkChild(start))
+      const fiber = yield* Effect.scoped(withLock("k", options)).pipe(provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("5 seconds")
       const lease = yield* Fiber.join(fiber)
       const acquires = sent.filter((each) => each.verb === "acquire")
@@ -309,7 +310,7 @@ describe("loss", () => {
       yield* Effect.scoped(Effect.gen(function*() {
         const lease = yield* withLock("k", { ttl: "10 seconds", renewEvery: false })
         yield* TestClock.adjust("8 seconds")
-        const renewal = yield* Effect.forkChild(Effect.exit(lease.renew), start)
+        const renewal = yield* Effect.forkChild(Effect.exit(lease.renew), immediately)
         yield* TestClock.adjust("1500 millis")
         assert.strictEqual(yield* lease.state, "Lost")
         yield* TestClock.adjust("5 seconds")
@@ -332,7 +333,7 @@ describe("loss", () => {
         currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + slept
       }
       yield* Effect.gen(function*() {
-        const guarded = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, Effect.forkChild(start))
+        const guarded = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, Effect.forkChild(immediately))
         const lease = yield* withLock("k2")
         yield* TestClock.adjust("1 second")
         slept = 60_000
@@ -382,10 +383,10 @@ describe("loss", () => {
         Lock.guard("k", { ttl: "10 seconds", renewEvery: false }),
         Effect.exit,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("10 seconds")
-      const next = yield* Effect.never.pipe(Lock.guard("k"), provide, Effect.forkChild(start))
+      const next = yield* Effect.never.pipe(Lock.guard("k"), provide, Effect.forkChild(immediately))
       const owner = yield* holder("k")
       assert.isDefined(owner)
       yield* TestClock.adjust("5 seconds")
@@ -406,7 +407,7 @@ describe("loss", () => {
           Lock.guard("k", { ttl: "3 seconds", renewEvery: false }),
           Effect.exit,
           provide,
-          Effect.forkChild(start)
+          Effect.forkChild(immediately)
         )
       const slow = yield* run(Effect.andThen(Effect.sleep("5 seconds"), Effect.sync(() => log.push("rolled back"))))
       yield* TestClock.adjust("8 seconds")
@@ -427,10 +428,10 @@ describe("loss", () => {
         yield* Effect.sleep("10 seconds")
         return Duration.toMillis(yield* lease.remaining)
       })
-      const blind = yield* Effect.scoped(scopedWork).pipe(provide, Effect.forkChild(start))
+      const blind = yield* Effect.scoped(scopedWork).pipe(provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("10 seconds")
       assert.strictEqual(yield* Fiber.join(blind), 0)
-      const strict = yield* Lock.scoped(scopedWork).pipe(Effect.exit, provide, Effect.forkChild(start))
+      const strict = yield* Lock.scoped(scopedWork).pipe(Effect.exit, provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("3 seconds")
       assert.strictEqual(lostOf(yield* Fiber.join(strict)).reason, "Expired")
     }))
@@ -444,7 +445,7 @@ describe("loss", () => {
         const inner = Effect.andThen(withLock("k", { ttl: "3 seconds", renewEvery: false }), Effect.sleep("5 seconds"))
         yield* Effect.scoped(inner)
         return "done"
-      })).pipe(provide, Effect.forkChild(start))
+      })).pipe(provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("5 seconds")
       assert.strictEqual(yield* Fiber.join(fiber), "done")
     }))
@@ -456,7 +457,7 @@ describe("release", () => {
       const { count, holder, provide } = yield* backend()
       yield* Effect.scoped(Effect.gen(function*() {
         const lease = yield* withLock("k")
-        const running = yield* lease.guard(Effect.never).pipe(Effect.exit, Effect.forkChild(start))
+        const running = yield* lease.guard(Effect.never).pipe(Effect.exit, Effect.forkChild(immediately))
         yield* lease.release
         yield* lease.release
         assert.isUndefined(yield* holder("k"))
@@ -494,10 +495,10 @@ describe("release", () => {
           })
       }))
       yield* TestClock.adjust(0)
-      const fiber = yield* Effect.never.pipe(Lock.guard("k"), provide, Effect.forkChild(start))
+      const fiber = yield* Effect.never.pipe(Lock.guard("k"), provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("10 seconds")
       assert.isTrue(renewing)
-      const interrupt = yield* Effect.forkChild(Fiber.interrupt(fiber), start)
+      const interrupt = yield* Effect.forkChild(Fiber.interrupt(fiber), immediately)
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(interrupt)
       assert.strictEqual(sent.at(-1)?.verb, "release")
@@ -509,7 +510,7 @@ describe("release", () => {
       const flaky = yield* backend((real) => ({
         release: (request) => failures-- > 0 ? Effect.fail(unreachable("release")) : real.release(request)
       }))
-      const one = yield* Effect.void.pipe(Lock.guard("k"), flaky.provide, Effect.forkChild(start))
+      const one = yield* Effect.void.pipe(Lock.guard("k"), flaky.provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(one)
       assert.isUndefined(yield* flaky.holder("k"))
@@ -518,7 +519,7 @@ describe("release", () => {
       const two = yield* Effect.void.pipe(
         Lock.guard("k", { ttl: "12 seconds" }),
         hanging.provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("6 seconds") // 2 × operationTimeout
       yield* Fiber.join(two)
@@ -527,11 +528,11 @@ describe("release", () => {
   it.effect("the next local caller gets the lock even if the release is never answered", () =>
     Effect.gen(function*() {
       const { provide, real } = yield* backend(() => ({ release: () => Effect.never }))
-      const first = yield* Effect.void.pipe(Lock.guard("k"), provide, Effect.forkChild(start))
+      const first = yield* Effect.void.pipe(Lock.guard("k"), provide, Effect.forkChild(immediately))
       const second = yield* Effect.succeed("served").pipe(
         Lock.guard("k", { schedule: Schedule.spaced("1 second") }),
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("1 minute")
       yield* Fiber.join(first)

@@ -4,7 +4,8 @@ import { Duration, Effect, Exit, Fiber, Logger, Option, type Scope } from "effec
 import { type Lease, Lock, LockBackend, LockContended, type LockOptions, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { backend, start, steal } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, steal } from "../support/stubBackend.ts"
 
 /** Programs that share a store, as processes share a server. */
 const programs = (count: number) =>
@@ -87,7 +88,7 @@ describe("the locks of all keys", () => {
             })
         ).pipe(Lock.guardAll(keys))
       const callers = Array.from({ length: 40 }, (_, index) => (index % 2 === 0 ? a! : b!).on(work(orders[index % 4]!)))
-      const all = yield* Effect.forkChild(Effect.all(callers, { concurrency: "unbounded" }), start)
+      const all = yield* Effect.forkChild(Effect.all(callers, { concurrency: "unbounded" }), immediately)
       yield* TestClock.adjust("1 minute")
       yield* Fiber.join(all)
       assert.deepStrictEqual(taken, new Map([["x", 30], ["y", 30], ["z", 30]]))
@@ -113,13 +114,13 @@ describe("the locks of all keys", () => {
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       yield* a!.on(withLock("b"))
-      const first = yield* Effect.forkChild(a!.on(Lock.guard(Effect.sleep("300 millis"), "a")), start)
+      const first = yield* Effect.forkChild(a!.on(Lock.guard(Effect.sleep("300 millis"), "a")), immediately)
       const caller = yield* Effect.forkChild(
         Effect.scoped(Effect.gen(function*() {
           const exit = yield* Effect.exit(Lock.withLocks(["c", "b", "a"], { wait: "1 second" }))
           return { exit, currentLeases: yield* Lock.inspect("a") }
         })).pipe(b!.on),
-        start
+        immediately
       )
       yield* TestClock.adjust("500 millis")
       yield* Fiber.join(first)
@@ -136,7 +137,7 @@ describe("the locks of all keys", () => {
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)
       yield* a!.on(withLock("c"))
-      const caller = yield* Effect.forkChild(Effect.scoped(Lock.withLocks(["a", "b", "c"])).pipe(b!.on), start)
+      const caller = yield* Effect.forkChild(Effect.scoped(Lock.withLocks(["a", "b", "c"])).pipe(b!.on), immediately)
       yield* TestClock.adjust("100 millis")
       assert.lengthOf(yield* b!.holders("b"), 1)
       yield* Fiber.interrupt(caller)
@@ -151,7 +152,7 @@ describe("the locks of all keys", () => {
       }
       for (const [name, way] of Object.entries(ways)) {
         const [a] = yield* programs(1)
-        const caller = yield* Effect.forkChild(Effect.flip(way.pipe(a!.on)), start)
+        const caller = yield* Effect.forkChild(Effect.flip(way.pipe(a!.on)), immediately)
         yield* TestClock.adjust("1 second")
         yield* steal(a!.service, "b")
         yield* TestClock.adjust("30 seconds")
@@ -164,7 +165,7 @@ describe("the locks of all keys", () => {
     Effect.gen(function*() {
       const { count, provide, real } = yield* backend()
       const work = Effect.onInterrupt(Effect.never, () => Effect.sleep("15 seconds"))
-      const caller = yield* Effect.forkChild(Effect.flip(provide(Lock.guardAll(work, ["a", "b", "c"]))), start)
+      const caller = yield* Effect.forkChild(Effect.flip(provide(Lock.guardAll(work, ["a", "b", "c"]))), immediately)
       for (const key of ["b", "a"]) {
         yield* steal(real, key)
         yield* TestClock.adjust("10 seconds")
@@ -179,7 +180,10 @@ describe("the locks of all keys", () => {
     Effect.gen(function*() {
       const { provide, real } = yield* backend()
       const other = yield* steal(real, "b")
-      const caller = yield* Effect.forkChild(Effect.flip(provide(Lock.guardAll(Effect.die("ran"), ["a", "b"]))), start)
+      const caller = yield* Effect.forkChild(
+        Effect.flip(provide(Lock.guardAll(Effect.die("ran"), ["a", "b"]))),
+        immediately
+      )
       yield* steal(real, "a")
       yield* TestClock.adjust("10 seconds")
       yield* other.release
@@ -241,7 +245,7 @@ describe("the lock of any key", () => {
         Effect.forEach(Array.from({ length: 60 }), (_, index) => call.pipe(all[index % 3]!.on), {
           concurrency: "unbounded"
         }),
-        start
+        immediately
       )
       yield* TestClock.adjust("2 minutes")
       yield* Fiber.join(callers)
@@ -255,7 +259,7 @@ describe("the lock of any key", () => {
       const options: LockOptions = { wait: "2500 millis" }
       const caller = yield* Effect.forkChild(
         Effect.flip(Effect.scoped(Lock.withLockOfAny(["a", "b"], options))).pipe(b!.on),
-        start
+        immediately
       )
       yield* TestClock.adjust("2400 millis")
       assert.isUndefined(caller.pollUnsafe())
@@ -273,14 +277,14 @@ describe("the lock of any key", () => {
       const all = ["a", "b"]
       const any = Lock.withLockOfAny(all)
       for (const again of [Lock.guardAll(Effect.scoped(any), all), Effect.andThen(Lock.withLocks(all), any)]) {
-        const caller = yield* Effect.forkChild(Effect.flip(Effect.scoped(a!.on(again))), start)
+        const caller = yield* Effect.forkChild(Effect.flip(Effect.scoped(a!.on(again))), immediately)
         yield* TestClock.adjust(0)
         const exit = caller.pollUnsafe()
         assert.deepInclude(exit?._tag === "Success" ? exit.value : {}, { _tag: "LockContended", reason: "Self" })
       }
       // One that somebody else holds will be free.
-      const other = yield* Effect.forkChild(b!.on(Lock.guard(Effect.sleep("3 seconds"), "b")), start)
-      const caller = yield* Effect.forkChild(a!.on(Lock.guard(Effect.scoped(any), "a")), start)
+      const other = yield* Effect.forkChild(b!.on(Lock.guard(Effect.sleep("3 seconds"), "b")), immediately)
+      const caller = yield* Effect.forkChild(a!.on(Lock.guard(Effect.scoped(any), "a")), immediately)
       yield* TestClock.adjust("5 seconds")
       yield* Fiber.join(other)
       assert.strictEqual((yield* Fiber.join(caller)).key, "b")

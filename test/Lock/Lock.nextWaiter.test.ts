@@ -3,7 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { Lock } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { backend, type Service, start, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, type Service, unreachable } from "../support/stubBackend.ts"
 
 const answerAfter = 100
 
@@ -18,8 +19,8 @@ const slowAnswers = (ordered: boolean | undefined) => (real: Service): Partial<S
 
 /** A holder that finishes after a second, and a waiter behind it. */
 const two = Effect.gen(function*() {
-  const first = yield* Effect.sleep("1 second").pipe(Lock.guard("k"), Effect.forkDetach(start))
-  const second = yield* Effect.succeed("served").pipe(Lock.guard("k"), Effect.forkDetach(start))
+  const first = yield* Effect.sleep("1 second").pipe(Lock.guard("k"), Effect.forkDetach(immediately))
+  const second = yield* Effect.succeed("served").pipe(Lock.guard("k"), Effect.forkDetach(immediately))
   return [first, second] as const
 })
 
@@ -76,7 +77,7 @@ describe("the next local waiter", () => {
         capabilities: { ...real.capabilities, ordered: true },
         release: () => Effect.delay(Effect.fail(unreachable("release")), answerAfter)
       }))
-      yield* provide(Effect.sleep("1 second").pipe(Lock.guard("k"), Effect.forkDetach(start)))
+      yield* provide(Effect.sleep("1 second").pipe(Lock.guard("k"), Effect.forkDetach(immediately)))
       yield* TestClock.adjust(1050)
       const error = yield* provide(Effect.flip(Lock.guard(Effect.void, "k", { wait: 0 })))
       assert.deepInclude({ ...error }, { _tag: "LockContended", reason: "WaitOver" })

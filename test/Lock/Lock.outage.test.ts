@@ -14,7 +14,8 @@ import {
 } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
 const tags = (error: { readonly _tag: string }): string =>
   error instanceof LockBackendError ? error.reason._tag : error._tag
@@ -30,7 +31,7 @@ describe("outage", () => {
             (reply) => lose-- > 0 ? Effect.fail(unreachable("acquire")) : Effect.succeed(reply)
           )
       }))
-      const fiber = yield* Effect.scoped(withLock("k")).pipe(provide, Effect.forkChild(start))
+      const fiber = yield* Effect.scoped(withLock("k")).pipe(provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(fiber)
       const acquires = sent.filter((each) => each.verb === "acquire")
@@ -48,7 +49,7 @@ describe("outage", () => {
       const call = Effect.scoped(withLock("k", { wait: "4 seconds" })).pipe(
         Effect.flip,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       const refused = yield* call
       yield* TestClock.adjust("1 second")
@@ -76,9 +77,9 @@ describe("outage", () => {
           const waiter = yield* Effect.asVoid<unknown, unknown, LockBackend>(take).pipe(
             Effect.provideService(LockDefaults, { ttl: "4 seconds", operationTimeout: 1300, safetyMargin }),
             provide,
-            Effect.forkChild(start)
+            Effect.forkChild(immediately)
           )
-          yield* Effect.forkChild(Fiber.interrupt(waiter), start)
+          yield* Effect.forkChild(Fiber.interrupt(waiter), immediately)
           yield* TestClock.adjust(2 * 1300)
           assert.isDefined(waiter.pollUnsafe())
           assert.strictEqual(count("release"), 1)
@@ -107,11 +108,11 @@ describe("outage", () => {
                 20
               )
           }))
-          const writer = Lock.guard(Effect.sleep(100), "k").pipe(Effect.ignore, provide, Effect.forkChild(start))
+          const writer = Lock.guard(Effect.sleep(100), "k").pipe(Effect.ignore, provide, Effect.forkChild(immediately))
           yield* Effect.all([writer, writer])
           const behind = yield* Effect.exit<unknown, { readonly _tag: string }, LockBackend>(call).pipe(
             provide,
-            Effect.forkChild(start)
+            Effect.forkChild(immediately)
           )
           yield* TestClock.adjust("2 minutes")
           const exit = yield* Fiber.join(behind)
@@ -141,7 +142,7 @@ describe("outage", () => {
         const fiber = yield* Effect.scoped(withLock("k", { outageBudget: "2 seconds" })).pipe(
           Effect.flip,
           provide,
-          Effect.forkChild(start)
+          Effect.forkChild(immediately)
         )
         yield* TestClock.adjust("3 seconds")
         assert.strictEqual(yield* Fiber.join(fiber), first)
@@ -155,7 +156,7 @@ describe("outage", () => {
       const fiber = yield* Effect.scoped(withLock("k", { outageBudget: "20 seconds" })).pipe(
         Effect.flip,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("19 seconds")
       assert.isUndefined(fiber.pollUnsafe())
@@ -168,7 +169,7 @@ describe("outage", () => {
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.uninterruptible(Effect.never) }))
       const fiber = yield* Effect.scoped(withLockIfAvailable("k", { ttl: "9 seconds", operationTimeout: "2 seconds" }))
-        .pipe(Effect.flip, provide, Effect.forkChild(start))
+        .pipe(Effect.flip, provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("2 seconds")
       assert.strictEqual(tags(yield* Fiber.join(fiber)), "TimedOut")
     }))
@@ -206,7 +207,7 @@ describe("outage", () => {
             return Effect.fail(new LockBackendError({ backend: "test", operation: "acquire", key: "k", reason }))
           })
       }))
-      const fiber = yield* Effect.scoped(withLock("k")).pipe(provide, Effect.forkChild(start))
+      const fiber = yield* Effect.scoped(withLock("k")).pipe(provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("7 seconds")
       yield* Fiber.join(fiber)
       assert.deepStrictEqual(sent.filter((each) => each.verb === "acquire").map((each) => each.at), [0, 7000])
@@ -225,7 +226,7 @@ describe("outage", () => {
       const options = { ttl: "30 seconds", safetyMargin: "1 second" } as const
       const holders = yield* Effect.forEach(
         Array.from({ length: 50 }, (_, n) => Lock.guard(Effect.sleep("40 seconds"), `k${n}`, options)),
-        (holder) => holder.pipe(Effect.isSuccess, provide, Effect.forkChild(start))
+        (holder) => holder.pipe(Effect.isSuccess, provide, Effect.forkChild(immediately))
       )
       yield* TestClock.adjust("28800 millis")
       isBusy = false
@@ -241,12 +242,12 @@ describe("outage", () => {
         tryAcquire: (request) => down ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
       }))
       const options = { wait: "5 seconds", outageBudget: "1 minute" } as const
-      const one = yield* Effect.scoped(withLock("k", options)).pipe(Effect.flip, provide, Effect.forkChild(start))
+      const one = yield* Effect.scoped(withLock("k", options)).pipe(Effect.flip, provide, Effect.forkChild(immediately))
       yield* TestClock.adjust("6 seconds")
       assert.strictEqual(tags(yield* Fiber.join(one)), "Unreachable")
       down = false
       yield* hold(real, "k", "other")
-      const two = yield* Effect.scoped(withLock("k", options)).pipe(Effect.flip, provide, Effect.forkChild(start))
+      const two = yield* Effect.scoped(withLock("k", options)).pipe(Effect.flip, provide, Effect.forkChild(immediately))
       down = true
       yield* TestClock.adjust("6 seconds")
       assert.strictEqual(tags(yield* Fiber.join(two)), "LockContended")
@@ -262,7 +263,7 @@ describe("outage", () => {
           yield* Effect.scoped(withLock("k", { wait, outageBudget: "20 seconds" })).pipe(
             Effect.match({ onSuccess: () => "acquired", onFailure: tags }),
             provide,
-            Effect.forkChild(start)
+            Effect.forkChild(immediately)
           )
         )
       }
@@ -284,7 +285,7 @@ describe("outage", () => {
       const fiber = yield* Clock.currentTimeMillis.pipe(
         Lock.guard("k", { outageBudget: "1 hour" }),
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("30 minutes")
       down = false
@@ -299,9 +300,9 @@ describe("giving up", () => {
       const { holder, provide, sent } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.tap(real.tryAcquire(request), () => Effect.sleep("1 second"))
       }))
-      const fiber = yield* Effect.never.pipe(Lock.guard("k"), provide, Effect.forkChild(start))
+      const fiber = yield* Effect.never.pipe(Lock.guard("k"), provide, Effect.forkChild(immediately))
       assert.isDefined(yield* holder("k"))
-      const interrupt = yield* Effect.forkChild(Fiber.interrupt(fiber), start)
+      const interrupt = yield* Effect.forkChild(Fiber.interrupt(fiber), immediately)
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(interrupt)
       assert.isUndefined(yield* holder("k"))
@@ -312,8 +313,12 @@ describe("giving up", () => {
     Effect.gen(function*() {
       const hang = () => Effect.uninterruptible(Effect.never)
       const { provide } = yield* backend(() => ({ tryAcquire: hang, release: hang }))
-      const fiber = yield* Effect.never.pipe(Lock.guard("k", { ttl: "20 seconds" }), provide, Effect.forkChild(start))
-      const interrupt = yield* Effect.forkChild(Fiber.interrupt(fiber), start)
+      const fiber = yield* Effect.never.pipe(
+        Lock.guard("k", { ttl: "20 seconds" }),
+        provide,
+        Effect.forkChild(immediately)
+      )
+      const interrupt = yield* Effect.forkChild(Fiber.interrupt(fiber), immediately)
       yield* TestClock.adjust("10 seconds")
       yield* Fiber.join(interrupt)
       assert.isTrue(Exit.hasInterrupts(yield* Fiber.await(fiber)))
@@ -334,7 +339,7 @@ describe("giving up", () => {
       const fiber = yield* Effect.scoped(withLock("k", { wait: "1 second" })).pipe(
         Effect.flip,
         provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("2 seconds")
       yield* Fiber.join(fiber)
@@ -377,8 +382,8 @@ describe("a backend whose layer closes first", () => {
       )
       const [service, guarded, waiting] = yield* Effect.gen(function*() {
         const service = yield* LockBackend
-        const guarded = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, Effect.forkDetach(start))
-        const waiting = yield* Effect.void.pipe(Lock.guard("k"), Effect.flip, Effect.forkDetach(start))
+        const guarded = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, Effect.forkDetach(immediately))
+        const waiting = yield* Effect.void.pipe(Lock.guard("k"), Effect.flip, Effect.forkDetach(immediately))
         return [service, guarded, waiting] as const
       }).pipe(Effect.provide(layer))
       const lost = Option.getOrThrow(Exit.findErrorOption(yield* Fiber.join(guarded))) as LockLost
@@ -397,7 +402,7 @@ describe("a backend whose layer closes first", () => {
       const waiting = yield* Effect.void.pipe(
         Lock.guard("k", { schedule: Schedule.spaced("1 hour") }),
         Effect.flip,
-        Effect.forkDetach(start)
+        Effect.forkDetach(immediately)
       ).pipe(Effect.provide(Memory.layer({ store })))
       assert.strictEqual(tags(yield* Fiber.join(waiting)), "Misconfigured")
     }))

@@ -4,7 +4,8 @@ import { Clock, Duration, Effect, Exit, Fiber, Logger, Option, References, Scope
 import { Lock, LockBackend, LockBackendError, type LockOptions, Permits, Throttled, Unauthorized } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { backend, type Service, start, steal, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, type Service, steal, unreachable } from "../support/stubBackend.ts"
 
 type ReleaseRequest = Parameters<Service["release"]>[0]
 
@@ -40,7 +41,7 @@ const setUp = Effect.fnUntraced(function*(replace: (real: Service) => Partial<Se
       Effect.provideService(LockBackend, service),
       Effect.provideService(Logger.CurrentLoggers, new Set([logger])),
       Effect.provideService(References.MinimumLogLevel, "Debug"),
-      Effect.forkChild(start)
+      Effect.forkChild(immediately)
     )
   /** Runs a call, which must have returned after two timeouts. */
   const run = Effect.fnUntraced(function*<A, E>(call: Effect.Effect<A, E, LockBackend>) {
@@ -402,7 +403,10 @@ describe("a server's Retry-After for a renewal", () => {
               (now) => times.push(now) === 1 ? throttledFor(Duration.millis(asked)) : real.renew(request)
             )
         }))
-        const holder = yield* Lock.guard(Effect.sleep(options.ttl), "k", options).pipe(provide, Effect.forkChild(start))
+        const holder = yield* Lock.guard(Effect.sleep(options.ttl), "k", options).pipe(
+          provide,
+          Effect.forkChild(immediately)
+        )
         yield* TestClock.adjust(options.ttl)
         yield* Fiber.join(holder)
         assert.closeTo(times[1]!, retryAt(times[0]!), 2)

@@ -5,10 +5,11 @@ import { Job, Lock, LockBackend, type LockContended, type LockOptions, type Wait
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { builtIn } from "../../src/LockOptions.ts"
+import { immediately } from "../support/immediately.ts"
 import { log, many, timed } from "../support/pooledBackend.ts"
-import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
-const fork = Effect.forkChild(start)
+const fork = Effect.forkChild(immediately)
 
 const every = (seconds: number): LockOptions => ({ schedule: Schedule.spaced(Duration.seconds(seconds)) })
 /** 1, 2, 4, 8, 16 and 32 seconds, and then a minute each time. */

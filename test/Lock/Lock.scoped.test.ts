@@ -6,8 +6,9 @@ import { Deferred, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
 import { Job, Leader, Lock, type LockBackend, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, hold, start, steal } from "../support/stubBackend.ts"
+import { backend, hold, steal } from "../support/stubBackend.ts"
 
 type Work = Effect.Effect<unknown, unknown, LockBackend>
 
@@ -17,7 +18,7 @@ const afterSteal = (work: Work) =>
     const { provide, real } = yield* backend()
     yield* hold(real, "taken", "another")
     const { lines, result } = yield* logged(Effect.gen(function*() {
-      const fiber = yield* Effect.forkChild(provide(work), start)
+      const fiber = yield* Effect.forkChild(provide(work), immediately)
       yield* TestClock.adjust("1 second")
       yield* steal(real, "k")
       yield* TestClock.adjust("1 minute")
@@ -70,11 +71,11 @@ describe("the loss of a lease in Lock.scoped", () => {
         yield* lease.release
       })
       const program = Effect.gen(function*() {
-        const fiber = yield* Effect.forkChild(Lock.detached(worker), start)
+        const fiber = yield* Effect.forkChild(Lock.detached(worker), immediately)
         assert.isTrue(Option.isNone(yield* Lock.current("k")))
         yield* Lock.guard(Fiber.join(fiber), "k")
       })
-      const fiber = yield* Effect.forkChild(provide(Lock.scoped(program)), start)
+      const fiber = yield* Effect.forkChild(provide(Lock.scoped(program)), immediately)
       yield* TestClock.adjust("2 seconds")
       yield* Fiber.join(fiber)
     }))

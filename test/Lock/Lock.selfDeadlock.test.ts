@@ -5,8 +5,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, type Scope } from "effect"
 import { Flight, type Lease, Lock, type LockBackend, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, hold, start } from "../support/stubBackend.ts"
+import { backend, hold } from "../support/stubBackend.ts"
 
 type Program = Effect.Effect<unknown, unknown, LockBackend | Scope.Scope>
 
@@ -20,7 +21,7 @@ const after = (seconds: number, program: Program) =>
         onSuccess: () => "succeeded",
         onFailure: (error) => (error as { readonly reason: string }).reason
       })
-      const fiber = yield* Effect.forkChild(ended, start)
+      const fiber = yield* Effect.forkChild(ended, immediately)
       yield* TestClock.adjust(`${seconds} seconds`)
       return yield* fiber.pollUnsafe() ?? Effect.as(Fiber.interrupt(fiber), "waits")
     }))
@@ -115,7 +116,7 @@ describe("the warning of a caller that waits for itself", () => {
         Effect.andThen(withLock("k", { maxHold: "1 hour" }), Effect.scoped(withLock("k"))),
         Effect.andThen(withLock("k"), withLock("taken")),
         Effect.all([
-          Effect.forkScoped(permits.withPermits(2)(Effect.never), start),
+          Effect.forkScoped(permits.withPermits(2)(Effect.never), immediately),
           permits.takeScoped(1),
           permits.takeScoped(1)
         ]),

@@ -12,7 +12,8 @@ import { holderOf } from "../../src/backends/redlock/holder.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
 import { waiterOf } from "../../src/Status.ts"
 import { MemoryRecords } from "../support/backends/memoryRecords.ts"
-import { backend, type Service, start } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, type Service } from "../support/stubBackend.ts"
 
 const { none, some } = Option
 const hour = { ttl: "1 hour" } as const
@@ -24,7 +25,7 @@ const lineOn = (service: Service) => on(service)(Effect.map(Lock.status("k"), St
 const caller = (
   service: Service,
   guard: (self: Effect.Effect<never>) => Effect.Effect<unknown, unknown, LockBackend>
-) => Effect.tap(Effect.forkScoped(on(service)(guard(Effect.never)), start), TestClock.adjust(0))
+) => Effect.tap(Effect.forkScoped(on(service)(guard(Effect.never)), immediately), TestClock.adjust(0))
 
 const permits = (count: number, limit: number) => Permits.make("k", limit, hour).withPermits(count)
 
@@ -113,7 +114,7 @@ describe("a status", () => {
     Effect.gen(function*() {
       const { service } = yield* backend()
       const guard = Lock.guard("k", { ...hour, handOver: "1 second" })
-      const first = yield* Effect.forkScoped(on(service)(guard(Effect.sleep(100))), start)
+      const first = yield* Effect.forkScoped(on(service)(guard(Effect.sleep(100))), immediately)
       yield* Effect.replicateEffect(caller(service, guard), 2)
       assert.strictEqual(yield* lineOn(service), "held; 2 callers wait in this process")
       yield* Effect.andThen(TestClock.adjust(100), Fiber.join(first))
@@ -222,7 +223,7 @@ describe("a status", () => {
         ).pipe(Effect.provideService(Own, service), Effect.map((messages) => [...new Set(messages)]))
       assert.lengthOf(yield* errorsOf(""), 1)
       yield* inject({ _tag: "Hang" })
-      const hanging = yield* Effect.forkChild(errorsOf("k"), start)
+      const hanging = yield* Effect.forkChild(errorsOf("k"), immediately)
       yield* TestClock.adjust("1 minute")
       assert.lengthOf(yield* Fiber.join(hanging), 1)
     }))

@@ -13,7 +13,8 @@ import {
 } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { backend, hold, start, steal, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, hold, steal, unreachable } from "../support/stubBackend.ts"
 
 const recorder = () => {
   const spans: Array<Tracer.NativeSpan> = []
@@ -62,7 +63,7 @@ describe("the telemetry of the modules built on locks", () => {
       const traced = recorder()
       const caller = Lock.guard(Effect.sleep("1 milli"), "k", { handOver: "250 millis" })
       const all = Effect.all([caller, caller, caller], { concurrency: "unbounded" })
-      const fiber = yield* Effect.forkChild(all.pipe(provide, traced.provide), start)
+      const fiber = yield* Effect.forkChild(all.pipe(provide, traced.provide), immediately)
       yield* TestClock.adjust("10 millis")
       yield* Fiber.join(fiber)
       const holds = traced.spans.filter(({ name }) => name === "Lock.hold")
@@ -76,12 +77,15 @@ describe("the telemetry of the modules built on locks", () => {
       const held = Effect.forEach(["a", "b"], (key) => withLock(key))
       const any = (wait: Duration.Input) => Effect.exit(Effect.scoped(Lock.withLockOfAny(["a", "b"], { wait })))
       const both = Effect.scoped(Effect.andThen(held, Effect.raceFirst(any("5 seconds"), Effect.sleep("10 seconds"))))
-      const fiber = yield* Effect.forkChild(provide(both), start)
+      const fiber = yield* Effect.forkChild(provide(both), immediately)
       yield* TestClock.adjust("10 seconds")
       yield* Fiber.join(fiber)
       const contended = Effect.map(measured("effect_lock.contended"), ({ WaitOver }) => WaitOver)
       assert.strictEqual(yield* contended, 1)
-      const served = yield* Effect.forkChild(provide(Effect.scoped(held).pipe(Effect.andThen(any("5 seconds")))), start)
+      const served = yield* Effect.forkChild(
+        provide(Effect.scoped(held).pipe(Effect.andThen(any("5 seconds")))),
+        immediately
+      )
       assert.isTrue(Exit.isSuccess((yield* Fiber.join(served)) as Exit.Exit<unknown, unknown>))
       assert.strictEqual(yield* contended, 1)
     }).pipe(freshMetrics))
@@ -94,7 +98,7 @@ describe("the telemetry of the modules built on locks", () => {
       yield* job(Effect.void)
       yield* job(Effect.die(new Error("no")))
       yield* job(job(Effect.void))
-      const overruns = yield* Effect.forkChild(job(Effect.never), start)
+      const overruns = yield* Effect.forkChild(job(Effect.never), immediately)
       yield* TestClock.adjust("1 minute")
       yield* Fiber.join(overruns)
       assert.deepStrictEqual(yield* measured("effect_lock.job.run.duration"), { "": 2, defect: 1, JobOverran: 1 })
@@ -131,7 +135,7 @@ describe("the telemetry of the modules built on locks", () => {
       const machine = (work: Effect.Effect<unknown, unknown, LockBackend>) =>
         Effect.flatMap(
           Memory.make({ store }),
-          (service) => Effect.forkChild(Effect.provideService(work, LockBackend, service), start)
+          (service) => Effect.forkChild(Effect.provideService(work, LockBackend, service), immediately)
         )
       const waits = Lock.guard(Effect.void, "lead")
       const leads = Leader.run("lead", () => Effect.never)
@@ -156,7 +160,7 @@ describe("the telemetry of the modules built on locks", () => {
 const observed = <A, E, R>(effect: Effect.Effect<A, E, R>, duration: Duration.Input) =>
   Effect.gen(function*() {
     const traced = recorder()
-    const fiber = yield* effect.pipe(traced.provide, Effect.forkChild(start))
+    const fiber = yield* effect.pipe(traced.provide, Effect.forkChild(immediately))
     yield* TestClock.adjust(duration)
     const exit = yield* Fiber.await(fiber)
     const parentOf = ({ parent }: Tracer.NativeSpan) => {
@@ -236,7 +240,7 @@ describe("spans", () => {
       }))
       const { of, spans } = yield* observed(
         Effect.andThen(
-          Effect.forkDetach(Effect.delay(steal(real, "k"), "15 seconds"), start),
+          Effect.forkDetach(Effect.delay(steal(real, "k"), "15 seconds"), immediately),
           Lock.guard(Effect.never, "k")
         )
           .pipe(provide),
@@ -267,7 +271,7 @@ describe("spans", () => {
       const { provide, store } = yield* backend()
       const work = Effect.sleep("1 minute")
       const other = Effect.provideService(LockBackend, yield* Memory.make({ store }))
-      const holder = yield* Effect.forkChild(observed(Lock.guard(work, "k").pipe(provide), "2 minutes"), start)
+      const holder = yield* Effect.forkChild(observed(Lock.guard(work, "k").pipe(provide), "2 minutes"), immediately)
       const here = observed(Lock.guard(Effect.void, "k").pipe(provide), "0 seconds")
       const there = observed(Lock.guard(Effect.void, "k").pipe(other), "0 seconds")
       const waiters = yield* Effect.all([here, there], { concurrency: "unbounded" })
@@ -324,8 +328,8 @@ describe("metrics", () => {
         metric("lease.count", { "effect_lock.state": "jeopardy" })
       ])
       yield* Effect.gen(function*() {
-        const holder = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, Effect.forkChild(start))
-        const waiter = yield* Effect.never.pipe(Lock.guard("k"), Effect.forkChild(start))
+        const holder = yield* Effect.never.pipe(Lock.guard("k"), Effect.exit, Effect.forkChild(immediately))
+        const waiter = yield* Effect.never.pipe(Lock.guard("k"), Effect.forkChild(immediately))
         assert.deepStrictEqual(yield* leases, [[1], [0]])
         assert.deepStrictEqual(yield* metric("waiter.count"), [1])
         yield* Fiber.interrupt(waiter)
@@ -363,7 +367,7 @@ describe("metrics", () => {
       const hold = Lock.guard(Effect.never, "k")
       const begin = Effect.gen(function*() {
         const { provide } = yield* backend()
-        return yield* Effect.forEach([hold, hold], (each) => Effect.forkChild(provide(each), start))
+        return yield* Effect.forEach([hold, hold], (each) => Effect.forkChild(provide(each), immediately))
       })
       const [[first], [second, waiter], [third]] = [yield* begin, yield* begin, yield* begin]
       assert.deepStrictEqual([yield* held, yield* metric("waiter.count")], [[3], [3]])
@@ -424,7 +428,7 @@ describe("log lines", () => {
         Effect.exit,
         provide,
         log.provide,
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("1 minute")
       yield* Fiber.join(fiber)
@@ -457,7 +461,7 @@ describe("log lines", () => {
       const callers = Effect.forEach(["a", "b", "a"], (key) => Lock.guard(Effect.void, key), {
         concurrency: "unbounded"
       })
-      const fiber = yield* Effect.forkChild(callers.pipe(provide, log.provide), start)
+      const fiber = yield* Effect.forkChild(callers.pipe(provide, log.provide), immediately)
       yield* TestClock.adjust("20 seconds")
       assert.lengthOf(log.lines, 1)
       assert.match(log.lines[0]!, outageBegins)
@@ -472,11 +476,11 @@ describe("log lines", () => {
   it.effect("the end of an outage gives its length, from the first request without an answer", () =>
     Effect.gen(function*() {
       const log = listening()
-      const back = yield* Effect.forkChild(Effect.sleep("14 seconds"), start)
+      const back = yield* Effect.forkChild(Effect.sleep("14 seconds"), immediately)
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) => Effect.andThen(Fiber.await(back), real.tryAcquire(request))
       }))
-      const fiber = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide, log.provide), start)
+      const fiber = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide, log.provide), immediately)
       yield* TestClock.adjust("20 seconds")
       yield* Fiber.join(fiber)
       assert.strictEqual(log.lines.at(-1), "Info: memory is reachable again, after it failed for 14s")
@@ -493,7 +497,7 @@ describe("log lines", () => {
             return silence ? Effect.delay(Effect.fail(unreachable("acquire")), silence) : real.tryAcquire(request)
           })
       }))
-      const fiber = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide, log.provide), start)
+      const fiber = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide, log.provide), immediately)
       yield* TestClock.adjust("20 seconds")
       yield* Fiber.join(fiber)
       assert.match(log.lines.at(-1)!, /^Info: memory is reachable again, after it failed for 7s/)
@@ -507,7 +511,7 @@ describe("log lines", () => {
         tryAcquire: (request) => down ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
       }))
       const work = Lock.guard(Effect.void, "k").pipe(provide, log.provide)
-      yield* Effect.forkChild(Effect.exit(work), start)
+      yield* Effect.forkChild(Effect.exit(work), immediately)
       yield* TestClock.adjust("1 hour")
       down = false
       yield* work
@@ -523,7 +527,7 @@ describe("log lines", () => {
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) => isBusy ? Effect.fail(busy) : real.tryAcquire(request)
       }))
-      const fiber = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide, log.provide), start)
+      const fiber = yield* Effect.forkChild(Lock.guard(Effect.void, "k").pipe(provide, log.provide), immediately)
       yield* TestClock.adjust("20 seconds")
       isBusy = false
       yield* TestClock.adjust("5 seconds")
@@ -539,7 +543,7 @@ describe("log lines", () => {
       const log = listening()
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
       const job = Job.guard(Effect.void, "k", { atMostFor: "1 minute" })
-      const fiber = yield* Effect.forkChild(Effect.exit(job).pipe(provide, log.provide), start)
+      const fiber = yield* Effect.forkChild(Effect.exit(job).pipe(provide, log.provide), immediately)
       yield* TestClock.adjust("1 minute")
       yield* Fiber.join(fiber)
       assert.lengthOf(log.lines, 1)
@@ -555,7 +559,7 @@ describe("log lines", () => {
       const waiters = ["ours", "ours", "theirs"].map((key) => Lock.guard(Effect.void, key))
       const all = yield* Effect.forkChild(
         Effect.all([ours, ...waiters], { concurrency: "unbounded" }).pipe(provide, log.provide),
-        start
+        immediately
       )
       yield* TestClock.adjust("29 seconds")
       assert.deepStrictEqual(log.lines, [])
@@ -584,10 +588,10 @@ describe("log lines", () => {
         Scope.provide(scope),
         provide,
         Effect.provide(Logger.layer([logger])),
-        Effect.forkChild(start)
+        Effect.forkChild(immediately)
       )
       yield* Fiber.join(fiber)
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), start)
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("10 seconds")
       yield* Fiber.join(closing)
       assert.isAbove(sent.filter((each) => each.verb === "release").length, 1)

@@ -5,8 +5,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Option } from "effect"
 import { isLockError, Job, Lock, type LockBackend } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, start, steal } from "../support/stubBackend.ts"
+import { backend, steal } from "../support/stubBackend.ts"
 
 /** Work that notes its signal, and ends when the test says so. */
 const stubborn = () => {
@@ -25,8 +26,8 @@ describe("Lock.tryPromise", () => {
       const { provide } = yield* backend()
       const { end, reason, work } = stubborn()
       const tryIt = provide(Lock.guardIfAvailable(Effect.void, "k"))
-      const fiber = yield* Effect.forkChild(provide(Lock.guard(work, "k")), start)
-      for (let i = 0; i < 2; i++) yield* Effect.forkChild(Fiber.interrupt(fiber), start)
+      const fiber = yield* Effect.forkChild(provide(Lock.guard(work, "k")), immediately)
+      for (let i = 0; i < 2; i++) yield* Effect.forkChild(Fiber.interrupt(fiber), immediately)
       yield* TestClock.adjust("5 minutes")
       const meanwhile = yield* tryIt
       end()
@@ -62,7 +63,7 @@ describe("Lock.tryPromise", () => {
       Effect.gen(function*() {
         const { provide, real } = yield* backend()
         const { end, reason, work } = stubborn()
-        const fiber = yield* Effect.forkChild(Effect.flip(provide(around(work))), start)
+        const fiber = yield* Effect.forkChild(Effect.flip(provide(around(work))), immediately)
         yield* TestClock.adjust("1 second")
         if (tag === "LockLost") yield* steal(real, "k")
         yield* TestClock.adjust("1 minute")
@@ -78,7 +79,7 @@ describe("Lock.tryPromise", () => {
       const linesAfter = (errorOf: (reason: unknown) => unknown) =>
         logged(Effect.gen(function*() {
           const { fail, reason, work } = stubborn()
-          const fiber = yield* Effect.forkChild(work, start)
+          const fiber = yield* Effect.forkChild(work, immediately)
           fiber.interruptUnsafe()
           fail(errorOf(reason()))
           assert.isTrue(Exit.hasInterrupts(yield* Fiber.await(fiber)))
@@ -136,7 +137,7 @@ describe("Lock.tryPromise", () => {
       const woken = yield* Deferred.make<void>()
       const other = yield* Effect.forkChild(
         provide(Effect.andThen(Deferred.await(woken), Lock.guard(Effect.succeed("served"), "k"))),
-        start
+        immediately
       )
       yield* provide(Lock.guard(Lock.tryPromise(async () => Deferred.doneUnsafe(woken, Exit.void)), "k"))
       assert.strictEqual(yield* Fiber.join(other), "served")

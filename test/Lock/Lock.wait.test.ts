@@ -3,10 +3,11 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { Lock, type LockBackend, type LockOptions, Permits } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { log, many, pooled, timed } from "../support/pooledBackend.ts"
-import { hold, start } from "../support/stubBackend.ts"
+import { hold } from "../support/stubBackend.ts"
 
-const fork = Effect.forkChild(start)
+const fork = Effect.forkChild(immediately)
 const work = Effect.sleep("1 second")
 
 const ways: Readonly<Record<string, (options: LockOptions) => Effect.Effect<unknown, { _tag: string }, LockBackend>>> =

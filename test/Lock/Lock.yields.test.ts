@@ -5,7 +5,8 @@ import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { MaxOpsBeforeYield } from "effect/Scheduler"
 import { TestClock } from "effect/testing"
-import { hold, start } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { hold } from "../support/stubBackend.ts"
 
 /** The numbers of steps between yields at which `run` takes any virtual time. */
 const late = <E, R>(run: (yielding: typeof identity, steps: number) => Effect.Effect<void, E, R>) =>
@@ -15,7 +16,7 @@ const late = <E, R>(run: (yielding: typeof identity, steps: number) => Effect.Ef
       const since = yield* Clock.currentTimeMillis
       const yielding: typeof identity = Effect.provideService(MaxOpsBeforeYield, steps)
       const timed = Effect.andThen(run(yielding, steps), Clock.currentTimeMillis)
-      const fiber = yield* Effect.forkChild(timed, start)
+      const fiber = yield* Effect.forkChild(timed, immediately)
       for (let yields = 0; yields < 500 && fiber.pollUnsafe() === undefined; yields++) yield* Effect.yieldNow
       yield* TestClock.adjust("2 hours")
       if ((yield* Fiber.join(fiber)) > since) late.push(steps)
@@ -35,7 +36,7 @@ describe("a fiber that yields at any step", () => {
           const acquire = (key: string) =>
             Effect.forkChild(
               Effect.exit(Lock.guard(Effect.never, key)).pipe(Effect.provideService(LockBackend, backend)),
-              start
+              immediately
             )
           const callers = yield* Effect.forEach(["a", "a", "a", "b"], acquire)
           yield* yielding(Scope.close(scope, Exit.void))
@@ -64,7 +65,7 @@ describe("a fiber that yields at any step", () => {
           const acquisition = Effect.scoped(withLock("k", { schedule: Schedule.spaced("1 hour") }))
           const waiter = yield* Effect.forkChild(
             yielding(Effect.provideService(acquisition, LockBackend, notifying)),
-            start
+            immediately
           )
           for (let yields = 0; yields < maxYields; yields++) yield* Effect.yieldNow
           yield* other.release

@@ -5,7 +5,8 @@ import { Lock, LockBackend, type LockOptions, Once } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { KeyValueStore } from "effect/persistence"
 import { TestClock } from "effect/testing"
-import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
 const processes = (count: number) =>
   Effect.gen(function*() {
@@ -28,7 +29,9 @@ describe("Once.run", () => {
           })
       }
       const fibers = []
-      for (const on of yield* processes(30)) fibers.push(yield* Effect.forkChild(on(Once.run("schema", step)), start))
+      for (const on of yield* processes(30)) {
+        fibers.push(yield* Effect.forkChild(on(Once.run("schema", step)), immediately))
+      }
       for (let i = 0; i < 100; i++) yield* TestClock.adjust("500 millis")
       const outcomes = yield* Effect.forEach(fibers, Fiber.join)
       assert.strictEqual(works, 1)
@@ -44,9 +47,12 @@ describe("Once.run", () => {
         done: Effect.sync(() => Option.fromUndefinedOr(by)),
         work: () => Effect.andThen(Effect.sleep("20 seconds"), Effect.sync(() => by = name))
       })
-      const first = yield* Effect.forkChild(Effect.exit(a!(Once.run("schema", step("a"), { ttl: "9 seconds" }))), start)
+      const first = yield* Effect.forkChild(
+        Effect.exit(a!(Once.run("schema", step("a"), { ttl: "9 seconds" }))),
+        immediately
+      )
       yield* TestClock.adjust("100 millis")
-      const second = yield* Effect.forkChild(b!(Once.run("schema", step("b"), { ttl: "9 seconds" })), start)
+      const second = yield* Effect.forkChild(b!(Once.run("schema", step("b"), { ttl: "9 seconds" })), immediately)
       const [holder] = yield* a!(Lock.inspect("schema"))
       yield* a!(Lock.break("schema", holder!.ownerId))
       for (let i = 0; i < 80; i++) yield* TestClock.adjust("500 millis")
@@ -97,7 +103,7 @@ describe("Once.marks", () => {
     Effect.gen(function*() {
       const [on] = yield* processes(1)
       const { step } = Once.marks(yield* store, { fingerprint: "3", ifFailed: "stop" })
-      const working = yield* Effect.forkChild(on!(Once.run("schema", step("schema", () => Effect.never))), start)
+      const working = yield* Effect.forkChild(on!(Once.run("schema", step("schema", () => Effect.never))), immediately)
       yield* Fiber.interrupt(working)
       assert.strictEqual((yield* on!(Once.run("schema", step("schema", () => Effect.void))))._tag, "Done")
     }))
@@ -111,7 +117,7 @@ describe("a waiter of Once.run", () => {
       const held = yield* hold(stub.real, "schema", "another")
       const result = Effect.map(Clock.currentTimeMillis, (now) => now < 3000 ? Option.none() : Option.some("v2"))
       const step = { done: Effect.flatMap(result, done ?? Effect.succeed), work: () => Effect.succeed("own") }
-      const fiber = yield* Effect.forkChild(stub.provide(Once.run("schema", step, options)), start)
+      const fiber = yield* Effect.forkChild(stub.provide(Once.run("schema", step, options)), immediately)
       return { ...stub, fiber, held }
     })
   type Done = Effect.Effect<Option.Option<string>, string>

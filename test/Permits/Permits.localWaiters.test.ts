@@ -3,11 +3,12 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Schedule } from "effect"
 import { Lock, LockBackendError, Permits } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { traces } from "../support/interruptions.ts"
 import { log, many, pooled, timed } from "../support/pooledBackend.ts"
-import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
-const fork = Effect.forkChild(start)
+const fork = Effect.forkChild(immediately)
 
 /** Notes who began when. */
 const starts = () => {

@@ -5,11 +5,12 @@ import { Holder, Lock, LockBackend, LockDefaults, Permits, withLock } from "effe
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { instanceOf } from "../../src/testing/simulation/ProcessBackend.ts"
+import { immediately } from "../support/immediately.ts"
 import { traces } from "../support/interruptions.ts"
 import { sized } from "../support/size.ts"
-import { backend, hold, type Service, start, unreachable } from "../support/stubBackend.ts"
+import { backend, hold, type Service, unreachable } from "../support/stubBackend.ts"
 
-const fork = Effect.forkChild(start)
+const fork = Effect.forkChild(immediately)
 const on = (service: Service) => Effect.provideService(LockBackend, service)
 const all = <A, E, R>(count: number, each: (index: number) => Effect.Effect<A, E, R>) =>
   Effect.forEach(Array.from({ length: count }, (_, index) => index), each, { concurrency: "unbounded" })

@@ -6,9 +6,9 @@ import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Exit, Fiber, Option, Schedule, Scope, Stream } from "effect"
 import { Lock, LockBackend, LockBackendError, LockDefaults, LockLost, Unreachable, withLock } from "effect-lock"
 import { backends, isMissing, type Make, type Service } from "../support/everyBackend.ts"
+import { immediately } from "../support/immediately.ts"
 
 const inSherlock = new Set(["file", "redis", "etcd", "memcached", "kubernetes"])
-const start = { startImmediately: true } as const
 
 const budget = Duration.minutes(1)
 const patient = { ttl: "10 minutes", operationTimeout: "1 minute" } as const
@@ -302,7 +302,7 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
           assert.deepStrictEqual([key, sent, yield* owners(b, "k")], ["k", 2, []])
           // This one gives up right after the lost reply.
           sent = 0
-          const caller = yield* Effect.forkChild(Effect.scoped(on(lossy, withLock("gone", patient))), start)
+          const caller = yield* Effect.forkChild(Effect.scoped(on(lossy, withLock("gone", patient))), immediately)
           yield* Effect.suspend(() => sent > 0 ? Effect.void : Effect.fail("not yet")).pipe(
             Effect.retry(Schedule.spaced("5 millis"))
           )

@@ -5,7 +5,8 @@ import { Fence, Job, Leader, type Lease, type LockLost, withLock } from "effect-
 import * as MemoryLock from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { conditionalStore, type Way } from "../support/conditionalStore.ts"
-import { backend, start } from "../support/stubBackend.ts"
+import { immediately } from "../support/immediately.ts"
+import { backend } from "../support/stubBackend.ts"
 import { leaseWith } from "./leases.ts"
 
 /** A backend, a register, and an effect that claims the register with a later token. */
@@ -75,7 +76,7 @@ describe("a refused fencing token", () => {
           )
           return yield* Effect.forever(Effect.andThen(act, Effect.sleep("100 millis")))
         })
-      const running = yield* Effect.forkChild(on(Leader.run("k", body, { away: "1 second" })), start)
+      const running = yield* Effect.forkChild(on(Leader.run("k", body, { away: "1 second" })), immediately)
       yield* Effect.repeat(TestClock.adjust("100 millis"), { times: 9 })
       assert.lengthOf(terms, 1)
       const before = acts
@@ -107,7 +108,7 @@ describe("a refused fencing token", () => {
           )
           return yield* Effect.fail(yield* Schema.decodeUnknownEffect(codec)(encoded))
         })
-      const running = yield* Effect.forkChild(on(Leader.run("k", body)), start)
+      const running = yield* Effect.forkChild(on(Leader.run("k", body)), immediately)
       yield* TestClock.adjust("1 second")
       assert.strictEqual(yield* Fiber.join(running), "led")
       assert.strictEqual(new Set(terms).size, 2)
@@ -136,7 +137,7 @@ describe("a refused fencing token", () => {
         }))
         return yield* Effect.forever(Effect.andThen(Effect.exit(lead), Effect.sleep("100 millis")))
       })
-      const running = yield* Effect.forkChild(on(Effect.scoped(stand)), start)
+      const running = yield* Effect.forkChild(on(Effect.scoped(stand)), immediately)
       yield* Effect.repeat(TestClock.adjust("100 millis"), { times: 600 })
       assert.isAbove(terms.length, 3)
       assert.isBelow(terms.length, 12, "the leader backs off")
@@ -188,11 +189,14 @@ describe("a fence", () => {
             yield* note("has written")
           }))
         }))),
-        start
+        immediately
       )
       yield* TestClock.adjust(0)
       assert.deepStrictEqual(done, ["writes"])
-      const claiming = yield* Effect.forkChild(Effect.andThen(register.claim("k", later()), note("claimed")), start)
+      const claiming = yield* Effect.forkChild(
+        Effect.andThen(register.claim("k", later()), note("claimed")),
+        immediately
+      )
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(writing)
       yield* Fiber.join(claiming)
@@ -217,7 +221,7 @@ describe("a fence in a store with conditional writes", () => {
   const increment = (value: number) => Effect.succeed(value + 1)
   /** Runs `self` while enough virtual time passes for the fence's retries. */
   const withRetries = <A, E, R>(self: Effect.Effect<A, E, R>) =>
-    Effect.forkChild(self, start).pipe(Effect.tap(() => TestClock.adjust("1 minute")), Effect.flatMap(Fiber.join))
+    Effect.forkChild(self, immediately).pipe(Effect.tap(() => TestClock.adjust("1 minute")), Effect.flatMap(Fiber.join))
 
   const ways: Readonly<Record<string, ReadonlyArray<Way>>> = {
     "the write is done, its reply is lost, and the retry of the client is refused": [[true, false]],
@@ -261,7 +265,7 @@ describe("a fence in a store with conditional writes", () => {
           const { store } = conditionalStore(Array.from({ length: 100 }, (): Way => [false, answer]))
           const claiming = yield* Effect.forkChild(
             Effect.exit(Fence.conditional(store).claim(yield* leaseWith(1n))),
-            start
+            immediately
           )
           yield* TestClock.adjust("1 minute")
           const exit = yield* Fiber.join(claiming)

@@ -5,8 +5,8 @@
 import { Effect, Exit, Fiber, Scheduler, Scope } from "effect"
 import { LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
+import { immediately } from "./immediately.ts"
 import { sized } from "./size.ts"
-import { start } from "./stubBackend.ts"
 
 export interface World {
   readonly store: Memory.Store
@@ -92,7 +92,7 @@ export const interruptAtEveryYield = (
         const fiber = yield* program(each).pipe(
           Effect.provideService(LockBackend, each.service),
           Effect.provideService(Scheduler.MaxOpsBeforeYield, n),
-          Effect.forkDetach(start)
+          Effect.forkDetach(immediately)
         )
         for (let i = 0; i < k && fiber.pollUnsafe() === undefined; i++) yield* Effect.yieldNow
         const ended = fiber.pollUnsafe() !== undefined

@@ -3,6 +3,7 @@ import { Duration, Effect, Layer, Option } from "effect"
 import { LockBackend, LockBackendError, Unreachable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { immediately } from "./immediately.ts"
 
 export type Service = LockBackend["Service"]
 export type Verb = "acquire" | "renew" | "release"
@@ -86,4 +87,5 @@ export const hold = (real: Service, key: string, ownerId: string, ttl = 3_600_00
     }
   })
 
-export const start = { startImmediately: true } as const
+/** The former name of `immediately`. It can go once no branch imports it. */
+export const start = immediately

@@ -12,7 +12,8 @@ import type { AddressInfo } from "node:net"
 import { endpoints, openTelemetry } from "../../../examples/telemetry/observed.ts"
 import { definitions } from "../../../src/internal/contract/metrics.ts"
 import { start } from "../../support/children.ts"
-import { start as inBackground, unreachable } from "../../support/stubBackend.ts"
+import { immediately } from "../../support/immediately.ts"
+import { unreachable } from "../../support/stubBackend.ts"
 
 const get = (url: string) =>
   Effect.promise(async () => {
@@ -82,7 +83,7 @@ describe("a scrape by Prometheus", () => {
         Effect.gen(function*() {
           // The locks live on virtual time, and are scraped in ours.
           const patient = { ttl: "1 minute", outageBudget: "5 minutes" } as const
-          const holder = yield* Effect.forkChild(Lock.guard(Effect.never, "held", patient), inBackground)
+          const holder = yield* Effect.forkChild(Lock.guard(Effect.never, "held", patient), immediately)
           const read = Effect.gen(function*() {
             const value = yield* scrape(address)
             return {
@@ -98,7 +99,7 @@ describe("a scrape by Prometheus", () => {
           yield* TestClock.adjust("12 seconds")
           assert.deepStrictEqual(yield* read, well)
           down = true
-          const waiter = yield* Effect.forkChild(Lock.guard(Effect.void, "wanted", patient), inBackground)
+          const waiter = yield* Effect.forkChild(Lock.guard(Effect.void, "wanted", patient), immediately)
           yield* TestClock.adjust("30 seconds")
           // Nothing was confirmed since the grant, 42 seconds ago.
           assert.deepStrictEqual(yield* read, { ...well, held: 0, inJeopardy: 1, waiting: 1, ready: 503 })

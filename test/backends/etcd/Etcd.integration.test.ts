@@ -39,6 +39,7 @@ import {
   leases,
   sendToEtcd
 } from "../../support/backends/etcdLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
@@ -54,7 +55,6 @@ const endpoints = [url]
 
 let names = 0
 const fresh = () => `t${++names}`
-const now = { startImmediately: true } as const
 
 /** A request that is never answered. The test clock moves on to its timeout. */
 const unanswered = Effect.andThen(Effect.forkDetach(TestClock.adjust(maxRequestTimeout)), Effect.never)
@@ -298,7 +298,7 @@ describe.skipIf(!installed)("etcd", () => {
       const lease = yield* withLock("k", { ttl: "10 minutes", renewEvery: 100 }).pipe(
         Effect.provideService(LockBackend, service)
       )
-      const work = yield* Effect.forkChild(Effect.flip(lease.guard(Effect.never)), now)
+      const work = yield* Effect.forkChild(Effect.flip(lease.guard(Effect.never)), immediately)
       const broken = yield* Lock.break("k", lease.ownerId, { now: true }).pipe(
         Effect.provideService(LockBackend, other.service)
       )
@@ -567,7 +567,7 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       )
       const { handle } = grantOf(yield* a.tryAcquire("a"))
       yield* b.tryAcquire("b", { willWait: true })
-      const wakeUp = yield* Effect.forkChild(b.service.awaitTurn!({ key: "k", ownerId: "b" }), now)
+      const wakeUp = yield* Effect.forkChild(b.service.awaitTurn!({ key: "k", ownerId: "b" }), immediately)
       return {
         a,
         b,
@@ -630,7 +630,7 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       const wait = b.service.awaitTurn!({ key: "k", ownerId: "b" })
       const open = Effect.sync(proxy.connections)
 
-      const broken = yield* Effect.forkChild(Effect.flip(wait), now)
+      const broken = yield* Effect.forkChild(Effect.flip(wait), immediately)
       // One connection is kept for requests, one carries the watch.
       yield* eventually("a watch", Effect.sync(() => b.paths.includes("watch")), (is) => is)
       // It may still be connecting.
@@ -638,7 +638,10 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       yield* eventually("its end", reset, (hasEnded) => hasEnded)
       assert.strictEqual(reasonOf(yield* Fiber.join(broken)), "Unreachable")
 
-      const quitting = yield* Effect.forkChild(Effect.forEach([1, 2, 3, 4], () => wait, { concurrency: 4 }), now)
+      const quitting = yield* Effect.forkChild(
+        Effect.forEach([1, 2, 3, 4], () => wait, { concurrency: 4 }),
+        immediately
+      )
       yield* eventually("four watches", open, (count) => count >= 4)
       b.sent()
       yield* Fiber.interrupt(quitting)
@@ -648,7 +651,7 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
         (count) => count <= 4
       )
       const before = yield* open
-      const wakeUp = yield* Effect.forkChild(wait, now)
+      const wakeUp = yield* Effect.forkChild(wait, immediately)
       yield* eventually("another watch", Effect.sync(() => b.paths.includes("watch")), (is) => is)
       yield* a.release("a", handle)
       yield* Fiber.join(wakeUp)
@@ -669,7 +672,7 @@ describe.skipIf(!installed)("callers of etcd that are interrupted", () => {
             Effect.scoped(withLock(`k${position % 20}`, { ttl: "10 minutes", operationTimeout: "1 minute" })).pipe(
               Effect.provideService(LockBackend, service)
             ),
-            now
+            immediately
           )
           yield* Effect.sleep(position / 10)
           yield* Fiber.interrupt(caller)

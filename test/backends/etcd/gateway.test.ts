@@ -9,8 +9,7 @@ import * as Gateway from "../../../src/backends/etcd/gateway.ts"
 import * as Requests from "../../../src/backends/etcd/requests.ts"
 import { awaitTurn } from "../../../src/backends/etcd/watch.ts"
 import { eventually } from "../../support/backends/etcdLocks.ts"
-
-const now = { startImmediately: true } as const
+import { immediately } from "../../support/immediately.ts"
 
 type Play = (member: string, path: string) => Effect.Effect<Response | "hangs">
 
@@ -54,7 +53,7 @@ describe("a request to a cluster", () => {
       ) {
         const { gateway, sent } = scriptedGateway(() => Effect.succeed("hangs"))
         const from = yield* Clock.currentTimeMillis
-        const fiber = yield* Effect.forkChild(Effect.flip(sendRequest(gateway, budget)), now)
+        const fiber = yield* Effect.forkChild(Effect.flip(sendRequest(gateway, budget)), immediately)
         yield* TestClock.adjust(budget)
         assert.strictEqual((yield* Fiber.join(fiber))._tag, "TimedOut")
         assert.deepStrictEqual(sent.map(([at, member]) => [at - from, member]), attempts.map((each) => [...each]))
@@ -64,7 +63,7 @@ describe("a request to a cluster", () => {
   it.effect("a timeout reports how long a member was given, and not the rest of the budget", () =>
     Effect.gen(function*() {
       const { gateway } = scriptedGateway(() => Effect.succeed("hangs"))
-      const fiber = yield* Effect.forkChild(Effect.flip(sendRequest(gateway, 3200)), now)
+      const fiber = yield* Effect.forkChild(Effect.flip(sendRequest(gateway, 3200)), immediately)
       yield* TestClock.adjust(3200)
       assert.propertyVal(yield* Fiber.join(fiber), "detail", "no answer from c within 1s")
     }))
@@ -82,7 +81,7 @@ describe("a request to a cluster", () => {
           undefined,
           { user: "u", password: Redacted.make("p") }
         )
-        const fiber = yield* Effect.forkChild(sendRequest(gateway, budget), now)
+        const fiber = yield* Effect.forkChild(sendRequest(gateway, budget), immediately)
         yield* TestClock.adjust(budget)
         yield* Fiber.join(fiber)
         assert.deepStrictEqual(sent.filter(([, , path]) => path === "/v3/auth/authenticate").map(([at]) => at), sentAt)
@@ -96,7 +95,7 @@ describe("a request to a cluster", () => {
         undefined,
         { user: "u", password: Redacted.make("p") }
       )
-      const fiber = yield* Effect.forkChild(sendRequest(gateway, 1500), now)
+      const fiber = yield* Effect.forkChild(sendRequest(gateway, 1500), immediately)
       yield* TestClock.adjust(1500)
       assert.deepStrictEqual(yield* Fiber.join(fiber), { header })
     }))
@@ -104,7 +103,7 @@ describe("a request to a cluster", () => {
   it.effect("later requests go to the member that answered", () =>
     Effect.gen(function*() {
       const { gateway, sent } = scriptedGateway((member) => Effect.succeed(member === "b" ? well.clone() : "hangs"))
-      const fiber = yield* Effect.forkChild(sendRequest(gateway, 3000), now)
+      const fiber = yield* Effect.forkChild(sendRequest(gateway, 3000), immediately)
       yield* TestClock.adjust(1000)
       yield* Fiber.join(fiber)
       yield* sendRequest(gateway, 3000)
@@ -242,7 +241,7 @@ describe("a watch", () => {
       const { gateway, sent } = scriptedGateway((_, path) =>
         Effect.sync(() => path === "/v3/watch" ? openStream() : json(++reads === 1 ? held : { header }))
       )
-      const wakeUp = yield* Effect.forkChild(awaitTurn(gateway, "k"), now)
+      const wakeUp = yield* Effect.forkChild(awaitTurn(gateway, "k"), immediately)
       yield* watching(sent, 1)
       yield* TestClock.adjust(59_999)
       assert.deepStrictEqual(sent.map(([, , path]) => path), ["/v3/kv/range", "/v3/watch"])
@@ -258,7 +257,7 @@ describe("a watch", () => {
         Effect.sync(() => path === "/v3/watch" ? "hangs" : json(held))
       )
       for (const [index, member] of ["a", "b"].entries()) {
-        const wakeUp = yield* Effect.forkChild(Effect.flip(awaitTurn(gateway, "k")), now)
+        const wakeUp = yield* Effect.forkChild(Effect.flip(awaitTurn(gateway, "k")), immediately)
         yield* watching(sent, index + 1)
         yield* TestClock.adjust(1000)
         assert.strictEqual((yield* Fiber.join(wakeUp))._tag, "Unreachable")

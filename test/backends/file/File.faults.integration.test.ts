@@ -18,8 +18,8 @@ import {
   start,
   tokenOf
 } from "../../support/backends/diskLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 
-const now = { startImmediately: true } as const
 const hour = 3_600_000
 
 describe("an attempt that is interrupted", () => {
@@ -62,12 +62,12 @@ describe("an attempt that is interrupted", () => {
         const { inspect, tryAcquire } = yield* open(directory, { fs })
         const key = stuckAt === "rename" ? "new" : "k"
         armed = true
-        const attempt = yield* Effect.forkChild(tryAcquire("a", { key, ttl: hour }), now)
+        const attempt = yield* Effect.forkChild(tryAcquire("a", { key, ttl: hour }), immediately)
         if (stuckAt === "link" || stuckAt === "stat") {
           // A new lock does not reach these calls; the first round creates the lock.
           yield* Effect.raceFirst(Deferred.await(reached), Fiber.await(attempt))
         } else yield* Deferred.await(reached)
-        const interrupting = yield* Effect.forkChild(Fiber.interrupt(attempt), now)
+        const interrupting = yield* Effect.forkChild(Fiber.interrupt(attempt), immediately)
         armed = false
         yield* Deferred.succeed(resume, undefined)
         yield* Fiber.join(interrupting)

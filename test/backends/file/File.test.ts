@@ -35,8 +35,8 @@ import {
   start,
   tokenOf
 } from "../../support/backends/diskLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 
-const now = { startImmediately: true } as const
 const hour = 3_600_000
 const patient = { ttl: "10 minutes", operationTimeout: "2 minutes" } as const
 
@@ -613,7 +613,7 @@ describe("fencing tokens", () => {
       yield* release("a", handle)
       older = (yield* currentRecord(directory)).path
       // The grant waits until the older record is removed: it would become the current one if the newer were deleted.
-      const taking = yield* Effect.forkChild(tryAcquire("b"), now)
+      const taking = yield* Effect.forkChild(tryAcquire("b"), immediately)
       yield* Deferred.await(isReached)
       for (let iteration = 0; iteration < 100; iteration++) yield* Effect.yieldNow
       const answer = taking.pollUnsafe()
@@ -688,9 +688,9 @@ describe("an owner id that was released", () => {
         )
         const { inspect, release, tryAcquire } = yield* open(directory, { fs })
         armed = true
-        const attempt = yield* Effect.forkChild(tryAcquire("a"), now)
+        const attempt = yield* Effect.forkChild(tryAcquire("a"), immediately)
         yield* Deferred.await(reached)
-        const releasing = yield* Effect.forkChild(release("a"), now)
+        const releasing = yield* Effect.forkChild(release("a"), immediately)
         armed = false
         yield* Deferred.succeed(resume, undefined)
         yield* Fiber.join(releasing)
@@ -715,9 +715,9 @@ describe("an owner id that was released", () => {
       const { inspect, release, renew, tryAcquire } = yield* open(directory, { fs })
       const { handle } = grantOf(yield* tryAcquire("a"))
       armed = true
-      const renewal = yield* Effect.forkChild(renew("a", handle), now)
+      const renewal = yield* Effect.forkChild(renew("a", handle), immediately)
       yield* Deferred.await(reached)
-      const releasing = yield* Effect.forkChild(release("a", handle), now)
+      const releasing = yield* Effect.forkChild(release("a", handle), immediately)
       armed = false
       yield* Deferred.succeed(resume, undefined)
       yield* Fiber.join(releasing)
@@ -740,9 +740,9 @@ describe("an owner id that acquires again while it holds", () => {
       const { renew, tryAcquire } = yield* open(yield* start, { fs })
       const { handle } = grantOf(yield* tryAcquire("a"))
       armed = true
-      const again = yield* Effect.forkChild(tryAcquire("a"), now)
+      const again = yield* Effect.forkChild(tryAcquire("a"), immediately)
       yield* Deferred.await(reached)
-      const interrupting = yield* Effect.forkChild(Fiber.interrupt(again), now)
+      const interrupting = yield* Effect.forkChild(Fiber.interrupt(again), immediately)
       armed = false
       yield* Deferred.succeed(resume, undefined)
       yield* Fiber.join(interrupting)
@@ -801,7 +801,7 @@ describe("the layer", () => {
       hangs = true
       yield* release("a", grantOf(yield* tryAcquire("a")).handle)
       yield* release("b", grantOf(yield* tryAcquire("b")).handle)
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), now)
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("4 seconds")
       assert.isUndefined(closing.pollUnsafe())
       yield* TestClock.adjust("1 second")
@@ -821,7 +821,7 @@ describe("the layer", () => {
       const scope = yield* Scope.make()
       const { tryAcquire } = yield* Scope.provide(open(directory, { fs }), scope)
       isOpen = true
-      const trying = yield* Effect.forkChild(tryAcquire("b"), now)
+      const trying = yield* Effect.forkChild(tryAcquire("b"), immediately)
       yield* Deferred.await(reached)
       yield* Scope.close(scope, Exit.void)
       yield* Deferred.succeed(resume, undefined)

@@ -1,8 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber } from "effect"
 import * as OwnerQueue from "../../../src/backends/file/ownerQueue.ts"
-
-const now = { startImmediately: true } as const
+import { immediately } from "../../support/immediately.ts"
 
 /** An operation that logs its beginning and end, and runs until the test ends it. */
 const verbs = () => {
@@ -26,9 +25,9 @@ describe("the queue of an owner id's operations", () => {
       const turns = OwnerQueue.make()
       const { log, verb } = verbs()
       const [first, second, other] = [verb("first"), verb("second"), verb("other")]
-      const a = yield* Effect.forkChild(OwnerQueue.run(turns, "a", first.run), now)
-      const b = yield* Effect.forkChild(OwnerQueue.run(turns, "a", second.run), now)
-      const c = yield* Effect.forkChild(OwnerQueue.run(turns, "b", other.run), now)
+      const a = yield* Effect.forkChild(OwnerQueue.run(turns, "a", first.run), immediately)
+      const b = yield* Effect.forkChild(OwnerQueue.run(turns, "a", second.run), immediately)
+      const c = yield* Effect.forkChild(OwnerQueue.run(turns, "b", other.run), immediately)
       assert.deepStrictEqual(log, ["first begins", "other begins"])
       yield* other.end
       yield* second.end
@@ -50,9 +49,9 @@ describe("the queue of an owner id's operations", () => {
       const turns = OwnerQueue.make()
       const { log, verb } = verbs()
       const [first, second, third] = [verb("first"), verb("second"), verb("third")]
-      const a = yield* Effect.forkChild(OwnerQueue.run(turns, "a", first.run), now)
-      const b = yield* Effect.forkChild(OwnerQueue.run(turns, "a", second.run), now)
-      const c = yield* Effect.forkChild(OwnerQueue.run(turns, "a", third.run), now)
+      const a = yield* Effect.forkChild(OwnerQueue.run(turns, "a", first.run), immediately)
+      const b = yield* Effect.forkChild(OwnerQueue.run(turns, "a", second.run), immediately)
+      const c = yield* Effect.forkChild(OwnerQueue.run(turns, "a", third.run), immediately)
       yield* Fiber.interrupt(b)
       yield* first.end
       yield* third.end
@@ -67,9 +66,9 @@ describe("the queue of an owner id's operations", () => {
       const { log, verb } = verbs()
       const [first, second] = [verb("first"), verb("second")]
       const undo = (answer: string) => Effect.sync(() => log.push(`${answer} is undone`)).pipe(Effect.asVoid)
-      const a = yield* Effect.forkChild(OwnerQueue.run(turns, "a", first.run, undo), now)
-      const b = yield* Effect.forkChild(OwnerQueue.run(turns, "a", second.run, undo), now)
-      const interrupting = yield* Effect.forkChild(Fiber.interrupt(a), now)
+      const a = yield* Effect.forkChild(OwnerQueue.run(turns, "a", first.run, undo), immediately)
+      const b = yield* Effect.forkChild(OwnerQueue.run(turns, "a", second.run, undo), immediately)
+      const interrupting = yield* Effect.forkChild(Fiber.interrupt(a), immediately)
       yield* second.end
       yield* first.end
       yield* Fiber.join(interrupting)
@@ -87,9 +86,9 @@ describe("the queue of an owner id's operations", () => {
       const recordGivenUp = (owner: OwnerQueue.OwnerState) => Effect.sync(() => givenUpFlags.push(owner.givenUp))
       const running = yield* Effect.forkChild(
         OwnerQueue.run(turns, "a", (owner) => Effect.andThen(Deferred.await(end), recordGivenUp(owner))),
-        now
+        immediately
       )
-      const waiting = yield* Effect.forkChild(OwnerQueue.run(turns, "a", recordGivenUp), now)
+      const waiting = yield* Effect.forkChild(OwnerQueue.run(turns, "a", recordGivenUp), immediately)
       OwnerQueue.giveUp(turns, "a")
       OwnerQueue.giveUp(turns, "nobody")
       yield* Deferred.succeed(end, undefined)

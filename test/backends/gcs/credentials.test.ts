@@ -4,14 +4,13 @@ import { TestClock } from "effect/testing"
 import * as Credentials from "../../../src/backends/gcs/credentials.ts"
 import { fromStorage } from "../../../src/backends/gcs/endpoint.ts"
 import { Unreachable } from "../../../src/LockError.ts"
+import { immediately } from "../../support/immediately.ts"
 
 const bearer = (token: string) => ({ authorization: `Bearer ${token}` })
 
 /** Credentials from a source that the test controls. */
 const make = (source: Credentials.Credentials["source"], anew?: Credentials.Credentials["source"]) =>
   Effect.map(Effect.scope, (scope) => Credentials.make(source, scope, anew))
-
-const now = { startImmediately: true } as const
 
 describe("credentials", () => {
   it.effect("headers may be a plain object, and their names are put in lower case", () =>
@@ -34,12 +33,12 @@ describe("credentials", () => {
         Effect.all(Array.from({ length: 100 }, () => Credentials.current(credentials, 1000)), {
           concurrency: "unbounded"
         }),
-        now
+        immediately
       )
       yield* TestClock.adjust(50)
       assert.deepStrictEqual(new Set((yield* Fiber.join(all)).map(({ authorization }) => authorization)).size, 1)
       assert.strictEqual(readings, 1)
-      const later = yield* Effect.forkChild(Credentials.current(credentials, 1000), now)
+      const later = yield* Effect.forkChild(Credentials.current(credentials, 1000), immediately)
       yield* TestClock.adjust(50)
       assert.deepStrictEqual(yield* Fiber.join(later), bearer("2"))
     }))
@@ -55,7 +54,7 @@ describe("credentials", () => {
       const credentials = yield* make(Effect.suspend(() => answers.shift() ?? Effect.never))
       const after = (millis: number) =>
         Effect.gen(function*() {
-          const reading = yield* Effect.forkChild(Credentials.current(credentials, 100), now)
+          const reading = yield* Effect.forkChild(Credentials.current(credentials, 100), immediately)
           yield* TestClock.adjust(millis)
           return yield* Fiber.join(reading)
         })
@@ -72,9 +71,9 @@ describe("credentials", () => {
   it.effect("callers wait for the first credentials, and one that gives up does not stop the read", () =>
     Effect.gen(function*() {
       const credentials = yield* make(Effect.as(Effect.sleep(500), bearer("1")))
-      const first = yield* Effect.forkChild(Credentials.current(credentials, 1000), now)
-      const second = yield* Effect.forkChild(Effect.flip(Credentials.current(credentials, 300)), now)
-      const third = yield* Effect.forkChild(Credentials.current(credentials, 1000), now)
+      const first = yield* Effect.forkChild(Credentials.current(credentials, 1000), immediately)
+      const second = yield* Effect.forkChild(Effect.flip(Credentials.current(credentials, 300)), immediately)
+      const third = yield* Effect.forkChild(Credentials.current(credentials, 1000), immediately)
       yield* TestClock.adjust(200)
       yield* Fiber.interrupt(first)
       yield* TestClock.adjust(100)
@@ -94,7 +93,7 @@ describe("credentials", () => {
         Effect.all(Array.from({ length: 9 }, () => Credentials.refreshAfterRefusal(credentials, first)), {
           concurrency: "unbounded"
         }),
-        now
+        immediately
       )
       yield* TestClock.adjust(50)
       assert.deepStrictEqual(
@@ -106,7 +105,7 @@ describe("credentials", () => {
       assert.deepStrictEqual(yield* Credentials.refreshAfterRefusal(credentials, first), bearer("2"))
       assert.deepStrictEqual(yield* Credentials.refreshAfterRefusal(credentials, bearer("2")), bearer("2"))
       yield* TestClock.adjust(Credentials.minRefreshInterval)
-      const later = yield* Effect.forkChild(Credentials.refreshAfterRefusal(credentials, bearer("2")), now)
+      const later = yield* Effect.forkChild(Credentials.refreshAfterRefusal(credentials, bearer("2")), immediately)
       yield* TestClock.adjust(50)
       assert.deepStrictEqual(yield* Fiber.join(later), bearer("3"))
     }))

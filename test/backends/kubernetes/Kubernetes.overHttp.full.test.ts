@@ -25,14 +25,13 @@ import { rootCertificates } from "node:tls"
 import { inspect as inspectValue } from "node:util"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import { grant, inspect, refused, release, renew, tryAcquire } from "../../support/backends/kubernetesLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { hasKubeApiserver, kubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { sized } from "../../support/size.ts"
 import { testLaws } from "../../support/testLaws.ts"
-
-const now = { startImmediately: true } as const
 
 const makeWith = (client: Layer.Layer<HttpClient.HttpClient>, options: Kubernetes.Options) =>
   Effect.gen(function*() {
@@ -122,7 +121,7 @@ describe("over sockets", () => {
         const backend = yield* makeWith(client, options)
         yield* grant({ backend }, `owner-${name}`)
         yield* refused({ backend }, `waiter-${name}`, { willWait: true })
-        const wakeUp = yield* Effect.forkChild(backend.awaitTurn!({ key: "k", ownerId: `waiter-${name}` }), now)
+        const wakeUp = yield* Effect.forkChild(backend.awaitTurn!({ key: "k", ownerId: `waiter-${name}` }), immediately)
         yield* until(() => server.api.watches === 1, "a watch")
         yield* Fiber.interrupt(wakeUp)
         yield* until(() => server.api.watches === 0, "the end of the watch")

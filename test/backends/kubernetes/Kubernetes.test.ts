@@ -39,18 +39,17 @@ import {
   ttl,
   twoProcesses
 } from "../../support/backends/kubernetesLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { makeClient } from "../../support/servers/kubernetesClient.ts"
 
 hashOnThisThread()
-
-const now = { startImmediately: true } as const
 
 const failure = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
 
 /** Advances the test clock until the effect or fiber ends. */
 const driven = <A, E>(self: Effect.Effect<A, E> | Fiber.Fiber<A, E>) =>
   Effect.gen(function*() {
-    const fiber = Effect.isEffect(self) ? yield* Effect.forkChild(self, now) : self
+    const fiber = Effect.isEffect(self) ? yield* Effect.forkChild(self, immediately) : self
     const deadline = performance.now() + 120_000
     while (fiber.pollUnsafe() === undefined) {
       if (performance.now() > deadline) assert.fail("it never ends")
@@ -384,7 +383,7 @@ describe("a grant", () => {
         between = false
         return { when: "before", delay: "1 second" }
       }
-      const late = yield* Effect.forkChild(tryAcquire(one, "late"), now)
+      const late = yield* Effect.forkChild(tryAcquire(one, "late"), immediately)
       yield* Effect.yieldNow
       while (between) yield* TestClock.adjust(0)
       yield* grant(two, "first")
@@ -434,7 +433,7 @@ describe("a late write", () => {
         const { api, one, two } = yield* twoProcesses
         if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
         one.fault = ({ method }) => method === "GET" ? undefined : { when: "before", delay: "20 seconds" }
-        const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), now)
+        const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
         while (!one.sent.some(({ body }) => body.includes("\"owner\""))) yield* TestClock.adjust(0)
         yield* Fiber.interrupt(attempt)
         one.fault = () => undefined
@@ -454,7 +453,7 @@ describe("a late write", () => {
       yield* refused(one, "owner")
       yield* TestClock.adjust(ttl)
       one.fault = ({ method }) => method === "GET" ? undefined : { when: "before", delay: "5 seconds" }
-      const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), now)
+      const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
       while (!one.sent.some(({ body }) => body.includes("\"owner\""))) yield* TestClock.adjust(0)
       yield* Fiber.interrupt(attempt)
       one.fault = () => undefined
@@ -469,7 +468,7 @@ describe("a late write", () => {
       const { api, one } = yield* twoProcesses
       const { handle } = yield* grant(one, "owner")
       one.fault = () => ({ when: "before", delay: "2 seconds" })
-      const renewal = yield* Effect.forkChild(renew(one, "owner", handle), now)
+      const renewal = yield* Effect.forkChild(renew(one, "owner", handle), immediately)
       while (one.sent.length < 3) yield* TestClock.adjust(0)
       yield* Fiber.interrupt(renewal)
       one.fault = () => undefined
@@ -484,7 +483,7 @@ describe("a late write", () => {
         const { api, one } = yield* twoProcesses
         if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
         one.fault = () => ({ when: "after", delay: "1 second" })
-        const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), now)
+        const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
         while (api.log.at(-1)?.startsWith("get") !== true) yield* TestClock.adjust(0)
         one.fault = () => undefined
         assert.strictEqual(yield* release(one, "owner", undefined, false), "NotHeld")

@@ -14,15 +14,14 @@ import {
   twoProcesses,
   until
 } from "../../support/backends/kubernetesLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
-
-const now = { startImmediately: true } as const
 
 const waiting = (api: FakeApi, process: Process, ownerId = "waiter") =>
   Effect.gen(function*() {
     yield* refused(process, ownerId, { willWait: true })
     process.methods()
-    const fiber = yield* Effect.forkChild(process.backend.awaitTurn!({ key: "k", ownerId }), now)
+    const fiber = yield* Effect.forkChild(process.backend.awaitTurn!({ key: "k", ownerId }), immediately)
     yield* until(() => api.watches > 0, "a watch")
     return fiber
   })
@@ -60,7 +59,7 @@ describe("a watch", () => {
       yield* refused(two, "waiter", { willWait: true })
       yield* release(one, "owner", handle)
       yield* grant(one, "next")
-      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), now)
+      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
     }))
@@ -106,7 +105,7 @@ describe("a watch", () => {
       yield* renew(one, "owner", handle)
       api.compact()
       two.methods()
-      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), now)
+      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until(() => api.watches === 1, "the second watch")
       assert.deepStrictEqual(api.log.slice(-3).map((line) => line.split(" ")[0]), ["watch", "get", "watch"])
       yield* release(one, "owner", handle)
@@ -122,7 +121,7 @@ describe("a watch", () => {
       api.compact()
       yield* refused(two, "waiter", { willWait: true })
       two.methods()
-      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), now)
+      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until(() => api.watches === 1 || wakeUp.pollUnsafe() !== undefined, "a watch that stays open")
       assert.isTrue(yield* isOpen(wakeUp), "the holder's Lease does not wake the waiter")
       assert.lengthOf(two.sent, 3)
@@ -154,7 +153,7 @@ describe("a watch", () => {
         gone = false
         return { when: "before", status: 410 }
       }
-      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), now)
+      const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until(() => api.watches === 1, "the second watch")
       yield* release(one, "owner", handle)
       yield* ended(wakeUp)
@@ -220,7 +219,7 @@ describe("a watch", () => {
       yield* refused(one, "waiter", { willWait: true })
       token = "two"
       api.tokens = new Map([["two", all]])
-      const wakeUp = yield* Effect.forkChild(one.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), now)
+      const wakeUp = yield* Effect.forkChild(one.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until(() => api.watches === 1, "a watch")
       yield* release(one, "owner", handle)
       yield* ended(wakeUp)

@@ -6,12 +6,12 @@ import { Lock, LockBackend } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import { Redis } from "effect/persistence"
 import { failureOf, inTime, isInstalled, start, until, verbs } from "../../support/backends/redisLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { hold } from "./holders.ts"
 
-const now = { startImmediately: true } as const
 const some = Option.some
 const short = { budget: Duration.millis(500) }
 
@@ -136,7 +136,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       const locks = yield* open({ url: server.url, socket: { reconnectStrategy: false } })
       yield* locks.acquire("a")
       yield* locks.queue("b")
-      const called = yield* Effect.forkChild(locks.awaitTurn("b"), now)
+      const called = yield* Effect.forkChild(locks.awaitTurn("b"), immediately)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
       yield* inTime("the waiter is woken after the reconnect", Fiber.join(called))
     }))

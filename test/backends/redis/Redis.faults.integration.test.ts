@@ -14,10 +14,10 @@ import {
   type Verbs,
   verbs
 } from "../../support/backends/redisLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 
-const now = { startImmediately: true } as const
 const some = Option.some
 const short = { budget: Duration.millis(500) }
 
@@ -52,7 +52,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
       const locks = yield* open()
       yield* ready(locks)
       yield* proxy.set({ loseReplies: true })
-      const pending = yield* Effect.forkChild(locks.tryAcquire("a"), now)
+      const pending = yield* Effect.forkChild(locks.tryAcquire("a"), immediately)
       yield* until("the server has granted", Effect.map(visitor.keys, (keys) => keys.includes("lock::{k}")))
       yield* proxy.heal
       yield* proxy.reset
@@ -85,7 +85,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
       const locks = verbs(yield* Redis.make({ client }))
       yield* ready(locks)
       yield* proxy.set({ loseReplies: true })
-      const pending = yield* Effect.forkChild(locks.acquire("a"), now)
+      const pending = yield* Effect.forkChild(locks.acquire("a"), immediately)
       yield* until("the server has granted", Effect.map(visitor.keys, (keys) => keys.includes("lock::{k}")))
       const [, , fence] = String(yield* visitor.call("GET", "lock::{k}")).split("|")
       yield* proxy.heal
@@ -103,7 +103,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
       yield* ready(locks)
       const handle = some((yield* locks.acquire("a")).handle)
       yield* proxy.set({ loseReplies: true })
-      const releasing = yield* Effect.forkChild(locks.release("a", { handle }), now)
+      const releasing = yield* Effect.forkChild(locks.release("a", { handle }), immediately)
       yield* until("it is released", Effect.map(visitor.keys, (keys) => !keys.includes("lock::{k}")))
       yield* proxy.heal
       yield* proxy.reset
@@ -120,7 +120,7 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
       const locks = yield* open()
       yield* ready(locks)
       yield* proxy.refuse
-      const pending = yield* Effect.forkChild(Effect.flip(locks.tryAcquire("a", short)), now)
+      const pending = yield* Effect.forkChild(Effect.flip(locks.tryAcquire("a", short)), immediately)
       assert.isTrue((yield* Fiber.join(pending)).isRetryable)
       yield* proxy.listen
       yield* locks.acquire("b", { key: "other" })
@@ -216,9 +216,9 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
       yield* ready(locks)
       yield* proxy.blackHole
       const hour = { budget: Duration.hours(1) }
-      const pending = yield* Effect.forkChild(locks.tryAcquire("a", hour), now)
+      const pending = yield* Effect.forkChild(locks.tryAcquire("a", hour), immediately)
       yield* inTime("it is interrupted", Fiber.interrupt(pending))
-      const others = yield* Effect.forkChild(Effect.exit(locks.tryAcquire("b", hour)), now)
+      const others = yield* Effect.forkChild(Effect.exit(locks.tryAcquire("b", hour)), immediately)
       yield* inTime("the layer closes", Scope.close(scope, Exit.void))
       assert.isTrue(Exit.isFailure(yield* inTime("the hanging call ends", Fiber.join(others))))
     }))

@@ -13,11 +13,11 @@ import {
   verbs,
   visitor as visit
 } from "../../support/backends/redisLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
 
-const now = { startImmediately: true } as const
 const some = Option.some
 
 const one = { permits: 1, limit: 2 }
@@ -52,7 +52,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
         yield* others.release("a", { part, handle: some(first.handle) })
         yield* until("the reservation has expired", Effect.map(holdersOf(others), (holders) => holders.length === 0))
         const second = yield* others.acquire("c", { part: both })
-        const called = yield* Effect.forkChild(awaitTurnOf(waiter, "b"), now)
+        const called = yield* Effect.forkChild(awaitTurnOf(waiter, "b"), immediately)
         yield* balancer.letGo
         yield* until("the message comes", Effect.sync(() => balancer.messages() > 0))
         yield* inTime("the waiter is woken", Fiber.join(called))

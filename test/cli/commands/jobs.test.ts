@@ -4,7 +4,8 @@ import { Job } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { lastTickOf } from "../../../src/cli/commands/jobs.ts"
 import { recordKeyOf } from "../../../src/internal/job/format.ts"
-import { backend, start } from "../../support/stubBackend.ts"
+import { immediately } from "../../support/immediately.ts"
+import { backend } from "../../support/stubBackend.ts"
 
 describe("the last tick that inspect shows", () => {
   it.effect("is read again if a run is just replacing the job's record", () =>
@@ -16,11 +17,11 @@ describe("the last tick that inspect shows", () => {
       }))
       yield* Job.schedule(Effect.never, "report", Job.every("1 hour"), { atMostFor: "10 minutes" }).pipe(
         provide,
-        Effect.forkScoped(start)
+        Effect.forkScoped(immediately)
       )
       yield* TestClock.adjust("61 minutes")
       readsWithoutRecord = 2
-      const lastTick = yield* Effect.forkChild(provide(lastTickOf("report")), start)
+      const lastTick = yield* Effect.forkChild(provide(lastTickOf("report")), immediately)
       yield* TestClock.adjust("1 second")
       assert.strictEqual((yield* Fiber.join(lastTick))?.state, "running")
     }))

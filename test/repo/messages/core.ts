@@ -2,8 +2,9 @@
 import { Duration, Effect, Exit, Fiber, Option, Schedule, Scope, Stream } from "effect"
 import { Fence, Flight, type Lease, Lock, LockBackend, type LockOptions, Once, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../../support/immediately.ts"
 import { logged } from "../../support/logged.ts"
-import { backend, hold, start, steal, unreachable } from "../../support/stubBackend.ts"
+import { backend, hold, steal, unreachable } from "../../support/stubBackend.ts"
 import { type Entry, key, metadata, type Section } from "./Section.ts"
 
 const errorOf = <A, E>(exit: Exit.Exit<A, E>) => Option.getOrThrow(Exit.findErrorOption(exit)) as { message: string }
@@ -15,7 +16,7 @@ const work = Effect.sleep("10 minutes")
 /** The error of `call` after `duration` has passed. */
 const errorAfter = <A, E>(call: Effect.Effect<A, E>, duration: Duration.Input = "1 minute") =>
   Effect.gen(function*() {
-    const caller = yield* Effect.forkChild(Effect.exit(call), start)
+    const caller = yield* Effect.forkChild(Effect.exit(call), immediately)
     yield* TestClock.adjust(duration)
     return errorOf(yield* Fiber.join(caller))
   })
@@ -24,7 +25,7 @@ export const contention: Effect.Effect<Section, never, Scope.Scope> = Effect.gen
   const { provide, real } = yield* backend()
   yield* TestClock.adjust(0)
   const guardWith = (options: LockOptions) => Lock.guard(work, key, options).pipe(provide)
-  yield* Effect.forkChild(guardWith({ metadata }), start)
+  yield* Effect.forkChild(guardWith({ metadata }), immediately)
   yield* TestClock.adjust("5 seconds")
   const local: ReadonlyArray<Entry> = [
     [
@@ -88,7 +89,7 @@ const losing = (
   Effect.gen(function*() {
     const made = yield* backend(replace)
     yield* TestClock.adjust(0)
-    const caller = yield* Effect.forkChild(Effect.exit(Lock.guard(work, key, options).pipe(made.provide)), start)
+    const caller = yield* Effect.forkChild(Effect.exit(Lock.guard(work, key, options).pipe(made.provide)), immediately)
     yield* Effect.orDie(happens(made))
     yield* TestClock.adjust("1 minute")
     return errorOf(yield* Fiber.join(caller))

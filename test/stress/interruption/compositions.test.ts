@@ -6,9 +6,9 @@ import { Effect, Fiber, Option, Schedule, Scheduler } from "effect"
 import { Flight, Job, Leader, Lock, LockBackend, Once, Permits } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { immediately } from "../../support/immediately.ts"
 import { interruptAtEveryYield, locked, type Pace, traces, type World } from "../../support/interruptions.ts"
 import { sized } from "../../support/size.ts"
-import { start } from "../../support/stubBackend.ts"
 
 const paces: ReadonlyArray<Pace> = sized({
   whole: [1, 6].flatMap((steps) => [3, 4, 5, 6, 8, 12, 16, 24, 32, 48, 64].map((n) => [n, steps] as const)),
@@ -41,7 +41,7 @@ const flight = Effect.suspend(() => {
 const leadAndStepDown = Effect.scoped(Effect.gen(function*() {
   const leader = yield* Leader.make("k", { away: "1 millis" })
   while ((yield* leader.status)._tag !== "Leader") yield* Effect.yieldNow
-  yield* Effect.forkChild(Effect.exit(leader.whileLeader(Effect.never)), start)
+  yield* Effect.forkChild(Effect.exit(leader.whileLeader(Effect.never)), immediately)
   yield* leader.stepDown
   yield* leader.status
 }))
@@ -116,10 +116,10 @@ describe("interruption at every operation of the modules built on locks", () => 
       const both = ({ service }: World) =>
         Effect.scoped(Effect.gen(function*() {
           const { get } = yield* flight
-          const first = yield* Effect.forkChild(get("k"), start)
+          const first = yield* Effect.forkChild(get("k"), immediately)
           const second = yield* Effect.forkChild(
             Effect.provideService(get("k"), Scheduler.MaxOpsBeforeYield, 2048),
-            start
+            immediately
           )
           yield* work
           yield* Fiber.interrupt(first)

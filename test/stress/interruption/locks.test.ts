@@ -6,9 +6,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option, Schedule } from "effect"
 import { Lock, LockBackend, withLock, withLockIfAvailable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
+import { immediately } from "../../support/immediately.ts"
 import { heldKeys, interruptAtEveryYield, locked, traces } from "../../support/interruptions.ts"
 import { sized } from "../../support/size.ts"
-import { hold, start } from "../../support/stubBackend.ts"
+import { hold } from "../../support/stubBackend.ts"
 
 describe("interruption at every operation", () => {
   let swept = 0
@@ -70,10 +71,10 @@ describe("interruption at every operation", () => {
             const holder = yield* Effect.yieldNow.pipe(
               Effect.repeat({ times: 3 }),
               Lock.guard("k"),
-              Effect.forkDetach(start)
+              Effect.forkDetach(immediately)
             )
-            const victim = yield* Effect.yieldNow.pipe(Lock.guard("k"), Effect.forkDetach(start))
-            const next = yield* Effect.sync(() => served++).pipe(Lock.guard("k"), Effect.forkDetach(start))
+            const victim = yield* Effect.yieldNow.pipe(Lock.guard("k"), Effect.forkDetach(immediately))
+            const next = yield* Effect.sync(() => served++).pipe(Lock.guard("k"), Effect.forkDetach(immediately))
             yield* Fiber.await(holder)
             yield* Fiber.interrupt(victim)
             yield* Fiber.await(next)

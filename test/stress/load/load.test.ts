@@ -11,8 +11,8 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
+import { immediately } from "../../support/immediately.ts"
 import { sized } from "../../support/size.ts"
-import { start } from "../../support/stubBackend.ts"
 
 setFlagsFromString("--expose-gc")
 const collect = runInNewContext("gc") as () => void
@@ -153,7 +153,7 @@ describe("many keys in one call", () => {
   const underWay = Effect.fnUntraced(function*(way: Way, keys: ReadonlyArray<string>) {
     let isRunning = false
     const work = Effect.andThen(Effect.sync(() => isRunning = true), Effect.never)
-    const fiber = yield* Effect.forkChild(Effect.flip(way(keys, work)), start)
+    const fiber = yield* Effect.forkChild(Effect.flip(way(keys, work)), immediately)
     while (!isRunning && fiber.pollUnsafe() === undefined) yield* Effect.yieldNow
     assert.deepStrictEqual(yield* Lock.health, { held: keys.length, waiting: 0 })
     return fiber

@@ -8,13 +8,13 @@ import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
 import { failureOf, inTime, isInstalled, start, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { handshakeReply, respServer, tcpServer } from "../../../support/servers/respServer.ts"
 
 const installed = isInstalled("redis-server")
-const now = { startImmediately: true } as const
 
 /** A server that answers everything with one error. */
 const turningAway = (words: string) =>
@@ -234,7 +234,7 @@ describe.skipIf(!installed)("a connection that fails during a call", () => {
       yield* proxy.set({ loseReplies: true })
       // A waiter sees the first failure. Any other attempt is first resent over another connection.
       const attempt = locks.tryAcquire("a", { willWait: true, budget: Duration.hours(1) })
-      const pending = yield* Effect.forkChild(failureOf(attempt), now)
+      const pending = yield* Effect.forkChild(failureOf(attempt), immediately)
       yield* until("it is granted", Effect.map(visitor.keys, (keys) => keys.includes("lock::{k}")))
       yield* proxy.reset
       const cut = yield* inTime("the call fails", Fiber.join(pending))

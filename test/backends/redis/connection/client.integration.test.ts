@@ -6,10 +6,10 @@ import { Socket } from "node:net"
 import { script } from "../../../../src/backends/redis/connection/client.ts"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
 import { failureOf, inTime, isInstalled, start, until } from "../../../support/backends/redisLocks.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { relay } from "../../../support/servers/relay.ts"
 
-const now = { startImmediately: true } as const
 const timeout = Duration.minutes(1)
 const echo = script("return {KEYS[1], ARGV[1]}")
 
@@ -67,7 +67,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       const connecting = connect({ url: `redis://127.0.0.1:${gateway.port}` }, "port-test")
       const client = yield* Effect.provideService(connecting, Clock.Clock, clock)
       gateway.set({ withholdRequests: true })
-      const late = yield* Effect.forkChild(Effect.flip(client.command("ECHO", ["a"], Duration.seconds(2))), now)
+      const late = yield* Effect.forkChild(Effect.flip(client.command("ECHO", ["a"], Duration.seconds(2))), immediately)
       yield* clock.adjust("1900 millis")
       gateway.heal("arrives")
       yield* until("the connection is ready", Effect.sync(() => client.isReady()))
@@ -75,7 +75,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       assert.strictEqual((yield* Fiber.join(late))._tag, "TimedOut")
       assert.isTrue(client.isReady())
 
-      const next = yield* Effect.forkChild(Effect.flip(client.command("ECHO", ["b"], Duration.seconds(2))), now)
+      const next = yield* Effect.forkChild(Effect.flip(client.command("ECHO", ["b"], Duration.seconds(2))), immediately)
       yield* clock.adjust("2 seconds")
       assert.strictEqual((yield* Fiber.join(next))._tag, "TimedOut")
       yield* until("the connection is dropped", Effect.sync(() => !client.isReady()))
@@ -187,7 +187,10 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       const proxy = yield* faultProxy(server.port)
       const client = yield* connect({ url: `redis://127.0.0.1:${proxy.port}` }, "port-test")
       yield* proxy.blackHole
-      const subscribing = yield* Effect.forkChild(Effect.eventually(client.subscribe("c", () => {}, () => {})), now)
+      const subscribing = yield* Effect.forkChild(
+        Effect.eventually(client.subscribe("c", () => {}, () => {})),
+        immediately
+      )
       yield* until("the handshake has begun", Effect.sync(() => proxy.sent() > 0))
       yield* proxy.heal
       yield* inTime("it is confirmed", Fiber.join(subscribing))
@@ -234,7 +237,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       const client = yield* Scope.provide(connect({ client: driver }, "port-test"), scope)
       yield* client.command("PING", [], timeout)
       yield* proxy.blackHole
-      const pending = yield* Effect.forkChild(failureOf(client.command("PING", [], Duration.hours(1))), now)
+      const pending = yield* Effect.forkChild(failureOf(client.command("PING", [], Duration.hours(1))), immediately)
       yield* Scope.close(scope, Exit.void)
       assert.strictEqual((yield* inTime("the call fails", Fiber.join(pending)))._tag, "Unreachable")
       assert.strictEqual((yield* failureOf(client.command("PING", [], timeout)))._tag, "Unreachable")

@@ -16,10 +16,10 @@ import {
   verbs,
   visitor as visit
 } from "../../../support/backends/redisLocks.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { redisBalancer } from "../../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../../support/servers/RedisPair.ts"
 
-const now = { startImmediately: true } as const
 const some = Option.some
 /** A request that timed out would make the layer reconnect, and these tests route and count connections. */
 const unhurried = { wait: "5 minutes", ttl: "1 hour", operationTimeout: "5 minutes" } as const
@@ -133,7 +133,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
           const waiting = yield* Lock.guard(Effect.void, "k", unhurried).pipe(
             Effect.provideService(LockBackend, two.backend),
             Effect.provide(Logger.layer([logger])),
-            Effect.forkChild(now)
+            Effect.forkChild(immediately)
           )
           // The time is for connections that must not be opened. The warning needs several polls.
           const before = balancer.scripts()
@@ -163,7 +163,7 @@ describe.skipIf(!isInstalled("redis-server"))("a failover behind one address", {
         () => Effect.orDie(RedisLock.make({ url: balancer.url }))
       )
       let isSwitched = false
-      const running = yield* Effect.forkChild(contest(programs, "k", 60, "15 millis", () => isSwitched), now)
+      const running = yield* Effect.forkChild(contest(programs, "k", 60, "15 millis", () => isSwitched), immediately)
       yield* until("the processes make progress", Effect.sync(() => balancer.messages() > 30))
       // Connections that are open stay with the old master, which follows the new one.
       yield* balancer.route(() => replica.port)
@@ -193,7 +193,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
         const waiting = yield* Lock.guard(Effect.void, "k", unhurried).pipe(
           Effect.provideService(LockBackend, two.backend),
           Effect.provide(Logger.layer([])),
-          Effect.forkChild(now)
+          Effect.forkChild(immediately)
         )
         yield* until("the waiter is queued", isQueued)
         const before = balancer.messages()
@@ -222,7 +222,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       yield* until("the reservation has expired", Effect.map(one.holder, (holder) => holder === undefined))
       const second = yield* one.acquire("c")
       yield* two.queue("b", { ttl: Duration.millis(300) })
-      const called = yield* Effect.forkChild(two.awaitTurn("b"), now)
+      const called = yield* Effect.forkChild(two.awaitTurn("b"), immediately)
       yield* balancer.letGo
       yield* inTime("the message comes", Fiber.join(called))
       const reply = yield* two.tryAcquire("b", { willWait: true })
@@ -239,7 +239,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       const [one, two] = [yield* direct(), yield* open(balancer.url)]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b")
-      const called = yield* Effect.forkChild(two.awaitTurn("b"), now)
+      const called = yield* Effect.forkChild(two.awaitTurn("b"), immediately)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
       yield* inTime("the waiter is woken after the reconnect", Fiber.join(called))
       yield* one.release("a", { handle: some(handle) })
@@ -338,7 +338,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lock that passes between proces
         Effect.sync(() => Number(execFileSync(process.execPath, ["-e", inspectScript], { encoding: "utf8" }))),
         "k",
         { ttl: "10 minutes" }
-      ).pipe(Effect.provideService(LockBackend, two.backend), Effect.forkChild(now))
+      ).pipe(Effect.provideService(LockBackend, two.backend), Effect.forkChild(immediately))
       yield* until("the waiter is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
       yield* one.release("a", { handle: some(handle) })
       const exit = yield* inTime("it ends", Fiber.await(waiting))

@@ -10,9 +10,9 @@ import {
   until,
   type visitor as visitorOf
 } from "../../../support/backends/redisLocks.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 
-const now = { startImmediately: true } as const
 const some = Option.some
 
 const inLine = ({ call }: Effect.Success<ReturnType<typeof visitorOf>>, count: number) =>
@@ -190,7 +190,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
         Effect.gen(function*() {
           const fiber = yield* Lock.guard(bodies[index]!, "k", { ttl: "10 minutes" }).pipe(
             Effect.provideService(LockBackend, process.backend),
-            Effect.forkChild(now)
+            Effect.forkChild(immediately)
           )
           yield* until("the lock is held", Effect.map(process.holder, (holder) => holder !== undefined))
           yield* until("the waiter is queued", inLine(visitor, index))
@@ -235,7 +235,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const waiting = yield* withLock("k", { wait: "5 minutes" }).pipe(
         Effect.scoped,
         Effect.provideService(LockBackend, alive.backend),
-        Effect.forkChild(now)
+        Effect.forkChild(immediately)
       )
       yield* until("it is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 4))
       const before = BigInt(handle)
@@ -318,7 +318,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const waiting = yield* withLock("k", { wait: "5 minutes" }).pipe(
         Effect.scoped,
         Effect.provideService(LockBackend, two.backend),
-        Effect.forkChild(now)
+        Effect.forkChild(immediately)
       )
       yield* until("it is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
       yield* proxy.set({ loseReplies: true })
@@ -333,7 +333,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const [one, two] = [yield* open(), yield* open()]
       yield* one.acquire("a")
       yield* two.queue("b")
-      const wakeUp = yield* Effect.forkChild(two.awaitTurn("b"), now)
+      const wakeUp = yield* Effect.forkChild(two.awaitTurn("b"), immediately)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
       yield* inTime("awaitTurn ends", Fiber.join(wakeUp))
       yield* two.queue("b")
@@ -399,7 +399,7 @@ describe.skipIf(!isInstalled("redis-server"))("an interrupted waiter", () => {
             Effect.provideService(LockBackend, two.backend),
             Effect.provideService(Scheduler.Scheduler, interrupting)
           )
-        }).pipe(Effect.forkChild(now))
+        }).pipe(Effect.forkChild(immediately))
         // Some are interrupted while they are being woken.
         if (position % 3 === 0) yield* one.release("a", { key, handle: some(holder.handle) })
         if (position % 2 === 0) yield* Effect.sleep(position % 7)

@@ -4,8 +4,7 @@ import { TestClock } from "effect/testing"
 import type { RedisClient } from "../../../../src/backends/redis/connection/client.ts"
 import { Inbox } from "../../../../src/backends/redis/waiting/wakeUps.ts"
 import { Unreachable } from "../../../../src/LockError.ts"
-
-const now = { startImmediately: true } as const
+import { immediately } from "../../../support/immediately.ts"
 
 /** An inbox on a fake client. */
 const start = (subscribe?: Effect.Effect<void, Unreachable>) =>
@@ -55,8 +54,8 @@ describe("the inbox for wake-ups", () => {
   it.effect("a caller that is interrupted while it subscribes does not cancel the subscription for the others", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start(Effect.sleep(0).pipe(Effect.andThen(Effect.yieldNow)))
-      const one = yield* Effect.forkChild(inbox.open, now)
-      const two = yield* Effect.forkChild(inbox.open, now)
+      const one = yield* Effect.forkChild(inbox.open, immediately)
+      const two = yield* Effect.forkChild(inbox.open, immediately)
       yield* Fiber.interrupt(one)
       yield* Fiber.join(two)
       assert.lengthOf(server.subscriptions, 1)
@@ -84,7 +83,7 @@ describe("the inbox for wake-ups", () => {
       yield* inbox.awaitWakeUp("a")
       // A new attempt needs a new wake-up.
       inbox.enter("a", "1000", "{}")
-      const wakeUp = yield* Effect.forkChild(inbox.awaitWakeUp("a"), now)
+      const wakeUp = yield* Effect.forkChild(inbox.awaitWakeUp("a"), immediately)
       assert.isFalse(yield* isOver(wakeUp))
       server.send("a|7|lock:n:{k}")
       yield* Fiber.join(wakeUp)
@@ -93,7 +92,7 @@ describe("the inbox for wake-ups", () => {
   it.effect("a waiter that awaits its wake-up before it is queued is still woken", () =>
     Effect.gen(function*() {
       const { inbox, server } = yield* start()
-      const wakeUp = yield* Effect.forkChild(inbox.awaitWakeUp("a"), now)
+      const wakeUp = yield* Effect.forkChild(inbox.awaitWakeUp("a"), immediately)
       yield* inbox.open
       assert.strictEqual(inbox.enter("a", "1000", "{}"), `${inbox.id}|1000|a|{}`)
       server.send("a|7|lock:n:{k}")
@@ -181,7 +180,7 @@ describe("the inbox for wake-ups", () => {
     Effect.gen(function*() {
       const scope = yield* Scope.make()
       const { inbox } = yield* Scope.provide(start(Effect.never), scope)
-      const opening = yield* Effect.forkChild(Effect.exit(inbox.open), now)
+      const opening = yield* Effect.forkChild(Effect.exit(inbox.open), immediately)
       yield* Scope.close(scope, Exit.void)
       assert.isTrue(Exit.isFailure(yield* Fiber.join(opening)))
     }))

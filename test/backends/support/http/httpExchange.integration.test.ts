@@ -10,11 +10,10 @@ import { createServer as createSecureServer } from "node:https"
 import { gzipSync } from "node:zlib"
 import { exchange, maxBodyBytes } from "../../../../src/backends/support/http/httpExchange.ts"
 import * as NodeClient from "../../../../src/backends/support/http/nodeClient.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { certificate } from "../../../support/servers/certificate.ts"
 import { tcpServer } from "../../../support/servers/respServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
-
-const now = { startImmediately: true } as const
 
 /** Starts a server. `open` counts its connections. */
 const serving = (listener: RequestListener, tls?: { readonly key: Buffer; readonly cert: Buffer }) =>
@@ -111,7 +110,7 @@ describe.each(clients)("an exchange over %s", (_, client) => {
             begun = true
           })
         })
-        const pending = yield* Effect.forkChild(send(url), now)
+        const pending = yield* Effect.forkChild(send(url), immediately)
         while (!begun) yield* Effect.sleep(5)
         // Lets the headers arrive. The connection must also close if they have not.
         yield* Effect.sleep(20)

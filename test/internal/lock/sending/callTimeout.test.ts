@@ -3,7 +3,8 @@ import { Cause, Context, Deferred, Duration, Effect, Exit, Fiber } from "effect"
 import { LockBackendError, TimedOut, Unauthorized } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { type Call, callWithTimeout, timedOut } from "../../../../src/internal/lock/sending/callTimeout.ts"
-import { start, unreachable } from "../../../support/stubBackend.ts"
+import { immediately } from "../../../support/immediately.ts"
+import { unreachable } from "../../../support/stubBackend.ts"
 import { countingSleeps, timers } from "../timers.ts"
 
 const call: Call = { backend: "test", operation: "renew", key: "k", budget: 1_000 }
@@ -14,7 +15,7 @@ const stubborn = <A>(millis: number, value: A) => Effect.uninterruptible(Effect.
 const hang = Effect.uninterruptible(Effect.never)
 
 // Detached: a test that fails must not wait for a call that hangs.
-const fork = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.forkDetach(self, start)
+const fork = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.forkDetach(self, immediately)
 
 const errorOf = <A>(exit: Exit.Exit<A, LockBackendError> | undefined): LockBackendError => {
   assert.isTrue(exit !== undefined && Exit.isFailure(exit), "no failure")

@@ -2,7 +2,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Exit, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import { waitForCallback } from "../../../../src/internal/lock/support/waitForCallback.ts"
-import { start } from "../../../support/stubBackend.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { countingSleeps, timers } from "../timers.ts"
 
 /** Something to wait for, which counts what is registered and how often that is undone. */
@@ -30,7 +30,7 @@ describe("waitForCallback", () => {
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
-      const fiber = yield* Effect.forkChild(on(waitForCallback(timers, 1_000, source.register)), start)
+      const fiber = yield* Effect.forkChild(on(waitForCallback(timers, 1_000, source.register)), immediately)
       yield* TestClock.adjust(0)
       assert.deepStrictEqual([source.registered, source.undone, sleeps.pending], [1, 0, 1])
       source.signal!("now")
@@ -42,7 +42,7 @@ describe("waitForCallback", () => {
   it.effect("time passes in the shortest wait, so a loop that waits for a remainder ends under a virtual clock", () =>
     Effect.gen(function*() {
       const waited = Effect.andThen(waitForCallback(timers, 0.001, makeSource().register), Clock.monotonicTimeNanos)
-      const both = yield* Effect.forkChild(Effect.all([waited, waited]), start)
+      const both = yield* Effect.forkChild(Effect.all([waited, waited]), immediately)
       yield* TestClock.adjust(1)
       const [first, second] = yield* Fiber.join(both)
       assert.isTrue(second > first)
@@ -64,7 +64,7 @@ describe("waitForCallback", () => {
   it.effect("the wait returns undefined exactly when its time is over", () =>
     Effect.gen(function*() {
       const source = makeSource()
-      const fiber = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), start)
+      const fiber = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), immediately)
       yield* TestClock.adjust(999)
       assert.deepStrictEqual([fiber.pollUnsafe(), source.undone], [undefined, 0])
       yield* TestClock.adjust(1)
@@ -84,7 +84,7 @@ describe("waitForCallback", () => {
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
-      const fiber = yield* Effect.forkChild(on(waitForCallback(timers, 1_000, source.register)), start)
+      const fiber = yield* Effect.forkChild(on(waitForCallback(timers, 1_000, source.register)), immediately)
       yield* Fiber.interrupt(fiber)
       yield* TestClock.adjust(50)
       assert.isTrue(Exit.hasInterrupts(yield* Fiber.await(fiber)))
@@ -95,7 +95,7 @@ describe("waitForCallback", () => {
     Effect.gen(function*() {
       const source = makeSource()
       const { on, sleeps } = yield* countingSleeps
-      const fiber = yield* Effect.forkChild(on(waitForCallback(timers, Infinity, source.register)), start)
+      const fiber = yield* Effect.forkChild(on(waitForCallback(timers, Infinity, source.register)), immediately)
       yield* TestClock.adjust("1000 days")
       assert.deepStrictEqual([fiber.pollUnsafe(), sleeps.started], [undefined, 0])
       source.signal!("at last")
@@ -106,11 +106,11 @@ describe("waitForCallback", () => {
   it.effect("only the first signal counts, and none after the end", () =>
     Effect.gen(function*() {
       const source = makeSource()
-      const first = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), start)
+      const first = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), immediately)
       source.signal!("first")
       source.signal!("second")
       assert.strictEqual(yield* Fiber.join(first), "first")
-      const late = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), start)
+      const late = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), immediately)
       yield* TestClock.adjust("1 second")
       source.signal!("late")
       assert.isUndefined(yield* Fiber.join(late))
@@ -127,7 +127,7 @@ describe("waitForCallback", () => {
       for (const first of Object.values(endings)) {
         for (const second of Object.values(endings)) {
           const source = makeSource()
-          const fiber = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), start)
+          const fiber = yield* Effect.forkChild(waitForCallback(timers, 1_000, source.register), immediately)
           yield* first(source, fiber)
           yield* second(source, fiber)
           yield* Fiber.await(fiber)
@@ -141,7 +141,7 @@ describe("waitForCallback", () => {
       const source = makeSource()
       const fiber = yield* Effect.forkDetach(
         Effect.uninterruptible(waitForCallback(timers, 1_000, source.register)),
-        start
+        immediately
       )
       fiber.interruptUnsafe()
       yield* TestClock.adjust(500)
@@ -156,7 +156,7 @@ describe("waitForCallback", () => {
       const source = makeSource()
       const waiting = waitForCallback(timers, 10, source.register)
       for (let run = 1; run <= 3; run++) {
-        const fiber = yield* Effect.forkChild(waiting, start)
+        const fiber = yield* Effect.forkChild(waiting, immediately)
         yield* TestClock.adjust(10)
         yield* Fiber.join(fiber)
         assert.deepStrictEqual([source.registered, source.undone], [run, run])
@@ -169,7 +169,7 @@ describe("waitForCallback", () => {
       const { on, sleeps } = yield* countingSleeps
       const fibers = yield* Effect.forEach(
         Array.from({ length: 1_000 }),
-        () => Effect.forkChild(on(waitForCallback(timers, 60_000, source.register)), start)
+        () => Effect.forkChild(on(waitForCallback(timers, 60_000, source.register)), immediately)
       )
       yield* turns
       assert.strictEqual(sleeps.pending, 1)

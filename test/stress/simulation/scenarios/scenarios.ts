@@ -5,7 +5,7 @@ import { Effect, type Fiber, Option, type Scope } from "effect"
 import type * as Package from "effect-lock"
 import type * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { start } from "../../../support/stubBackend.ts"
+import { immediately } from "../../../support/immediately.ts"
 
 export type Sources = typeof Package & { readonly Memory: typeof Memory }
 
@@ -49,7 +49,7 @@ export const scenarios = {
         const { Leader, Lock } = sources
         const { all: [on] } = yield* processes(sources, 1)
         const work = Lock.guard(Effect.never, "inner", { ttl: "9 seconds" })
-        const running = yield* Effect.forkChild(on!(Leader.run("k", () => work)), start)
+        const running = yield* Effect.forkChild(on!(Leader.run("k", () => work)), immediately)
         yield* Effect.repeat(TestClock.adjust("100 millis"), { times: 30 })
         const [holder] = yield* on!(Lock.inspect("inner"))
         yield* on!(Lock.break("inner", holder!.ownerId, { now: true }))
@@ -70,7 +70,7 @@ export const scenarios = {
               compute: () => Effect.delay(Effect.sync(() => ++computed), "1 second"),
               write: (key, value) => Effect.sync(() => cache.set(key, value))
             })),
-            (flight) => Effect.forkChild(flight.get("k"), start)
+            (flight) => Effect.forkChild(flight.get("k"), immediately)
           ))
         return (yield* ended(callers)) && computed === 1
       })
@@ -81,8 +81,8 @@ export const scenarios = {
         const { all: [a, b] } = yield* processes(sources, 2)
         const { guardAll } = sources.Lock
         return yield* ended([
-          yield* Effect.forkChild(a!(guardAll(Effect.void, ["x", "y"])), start),
-          yield* Effect.forkChild(b!(guardAll(Effect.void, ["y", "x"])), start)
+          yield* Effect.forkChild(a!(guardAll(Effect.void, ["x", "y"])), immediately),
+          yield* Effect.forkChild(b!(guardAll(Effect.void, ["y", "x"])), immediately)
         ])
       })
   },
@@ -91,15 +91,15 @@ export const scenarios = {
       Effect.gen(function*() {
         const { all: [on] } = yield* processes(sources, 1)
         const { guard } = sources.Lock
-        return yield* ended([yield* Effect.forkChild(on!(guard(guard(Effect.void, "k"), "k")), start)])
+        return yield* ended([yield* Effect.forkChild(on!(guard(guard(Effect.void, "k"), "k")), immediately)])
       })
   },
   "a second caller in the holder's process sends no attempt": {
     play: (sources) =>
       Effect.gen(function*() {
         const { all: [on], sent } = yield* processes(sources, 1)
-        yield* Effect.forkChild(on!(sources.Lock.guard(Effect.never, "k")), start)
-        yield* Effect.forkChild(on!(sources.Lock.guard(Effect.never, "k")), start)
+        yield* Effect.forkChild(on!(sources.Lock.guard(Effect.never, "k")), immediately)
+        yield* Effect.forkChild(on!(sources.Lock.guard(Effect.never, "k")), immediately)
         yield* ended([])
         return sent.attempts === 1
       })
