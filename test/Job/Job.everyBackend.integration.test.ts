@@ -21,6 +21,7 @@ import { Job, Lock, LockBackend } from "effect-lock"
 import { FaultyBackend } from "effect-lock/testing"
 import { backendsAndStores, isMissing, type Make, withEitherExpiry } from "../support/everyBackend.ts"
 import { immediately } from "../support/immediately.ts"
+import { until } from "../support/until.ts"
 import { clockFrom } from "../support/wrongClocks.ts"
 
 const quiet = Effect.provide(Logger.layer([]))
@@ -105,11 +106,8 @@ describe("catchUp", { concurrent: true }, () => {
     return Schedule.cron(`${at.getUTCSeconds()} ${at.getUTCMinutes()} ${at.getUTCHours()} * * *`, "UTC")
   }
   /** A busy server may not answer in time. */
-  const until = <E, R>(condition: Effect.Effect<boolean, E, R>) =>
-    Effect.repeat(Effect.orElseSucceed(condition, () => false), {
-      schedule: Schedule.spaced("50 millis"),
-      until: (isSo) => isSo
-    })
+  const untilDespiteErrors = <E, R>(what: string, condition: Effect.Effect<boolean, E, R>) =>
+    until(what, Effect.orElseSucceed(condition, () => false), { pause: "50 millis", within: "10 minutes" })
   const isClosed = ({ ownerId }: { readonly ownerId: string }) => ownerId.startsWith("closed:")
   // Servers that all start at once keep each other from answering.
   const fewAtOnce = Semaphore.makeUnsafe(3).withPermits(1)
@@ -141,36 +139,48 @@ describe("catchUp", { concurrent: true }, () => {
     // The job's first start only leaves a record. Its time of day differs, so that the missed tick is later at any speed.
     yield* Effect.scoped(Effect.gen(function*() {
       const calls = yield* machine((yield* Clock.currentTimeMillis) - 60_000)
-      yield* until(Effect.gen(function*() {
-        const record = (yield* calls).find(({ request }) => request.key !== "k")
-        return record !== undefined && (yield* holdersOf(record.request.key)).some(isClosed)
-      }))
+      yield* untilDespiteErrors(
+        "the job's record is closed",
+        Effect.gen(function*() {
+          const record = (yield* calls).find(({ request }) => request.key !== "k")
+          return record !== undefined && (yield* holdersOf(record.request.key)).some(isClosed)
+        })
+      )
     }))
     assert.deepStrictEqual(ticks, [])
     const missed = Math.floor((yield* Clock.currentTimeMillis) / 1000 + 1) * 1000
-    yield* until(Effect.map(Clock.currentTimeMillis, (now) => now > missed))
+    yield* until("the missed tick is past", Effect.map(Clock.currentTimeMillis, (now) => now > missed))
 
     yield* Effect.scoped(Effect.gen(function*() {
       yield* Effect.all([machine(missed), machine(missed)])
-      yield* until(Effect.suspend(() => {
-        const hasRun = ticks.length > 0
-        return Effect.map(holdersOf("k"), (holders) => hasRun && holders.every(isClosed))
-      }))
+      yield* untilDespiteErrors(
+        "the missed tick has run",
+        Effect.suspend(() => {
+          const hasRun = ticks.length > 0
+          return Effect.map(holdersOf("k"), (holders) => hasRun && holders.every(isClosed))
+        })
+      )
     }))
     assert.deepStrictEqual(ticks, [missed])
 
     // Without the cooldown, only the record stops a machine that starts later.
-    yield* until(Effect.gen(function*() {
-      const [holder] = yield* holdersOf("k")
-      if (holder !== undefined) yield* operator.break!({ key: "k", ownerId: holder.ownerId, now: true, budget })
-      return holder === undefined
-    }))
+    yield* untilDespiteErrors(
+      "the cooldown is broken",
+      Effect.gen(function*() {
+        const [holder] = yield* holdersOf("k")
+        if (holder !== undefined) yield* operator.break!({ key: "k", ownerId: holder.ownerId, now: true, budget })
+        return holder === undefined
+      })
+    )
     const calls = yield* machine(missed)
-    yield* until(Effect.gen(function*() {
-      const before = yield* calls
-      yield* Effect.sleep("200 millis")
-      return before.at(-1)?.ended?.outcome === "success" && (yield* calls).length === before.length
-    }))
+    yield* untilDespiteErrors(
+      "the machine sends nothing more",
+      Effect.gen(function*() {
+        const before = yield* calls
+        yield* Effect.sleep("200 millis")
+        return before.at(-1)?.ended?.outcome === "success" && (yield* calls).length === before.length
+      })
+    )
     assert.deepStrictEqual(ticks, [missed])
   })
 

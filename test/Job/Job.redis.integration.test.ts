@@ -6,9 +6,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Logger, Schedule } from "effect"
 import { Job, Lock, LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
-import { isInstalled, start, until, visitor } from "../support/backends/redisLocks.ts"
+import { isInstalled, start, visitor } from "../support/backends/redisLocks.ts"
 import { redisPair } from "../support/servers/RedisPair.ts"
 import { relay } from "../support/servers/relay.ts"
+import { until } from "../support/until.ts"
 import { clockFrom } from "../support/wrongClocks.ts"
 
 const nightly = Schedule.cron("0 2 * * *", "UTC")
@@ -40,7 +41,7 @@ const machine = Effect.fn(
 const runsAt = (url: string, time: string, catchUp: Job.JobOptions["catchUp"] = "6 hours") =>
   Effect.scoped(Effect.gen(function*() {
     const observed = yield* machine(url, time, { catchUp })
-    yield* until("the machine inspects the lock again", Effect.sync(() => observed.polls >= 2))
+    yield* until("the machine inspects the lock again", () => observed.polls >= 2)
     return observed.runs
   }))
 
@@ -89,7 +90,7 @@ describe.skipIf(!isInstalled("redis-server"))("a job on Redis", { concurrent: tr
       const observed = yield* machine(`redis://127.0.0.1:${way.port}`, "21T03:00", { catchUp: "6 hours" }, dies)
       yield* until(
         "it warns",
-        Effect.sync(() => observed.lines.some((line) => line.includes("could not write its record")))
+        () => observed.lines.some((line) => line.includes("could not write its record"))
       )
       way.heal("reset")
       yield* until("it is recorded", Effect.map(ownerOf(server.url, recordKey), (id) => id.startsWith("closed:done-")))

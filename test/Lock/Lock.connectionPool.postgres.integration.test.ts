@@ -7,11 +7,11 @@ import { Duration, Effect, Fiber, Option } from "effect"
 import { type Lease, Lock, LockBackend, Permits } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import { connect } from "node:net"
-import { until } from "../support/backends/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../support/backends/sqlClients.ts"
 import { log, many } from "../support/pooledBackend.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../support/servers/PostgresServer.ts"
 import { relay } from "../support/servers/relay.ts"
+import { until } from "../support/until.ts"
 
 const options = { ttl: "6 seconds", renewEvery: "1 second", safetyMargin: 20, handOver: false } as const
 

@@ -3,11 +3,11 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Logger, Option, type Scope } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
-import { until } from "../support/backends/redisLocks.ts"
 import { backendAt, patient } from "../support/backends/storeLocks.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { resetConnection } from "../support/servers/reset.ts"
 import { urls } from "../support/servers/urls.ts"
+import { until } from "../support/until.ts"
 
 /** Keeps back the next request that contains a text, and resets its client. */
 const gateway = Effect.fnUntraced(function*(url: string) {

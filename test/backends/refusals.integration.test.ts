@@ -4,12 +4,12 @@ import { Effect } from "effect"
 import { Lock, LockBackend, LockDefaults } from "effect-lock"
 import * as DynamoDb from "effect-lock/layers/DynamoDb"
 import * as S3 from "effect-lock/layers/S3"
-import { until } from "../support/backends/redisLocks.ts"
 import { answering, backendAt, table, tried } from "../support/backends/storeLocks.ts"
 import { server } from "../support/servers/connectionFailures.ts"
 import { redisServer } from "../support/servers/RedisServer.ts"
 import { handshakeReply, respServer } from "../support/servers/respServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { until } from "../support/until.ts"
 
 /** The error of one request, which the core does not retry. */
 const errorOf = (backend: LockBackend["Service"], operationTimeout = 60_000) =>

@@ -10,10 +10,11 @@ import * as Sql from "effect-lock/layers/Sql"
 import { Redis as Driver } from "ioredis"
 import { writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { isInstalled, start, until, verbs } from "../support/backends/redisLocks.ts"
+import { isInstalled, start, verbs } from "../support/backends/redisLocks.ts"
 import { locksOn, mysqlClient, on, postgresClient } from "../support/backends/sqlClients.ts"
 import { mariadbServer } from "../support/servers/MariadbServer.ts"
 import { hasPostgres, postgresServer } from "../support/servers/PostgresServer.ts"
+import { until } from "../support/until.ts"
 
 type Opened = Effect.Effect<LockBackend["Service"], unknown, Scope.Scope>
 
@@ -139,16 +140,16 @@ describe.concurrent("a rotated password", () => {
         Effect.gen(function*() {
           const { expire, forbid, open, renew } = yield* account
           const [backend, unused] = [yield* open, yield* open]
-          const eventually = (backend: LockBackend["Service"], key: string, expected: RegExp) =>
-            until(String(expected), Effect.map(replyOf(backend, key), (reply) => expected.test(reply)))
-          yield* eventually(backend, "first", /^Acquired/)
+          const untilReply = (backend: LockBackend["Service"], key: string, expected: RegExp) =>
+            until(String(expected), replyOf(backend, key), (reply) => expected.test(reply))
+          yield* untilReply(backend, "first", /^Acquired/)
           yield* expire
-          yield* eventually(
+          yield* untilReply(
             backend,
             "first",
             /^(Unauthorized: |Unreachable: .* is not connected: )the credentials have worked, but fail now/
           )
-          yield* eventually(unused, "first", /^Unauthorized: (?!the credentials have worked)/)
+          yield* untilReply(unused, "first", /^Unauthorized: (?!the credentials have worked)/)
           const waiter = yield* Lock.guard(Effect.succeed("served"), "k", { outageBudget: "5 minutes" }).pipe(
             Effect.provideService(LockBackend, backend),
             Effect.forkChild({ startImmediately: true })
@@ -160,7 +161,7 @@ describe.concurrent("a rotated password", () => {
           yield* renew
           assert.strictEqual(yield* Fiber.join(waiter), "served")
           yield* forbid
-          yield* eventually(backend, "last", /^Unauthorized: (?!the credentials have worked)/)
+          yield* untilReply(backend, "last", /^Unauthorized: (?!the credentials have worked)/)
         })
     )
   }

@@ -1,9 +1,10 @@
 /** The command line as it is shipped, on every backend: what is bundled with it has to work there. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { effectLock, run, until } from "../support/commandLine.ts"
+import { effectLock, run } from "../support/commandLine.ts"
 import { urls } from "../support/servers/urls.ts"
 import { sized } from "../support/size.ts"
+import { until } from "../support/until.ts"
 
 describe("the command line on each backend", { concurrent: true }, () => {
   const some = urls.filter(({ scheme }) => scheme === "gs" || scheme === "etcd")

@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Fence } from "effect-lock"
 import * as RedisFence from "effect-lock/fences/Redis"
-import { isInstalled, start, until } from "../support/backends/redisLocks.ts"
+import { isInstalled, start } from "../support/backends/redisLocks.ts"
 import { slots } from "../support/servers/RedisServer.ts"
+import { until } from "../support/until.ts"
 import { leaseWith } from "./leases.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("the fence of a script", () => {

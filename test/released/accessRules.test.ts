@@ -22,7 +22,7 @@ import * as path from "node:path"
 import type { Part } from "../../src/internal/contract/parts.ts"
 import { base64, sendToEtcd } from "../support/backends/etcdLocks.ts"
 import { fakeApi, grant, observations, processOn, refused } from "../support/backends/kubernetesLocks.ts"
-import { until, visitor } from "../support/backends/redisLocks.ts"
+import { visitor } from "../support/backends/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../support/backends/sqlClients.ts"
 import { isTried } from "../support/released/recordStores.ts"
 import { frozen, type Page, rightsOf } from "../support/released/rights.ts"
@@ -34,6 +34,7 @@ import { hasPostgres, postgresServer } from "../support/servers/PostgresServer.t
 import { redisServer } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import * as Stores from "../support/servers/stores.ts"
+import { until } from "../support/until.ts"
 
 type Service = LockBackend["Service"]
 

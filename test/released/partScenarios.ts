@@ -5,10 +5,10 @@ import { assert } from "@effect/vitest"
 import { Context, Effect, Fiber, Logger, Option, Schedule, Scope } from "effect"
 import { type Lease, Lock, LockBackend, Permits } from "effect-lock"
 import { Redis as Driver } from "ioredis"
-import { until } from "../support/backends/redisLocks.ts"
 import { connect } from "../support/connect.ts"
 import { databaseOf } from "../support/released/stores.ts"
 import type { Version } from "../support/released/versions.ts"
+import { until } from "../support/until.ts"
 
 interface At {
   readonly url: string

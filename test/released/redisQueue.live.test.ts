@@ -4,9 +4,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
 import { confirmationTtl } from "../../src/backends/redis/lua/queueExpiry.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
-import { isInstalled, recordWakeUps, refused, start, until, verbsWithin } from "../support/backends/redisLocks.ts"
+import { isInstalled, recordWakeUps, refused, start, verbsWithin } from "../support/backends/redisLocks.ts"
 import { has, isBeforeStatus, live, startVersion } from "../support/released/versions.ts"
 import { startNode } from "../support/servers/singleNodeCluster.ts"
+import { until } from "../support/until.ts"
 
 const queue = "lock::{k}:q"
 const reading = { part: reader, ttl: Duration.hours(1) }

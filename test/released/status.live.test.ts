@@ -11,6 +11,7 @@ import { isBeforeStatus, isEarly, live, present, startVersion } from "../support
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { nats } from "../support/servers/stores.ts"
 import { urls } from "../support/servers/urls.ts"
+import { until } from "../support/until.ts"
 
 const testbeds = [
   ...urls.filter(({ scheme }) => scheme === "redis" || scheme === "postgres"),
@@ -23,9 +24,11 @@ const of = (permits: number) => ({ permits, limit: 5 })
 
 /** The first status for which `matches` holds. */
 const statusWhen = (matches: (status: Status.Status) => boolean) =>
-  Permits.status(key).pipe(
-    Effect.retry({ schedule: Schedule.spaced(200), times: 100 }),
-    Effect.repeat({ schedule: Schedule.spaced(50), until: matches })
+  until(
+    "the expected status",
+    Effect.retry(Permits.status(key), { schedule: Schedule.spaced(200), times: 100 }),
+    matches,
+    { pause: "50 millis" }
   )
 
 const known = ({ reservation, waiters }: Status.Status) => [

@@ -4,7 +4,7 @@ import { type Part, reader, whole } from "../../src/internal/contract/parts.ts"
 import type { Store, Stored } from "../support/released/stores.ts"
 import type { Version } from "../support/released/versions.ts"
 import type { Commands } from "../support/released/workerProtocol.ts"
-import { maxTries } from "./partRecords.ts"
+import { type Limits, until } from "../support/until.ts"
 import { moved, reservationsIn, secondsSince } from "./times.ts"
 
 /**
@@ -81,8 +81,12 @@ export const checkWaiter = (
       check(said === "Held", "a caller passes the waiter in the queue")
     } else if (state === "silent") {
       yield* load(-60)
-      const isGone = yield* eventually(Effect.map(status, ({ waiters }) => waiters.length === 0))
-      return check(isGone, "a waiter that confirms nothing keeps its place")
+      return yield* until(
+        `${state}: a waiter that confirms nothing loses its place`,
+        status,
+        ({ waiters }) => waiters.length === 0,
+        patiently
+      ).pipe(Effect.asVoid)
     } else if (state === "doubted") {
       yield* load(hour)
       check(...yield* shows("waiters"))
@@ -106,7 +110,7 @@ export const checkWaiter = (
       check(...yield* shows("reservations"))
     }
     yield* release
-    check(yield* eventually(Effect.map(waits, ({ said }) => said === "Acquired")), "the waiter does not get the lock")
+    yield* until(`${state}: the waiter gets the lock`, waits, ({ said }) => said === "Acquired", patiently)
   })
 
 // -----------------------------------------------------------------------------
@@ -141,14 +145,8 @@ const callersOf = ({ send }: Version, store: Store, state: State, key: string) =
   return { url, holder, waiter, other, verb, waits: verb("tryAcquire", waiter, { willWait: true }) }
 }
 
-const eventually = (isTrue: Effect.Effect<boolean>): Effect.Effect<boolean> =>
-  Effect.gen(function*() {
-    for (let triesRemaining = maxTries; triesRemaining > 0; triesRemaining--) {
-      if (yield* isTrue) return true
-      yield* Effect.sleep("200 millis")
-    }
-    return false
-  })
+/** Each poll goes through a worker to the server, and many of these checks run at once. */
+const patiently: Limits = { pause: "200 millis", within: "5 minutes" }
 
 /** A reservation in a record, and each key of Redis, lasts as long as the holder's lease. */
 const lasting = (stored: Stored): Stored =>

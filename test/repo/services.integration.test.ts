@@ -1,6 +1,6 @@
 /** The two example services, each as two processes on one Redis. One process is patient, and the other waits briefly. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Option, Schedule } from "effect"
+import { Effect, Fiber, Layer, Option } from "effect"
 import { Lock, type LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { execFileSync, spawn } from "node:child_process"
@@ -11,9 +11,7 @@ import * as path from "node:path"
 import { temporaryFolder } from "../../src/cli/drill/temporaryFolder.ts"
 import { redisServer, sendCommand } from "../support/servers/RedisServer.ts"
 import { freePort, isInstalled } from "../support/servers/ServerProcess.ts"
-
-const until = <A, E, R>(effect: Effect.Effect<A, E, R>, is: (value: A) => boolean) =>
-  Effect.repeat(effect, { until: is, schedule: Schedule.spaced("10 millis") })
+import { until } from "../support/until.ts"
 
 const service = (example: string, env: Readonly<Record<string, string>>) =>
   Effect.gen(function*() {
@@ -28,7 +26,10 @@ const service = (example: string, env: Readonly<Record<string, string>>) =>
     const stop = (signal: NodeJS.Signals) => Effect.promise(() => (child.kill(signal), ended))
     yield* Effect.addFinalizer(() => stop("SIGKILL"))
     const logs = (text: RegExp) =>
-      until(Effect.sync(() => assert.isNull(child.exitCode, output)), () => text.test(output))
+      until(`the service logs ${text}`, () => {
+        assert.isNull(child.exitCode, output)
+        return text.test(output)
+      })
     yield* logs(/listening/i)
 
     /** Deposits 1, and gives the status. An interruption hangs up. */
@@ -60,7 +61,7 @@ const bank = (example: string) =>
       existsSync(fileOf(account)) ? Number(readFileSync(fileOf(account), "utf8")) : 0
     const locks = yield* Layer.build(RedisLock.layer({ url: redis.url }))
     const waiting = (account: number, count: number) =>
-      until(Lock.status(`account/${account}`), ({ waiting }) => Option.contains(waiting, count))
+      until(`${count} waiters`, Lock.status(`account/${account}`), ({ waiting }) => Option.contains(waiting, count))
     return { redis, patient, hasty, fileOf, balanceOf, locks, waiting }
   })
 
@@ -74,7 +75,14 @@ for (const example of ["fastify", "http-api"]) {
     test("concurrent deposits lose nothing, and both processes end at SIGTERM", ({ balanceOf, hasty, patient }) =>
       Effect.gen(function*() {
         const deposits = [patient, hasty].flatMap(({ deposit }) =>
-          Array.from({ length: 60 }, (_, index) => until(deposit(index % 3), (status) => ![409, 503].includes(status)))
+          Array.from(
+            { length: 60 },
+            (_, index) =>
+              until("the deposit is accepted", deposit(index % 3), (status) => ![409, 503].includes(status), {
+                pause: "10 millis",
+                within: "10 minutes"
+              })
+          )
         )
         assert.deepStrictEqual(new Set(yield* Effect.all(deposits, { concurrency: "unbounded" })), new Set([200]))
         assert.deepStrictEqual([0, 1, 2].map(balanceOf), [40, 40, 40])
@@ -84,7 +92,8 @@ for (const example of ["fastify", "http-api"]) {
     test("a taken lock gives 409, and a frozen or stopped server 503", ({ balanceOf, hasty, redis }) =>
       Effect.gen(function*() {
         // A busy machine can make the server seem down.
-        const answered = (account: number) => until(hasty.deposit(account), (status) => status !== 503)
+        const answered = (account: number) =>
+          until("the service reaches Redis", hasty.deposit(account), (status) => status !== 503)
         assert.strictEqual(yield* Lock.guard(answered(1), "account/1"), 409)
         yield* redis.signal("SIGSTOP")
         assert.strictEqual(yield* Effect.ensuring(hasty.deposit(2), redis.signal("SIGCONT")), 503)

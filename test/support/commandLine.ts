@@ -7,6 +7,7 @@ import { createHash } from "node:crypto"
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
+import { until } from "./until.ts"
 
 const root = path.join(import.meta.dirname, "../..")
 const cache = path.join(root, "node_modules/.cache/effect-lock-cli")
@@ -117,16 +118,6 @@ export const run = (args: ReadonlyArray<string>, options?: Options) =>
     const code = yield* running.ended
     return { code, stdout: running.stdout(), stderr: running.stderr() }
   }))
-
-/** Waits for a condition; a test that waits for a time would fail where the machine is busy. */
-export const until = (what: string, condition: () => boolean): Effect.Effect<void> =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 120_000
-    while (!condition()) {
-      if (performance.now() > deadline) return yield* Effect.die(new Error(`waited two minutes until ${what}`))
-      yield* Effect.sleep("10 millis")
-    }
-  })
 
 /**
  * Repeats a set-up that returns `undefined`. It does so if a short ttl or time limit has ended before the set-up was

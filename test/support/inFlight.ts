@@ -6,9 +6,9 @@ import { FaultyBackend } from "effect-lock/testing"
 import type { Socket } from "node:net"
 import { AttemptWindow } from "../../src/internal/lock/sending/attemptWindow.ts"
 import { patient } from "./backends/storeLocks.ts"
-import { until } from "./commandLine.ts"
 import { logged } from "./logged.ts"
 import { relay } from "./servers/relay.ts"
+import { until } from "./until.ts"
 
 /** A place where requests can be stopped. `stopped` counts the operations that stand there. */
 export interface Gate {

@@ -4,6 +4,7 @@ import { Lock, LockBackend } from "effect-lock"
 import { instanceOf } from "../../src/testing/simulation/ProcessBackend.ts"
 import { backendAt } from "./backends/storeLocks.ts"
 import { throughRelays } from "./servers/relayedServers.ts"
+import { type Limits, until } from "./until.ts"
 
 /** Every connection is reset, or gets no answer. Either way, nothing that is sent meanwhile ever arrives. */
 export const outageKinds = ["reset", "silent"] as const
@@ -33,19 +34,21 @@ export const twoProcesses = Effect.fnUntraced(function*(url: string, distance: n
   const holdersOf = (key: string) => retried(inOther(Lock.inspect(key)))
   /** Waits until nobody holds `key`. It may still be in a cooldown. */
   const untilReleased = (key: string) =>
-    Effect.repeat(holdersOf(key), {
-      until: (holders) => holders.every(({ rests }) => rests === true),
-      schedule: Schedule.spaced("20 millis")
-    })
+    until(
+      `${key} is released`,
+      holdersOf(key),
+      (holders) => holders.every(({ rests }) => rests === true),
+      whileRecovering
+    )
   return { own, inOwn, inOther, beginOutage, endOutage, holdersOf, untilReleased }
 })
 
 /** Waits until each release that a backend retries in the background has been answered. */
 export const untilNothingIsPending = (backend: LockBackend["Service"]): Effect.Effect<unknown> =>
-  Effect.repeat(Effect.sync(() => instanceOf(backend)!.pendingReleases.size), {
-    until: (size) => size === 0,
-    schedule: Schedule.spaced("20 millis")
-  })
+  until("no release is pending", () => instanceOf(backend)!.pendingReleases.size === 0, whileRecovering)
+
+/** A driver may take minutes to replace the connections that an outage has left silent. */
+const whileRecovering: Limits = { pause: "20 millis", within: "10 minutes" }
 
 /** A request may time out on a busy machine. */
 const retried = <A, E, R>(request: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>

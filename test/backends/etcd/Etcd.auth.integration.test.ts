@@ -20,7 +20,6 @@ import {
   backend,
   base64,
   budget,
-  eventually,
   grantOf,
   type Intercept,
   keysUnder,
@@ -29,6 +28,7 @@ import {
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { type EtcdServer, etcdServer, etcdServerWithTls, type TlsFiles } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 const installed = isInstalled("etcd")
 const scope = Scope.makeUnsafe()
@@ -248,7 +248,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       )
       const { handle } = grantOf(yield* a.tryAcquire("a", { key }))
       const wakeUp = yield* Effect.forkChild(b.service.awaitTurn!({ key, ownerId: "b" }), { startImmediately: true })
-      yield* eventually("a second watch", Effect.sync(() => watches), (count) => count === 2)
+      yield* until("a second watch", Effect.sync(() => watches), (count) => count === 2)
       yield* a.release("a", handle, { key })
       yield* Fiber.join(wakeUp)
     }))

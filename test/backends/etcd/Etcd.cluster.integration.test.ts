@@ -8,7 +8,6 @@ import { afterAll } from "vitest"
 import {
   answer,
   backend,
-  eventually,
   grantOf,
   holderOf,
   type Intercept,
@@ -18,6 +17,7 @@ import {
 import { etcdCluster, type EtcdServer } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const installed = isInstalled("etcd")
 const scope = Scope.makeUnsafe()
@@ -34,15 +34,11 @@ const isLeader = ({ url }: EtcdServer): Effect.Effect<boolean> =>
 
 /** The leader first. */
 const byRole: Effect.Effect<ReadonlyArray<EtcdServer>> = Effect.gen(function*() {
-  const leader = yield* eventually(
-    "a leader",
-    Effect.findFirst(members, isLeader),
-    (leader) => leader._tag === "Some"
-  )
+  const leader = yield* until("a leader", Effect.findFirst(members, isLeader), (leader) => leader._tag === "Some")
   return leader._tag === "Some" ? [leader.value, ...members.filter((each) => each !== leader.value)] : []
 })
 
-const allHealthy = eventually(
+const allHealthy = until(
   "three healthy members",
   Effect.forEach(
     members,
@@ -106,7 +102,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
           yield* Effect.gen(function*() {
             const before = renewals
             const renewed = Effect.map(Effect.orDie(lease.check), () => renewals - before)
-            yield* eventually("five renewals without the member", renewed, (count) => count >= 5)
+            yield* until("five renewals without the member", renewed, (count) => count >= 5)
             assert.strictEqual((yield* holder.inspect())[0]?.ownerId, lease.ownerId)
             assert.strictEqual(waiter.pollUnsafe(), undefined)
             yield* Scope.close(released, Exit.void)
@@ -140,13 +136,13 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
       })
         .then((response) => response.text(), (error) => JSON.stringify({ code: 14, message: String(error) }))
       yield* Effect.gen(function*() {
-        yield* eventually("a new leader", Effect.findFirst([follower, other], isLeader), ({ _tag }) => _tag === "Some")
+        yield* until("a new leader", Effect.findFirst([follower, other], isLeader), ({ _tag }) => _tag === "Some")
         const remaining = Effect.map(
           sendToEtcd(follower.url, "lease/timetolive", { ID: key?.lease }),
           ({ TTL }) => Number(TTL)
         )
         // From here on, only a keep-alive at the new leader can lift the remaining time above the bound below.
-        yield* eventually("an aged lease", remaining, (seconds) => seconds <= 596)
+        yield* until("an aged lease", remaining, (seconds) => seconds <= 596)
         const sentAt = performance.now()
         stale = Effect.andThen(leader.signal("SIGCONT"), Effect.promise(() => keepAlive))
         const renewal = yield* holder.renew("a", handle, { ttl: 600_000 })

@@ -31,7 +31,6 @@ import {
   backend,
   base64,
   budget,
-  eventually,
   grantOf,
   holderOf,
   type Intercept,
@@ -44,6 +43,7 @@ import { closedPort } from "../../support/servers/closedPort.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 
 const installed = isInstalled("etcd")
@@ -403,7 +403,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       const a = yield* backend({ endpoints: members, namespace: fresh() })
       yield* proxy.blackHole
       const attempt = yield* Effect.forkChild(a.tryAcquire("a"))
-      yield* eventually("the first request", Effect.sync(proxy.sent), (bytes) => bytes > 0)
+      yield* until("the first request", Effect.sync(proxy.sent), (bytes) => bytes > 0)
       yield* TestClock.adjust(maxRequestTimeout)
       const { handle } = grantOf(yield* Fiber.join(attempt))
       assert.deepStrictEqual(a.sent(), ["lease/grant", "lease/grant", "kv/txn"])
@@ -585,7 +585,7 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
         yield* sendToEtcd(url, "kv/compaction", { revision: header.revision, physical: true })
       })
       const { a, handle, wakeUp, watches } = yield* watching((watch) => watch === 1 ? compact : Effect.void)
-      yield* eventually("a second watch", watches, (count) => count === 2)
+      yield* until("a second watch", watches, (count) => count === 2)
       yield* a.release("a", handle)
       yield* Fiber.join(wakeUp)
     }))
@@ -632,30 +632,26 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
 
       const broken = yield* Effect.forkChild(Effect.flip(wait), immediately)
       // One connection is kept for requests, one carries the watch.
-      yield* eventually("a watch", Effect.sync(() => b.paths.includes("watch")), (is) => is)
+      yield* until("a watch", Effect.sync(() => b.paths.includes("watch")), (is) => is)
       // It may still be connecting.
       const reset = Effect.andThen(proxy.reset, Effect.sync(() => broken.pollUnsafe() !== undefined))
-      yield* eventually("its end", reset, (hasEnded) => hasEnded)
+      yield* until("its end", reset, (hasEnded) => hasEnded)
       assert.strictEqual(reasonOf(yield* Fiber.join(broken)), "Unreachable")
 
       const quitting = yield* Effect.forkChild(
         Effect.forEach([1, 2, 3, 4], () => wait, { concurrency: 4 }),
         immediately
       )
-      yield* eventually("four watches", open, (count) => count >= 4)
+      yield* until("four watches", open, (count) => count >= 4)
       b.sent()
       yield* Fiber.interrupt(quitting)
-      yield* eventually(
-        "at most idle connections",
-        Effect.orDie(Effect.andThen(b.inspect(), open)),
-        (count) => count <= 4
-      )
+      yield* until("at most idle connections", Effect.orDie(Effect.andThen(b.inspect(), open)), (count) => count <= 4)
       const before = yield* open
       const wakeUp = yield* Effect.forkChild(wait, immediately)
-      yield* eventually("another watch", Effect.sync(() => b.paths.includes("watch")), (is) => is)
+      yield* until("another watch", Effect.sync(() => b.paths.includes("watch")), (is) => is)
       yield* a.release("a", handle)
       yield* Fiber.join(wakeUp)
-      yield* eventually("no more connections than before", open, (count) => count <= before)
+      yield* until("no more connections than before", open, (count) => count <= before)
     }))
 })
 
@@ -677,12 +673,12 @@ describe.skipIf(!installed)("callers of etcd that are interrupted", () => {
           yield* Effect.sleep(position / 10)
           yield* Fiber.interrupt(caller)
         }), { concurrency: 6, discard: true })
-      yield* eventually("no locks", keysUnder(url, `effect-lock/${namespace}/locks/`), (keys) => keys.length === 0)
+      yield* until("no locks", keysUnder(url, `effect-lock/${namespace}/locks/`), (keys) => keys.length === 0)
       const tombstones = Effect.map(
         keysUnder(url, `effect-lock/${namespace}/dead/`),
         (keys) => keys.map(({ lease }) => lease)
       )
-      yield* eventually(
+      yield* until(
         "no leases",
         Effect.gen(function*() {
           const dead = new Set(yield* tombstones)

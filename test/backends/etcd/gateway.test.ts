@@ -8,8 +8,8 @@ import { TestClock } from "effect/testing"
 import * as Gateway from "../../../src/backends/etcd/gateway.ts"
 import * as Requests from "../../../src/backends/etcd/requests.ts"
 import { awaitTurn } from "../../../src/backends/etcd/watch.ts"
-import { eventually } from "../../support/backends/etcdLocks.ts"
 import { immediately } from "../../support/immediately.ts"
+import { until } from "../../support/until.ts"
 
 type Play = (member: string, path: string) => Effect.Effect<Response | "hangs">
 
@@ -229,7 +229,7 @@ describe("a watch", () => {
 
   // Answers arrive through the event loop, not the test clock.
   const watching = (sent: ReadonlyArray<readonly [number, string, string]>, times: number) =>
-    eventually(
+    until(
       `${times} watches`,
       Effect.sync(() => sent.filter(([, , path]) => path === "/v3/watch").length),
       (count) => count === times

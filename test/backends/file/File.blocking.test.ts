@@ -10,6 +10,7 @@ import type { Calls } from "../../../src/backends/file/calls.ts"
 import { type FileFailure, isAlreadyExists, isNotFound, reasonOf } from "../../../src/backends/file/errors.ts"
 import * as File from "../../../src/layers/File.ts"
 import { disk, freshDirectory, intercepted, open } from "../../support/backends/diskLocks.ts"
+import { until } from "../../support/until.ts"
 
 /** The object that the layer calls, so that tests can spy on its functions. */
 const fs = process.getBuiltinModule("node:fs")
@@ -172,7 +173,7 @@ describe("a blocking layer", () => {
         yield* Deferred.await(hasLooped)
         const record = `${directory}/n-/l-long/${fs.readdirSync(`${directory}/n-/l-long`)[0]}`
         const before = fs.statSync(record).mtimeMs
-        while (fs.statSync(record).mtimeMs === before) yield* Effect.sleep(5)
+        yield* until("the record is renewed", () => fs.statSync(record).mtimeMs !== before)
         yield* Fiber.interruptAll([looping, waiting])
         for (const fiber of [looping, waiting]) assert.isTrue(Exit.hasInterrupts(yield* Fiber.await(fiber)))
         yield* lease.check

@@ -5,6 +5,7 @@ import { TestClock } from "effect/testing"
 import type { LockBackendError } from "../../../src/LockError.ts"
 import {
   disk,
+  entriesWhen,
   failing,
   failure,
   freshDirectory,
@@ -14,7 +15,6 @@ import {
   type Method,
   open,
   type Options,
-  settled,
   start,
   tokenOf
 } from "../../support/backends/diskLocks.ts"
@@ -221,7 +221,7 @@ describe("a file system that fails", () => {
       assert.strictEqual((yield* fs.readDirectory(`${directory}/n-/l-k`)).length, 5)
       fault.state.on = false
       grantOf(yield* tryAcquire("last"))
-      assert.lengthOf(yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1), 1)
+      assert.lengthOf(yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1), 1)
     }))
 
   it.effect("a lock directory with entries but no record is refused, and the error names it", () =>

@@ -5,7 +5,7 @@ import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem } from "effect"
 import * as File from "../../../src/layers/File.ts"
-import { disk, failing, failure, freshDirectory, open, settled, tokenOf } from "../../support/backends/diskLocks.ts"
+import { disk, entriesWhen, failing, failure, freshDirectory, open, tokenOf } from "../../support/backends/diskLocks.ts"
 
 const olderThan = "10 minutes"
 const longKey = "k".repeat(300)
@@ -38,7 +38,7 @@ describe("prune", () => {
       assert.strictEqual(yield* prune({ directory, olderThan }), 3)
       const survivors = ["l-copied", "l-empty", "l-file", "l-held", "l-recent"]
       assert.deepStrictEqual((yield* fs.readDirectory(locks)).sort(), survivors)
-      assert.deepStrictEqual(yield* settled(`${directory}/tmp`, ({ length }) => length === 0), [])
+      assert.deepStrictEqual(yield* entriesWhen(`${directory}/tmp`, ({ length }) => length === 0), [])
       assert.strictEqual((yield* inspect("held"))[0]?.ownerId, "owner of held")
       for (const key of ["free", longKey, "recent", "dead"]) {
         assert.isTrue(tokenOf(yield* tryAcquire(`next of ${key}`, { key })) > tokens.get(key)!, key)

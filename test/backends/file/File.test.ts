@@ -23,6 +23,7 @@ import type { LockBackendError } from "../../../src/LockError.ts"
 import {
   budget,
   disk,
+  entriesWhen,
   failing,
   failure,
   freshDirectory,
@@ -31,7 +32,6 @@ import {
   intercepted,
   open,
   present,
-  settled,
   start,
   tokenOf
 } from "../../support/backends/diskLocks.ts"
@@ -162,7 +162,7 @@ describe("an expiring lease", () => {
         yield* stored[0]!.age(42_001)
         const fourth = yield* open(directory)
         const { handle } = grantOf(yield* fourth.tryAcquire("d"))
-        yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1)
+        yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
         assert.deepStrictEqual(yield* observations(directory), [])
         assert.strictEqual(yield* fourth.release("d", handle), "Released")
       }))
@@ -192,11 +192,11 @@ describe("an expiring lease", () => {
       yield* TestClock.adjust(500)
       assert.strictEqual((yield* holder.renew("a", handle))._tag, "Renewed")
       assert.strictEqual(holderOf(yield* tryOnce("c")), "a")
-      yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 2)
+      yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 2)
       assert.lengthOf(yield* observations(directory), 1)
       yield* TestClock.adjust(300)
       assert.strictEqual((yield* holder.renew("a", handle))._tag, "Renewed")
-      yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1)
+      yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
       assert.lengthOf(yield* observations(directory), 0)
     }))
 
@@ -497,7 +497,7 @@ describe("operators", () => {
       const { handle } = grantOf(yield* tryAcquire("e"))
       assert.strictEqual(yield* release("e", handle), "Released")
       grantOf(yield* tryAcquire("f"))
-      const names = yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1)
+      const names = yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
       assert.deepStrictEqual(names.map((name) => name[0]), ["g"])
     }))
 
@@ -850,7 +850,7 @@ describe("the layer", () => {
       yield* ours.release("b", handle)
       const { handle: taken } = grantOf(yield* others.tryAcquire("c"))
       // A refused caller would also read an older record that is not removed yet.
-      yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1)
+      yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
       steps.length = 0
       // Another process was faster. From now on the layer lists first, until it has had the lock twice in a row.
       assert.strictEqual(holderOf(yield* ours.tryAcquire("d")), "c")
@@ -872,8 +872,8 @@ describe("the layer", () => {
       const { service } = yield* open(directory, { fs: intercepted((method) => void steps.push(method)) })
       const lockOnce = Effect.gen(function*() {
         yield* Effect.scoped(withLock("k", { ...patient, awaitRelease: true }))
-        yield* settled(`${directory}/tmp`, ({ length }) => length === 0)
-        yield* settled(`${directory}/n-/l-k`, ({ length }) => length === 1)
+        yield* entriesWhen(`${directory}/tmp`, ({ length }) => length === 0)
+        yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
       }).pipe(Effect.provideService(LockBackend, service))
       yield* Effect.repeat(lockOnce, { times: 2 })
       steps.length = 0

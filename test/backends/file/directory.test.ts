@@ -7,13 +7,13 @@ import * as File from "../../../src/layers/File.ts"
 import type { LockBackendError } from "../../../src/LockError.ts"
 import {
   disk,
+  entriesWhen,
   failing,
   failure,
   freshDirectory,
   open,
   type Options,
-  present,
-  settled
+  present
 } from "../../support/backends/diskLocks.ts"
 
 const refused = (directory: string, options?: Options) =>
@@ -49,7 +49,7 @@ describe("the lock directory", () => {
       assert.strictEqual(yield* permissions(`${directory}/n-%41cme/l-k/${record}`), "600")
       yield* release("a", grant.handle)
       assert.strictEqual((yield* tryAcquire("b"))._tag, "Acquired")
-      assert.deepStrictEqual(yield* settled(`${directory}/tmp`, ({ length }) => length === 0), [])
+      assert.deepStrictEqual(yield* entriesWhen(`${directory}/tmp`, ({ length }) => length === 0), [])
     }))
 
   it.live("the layer refuses a symbolic link as the directory or inside it", () =>
@@ -117,10 +117,10 @@ describe("the lock directory", () => {
       yield* fs.makeDirectory(directory, { mode: 0o700 })
       assert.match(yield* refused(directory, foreign(directory)), /belongs to user 4711/)
       // Otherwise its owner, who may not write to what root creates, could never use it again.
-      assert.deepStrictEqual(yield* settled(directory, ({ length }) => length === 0), [])
+      assert.deepStrictEqual(yield* entriesWhen(directory, ({ length }) => length === 0), [])
       yield* fs.makeDirectory(`${directory}/tmp`, { mode: 0o700 })
       assert.match(yield* refused(directory, foreign(`${directory}/tmp`)), /tmp belongs to user 4711/)
-      assert.deepStrictEqual(yield* settled(directory, ({ length }) => length === 1), ["tmp"])
+      assert.deepStrictEqual(yield* entriesWhen(directory, ({ length }) => length === 1), ["tmp"])
     }))
 
   it.live("the layer reports a read-only disk, however many directories are missing", () =>
@@ -208,7 +208,7 @@ describe("the directory's file system", () => {
       assert.match(yield* refused(directory, none), /Misconfigured: .*no hard links.*ext4/)
       const sloppy = (real: FileSystem.FileSystem) => ({ ...real, link: () => Effect.void })
       assert.match(yield* refused(directory, { fs: sloppy }), /lets a link replace/)
-      assert.deepStrictEqual(yield* settled(`${directory}/tmp`, ({ length }) => length === 0), [])
+      assert.deepStrictEqual(yield* entriesWhen(`${directory}/tmp`, ({ length }) => length === 0), [])
     }))
 
   it.live("the granularity of mtimes sets ttlGranularity and minTtl", () =>
@@ -252,8 +252,8 @@ describe("temporary files", () => {
         yield* fs.utimes(`${directory}/tmp/${name}-directory`, time, time)
       }
       yield* open(directory)
-      const survivors = yield* settled(`${directory}/tmp`, ({ length }) => length <= 2)
-      assert.deepStrictEqual(survivors.sort(), ["young", "young-directory"])
+      const survivors = yield* entriesWhen(`${directory}/tmp`, ({ length }) => length <= 2)
+      assert.deepStrictEqual(survivors.toSorted(), ["young", "young-directory"])
     }))
 
   // A process that opens the directory at the same time probes it with a file that has an arbitrary mtime.
@@ -265,6 +265,6 @@ describe("temporary files", () => {
       yield* fs.writeFileString(`${directory}/tmp/probe`, "")
       yield* fs.utimes(`${directory}/tmp/probe`, Date.now() / 1000, 0)
       yield* open(directory)
-      assert.deepStrictEqual(yield* settled(`${directory}/tmp`, ({ length }) => length <= 1), ["probe"])
+      assert.deepStrictEqual(yield* entriesWhen(`${directory}/tmp`, ({ length }) => length <= 1), ["probe"])
     }))
 })

@@ -1,6 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, type FileSystem, Stream } from "effect"
 import { disk, freshDirectory, intercepted, open } from "../../support/backends/diskLocks.ts"
+import { until } from "../../support/until.ts"
 
 /** Counts the watchers that are installed. */
 const counting = () => {
@@ -25,15 +26,6 @@ const counting = () => {
   return { watchers, fs }
 }
 
-/** Waits for a condition, and names it on failure. */
-const poll = (what: string, condition: () => boolean) =>
-  Effect.gen(function*() {
-    for (let round = 0; !condition(); round++) {
-      if (round === 24_000) return yield* Effect.die(new Error(`timed out waiting for ${what}`))
-      yield* Effect.sleep("5 millis")
-    }
-  })
-
 describe("awaitTurn", () => {
   for (const how of ["release", "break now", "deletion of the directory"] as const) {
     it.live(`awaitTurn returns when the file system reports a ${how}`, () =>
@@ -52,7 +44,7 @@ describe("awaitTurn", () => {
         assert(grant._tag === "Acquired")
         assert.strictEqual((yield* waiter.tryAcquire("b"))._tag, "Held")
         const waiting = yield* Effect.forkChild(waiter.awaitTurn("b"), { startImmediately: true })
-        yield* poll("a watcher", () => watchers.ready === 1)
+        yield* until("a watcher", () => watchers.ready === 1)
         // A change that does not free the lock causes a listing, and the wait continues.
         for (
           const change of [
@@ -63,7 +55,7 @@ describe("awaitTurn", () => {
         ) {
           const before = reads
           yield* change
-          yield* poll("another look", () => reads > before)
+          yield* until("another look", () => reads > before)
           assert.strictEqual(waiting.pollUnsafe(), undefined)
         }
         if (how === "release") yield* holder.release("a", grant.handle)
@@ -119,7 +111,7 @@ describe("awaitTurn", () => {
       const waiter = yield* open(directory, { fs })
       for (let round = 1; round <= 5; round++) {
         const waiting = yield* Effect.forkChild(waiter.awaitTurn("b"), { startImmediately: true })
-        yield* poll("a watcher", () => watchers.ready === round)
+        yield* until("a watcher", () => watchers.ready === round)
         yield* Fiber.interrupt(waiting)
         assert.strictEqual(watchers.open, 0)
       }

@@ -13,6 +13,7 @@ import * as Gcs from "../../../src/layers/Gcs.ts"
 import { logged } from "../../support/logged.ts"
 import { GcsServer, type Method, problem } from "../../support/servers/GcsServer.ts"
 import { withVariables } from "../../support/servers/variables.ts"
+import { until } from "../../support/until.ts"
 import { grantOf, verbs } from "./gcsLocks.ts"
 
 const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient>]> = [
@@ -404,10 +405,10 @@ describe("a request", () => {
           backend.inspect({ key: "k", budget: Duration.hours(1) }),
           { startImmediately: true }
         )
-        yield* Effect.repeat(Effect.sleep(5), { until: () => service.requests.length > 0, times: 24_000 })
+        yield* until("a request arrives", () => service.requests.length > 0)
         assert.lengthOf(service.requests, 1)
         yield* Fiber.interrupt(attempt)
-        yield* Effect.repeat(Effect.sleep(5), { until: () => service.connections === 0, times: 24_000 })
+        yield* until("the connection is closed", () => service.connections === 0)
         assert.strictEqual(service.connections, 0)
       }).pipe(Effect.provide(client)))
   }

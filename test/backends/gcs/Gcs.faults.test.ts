@@ -3,6 +3,7 @@ import { Duration, Effect, Exit, Fiber, Option, Stream } from "effect"
 import type { LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { type Fault, GcsServer, type Method, problem, type Reply } from "../../support/servers/GcsServer.ts"
+import { until } from "../../support/until.ts"
 import { budget, grantOf, holderOf, open, pass, ttl } from "./gcsLocks.ts"
 
 const reset = (applied: boolean): Fault => ({ _tag: "Reset", applied })
@@ -256,7 +257,7 @@ describe("a create that was not answered", () => {
       const a = yield* open(server)
       server.failNext("insert", { _tag: "Hang", applied: true })
       const attempt = yield* Effect.forkChild(a.tryAcquire("a"), { startImmediately: true })
-      while (server.requests.length === 0) yield* Effect.yieldNow
+      yield* until("a request arrives", () => server.requests.length > 0)
       yield* Fiber.interrupt(attempt)
       assert.strictEqual(server.data.objects.size, 1)
       assert.strictEqual(yield* a.release("a"), "Released")

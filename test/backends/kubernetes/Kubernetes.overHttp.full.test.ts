@@ -32,6 +32,7 @@ import { kubernetesServer } from "../../support/servers/KubernetesServer.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { sized } from "../../support/size.ts"
 import { testLaws } from "../../support/testLaws.ts"
+import { until } from "../../support/until.ts"
 
 const makeWith = (client: Layer.Layer<HttpClient.HttpClient>, options: Kubernetes.Options) =>
   Effect.gen(function*() {
@@ -122,9 +123,9 @@ describe("over sockets", () => {
         yield* grant({ backend }, `owner-${name}`)
         yield* refused({ backend }, `waiter-${name}`, { willWait: true })
         const wakeUp = yield* Effect.forkChild(backend.awaitTurn!({ key: "k", ownerId: `waiter-${name}` }), immediately)
-        yield* until(() => server.api.watches === 1, "a watch")
+        yield* until("a watch", () => server.api.watches === 1)
         yield* Fiber.interrupt(wakeUp)
-        yield* until(() => server.api.watches === 0, "the end of the watch")
+        yield* until("the end of the watch", () => server.api.watches === 0)
         yield* release({ backend }, `owner-${name}`)
       }
     }))
@@ -175,7 +176,7 @@ describe("over sockets", () => {
           yield* Effect.andThen(lease.check, Effect.sleep("20 millis"))
         }
       }).pipe(Effect.scoped, Effect.provideService(LockBackend, backend))
-      yield* until(() => server.api.leases[0]?.spec.holderIdentity === undefined, "the release")
+      yield* until("the release", () => server.api.leases[0]?.spec.holderIdentity === undefined)
     }))
 })
 
@@ -439,12 +440,3 @@ describe("the token", () => {
       }
     }))
 })
-
-const until = (done: () => boolean, what: string) =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 120_000
-    while (!done()) {
-      if (performance.now() > deadline) assert.fail(`never: ${what}`)
-      yield* Effect.sleep("5 millis")
-    }
-  })

@@ -41,6 +41,7 @@ import {
 } from "../../support/backends/kubernetesLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { makeClient } from "../../support/servers/kubernetesClient.ts"
+import { until } from "../../support/until.ts"
 
 hashOnThisThread()
 
@@ -385,7 +386,7 @@ describe("a grant", () => {
       }
       const late = yield* Effect.forkChild(tryAcquire(one, "late"), immediately)
       yield* Effect.yieldNow
-      while (between) yield* TestClock.adjust(0)
+      yield* until("the POST is delayed", () => !between)
       yield* grant(two, "first")
       const reply = yield* driven(late)
       assert(reply._tag === "Held")
@@ -434,7 +435,7 @@ describe("a late write", () => {
         if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
         one.fault = ({ method }) => method === "GET" ? undefined : { when: "before", delay: "20 seconds" }
         const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
-        while (!one.sent.some(({ body }) => body.includes("\"owner\""))) yield* TestClock.adjust(0)
+        yield* until("the owner id is sent", () => one.sent.some(({ body }) => body.includes("\"owner\"")))
         yield* Fiber.interrupt(attempt)
         one.fault = () => undefined
         assert.strictEqual(yield* release(one, "owner"), "NotHeld")
@@ -454,7 +455,7 @@ describe("a late write", () => {
       yield* TestClock.adjust(ttl)
       one.fault = ({ method }) => method === "GET" ? undefined : { when: "before", delay: "5 seconds" }
       const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
-      while (!one.sent.some(({ body }) => body.includes("\"owner\""))) yield* TestClock.adjust(0)
+      yield* until("the owner id is sent", () => one.sent.some(({ body }) => body.includes("\"owner\"")))
       yield* Fiber.interrupt(attempt)
       one.fault = () => undefined
       assert.strictEqual(yield* release(one, "owner"), "NotHeld")
@@ -469,7 +470,7 @@ describe("a late write", () => {
       const { handle } = yield* grant(one, "owner")
       one.fault = () => ({ when: "before", delay: "2 seconds" })
       const renewal = yield* Effect.forkChild(renew(one, "owner", handle), immediately)
-      while (one.sent.length < 3) yield* TestClock.adjust(0)
+      yield* until("three requests", () => one.sent.length >= 3)
       yield* Fiber.interrupt(renewal)
       one.fault = () => undefined
       assert.strictEqual(yield* release(one, "owner", handle), "Released")
@@ -484,7 +485,7 @@ describe("a late write", () => {
         if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
         one.fault = () => ({ when: "after", delay: "1 second" })
         const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
-        while (api.log.at(-1)?.startsWith("get") !== true) yield* TestClock.adjust(0)
+        yield* until("a read", () => api.log.at(-1)?.startsWith("get") === true)
         one.fault = () => undefined
         assert.strictEqual(yield* release(one, "owner", undefined, false), "NotHeld")
         const writes = api.log.filter((line) => !line.startsWith("get")).length

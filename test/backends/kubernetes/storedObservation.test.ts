@@ -16,12 +16,12 @@ import {
   renew,
   tokenOf,
   tryAcquire,
-  ttl,
-  until
+  ttl
 } from "../../support/backends/kubernetesLocks.ts"
 import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 import type { FakeClient } from "../../support/servers/kubernetesClient.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 interface ProcessOptions extends Partial<Kubernetes.Options> {
   readonly ahead?: number
@@ -123,10 +123,10 @@ describe("processes that try once after a crash", () => {
           fault: (request) => isObservationRequest(request) || request.method === "POST" ? fault : undefined
         })
         const first = yield* Effect.forkChild(refused(process, "other"), { startImmediately: true })
-        yield* until(() => process.sent.some(isObservationRequest), "a read of the observation")
+        yield* until("a read of the observation", () => process.sent.some(isObservationRequest))
         // Of the 3 seconds that the call has.
         yield* TestClock.adjust("1 second")
-        yield* until(() => first.pollUnsafe() !== undefined, "a refusal, whatever becomes of the observation")
+        yield* until("a refusal, whatever becomes of the observation", () => first.pollUnsafe() !== undefined)
         yield* Fiber.join(first)
         yield* TestClock.adjust("9 seconds")
         yield* grant(process, "other")

@@ -11,22 +11,22 @@ import {
   release,
   remove,
   renew,
-  twoProcesses,
-  until
+  twoProcesses
 } from "../../support/backends/kubernetesLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
+import { until } from "../../support/until.ts"
 
 const waiting = (api: FakeApi, process: Process, ownerId = "waiter") =>
   Effect.gen(function*() {
     yield* refused(process, ownerId, { willWait: true })
     process.methods()
     const fiber = yield* Effect.forkChild(process.backend.awaitTurn!({ key: "k", ownerId }), immediately)
-    yield* until(() => api.watches > 0, "a watch")
+    yield* until("a watch", () => api.watches > 0)
     return fiber
   })
 
-const ended = (fiber: Fiber.Fiber<unknown, unknown>) => until(() => fiber.pollUnsafe() !== undefined, "the turn")
+const ended = (fiber: Fiber.Fiber<unknown, unknown>) => until("the turn", () => fiber.pollUnsafe() !== undefined)
 
 const isOpen = (fiber: Fiber.Fiber<unknown, unknown>) =>
   Effect.map(Effect.andThen(TestClock.adjust(0), TestClock.adjust(0)), () => fiber.pollUnsafe() === undefined)
@@ -49,7 +49,7 @@ describe("a watch", () => {
       yield* release(one, "owner", handle)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
-      yield* until(() => api.watches === 0, "the end of the watch")
+      yield* until("the end of the watch", () => api.watches === 0)
     }))
 
   it.effect("a watch does not miss a release between the refusal and its start", () =>
@@ -106,7 +106,7 @@ describe("a watch", () => {
       api.compact()
       two.methods()
       const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
-      yield* until(() => api.watches === 1, "the second watch")
+      yield* until("the second watch", () => api.watches === 1)
       assert.deepStrictEqual(api.log.slice(-3).map((line) => line.split(" ")[0]), ["watch", "get", "watch"])
       yield* release(one, "owner", handle)
       yield* ended(wakeUp)
@@ -122,7 +122,7 @@ describe("a watch", () => {
       yield* refused(two, "waiter", { willWait: true })
       two.methods()
       const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
-      yield* until(() => api.watches === 1 || wakeUp.pollUnsafe() !== undefined, "a watch that stays open")
+      yield* until("a watch that stays open", () => api.watches === 1 || wakeUp.pollUnsafe() !== undefined)
       assert.isTrue(yield* isOpen(wakeUp), "the holder's Lease does not wake the waiter")
       assert.lengthOf(two.sent, 3)
       yield* release(one, "owner", handle)
@@ -154,7 +154,7 @@ describe("a watch", () => {
         return { when: "before", status: 410 }
       }
       const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
-      yield* until(() => api.watches === 1, "the second watch")
+      yield* until("the second watch", () => api.watches === 1)
       yield* release(one, "owner", handle)
       yield* ended(wakeUp)
     }))
@@ -168,7 +168,7 @@ describe("a watch", () => {
         yield* TestClock.adjust("4 minutes")
         yield* renew(one, "owner", handle)
         api.endWatches()
-        yield* until(() => api.watches === 1, "another watch")
+        yield* until("another watch", () => api.watches === 1)
       }
       yield* TestClock.adjust("2 seconds")
       assert.strictEqual(api.watches, 1)
@@ -187,7 +187,7 @@ describe("a watch", () => {
       yield* grant(one, "owner")
       const wakeUp = yield* waiting(api, two)
       for (let round = 0; round < 3 && wakeUp.pollUnsafe() === undefined; round++) {
-        yield* until(() => api.watches === 1 || wakeUp.pollUnsafe() !== undefined, "another watch")
+        yield* until("another watch", () => api.watches === 1 || wakeUp.pollUnsafe() !== undefined)
         api.endWatches()
       }
       yield* ended(wakeUp)
@@ -205,7 +205,7 @@ describe("a watch", () => {
         yield* renew(one, "owner", handle)
         yield* TestClock.adjust("1 minute")
       }
-      yield* until(() => api.log.filter((line) => line === "watch").length === before + 1, "another watch")
+      yield* until("another watch", () => api.log.filter((line) => line === "watch").length === before + 1)
       assert.isUndefined(wakeUp.pollUnsafe())
     }))
 
@@ -220,7 +220,7 @@ describe("a watch", () => {
       token = "two"
       api.tokens = new Map([["two", all]])
       const wakeUp = yield* Effect.forkChild(one.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
-      yield* until(() => api.watches === 1, "a watch")
+      yield* until("a watch", () => api.watches === 1)
       yield* release(one, "owner", handle)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
@@ -249,7 +249,7 @@ describe("a watch", () => {
       yield* grant(one, "owner")
       const wakeUp = yield* waiting(api, two)
       yield* Fiber.interrupt(wakeUp)
-      yield* until(() => api.watches === 0, "the end of the watch")
+      yield* until("the end of the watch", () => api.watches === 0)
     }))
 
   it.effect("invalid events cause Protocol, and an ERROR event causes Unreachable", () =>
@@ -267,7 +267,7 @@ describe("a watch", () => {
         api.say(line)
         yield* ended(wakeUp)
         assert.strictEqual((yield* Effect.flip(Fiber.join(wakeUp))).reason._tag, tag)
-        yield* until(() => api.watches === 0, "the end of the watch")
+        yield* until("the end of the watch", () => api.watches === 0)
       }
     }))
 

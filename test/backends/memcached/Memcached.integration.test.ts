@@ -26,6 +26,7 @@ import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { resetConnection } from "../../support/servers/reset.ts"
 import { isInstalled, serverProcess } from "../../support/servers/ServerProcess.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
+import { until } from "../../support/until.ts"
 import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 
 type Service = LockBackend["Service"]
@@ -57,16 +58,6 @@ const holderOf = (backend: Service, key: string, callBudget = budget) =>
   Effect.map(backend.inspect({ key, budget: callBudget }), (holders) => holders.map(({ ownerId }) => ownerId).join())
 
 const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
-
-/** Polls until `check` returns true. */
-const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 120_000
-    while (!(yield* check)) {
-      assert.isBelow(performance.now(), deadline, `it did not happen in time that ${what}`)
-      yield* Effect.sleep("20 millis")
-    }
-  })
 
 /** The number of a `stats` line. */
 const stat = (port: number, name: string) =>
@@ -355,7 +346,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       const renewing = yield* Effect.forkChild(Effect.exit(renew(backend, "key", "a", handle)), {
         startImmediately: true
       })
-      yield* until("the renewal is sent", Effect.sync(() => proxy.sent() > sent))
+      yield* until("the renewal is sent", () => proxy.sent() > sent)
       yield* proxy.reset
       const exit = yield* Fiber.join(renewing)
       const error = Option.getOrThrow(Exit.findErrorOption(exit))
@@ -406,7 +397,7 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
           yield* Effect.sleep("20 millis")
         }))
         yield* proxy.heal
-        yield* until(`the ${kind} connection is closed`, Effect.sync(() => proxy.connections() === 0))
+        yield* until(`the ${kind} connection is closed`, () => proxy.connections() === 0)
       }
       yield* holderOf(direct, "idle")
       // One is `direct`, one asks.

@@ -9,12 +9,12 @@ import * as Stores from "../../support/servers/stores.ts"
 import {
   assertLockSurvives,
   assertPrunesOldLock,
-  eventually,
   hostsOf,
   old,
   scopedClient,
   type Tests,
   twoDays,
+  untilItSucceeds,
   whole
 } from "../records/clients/serverTests.ts"
 
@@ -117,7 +117,7 @@ export const mongodbTests: Tests = (port) => {
       const replSetInitiate = { _id: "locks", members: hosts.map((host, _id) => ({ _id, host })) }
       yield* promise(() => Stores.mongoCommand(Stores.mongoLocal(servers[0]!.port), "admin", { replSetInitiate }))
       const url = `mongodb://${hosts.join()}/app?replicaSet=locks`
-      const { primary } = yield* eventually(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
+      const { primary } = yield* untilItSucceeds(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
       yield* assertLockSurvives(servers[hosts.indexOf(primary)]!.kill, backendAt(url))
     }))
 

@@ -9,7 +9,8 @@ import { folder } from "../../support/commandLine.ts"
 import { certificateFor } from "../../support/servers/certificate.ts"
 import { freePort } from "../../support/servers/ServerProcess.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { assertLockSurvives, eventually, type Tests, whole } from "../records/clients/serverTests.ts"
+import { until } from "../../support/until.ts"
+import { assertLockSurvives, type Tests, untilItSucceeds, whole } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect
 
@@ -83,7 +84,7 @@ export const natsTests: Tests = (port) => {
     Effect.gen(function*() {
       const listen = `127.0.0.1:${yield* freePort}`
       const hub = yield* Stores.natsServer({ jetstream: { domain: "hub" }, leafnodes: { listen } })
-      yield* eventually(() => Stores.natsBucket(hub.port, "locks"))
+      yield* untilItSucceeds(() => Stores.natsBucket(hub.port, "locks"))
       const remotes = [{ url: `nats://admin:admin@${listen}` }]
       const rights = JSON.stringify(Stores.rightsOf("nats")).replaceAll("$JS.API.", "$JS.hub.API.")
       const permissions = JSON.parse(rights.replace("$KV.", "$JS.hub.API.$KV."))
@@ -173,10 +174,11 @@ export const natsTests: Tests = (port) => {
       const { buckets, client } = yield* connect
       const kv = yield* promise(() => buckets.create("watched"))
       const consumers = (count: number) =>
-        Effect.repeat(promise(() => kv.status()), {
-          schedule: Schedule.spaced(20),
-          until: ({ streamInfo }) => streamInfo.state.consumer_count === count
-        })
+        until(
+          `${count} consumers`,
+          promise(() => kv.status()),
+          ({ streamInfo }) => streamInfo.state.consumer_count === count
+        )
       const locked = <A, E>(self: Effect.Effect<A, E, Scope.Scope>) =>
         Effect.provideServiceEffect(
           Lock.guard(self, "k", patient),

@@ -5,11 +5,12 @@ import { Duration, Effect, Exit, Fiber, Layer, Logger, Option, Scope } from "eff
 import { Lock, LockBackend } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import { Redis } from "effect/persistence"
-import { failureOf, inTime, isInstalled, start, until, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf, isInstalled, start, verbs } from "../../support/backends/redisLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
+import { inTime, until } from "../../support/until.ts"
 import { hold } from "./holders.ts"
 
 const some = Option.some

@@ -3,15 +3,8 @@ import { Effect, Option, Stream } from "effect"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import type { Acquired } from "../../../src/LockBackend.ts"
-import {
-  failureOf,
-  inTime,
-  isInstalled,
-  start,
-  until,
-  type Verbs,
-  visitor as visitorOf
-} from "../../support/backends/redisLocks.ts"
+import { failureOf, isInstalled, start, type Verbs, visitor as visitorOf } from "../../support/backends/redisLocks.ts"
+import { inTime, until } from "../../support/until.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/redis.md"), "utf8")
 // The rule as it stands in the documentation.

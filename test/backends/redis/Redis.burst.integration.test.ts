@@ -7,9 +7,10 @@ import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { execFileSync } from "node:child_process"
-import { isInstalled, until, verbs, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
+import { isInstalled, verbs, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { type Faults, relay } from "../../support/servers/relay.ts"
+import { until } from "../../support/until.ts"
 
 const layers = [
   { name: "Redis", servers: 1, layer: ([url]: Array<string>) => Redis.layer({ url: url! }) },
@@ -43,7 +44,7 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
           const order = Effect.suspend(() => Lock.guard(Effect.void, `order/${orders++}`, { ...options, wait: 2000 }))
           const burst = Effect.replicateEffect(Effect.ignore(order), 300, { concurrency: "unbounded" })
           yield* Effect.forkScoped(Effect.forever(burst))
-          yield* until(text, Effect.sync(() => lines.some((line) => line.includes(text))))
+          yield* until(text, () => lines.some((line) => line.includes(text)))
           for (const way of ways) way.heal("arrives")
         }).pipe(
           Effect.scoped,

@@ -6,17 +6,16 @@ import { Redis as Driver } from "ioredis"
 import {
   failureOf,
   granted,
-  inTime,
   isInstalled,
   start,
   tokenOf,
-  until,
   type Verbs,
   verbs
 } from "../../support/backends/redisLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
+import { inTime, until } from "../../support/until.ts"
 
 const some = Option.some
 const short = { budget: Duration.millis(500) }
@@ -137,7 +136,7 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
       const unanswered = yield* failureOf(locks.tryAcquire("a", short))
       assert.deepStrictEqual([unanswered.reason._tag, unanswered.outcome], ["TimedOut", "unknown"])
       yield* proxy.refuse
-      yield* until("the client has noticed", Effect.sync(() => client.status !== "ready"))
+      yield* until("the client has noticed", () => client.status !== "ready")
       yield* failureOf(locks.release("a", { ...short, unanswered: true }))
       yield* proxy.heal
       yield* proxy.listen
@@ -154,7 +153,7 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
       const locks = verbs(yield* Redis.make({ client }))
       yield* ready(locks)
       yield* proxy.refuse
-      yield* until("the client has noticed", Effect.sync(() => client.status !== "ready"))
+      yield* until("the client has noticed", () => client.status !== "ready")
       for (let call = 0; call < 5; call++) {
         const error = yield* failureOf(locks.tryAcquire("a", { willWait: true, ...short }))
         assert.deepStrictEqual([error.reason._tag, error.outcome], ["Unreachable", "none"], error.message)

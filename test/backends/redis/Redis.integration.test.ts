@@ -28,12 +28,12 @@ import {
   start,
   tokenOf,
   ttl,
-  until,
   verbs,
   visitor as visitorOf
 } from "../../support/backends/redisLocks.ts"
 import { logged } from "../../support/logged.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
+import { until } from "../../support/until.ts"
 
 const reasonOf = (error: LockBackendError) => `${error.reason._tag}: ${error.reason.detail}`
 const misconfigured = (error: LockBackendError, about: RegExp) => {

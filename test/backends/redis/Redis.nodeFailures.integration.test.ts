@@ -3,20 +3,12 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Layer, Logger, Option, Redacted } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import {
-  failureOf,
-  granted,
-  inTime,
-  isInstalled,
-  until,
-  verbs,
-  verbsWithin,
-  visitor
-} from "../../support/backends/redisLocks.ts"
+import { failureOf, granted, isInstalled, verbs, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
 import { sentinel, untilConnected } from "../../support/servers/Sentinel.ts"
 import type { ServerProcess } from "../../support/servers/ServerProcess.ts"
+import { inTime, until } from "../../support/until.ts"
 
 const host = "127.0.0.1"
 

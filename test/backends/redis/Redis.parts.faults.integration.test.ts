@@ -3,20 +3,12 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, Option, Schedule } from "effect"
 import { LockBackend, Permits } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
-import {
-  budget,
-  inTime,
-  isInstalled,
-  start,
-  until,
-  type Verbs,
-  verbs,
-  visitor as visit
-} from "../../support/backends/redisLocks.ts"
+import { budget, isInstalled, start, type Verbs, verbs, visitor as visit } from "../../support/backends/redisLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
+import { inTime, until } from "../../support/until.ts"
 
 const some = Option.some
 
@@ -54,7 +46,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
         const second = yield* others.acquire("c", { part: both })
         const called = yield* Effect.forkChild(awaitTurnOf(waiter, "b"), immediately)
         yield* balancer.letGo
-        yield* until("the message comes", Effect.sync(() => balancer.messages() > 0))
+        yield* until("the message comes", () => balancer.messages() > 0)
         yield* inTime("the waiter is woken", Fiber.join(called))
         yield* waiter.queue("b", { part: one })
         assert.deepStrictEqual(yield* holdersOf(others), ["c"])

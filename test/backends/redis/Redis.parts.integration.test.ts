@@ -7,16 +7,8 @@ import { LockBackend, Permits } from "effect-lock"
 import * as LockScripts from "../../../src/backends/redis/lua/lockScripts.ts"
 import { releasePart } from "../../../src/backends/redis/lua/partScripts.ts"
 import { maxInspected, reader } from "../../../src/internal/contract/parts.ts"
-import {
-  budget,
-  failureOf,
-  inTime,
-  isInstalled,
-  refused,
-  start,
-  tokenOf,
-  until
-} from "../../support/backends/redisLocks.ts"
+import { budget, failureOf, isInstalled, refused, start, tokenOf } from "../../support/backends/redisLocks.ts"
+import { inTime, until } from "../../support/until.ts"
 
 const record = "lock::{k}"
 const queue = `${record}:q`

@@ -2,8 +2,9 @@ import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { audit } from "../../support/audit.ts"
-import { isInstalled, start, until } from "../../support/backends/redisLocks.ts"
+import { isInstalled, start } from "../../support/backends/redisLocks.ts"
 import { type Child, kill, start as startChild } from "../../support/children.ts"
+import { until } from "../../support/until.ts"
 
 const script = import.meta.resolve("./Redis.worker.ts")
 

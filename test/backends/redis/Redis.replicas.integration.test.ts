@@ -9,21 +9,13 @@ import * as Redlock from "effect-lock/layers/Redlock"
 import { Redis as Driver } from "ioredis"
 import * as ClusterScripts from "../../../src/backends/redis/lua/clusterScripts.ts"
 import type { RenewRequest } from "../../../src/LockBackend.ts"
-import {
-  budget,
-  failureOf,
-  inTime,
-  isInstalled,
-  start,
-  until,
-  verbs,
-  visitor
-} from "../../support/backends/redisLocks.ts"
+import { budget, failureOf, isInstalled, start, verbs, visitor } from "../../support/backends/redisLocks.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
+import { inTime, until } from "../../support/until.ts"
 import { patient } from "../redlock/masters.ts"
 
 type Service = LockBackend["Service"]

@@ -8,19 +8,12 @@ import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { Cluster } from "ioredis"
 import { type AddressInfo, connect, createServer } from "node:net"
-import {
-  budget,
-  failureOf,
-  isInstalled,
-  recordWakeUps,
-  start,
-  until,
-  verbs
-} from "../../support/backends/redisLocks.ts"
+import { budget, failureOf, isInstalled, recordWakeUps, start, verbs } from "../../support/backends/redisLocks.ts"
 import { logged } from "../../support/logged.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { commandIn } from "../../support/servers/respServer.ts"
 import { startNode } from "../../support/servers/singleNodeCluster.ts"
+import { until } from "../../support/until.ts"
 
 interface Changes {
   readonly script?: (source: string) => string

@@ -6,8 +6,9 @@ import * as Redis from "effect-lock/layers/Redis"
 import { Cluster } from "ioredis"
 import { maxVisited } from "../../../src/backends/redis/lua/statusScript.ts"
 import { reader } from "../../../src/internal/contract/parts.ts"
-import { isInstalled, start, until, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
+import { isInstalled, start, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
 import { slots } from "../../support/servers/RedisServer.ts"
+import { until } from "../../support/until.ts"
 
 const budget = Duration.minutes(1)
 const ttl = Duration.hours(1)

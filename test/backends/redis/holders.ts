@@ -2,7 +2,7 @@
 import { assert } from "@effect/vitest"
 import { Clock, Effect, Logger, Schedule } from "effect"
 import { Job, Leader, Lock, LockBackend, Permits } from "effect-lock"
-import { until } from "../../support/backends/redisLocks.ts"
+import { until } from "../../support/until.ts"
 import { clockFrom } from "../../support/wrongClocks.ts"
 
 const options = { ttl: "6 hours" } as const
@@ -37,7 +37,7 @@ export const hold = Effect.fnUntraced(function*(backend: LockBackend["Service"],
     Effect.provide(Logger.layer([Logger.make(({ logLevel, message }) => void lines.push(`${logLevel}: ${message}`))])),
     Effect.forkScoped({ startImmediately: true })
   )
-  yield* until(`the ${kind} is held`, Effect.sync(() => hasStarted))
+  yield* until(`the ${kind} is held`, () => hasStarted)
   assert.isFalse(hasStopped)
   const warning = kind === "job" ? /^Warn: job .* stopped during its tick of 2026-11-03T02:00/ : /^Warn: .* was lost/
   const isNoticed = Effect.sync(() => hasStopped && lines.some((line) => warning.test(line)))

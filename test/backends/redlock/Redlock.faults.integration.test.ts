@@ -5,6 +5,7 @@ import { LockBackend, withLock } from "effect-lock"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { serverClock } from "../../support/servers/ServerClock.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 import {
   allFree,
   allHold,
@@ -20,8 +21,7 @@ import {
   reasonOf,
   release,
   renew,
-  tryAcquire,
-  until
+  tryAcquire
 } from "./masters.ts"
 
 /** Ways to lose a master and to get it back. */

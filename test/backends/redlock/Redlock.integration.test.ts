@@ -23,6 +23,7 @@ import * as path from "node:path"
 import { inspect } from "node:util"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 import {
   allFree,
@@ -40,8 +41,7 @@ import {
   release,
   renew,
   tryAcquire,
-  ttl,
-  until
+  ttl
 } from "./masters.ts"
 
 const refusal = (options: Redlock.Options) =>
@@ -134,7 +134,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* grantOnAll(all, backend, "before", "a")
       yield* release(backend, "before", "a")
       yield* all[1]!.kill
-      yield* until("the connection is closed", Effect.sync(() => all[1]!.proxy.connections() === 0))
+      yield* until("the connection is closed", () => all[1]!.proxy.connections() === 0)
       const { degraded, fencingToken, handle } = yield* grant(backend, "k", "a")
       assert.match(degraded ?? "", /^1 of 3 nodes did not take part: 127\.0\.0\.1:\d+ is not connected$/)
       assert.isTrue(Option.isSome(fencingToken))
@@ -314,7 +314,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         ),
         { startImmediately: true }
       )
-      yield* until("all were asked", Effect.sync(() => sent().every((bytes, index) => bytes > before[index]!)))
+      yield* until("all were asked", () => sent().every((bytes, index) => bytes > before[index]!))
       for (const { proxy } of all) yield* Effect.andThen(proxy.heal, proxy.reset)
       assert.isTrue(Option.isNone(yield* Fiber.join(attempt)))
       const dead = Effect.promise(() => Promise.all(all.map(({ client }) => client.keys("*:t:{k}:*"))))
@@ -492,7 +492,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       // A master that the release does not reach before the layer closes keeps the lock for its ttl.
       const used = yield* Effect.succeed("used").pipe(Lock.guard("k", { ttl: "10 seconds" }), Effect.provide(locks))
       assert.strictEqual(used, "used")
-      yield* until("nothing is connected", Effect.sync(() => all.every(({ proxy }) => proxy.connections() === 0)))
+      yield* until("nothing is connected", () => all.every(({ proxy }) => proxy.connections() === 0))
       yield* allFree(all)
     }))
 

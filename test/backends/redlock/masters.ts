@@ -7,6 +7,7 @@ import { Redis } from "ioredis"
 import type { Acquired, Held } from "../../../src/LockBackend.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisServerIn } from "../../support/servers/RedisServer.ts"
+import { until } from "../../support/until.ts"
 
 export type Service = LockBackend["Service"]
 
@@ -88,16 +89,6 @@ export const holderOf = (backend: Service, key: string) =>
 
 export const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) =>
   Effect.map(Effect.flip(self), ({ reason }) => reason)
-
-/** Polls until `check` returns true. */
-export const until = <E, R>(what: string, check: Effect.Effect<boolean, E, R>) =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 120_000
-    while (!(yield* check)) {
-      assert.isBelow(performance.now(), deadline, `it did not happen in time that ${what}`)
-      yield* Effect.sleep("20 millis")
-    }
-  })
 
 const locksOn = (of: ReadonlyArray<Master>) => Effect.forEach(of, ({ locks }) => locks)
 

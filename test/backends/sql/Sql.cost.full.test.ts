@@ -5,10 +5,11 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { CurrentTransformer } from "effect/sql/Statement"
-import { refused, until, verbs } from "../../support/backends/redisLocks.ts"
+import { refused, verbs } from "../../support/backends/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../../support/backends/sqlClients.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
+import { until } from "../../support/until.ts"
 
 const server = oncePerFile(postgresServer())
 

@@ -13,7 +13,7 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { reasonOf } from "../../../src/backends/sql/errors.ts"
-import { failureOf, until, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf, verbs } from "../../support/backends/redisLocks.ts"
 import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "../../support/backends/sqlClients.ts"
 import { mysqls, postgresDatabase } from "../../support/backends/sqlDatabases.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
@@ -21,6 +21,7 @@ import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 /** `before` has the superuser's statements that prepare the fault, and `client` connects afterwards. */
 interface Case {

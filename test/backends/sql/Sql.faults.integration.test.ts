@@ -5,11 +5,12 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
-import { failureOf, inTime, refused, tokenOf, until, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf, verbs } from "../../support/backends/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../../support/backends/sqlClients.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../support/servers/PostgresServer.ts"
 import { serverClock } from "../../support/servers/ServerClock.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { inTime, until } from "../../support/until.ts"
 
 const hour = 3_600_000
 

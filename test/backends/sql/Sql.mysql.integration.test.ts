@@ -6,9 +6,10 @@ import { Duration, Effect, Logger, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { budget, failureOf, refused, tokenOf, until, verbs } from "../../support/backends/redisLocks.ts"
+import { budget, failureOf, refused, tokenOf, verbs } from "../../support/backends/redisLocks.ts"
 import { locksOn, on, onEveryConnection, rewriting } from "../../support/backends/sqlClients.ts"
 import { mysqlDatabase, mysqls } from "../../support/backends/sqlDatabases.ts"
+import { until } from "../../support/until.ts"
 
 const brief = Duration.seconds(1)
 

@@ -10,7 +10,6 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { audit } from "../../support/audit.ts"
-import { until } from "../../support/backends/redisLocks.ts"
 import { clientOf, locksOn, on } from "../../support/backends/sqlClients.ts"
 import { mysqls } from "../../support/backends/sqlDatabases.ts"
 import { kill, start } from "../../support/children.ts"
@@ -18,6 +17,7 @@ import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const rounds = sized({ whole: 30, sample: 5 })
 

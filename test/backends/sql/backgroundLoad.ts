@@ -4,8 +4,8 @@ import { Effect, Fiber } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import type * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { until } from "../../support/backends/redisLocks.ts"
 import { locksOn } from "../../support/backends/sqlClients.ts"
+import { until } from "../../support/until.ts"
 
 // SQLite has one writer at a time, so without a pause no other client would get a turn.
 const pause = Effect.sleep("20 millis")
@@ -55,7 +55,7 @@ export const backgroundLoad = (clients: ReadonlyArray<SqlClient>, options?: Sql.
           const [before, turnsBefore] = [[...rounds], turns]
           const have = () => turns > turnsBefore && rounds.every((count, index) => count > before[index]!)
           return Effect.raceFirst(
-            until(`each process takes locks and renews its lease ${when}`, Effect.sync(have)),
+            until(`each process takes locks and renews its lease ${when}`, have),
             Fiber.joinAll(processes)
           )
         })

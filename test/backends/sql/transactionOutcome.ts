@@ -1,5 +1,5 @@
 import { Cause, Effect, Exit, Option } from "effect"
-import { inTime } from "../../support/backends/redisLocks.ts"
+import { inTime } from "../../support/until.ts"
 
 /** How a transaction ended: the reason of a lost lease, or what the database says. */
 export const outcome = <A, E, R>(self: Effect.Effect<A, E, R>) =>

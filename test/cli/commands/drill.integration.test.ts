@@ -2,12 +2,13 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, readFileSync } from "node:fs"
-import { effectLock, folder, inTime, until } from "../../support/commandLine.ts"
+import { effectLock, folder, inTime } from "../../support/commandLine.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 const options = ["--workers", "4", "--ttl", "3s"]

@@ -4,9 +4,10 @@ import { Effect, Redacted } from "effect"
 import { withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { writeFileSync } from "node:fs"
-import { effectLock, files, folder, program, quoted, run, start, until } from "../../support/commandLine.ts"
+import { effectLock, files, folder, program, quoted, run, start } from "../../support/commandLine.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 /** Starts a command that holds a lock. Returns it, its environment and its owner id. */
 const held = (key: string, script = "exec sleep 600") =>

@@ -3,7 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Layer, Logger, Schedule } from "effect"
 import { Job } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { files, run, until } from "../../support/commandLine.ts"
+import { files, run } from "../../support/commandLine.ts"
+import { until } from "../../support/until.ts"
 import { clockFrom } from "../../support/wrongClocks.ts"
 
 const hour = 3_600_000
@@ -73,7 +74,7 @@ describe("a job on the command line", () => {
       const job = Effect.map(runJobs("inspect", "--json", "a job"), ({ stdout }) => JSON.parse(stdout).job)
       const { lastSuccess, recordedAt } = yield* Effect.scoped(Effect.andThen(
         machine(8 * hour, Effect.void),
-        Effect.repeat(job, { until: (lastTick) => lastTick?.state === "succeeded" })
+        until("the job has run", job, (lastTick) => lastTick?.state === "succeeded")
       ))
       assert.strictEqual(lastSuccess, recordedAt)
     }))

@@ -1,9 +1,10 @@
 /** `run --permits` and `run --read`, and how `inspect`, `list` and `break` show their parts. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { effectLock, files, run, until } from "../../support/commandLine.ts"
+import { effectLock, files, run } from "../../support/commandLine.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 /** A command that runs under its part until its input has a line. */
 const holding = (env: Readonly<Record<string, string>>, ...how: ReadonlyArray<string>) =>

@@ -3,10 +3,11 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { cpSync, existsSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { effectLock, files, folder, inTime, isRunning, program, run, start, until } from "../../support/commandLine.ts"
+import { effectLock, files, folder, inTime, isRunning, program, run, start } from "../../support/commandLine.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const sh = (script: string) => ["--", "sh", "-c", script]
 

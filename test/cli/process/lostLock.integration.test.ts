@@ -20,14 +20,14 @@ import {
   isRunning,
   run,
   type Running,
-  runsUntil,
-  until
+  runsUntil
 } from "../../support/commandLine.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { relayedUrl } from "../../support/servers/relay.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 

@@ -12,9 +12,9 @@ import {
   program,
   run,
   runsUntil,
-  start,
-  until
+  start
 } from "../../support/commandLine.ts"
+import { until } from "../../support/until.ts"
 
 const isRoot = process.getuid?.() === 0
 const nobody = 65_534

@@ -12,11 +12,11 @@ import {
   program,
   quoted,
   run,
-  start,
-  until
+  start
 } from "../../support/commandLine.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/cli.md"), "utf8")
 const block = (language: string) => new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``).exec(page)?.[1] ?? ""

@@ -3,9 +3,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { existsSync, readFileSync, writeFileSync } from "node:fs"
 import { DuplicateSignals } from "../../../src/cli/process/signals.ts"
-import { effectLock, files, folder, isRunning, program, quoted, run, start, until } from "../../support/commandLine.ts"
+import { effectLock, files, folder, isRunning, program, quoted, run, start } from "../../support/commandLine.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const forwarded = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH"] as const
 

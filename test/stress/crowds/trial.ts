@@ -9,6 +9,7 @@ import { postgresProgram, postgresServer } from "../../support/servers/PostgresS
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
 import { relay } from "../../support/servers/relay.ts"
 import { minio, nats, type Store } from "../../support/servers/stores.ts"
+import { until } from "../../support/until.ts"
 import { releasedCopy } from "../torture/packageCopies.ts"
 import { checkCounts, type Server, type Verdict } from "./checker.ts"
 import type { Played, Setup } from "./counts.ts"
@@ -39,7 +40,7 @@ export const testbeds: ReadonlyArray<Testbed> = [
       const { port } = yield* redisServer("--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1")
       const { call } = yield* visitor(port)
       yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
-      while (!String(yield* call("CLUSTER", "INFO")).includes("state:ok")) yield* Effect.sleep("50 millis")
+      yield* until("the cluster is up", call("CLUSTER", "INFO"), (info) => String(info).includes("state:ok"))
       return { port, url: `redis+cluster://127.0.0.1:${port}` }
     }),
     announce: (server, relay) =>

@@ -11,6 +11,7 @@ import { type RedisBalancer, redisBalancer } from "../../support/servers/RedisBa
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { redisServer, sendCommand } from "../../support/servers/RedisServer.ts"
 import { sentinel, untilConnected } from "../../support/servers/Sentinel.ts"
+import { type Limits, until } from "../../support/until.ts"
 import type { Access } from "./task.ts"
 
 export interface Topology {
@@ -146,14 +147,18 @@ const bySentinel = (name: string, what: string, isPlanned: boolean, failoverDete
       const change = Effect.gen(function*() {
         if (isPlanned) yield* sendCommand(port, "SENTINEL FAILOVER main")
         else yield* master.kill
-        yield* until(isMaster(replica.port))
-        yield* until(Effect.map(
-          sendCommand(port, "SENTINEL GET-MASTER-ADDR-BY-NAME main"),
-          (said) => said.includes(String(replica.port))
-        ))
+        yield* until("the replica is master", isMaster(replica.port), whileServersChange)
+        yield* until(
+          "Sentinel names the new master",
+          Effect.map(
+            sendCommand(port, "SENTINEL GET-MASTER-ADDR-BY-NAME main"),
+            (said) => said.includes(String(replica.port))
+          ),
+          whileServersChange
+        )
         // Until it becomes a replica, the old master still grants locks to the clients that are connected to it.
         if (isPlanned) yield* killSome(master.port)
-        yield* until(Effect.map(isMaster(master.port), (is) => !is))
+        yield* until("the old master is a replica", Effect.map(isMaster(master.port), (is) => !is), whileServersChange)
       })
       return {
         accessOf: () => ({ options: { sentinels: [{ host, port }], name: "main", failoverDetector } }),
@@ -175,7 +180,9 @@ const nodes: Topology = {
       yield* sendCommand(one.port, `CLUSTER MEET ${host} ${other.port}`)
       for (const { port } of [one, other]) {
         yield* until(
-          Effect.map(sendCommand(port, "CLUSTER INFO"), (said) => /state:ok/.test(said) && /slots_ok:16384/.test(said))
+          "the cluster has all slots",
+          Effect.map(sendCommand(port, "CLUSTER INFO"), (said) => /state:ok/.test(said) && /slots_ok:16384/.test(said)),
+          whileServersChange
         )
       }
       // The first connection of a program is for commands.
@@ -278,13 +285,11 @@ const forgetful: Topology = {
     })
 }
 
+/** A failover that Sentinel has to repeat takes minutes. */
+const whileServersChange: Limits = { pause: "20 millis", within: "15 minutes" }
+
 /** Programs of one trial, at most. */
 const allPrograms = Array.from({ length: 6 }, (_, index) => index)
-
-const until = (isSo: Effect.Effect<boolean>): Effect.Effect<void> =>
-  Effect.gen(function*() {
-    while (!(yield* isSo)) yield* Effect.sleep("20 millis")
-  })
 
 export const topologies: ReadonlyArray<Topology> = [
   overBoth,

@@ -8,6 +8,7 @@ import { TestClock } from "effect/testing"
 import * as File from "../../../src/layers/File.ts"
 import type { Acquired, Held, LockBackend } from "../../../src/LockBackend.ts"
 import type { LockOptions } from "../../../src/LockOptions.ts"
+import { until } from "../until.ts"
 
 export const budget = Duration.minutes(2)
 
@@ -97,17 +98,12 @@ export const disk = Effect.provide(FileSystem.FileSystem, NodeServices.layer)
 export const failure = (code: string, _tag: PlatformError.SystemErrorTag = "Unknown") =>
   PlatformError.systemError({ _tag, module: "FileSystem", method: "test", cause: { code } })
 
-/** The entries of a directory once `isSettled` accepts them. The backend does not wait for its removals. */
-export const settled = (directory: string, isSettled: (names: ReadonlyArray<string>) => boolean) =>
-  Effect.gen(function*() {
-    const fs = yield* disk
-    const deadline = performance.now() + 120_000
-    while (true) {
-      const names = yield* fs.readDirectory(directory)
-      if (isSettled(names) || performance.now() > deadline) return names
-      yield* Effect.promise(() => new Promise((resolve) => setTimeout(resolve, 5)))
-    }
-  })
+/** The entries of a directory once `accepts` is true of them. The backend does not wait for its removals. */
+export const entriesWhen = (
+  directory: string,
+  accepts: (names: ReadonlyArray<string>) => boolean
+): Effect.Effect<ReadonlyArray<string>, PlatformError.PlatformError> =>
+  until(`the expected entries of ${directory}`, Effect.flatMap(disk, (fs) => fs.readDirectory(directory)), accepts)
 
 /** The calls whose effects other processes can see. */
 export type Method =

@@ -146,19 +146,3 @@ export const keysUnder = (url: string, prefix: string, token?: string) =>
 /** The leases that etcd has. */
 export const leases = (url: string): Effect.Effect<ReadonlyArray<string>> =>
   Effect.map(sendToEtcd(url, "lease/leases", {}), (answer) => (answer.leases ?? []).map(({ ID }) => ID))
-
-/** Repeats `self` until `isSo` accepts its result. It waits in real time, also under the test clock. */
-export const eventually = <A>(
-  what: string,
-  self: Effect.Effect<A>,
-  isSo: (value: A) => boolean
-): Effect.Effect<A> =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + stepTimeout
-    while (true) {
-      const value = yield* self
-      if (isSo(value)) return value
-      assert(performance.now() < deadline, `${what}: not within ${stepTimeout} ms, but ${JSON.stringify(value)}`)
-      yield* Effect.promise(() => new Promise((resolve) => setTimeout(resolve, 20)))
-    }
-  })

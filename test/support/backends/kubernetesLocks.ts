@@ -3,7 +3,6 @@ import { assert } from "@effect/vitest"
 import { Duration, Effect, Option, type Scope } from "effect"
 import type { LockBackend, LockBackendError } from "effect-lock"
 import { HttpClient } from "effect/http"
-import { TestClock } from "effect/testing"
 import { createHash } from "node:crypto"
 import { beforeAll, vi } from "vitest"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
@@ -140,16 +139,6 @@ export const only = (api: FakeApi): Json => {
   assert.lengthOf(locks, 1)
   return locks[0]
 }
-
-/** Lets pending work run until `done`, without advancing the clock. */
-export const until = (done: () => boolean, what: string) =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 120_000
-    while (!done()) {
-      if (performance.now() > deadline) assert.fail(`never: ${what}`)
-      yield* TestClock.adjust(0)
-    }
-  })
 
 const json = { "content-type": "application/json" }
 

@@ -109,23 +109,6 @@ export const refused = (reply: Acquired | Held): Held => {
 }
 export const tokenOf = (reply: Acquired): bigint => Option.getOrThrow(reply.fencingToken)
 
-/** Polls until `isSo` returns true. */
-export const until = <E, R>(what: string, isSo: Effect.Effect<boolean, E, R>) =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 120_000
-    while (!(yield* isSo)) {
-      assert.isBelow(performance.now(), deadline, `not in 2 minutes: ${what}`)
-      yield* Effect.sleep("10 millis")
-    }
-  })
-
-/** Fails with `what` in the message if `self` hangs. */
-export const inTime = <A, E, R>(what: string, self: Effect.Effect<A, E, R>) =>
-  Effect.timeoutOrElse(self, {
-    duration: "2 minutes",
-    orElse: () => Effect.die(new Error(`not in 2 minutes: ${what}`))
-  })
-
 export const failureOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.exit(self), (exit): E => {
     assert(Exit.isFailure(exit), "it succeeded")

@@ -5,8 +5,9 @@ import { assert } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
 import type { Redis as Driver } from "ioredis"
 import * as LockScripts from "../../../src/backends/redis/lua/lockScripts.ts"
-import { until, visitor } from "../backends/redisLocks.ts"
+import { visitor } from "../backends/redisLocks.ts"
 import { redisServer } from "../servers/RedisServer.ts"
+import { until } from "../until.ts"
 
 /** The source of each script. */
 export type Texts = Readonly<Record<"acquire" | "renew" | "release" | "close" | "wakeNext" | "breakLock", string>>
@@ -130,7 +131,7 @@ const listen = (driver: Driver, how: "subscribe" | "psubscribe", channel: string
 const flushMessages = ({ call }: TestLock, received: Array<string>, channel: string) =>
   Effect.gen(function*() {
     yield* call("PUBLISH", channel, "the end")
-    yield* until("all messages have arrived", Effect.sync(() => received.includes("the end")))
+    yield* until("all messages have arrived", () => received.includes("the end"))
     received.splice(received.indexOf("the end"), 1)
   })
 

@@ -4,6 +4,7 @@
  */
 import { Effect, type Scope } from "effect"
 import { Redis as Driver } from "ioredis"
+import { until } from "../until.ts"
 import { redisServer, slots } from "./RedisServer.ts"
 import type { ServerProcess } from "./ServerProcess.ts"
 
@@ -65,13 +66,18 @@ export const redisCluster: Effect.Effect<RedisCluster, never, Scope.Scope> = Eff
    * Waits until these nodes know that `master` has the slot. A node that does not know it would undo the move later.
    */
   const agreed = (slot: number, master: Node, among: ReadonlyArray<Node>) =>
-    Effect.forEach(among, ({ call }) =>
-      until(
-        `the master of slot ${slot} is known`,
-        Effect.map(call("CLUSTER", "SLOTS"), (ranges) =>
-          (ranges as Array<[number, number, [string, number]]>)
-            .some(([from, to, [, port]]) => from <= slot && slot <= to && port === master.port))
-      ), { discard: true })
+    Effect.forEach(
+      among,
+      ({ call }) =>
+        until(
+          `the master of slot ${slot} is known`,
+          Effect.map(call("CLUSTER", "SLOTS"), (ranges) =>
+            (ranges as Array<[number, number, [string, number]]>)
+              .some(([from, to, [, port]]) => from <= slot && slot <= to && port === master.port)),
+          { within: "4 minutes" }
+        ),
+      { discard: true }
+    )
 
   const move = Effect.fnUntraced(function*(tag: string) {
     const { nth, slot } = yield* find(tag)
@@ -103,7 +109,7 @@ export const redisCluster: Effect.Effect<RedisCluster, never, Scope.Scope> = Eff
     const inStep = Effect.zipWith(offsetOf(master), offsetOf(replica), (one, other) => one === other)
     yield* says(replica, /master_link_status:up/, "INFO", "replication")
     if (unreplicated === undefined) yield* master.call("CLIENT", "PAUSE", 600_000, "WRITE")
-    yield* until("the replica has every write", inStep)
+    yield* until("the replica has every write", inStep, { within: "4 minutes" })
     if (unreplicated !== undefined) {
       // With a user that the master does not know, the replica can't connect again.
       yield* replica.call("CONFIG", "SET", "masteruser", "nobody")
@@ -148,12 +154,4 @@ const node: Effect.Effect<Node, never, Scope.Scope> = Effect.gen(function*() {
 const idOf = ({ call }: Node): Effect.Effect<string> => Effect.map(call("CLUSTER", "MYID"), String)
 
 const says = ({ call }: Node, text: RegExp, name: string, ...args: ReadonlyArray<string>): Effect.Effect<void> =>
-  until(String(text), Effect.map(call(name, ...args), (reply) => text.test(String(reply))))
-
-const until = Effect.fnUntraced(function*(what: string, isSo: Effect.Effect<boolean>) {
-  const deadline = performance.now() + 240_000
-  while (!(yield* isSo)) {
-    if (performance.now() > deadline) return yield* Effect.die(new Error(`not in four minutes: ${what}`))
-    yield* Effect.sleep("20 millis")
-  }
-})
+  until(String(text), Effect.map(call(name, ...args), (reply) => text.test(String(reply))), { within: "4 minutes" })

@@ -1,5 +1,6 @@
 /** A Redis master and a replica that follows it, and the ways in which they change places. */
 import { Effect, type Scope, Semaphore } from "effect"
+import { inRealTime, until } from "../until.ts"
 import { redisServerAs, sendCommand } from "./RedisServer.ts"
 import type { ServerProcess } from "./ServerProcess.ts"
 
@@ -54,7 +55,7 @@ export const redisPair = (...args: ReadonlyArray<string>): Effect.Effect<RedisPa
         // It is refused while the replica is not in step.
         while (!isMaster(yield* sendCommand(next, "INFO replication"))) {
           yield* sendCommand(master().port, `FAILOVER TO 127.0.0.1 ${next}`)
-          yield* Effect.sleep("20 millis")
+          yield* inRealTime(Effect.sleep("20 millis"))
         }
         trade()
         yield* follows
@@ -69,7 +70,8 @@ export const redisPair = (...args: ReadonlyArray<string>): Effect.Effect<RedisPa
       crashInStep: turns.withPermit(Effect.gen(function*() {
         // No answer may also be a busy machine.
         while (!(yield* sendCommand(master().port, "CLIENT PAUSE 60000 WRITE")).startsWith("+OK")) continue
-        while (!((yield* offsetOf(master().port)) <= (yield* offsetOf(replica().port)))) yield* Effect.sleep("5 millis")
+        const offsets = Effect.all([offsetOf(master().port), offsetOf(replica().port)])
+        yield* until("the replica is in step", offsets, ([ofMaster, ofReplica]) => ofMaster <= ofReplica)
         yield* master().kill
         yield* awaitRole(replica().port, /role:master/)
         trade()
@@ -86,12 +88,6 @@ const offsetOf = (port: number): Effect.Effect<number> =>
 
 /** Waits until the server reports this about itself. */
 const awaitRole = (port: number, what: RegExp): Effect.Effect<void> =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 60_000
-    while (!what.test(yield* sendCommand(port, "INFO replication", 1000))) {
-      if (performance.now() > deadline) {
-        return yield* Effect.die(new Error(`the server on ${port} does not say ${what} in a minute`))
-      }
-      yield* Effect.sleep("10 millis")
-    }
-  })
+  Effect.asVoid(
+    until(`the server on ${port} says ${what}`, sendCommand(port, "INFO replication", 1000), (info) => what.test(info))
+  )

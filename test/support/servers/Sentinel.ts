@@ -1,4 +1,5 @@
 import { Effect } from "effect"
+import { until } from "../until.ts"
 import { programOf, serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
 
@@ -26,15 +27,9 @@ export const sentinel = (master: number, ...more: ReadonlyArray<string>) =>
  * `disconnected`. Until that flag is gone, it promotes no such replica, and ioredis ignores such a Sentinel.
  */
 export const untilConnected = (port: number, count: number, to: "REPLICAS" | "SENTINELS"): Effect.Effect<void> =>
-  Effect.gen(function*() {
-    const deadline = performance.now() + 120_000
-    while (true) {
-      const reply = yield* tcpAnswer(port, `SENTINEL ${to} main\r\n`)
+  Effect.asVoid(
+    until(`Sentinel is connected to ${count} ${to}`, tcpAnswer(port, `SENTINEL ${to} main\r\n`), (reply) => {
       const flags = Array.from(reply.matchAll(/\nflags\r\n\$\d+\r\n(\S+)\r\n/g), ([, text]) => text!)
-      if (flags.filter((text) => !text.includes("disconnected")).length >= count) return
-      if (performance.now() > deadline) {
-        return yield* Effect.die(new Error(`Sentinel is not connected to ${count} ${to} in 2 minutes: ${reply}`))
-      }
-      yield* Effect.sleep("10 millis")
-    }
-  })
+      return flags.filter((text) => !text.includes("disconnected")).length >= count
+    })
+  )

@@ -13,6 +13,7 @@ import { existsSync, mkdtempSync, rmSync } from "node:fs"
 import { createServer } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
+import { inRealTime, until } from "../until.ts"
 
 export interface ServerOptions {
   readonly name: string
@@ -81,7 +82,10 @@ const isFree = (port: number): Effect.Effect<boolean> =>
     server.listen(port, "127.0.0.1", () => server.close(() => resume(Effect.succeed(true))))
   })
 
-/** Starts a server and waits until it answers. Tries again if another program takes the port first. */
+/**
+ * Starts a server and waits until it answers, in real time also under the test clock. Tries again if another program
+ * takes the port first.
+ */
 export const serverProcess = (options: ServerOptions): Effect.Effect<ServerProcess, never, Scope.Scope> =>
   Effect.gen(function*() {
     const directory = yield* Effect.acquireRelease(
@@ -92,7 +96,8 @@ export const serverProcess = (options: ServerOptions): Effect.Effect<ServerProce
     const { kill, stop } = options.endedBy ?? { stop: "SIGTERM", kill: "SIGKILL" }
     yield* Effect.addFinalizer(() => end(running, kill))
     // A server that did not answer in time may still run, and would keep the next one from its data.
-    const launch = (port: number) => Effect.onError(begin(running, options, port, directory), () => end(running, kill))
+    const launch = (port: number) =>
+      Effect.onError(inRealTime(begin(running, options, port, directory)), () => end(running, kill))
     // Faults of several kinds overlap: a kill in the middle of a start, or two starts, would end a server for good.
     const turns = yield* Semaphore.make(1)
     for (let tries = 1;; tries++) {
@@ -142,17 +147,15 @@ const begin = (running: Running, options: ServerOptions, port: number, directory
     child.stdout.on("data", keep)
     child.stderr.on("data", keep)
     child.once("error", (error) => keep(Buffer.from(error.message)))
-    const deadline = performance.now() + 400_000
-    while (!(yield* options.answers(port))) {
-      const over = child.exitCode !== null || child.signalCode !== null
-      if (over || performance.now() > deadline) {
-        return yield* Effect.die(new Error(`${options.name} does not answer on ${port}: ${running.output}`))
-      }
-      yield* Effect.sleep("20 millis")
-    }
+    const hasEnded = () => child.exitCode !== null || child.signalCode !== null
+    const state = Effect.map(options.answers(port), (answers) => ({ answers, output: running.output }))
+    yield* until(`${options.name} answers on ${port}`, state, ({ answers }) => answers || hasEnded(), {
+      pause: "20 millis",
+      within: "400 seconds"
+    })
     // The answer may come from another test's server, while ours is about to find the port taken.
     yield* Effect.sleep("30 millis")
-    if (child.exitCode !== null || child.signalCode !== null) {
+    if (hasEnded()) {
       return yield* Effect.die(new Error(`${options.name} ended: ${running.output}`))
     }
   })

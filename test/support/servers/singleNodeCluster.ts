@@ -1,7 +1,8 @@
 /** A Redis Cluster of one node, and clients of a Cluster. */
 import { Effect } from "effect"
 import { Cluster } from "ioredis"
-import { start, until } from "../backends/redisLocks.ts"
+import { start } from "../backends/redisLocks.ts"
+import { until } from "../until.ts"
 import { slots } from "./RedisServer.ts"
 
 export const clientOf = (nodes: ReadonlyArray<{ readonly port: number }>, keyPrefix = "") =>

@@ -10,6 +10,7 @@ import { createHmac } from "node:crypto"
 import { readFileSync, writeFileSync } from "node:fs"
 import { devNull } from "node:os"
 import * as path from "node:path"
+import { inRealTime } from "../until.ts"
 import { freePort, isInstalled, pathOf, type ServerProcess, serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
 
@@ -47,7 +48,10 @@ const prepared = (prepare: (port: number) => Promise<unknown>) => (start: Store[
   Effect.tap(
     start,
     ({ port }) =>
-      Effect.orDie(Effect.retry(Effect.tryPromise(() => prepare(port)), { schedule: Schedule.spaced(200), times: 300 }))
+      Effect.retry(Effect.tryPromise(() => prepare(port)), { schedule: Schedule.spaced(200), times: 300 }).pipe(
+        Effect.orDie,
+        inRealTime
+      )
   )
 
 // -----------------------------------------------------------------------------
@@ -263,7 +267,7 @@ export const natsCluster = Effect.gen(function*() {
 export const natsLeader = (servers: ReadonlyArray<ServerProcess>): Effect.Effect<ServerProcess> =>
   Effect.firstSuccessOf(
     servers.map(({ port }) => Effect.tryPromise(async () => servers[Number((await natsBucket(port, "locks", 3))![1])]!))
-  ).pipe(Effect.retry(Schedule.spaced(200)), Effect.orDie)
+  ).pipe(Effect.retry(Schedule.spaced(200)), Effect.orDie, inRealTime)
 
 /** A leaf node of that cluster, which passes JetStream's requests on. */
 export const natsLeaf = (leafPort: number) =>

@@ -6,7 +6,6 @@ import * as FromUrl from "effect-lock/fromUrl"
 import { writeFileSync } from "node:fs"
 import { connect, type Socket } from "node:net"
 import { createSecureContext, TLSSocket } from "node:tls"
-import { until } from "../../support/backends/redisLocks.ts"
 import { logged } from "../../support/logged.ts"
 import { type Certificate, certificateFor, filesOf } from "../../support/servers/certificate.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
@@ -15,6 +14,7 @@ import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { handshakeReply, respServer } from "../../support/servers/respServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 const forThisMachine = certificateFor("IP:127.0.0.1,DNS:localhost")
 const own = oncePerFile(forThisMachine)

@@ -5,10 +5,11 @@ import { Lock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { readFileSync } from "node:fs"
 import * as tls from "node:tls"
-import { until, visitor as visitorOf } from "../../support/backends/redisLocks.ts"
+import { visitor as visitorOf } from "../../support/backends/redisLocks.ts"
 import { certificateFor } from "../../support/servers/certificate.ts"
 import { redisServerWithTls, slots, speaksTls } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 const isAble = isInstalled("redis-server") && isInstalled("openssl") && speaksTls()
 

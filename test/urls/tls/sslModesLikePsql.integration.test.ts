@@ -7,12 +7,12 @@ import * as Sql from "effect-lock/layers/Sql"
 import { execFile } from "node:child_process"
 import { chownSync, existsSync, statSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { until } from "../../support/backends/redisLocks.ts"
 import { on, postgresClient } from "../../support/backends/sqlClients.ts"
 import { certificate } from "../../support/servers/certificate.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresProgram, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 const psql = path.join(path.dirname(postgresProgram), "psql")
 

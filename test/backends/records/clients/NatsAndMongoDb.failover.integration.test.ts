@@ -11,13 +11,15 @@ import { readFileSync, writeFileSync } from "node:fs"
 import type { Socket } from "node:net"
 import { addressesIn } from "../../../../src/backends/nats/connection.ts"
 import { backendAt, type Made, tried } from "../../../support/backends/storeLocks.ts"
-import { folder, until } from "../../../support/commandLine.ts"
+import { folder } from "../../../support/commandLine.ts"
 import { certificateFor } from "../../../support/servers/certificate.ts"
 import { server as stage } from "../../../support/servers/connectionFailures.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { freePort, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import * as Stores from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
+import { until } from "../../../support/until.ts"
+import { untilItSucceeds, whileElecting } from "./serverTests.ts"
 
 const { mongodb, nats, presentStores, secret, user } = Stores
 const { promise } = Effect
@@ -26,13 +28,13 @@ const isWhole = sized({ whole: true, sample: false })
 
 const again = Schedule.spaced(200)
 
-const eventually = <A>(request: () => Promise<A>) => Effect.orDie(Effect.retry(Effect.tryPromise(request), again))
-
 const answered = (locks: LockBackend["Service"], key = "probe") =>
-  Effect.repeat(tried(Effect.succeed(locks), key), {
-    schedule: again,
-    while: (outcome) => /Unreachable|TimedOut|Throttled|have worked/.test(outcome)
-  })
+  until(
+    "the store answers",
+    tried(Effect.succeed(locks), key),
+    (outcome) => !/Unreachable|TimedOut|Throttled|have worked/.test(outcome),
+    whileElecting
+  )
 
 /** After `fault` the holder can renew, and the waiter still waits. It gets the lock at the release. */
 const survives = Effect.fnUntraced(
@@ -107,7 +109,8 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
         ...{ server_name: `s${index}`, cluster: { name: "c", listen: at({ port }), routes } },
         ...settings
       }), { concurrency: 3 })
-    const keeper = servers[Number((yield* eventually(() => Stores.natsBucket(servers[0]!.port, "locks", 1, tls)))![1])]!
+    const keeper =
+      servers[Number((yield* untilItSucceeds(() => Stores.natsBucket(servers[0]!.port, "locks", 1, tls)))![1])]!
     const [first, second] = servers.filter((server) => server !== keeper)
     return { first: first!, keeper, second: second! }
   })
@@ -157,7 +160,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
     Effect.gen(function*() {
       // A reload drops the settings that are only on the command line.
       const server = yield* Stores.natsServer({ jetstream: { store_dir: "." } }, false)
-      yield* eventually(() => Stores.natsBucket(server.port, "locks"))
+      yield* untilItSucceeds(() => Stores.natsBucket(server.port, "locks"))
       let pass = secret
       const replace = (...backends: ReadonlyArray<LockBackend["Service"]>) =>
         Effect.gen(function*() {
@@ -252,7 +255,7 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
       const options = { servers: at(proxy), authenticator: credsAuthenticator(() => creds) }
       const { connect } = yield* promise(() => import("@nats-io/transport-node"))
       const { Kvm } = yield* promise(() => import("@nats-io/kv"))
-      yield* eventually(() =>
+      yield* untilItSucceeds(() =>
         connect(options).then((it) => new Kvm(it as never).create("locks").finally(() => it.close()))
       )
 
@@ -306,8 +309,8 @@ if (presentStores.includes(mongodb)) {
           const url = `mongodb://${hosts.join()}/app?replicaSet=locks`
           // All three have the data before one fails.
           const write = { insert: "ready", documents: [{}], writeConcern: { w: 3 } }
-          yield* eventually(() => Stores.mongoCommand(url, "app", write))
-          const { primary } = yield* eventually(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
+          yield* untilItSucceeds(() => Stores.mongoCommand(url, "app", write))
+          const { primary } = yield* untilItSucceeds(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
           // The worst moment: just before a renewal.
           const fault = () => Effect.andThen(Effect.sleep("8500 millis"), injectFault(servers[hosts.indexOf(primary)]!))
           yield* survives(backendAt(`mongodb://${primary}/app`), fault, {})

@@ -23,6 +23,7 @@ import { run } from "../../../support/commandLine.ts"
 import { pathOf, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import * as Stores from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
+import { untilAnswered } from "./serverTests.ts"
 
 const { minio, nats, presentStores, seaweedfs } = Stores
 const { promise } = Effect
@@ -39,13 +40,6 @@ const brokenOn = Effect.fnUntraced(function*(made: Made) {
   )
   return findings.flatMap((found) => found._tag === "Broken" ? `${found.law.id}: ${found.violation.found}` : []).join()
 })
-
-/** The answer once a server has started or a leader is elected. */
-const settled = (made: Made) =>
-  Effect.repeat(tried(made), {
-    schedule: Schedule.spaced(200),
-    while: (outcome) => /Unreachable|TimedOut|Throttled/.test(outcome)
-  })
 
 // -----------------------------------------------------------------------------
 // servers that check first and write later
@@ -199,18 +193,21 @@ describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
       Effect.gen(function*() {
         const { leafPort, servers } = yield* Stores.natsCluster
         for (const { port } of [...servers, yield* Stores.natsLeaf(leafPort)]) {
-          assert.match(yield* settled(backendAt(nats.url(port))), Stores.isOldNats() ? refusal : /^granted/)
+          assert.match(yield* untilAnswered(backendAt(nats.url(port))), Stores.isOldNats() ? refusal : /^granted/)
         }
         const { port } = servers[0]!
         yield* Effect.retry(Effect.tryPromise(() => Stores.natsBucket(port, "single")), Schedule.spaced(200))
-        assert.strictEqual(yield* settled(Nats.make({ client: yield* natsClient(port), bucket: "single" })), "granted")
+        assert.strictEqual(
+          yield* untilAnswered(Nats.make({ client: yield* natsClient(port), bucket: "single" })),
+          "granted"
+        )
       }))
 
     it.live("a cluster grants a lock twice only if it is older than 2.9.21", () =>
       Effect.gen(function*() {
         const { servers } = yield* Stores.natsCluster
         const made = onNatsCluster(servers)
-        assert.strictEqual(yield* settled(made), "granted")
+        assert.strictEqual(yield* untilAnswered(made), "granted")
         assert.match(yield* brokenOn(made), Stores.isOldNats() ? /used-key: \d of 4 Acquired/ : /^$/)
       }))
   }

@@ -11,11 +11,12 @@ import { HttpClient } from "effect/http"
 import { writeFileSync } from "node:fs"
 import { endpoint, fakeApi } from "../../../support/backends/kubernetesLocks.ts"
 import { answering, backendAt, type Made, patient, tried } from "../../../support/backends/storeLocks.ts"
-import { folder, until } from "../../../support/commandLine.ts"
+import { folder } from "../../../support/commandLine.ts"
 import { GcsServer, problem } from "../../../support/servers/GcsServer.ts"
 import { makeClient } from "../../../support/servers/kubernetesClient.ts"
 import { awsOptions, azurite, dynalite, minio } from "../../../support/servers/stores.ts"
 import { withVariables } from "../../../support/servers/variables.ts"
+import { until } from "../../../support/until.ts"
 import { bucket, dynamoTable, type ReceivedRequest, type Refusal } from "./awsAndAzureDoubles.ts"
 
 /** Whether the next request is refused for its credentials, or for a missing right. */

@@ -1,10 +1,11 @@
 /** What the files `*.serverTests.ts` share. */
 import { assert, it } from "@effect/vitest"
-import { Clock, Effect, Schedule } from "effect"
+import { Clock, Effect, Exit } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import { type Made, patient, tried } from "../../../support/backends/storeLocks.ts"
 import { type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import { sized } from "../../../support/size.ts"
+import { type Limits, until } from "../../../support/until.ts"
 import { settableClock } from "../../../support/wrongClocks.ts"
 
 export type Tests = (port: Effect.Effect<number>) => void
@@ -36,17 +37,24 @@ export const assertPrunesOldLock = Effect.fnUntraced(
 /** Registers a test only in the full run. */
 export const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 
-export const eventually = <A>(request: () => Promise<A>) =>
-  Effect.retry(Effect.tryPromise(request), Schedule.spaced(500))
+/** A server may take long to start, or to elect a leader. */
+export const whileElecting: Limits = { pause: "200 millis", within: "10 minutes" }
+
+/** Repeats a request of a store's own client until it succeeds. */
+export const untilItSucceeds = <A>(request: () => Promise<A>): Effect.Effect<A> =>
+  until("the request succeeds", Effect.exit(Effect.promise(request)), Exit.isSuccess, whileElecting).pipe(
+    Effect.flatten
+  )
+
+/** The outcome of an attempt, once a server has started or a leader is elected. */
+export const untilAnswered = (made: Made): Effect.Effect<string> =>
+  until("the store answers", tried(made), (outcome) => !/Unreachable|TimedOut|Throttled/.test(outcome), whileElecting)
 
 export const hostsOf = (servers: ReadonlyArray<ServerProcess>) => servers.map(({ port }) => `127.0.0.1:${port}`)
 
 /** A lock that is taken before a failover is held after it, and its holder can release it. */
 export const assertLockSurvives = Effect.fnUntraced(function*(failover: Effect.Effect<void>, made: Made) {
-  const answer = Effect.repeat(tried(made), {
-    schedule: Schedule.spaced(500),
-    while: (outcome) => /Unreachable|TimedOut|Throttled/.test(outcome)
-  })
+  const answer = untilAnswered(made)
   const held = Lock.guard(Effect.andThen(failover, answer), "k", patient)
   assert.match(yield* Effect.provideServiceEffect(held, LockBackend, made), /is held by/)
   assert.strictEqual(yield* answer, "granted")

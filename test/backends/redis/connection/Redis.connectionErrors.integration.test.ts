@@ -7,12 +7,13 @@ import { Duration, Effect, Fiber, Logger, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
-import { failureOf, inTime, isInstalled, start, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, isInstalled, start, verbs } from "../../../support/backends/redisLocks.ts"
 import { immediately } from "../../../support/immediately.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { handshakeReply, respServer, tcpServer } from "../../../support/servers/respServer.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const installed = isInstalled("redis-server")
 

@@ -1,7 +1,7 @@
 /** The option `connections` of the layers on Redis. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Latch, Layer, Schedule } from "effect"
+import { Effect, Fiber, Latch, Layer } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
@@ -13,6 +13,7 @@ import { isInstalled } from "../../../support/backends/redisLocks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { redisCluster } from "../../../support/servers/RedisCluster.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
+import { until } from "../../../support/until.ts"
 
 type LayerOf = (hosts: ReadonlyArray<string>, connections: number) => Layer.Layer<LockBackend, Error>
 
@@ -93,10 +94,11 @@ describe.skipIf(!isInstalled("redis-server"))("the option connections", () => {
         assert.notStrictEqual(yield* masterOf("b"), hung)
         const options = { ttl: "5 minutes", operationTimeout: "1 minute", outageBudget: 0 } as const
         const lock = (key: string) => Lock.guard(Effect.succeed(key), key, options)
-        const attemptHasArrived = Effect.repeat(hung.call("INFO", "clients"), {
-          until: (info) => /blocked_clients:[1-9]/.test(String(info)),
-          schedule: Schedule.spaced("20 millis")
-        })
+        const attemptHasArrived = until(
+          "the attempt has arrived",
+          hung.call("INFO", "clients"),
+          (info) => /blocked_clients:[1-9]/.test(String(info))
+        )
 
         yield* Effect.gen(function*() {
           yield* Effect.forEach(["a", "b"], lock)

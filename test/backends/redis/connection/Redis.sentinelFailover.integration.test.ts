@@ -1,10 +1,11 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
-import { inTime, isInstalled, tokenOf, until, verbs, visitor } from "../../../support/backends/redisLocks.ts"
+import { isInstalled, tokenOf, verbs, visitor } from "../../../support/backends/redisLocks.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { sentinel, untilConnected } from "../../../support/servers/Sentinel.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const startPair = Effect.gen(function*() {
   const master = yield* redisServer("--repl-diskless-sync-delay", "0")

@@ -8,12 +8,13 @@ import { Redis as Driver6, type RedisOptions } from "ioredis"
 import { Redis as Driver5 } from "ioredis5"
 import * as path from "node:path"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
-import { budget, inTime, isInstalled, start, until, type Verbs, verbs } from "../../../support/backends/redisLocks.ts"
+import { budget, isInstalled, start, type Verbs, verbs } from "../../../support/backends/redisLocks.ts"
 import { run } from "../../../support/command.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { redisServer, sendCommand } from "../../../support/servers/RedisServer.ts"
 import { relay } from "../../../support/servers/relay.ts"
 import { sentinel, untilConnected } from "../../../support/servers/Sentinel.ts"
+import { inTime, until } from "../../../support/until.ts"
 import { holdAll } from "../holders.ts"
 
 const host = "127.0.0.1"
@@ -143,14 +144,14 @@ describe.skipIf(!isInstalled("redis-server"))("a planned switch by Sentinel", ()
         })
         const behindNat = yield* clientOf([nat.port], { sentinelCommandTimeout: 600_000 })
         yield* behindNat.reaches(old)
-        yield* until("it asks again", Effect.sync(() => asked.size > 1))
+        yield* until("it asks again", () => asked.size > 1)
 
         // Sentinel has named the old master, and the switch comes before the connection is ready.
         const door = yield* relay(old.server.port)
         door.set({ withholdReplies: true })
         const late = yield* clientOf([port], { natMap: { [`${host}:${old.server.port}`]: { host, port: door.port } } })
         const first = yield* Effect.forkChild(late.serverPort)
-        yield* until("it connects to the old master", Effect.sync(() => door.clients().length > 0))
+        yield* until("it connects to the old master", () => door.clients().length > 0)
 
         yield* plannedSwitch
         // The connection for wake-ups goes to the new master meanwhile.
@@ -171,7 +172,7 @@ describe.skipIf(!isInstalled("redis-server"))("a planned switch by Sentinel", ()
 
         door.set({ withholdReplies: true })
         door.reset()
-        yield* until("both connect to the old master again", Effect.sync(() => door.clients().length === 2))
+        yield* until("both connect to the old master again", () => door.clients().length === 2)
         yield* plannedSwitch
         // The connection for wake-ups gives up on the silent server, and asks Sentinel again. The other one waits.
         const hasSubscriber = Effect.map(next.visitor.call("PUBSUB", "CHANNELS", "c"), (all) => String(all) === "c")
@@ -190,7 +191,7 @@ describe.skipIf(!isInstalled("redis-server"))("a planned switch by Sentinel", ()
         const ports = [yield* closedPort, (yield* sentinel(master.server.port)).port, lagging.port]
         const { client, serverPort } = yield* clientOf(ports, { sentinelCommandTimeout: 600_000 })
         yield* serverPort
-        yield* until("it has answered", Effect.sync(() => questions > 2))
+        yield* until("it has answered", () => questions > 2)
         assert.deepStrictEqual([yield* serverPort, client.connections()], [master.server.port, 1])
       }))
 
@@ -218,7 +219,7 @@ describe.skipIf(!isInstalled("redis-server"))("a planned switch by Sentinel", ()
         yield* askers(port, 2)
         restarting.set({ withholdRequests: true })
         restarting.reset()
-        yield* until("it connects again", Effect.sync(() => restarting.clients().length > 0))
+        yield* until("it connects again", () => restarting.clients().length > 0)
         yield* locks.release("a")
         assert.deepStrictEqual(yield* Fiber.join(running), silent)
       }))

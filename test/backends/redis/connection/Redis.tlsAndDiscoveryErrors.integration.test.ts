@@ -4,12 +4,13 @@ import { Duration, Effect, type Scope } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
 import { Cluster, Redis as Driver } from "ioredis"
 import { readFileSync } from "node:fs"
-import { failureOf, inTime, isInstalled, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, isInstalled, verbs } from "../../../support/backends/redisLocks.ts"
 import { certificate, certificateFor } from "../../../support/servers/certificate.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { redisServer, redisServerWithTls, speaksTls } from "../../../support/servers/RedisServer.ts"
 import { tcpServer } from "../../../support/servers/respServer.ts"
 import { sentinel } from "../../../support/servers/Sentinel.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const installed = isInstalled("redis-server")
 const withTls = installed && isInstalled("openssl") && speaksTls()

@@ -5,10 +5,11 @@ import { Redis as Driver } from "ioredis"
 import { Socket } from "node:net"
 import { script } from "../../../../src/backends/redis/connection/client.ts"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
-import { failureOf, inTime, isInstalled, start, until } from "../../../support/backends/redisLocks.ts"
+import { failureOf, isInstalled, start } from "../../../support/backends/redisLocks.ts"
 import { immediately } from "../../../support/immediately.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { relay } from "../../../support/servers/relay.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const timeout = Duration.minutes(1)
 const echo = script("return {KEYS[1], ARGV[1]}")
@@ -70,7 +71,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       const late = yield* Effect.forkChild(Effect.flip(client.command("ECHO", ["a"], Duration.seconds(2))), immediately)
       yield* clock.adjust("1900 millis")
       gateway.heal("arrives")
-      yield* until("the connection is ready", Effect.sync(() => client.isReady()))
+      yield* until("the connection is ready", () => client.isReady())
       yield* clock.adjust("100 millis")
       assert.strictEqual((yield* Fiber.join(late))._tag, "TimedOut")
       assert.isTrue(client.isReady())
@@ -78,7 +79,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       const next = yield* Effect.forkChild(Effect.flip(client.command("ECHO", ["b"], Duration.seconds(2))), immediately)
       yield* clock.adjust("2 seconds")
       assert.strictEqual((yield* Fiber.join(next))._tag, "TimedOut")
-      yield* until("the connection is dropped", Effect.sync(() => !client.isReady()))
+      yield* until("the connection is dropped", () => !client.isReady())
     }))
 
   it.live("the client connects at the first command, and counts its connections", () =>
@@ -136,7 +137,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       let notified = 0
       yield* client.subscribe("c", () => {}, () => notified++)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
-      yield* until("the subscriber is notified", Effect.sync(() => notified === 1))
+      yield* until("the subscriber is notified", () => notified === 1)
       assert.strictEqual(client.connections(), 2)
     }))
 
@@ -151,12 +152,12 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       for (let time = 0; time < 5; time++) {
         const from = performance.now()
         for (let often = 0; often < 3; often++) client.resubscribe(time > 0)
-        yield* until("it is back", Effect.sync(() => reconnects === time + 1))
+        yield* until("it is back", () => reconnects === time + 1)
         pauses.push(performance.now() - from)
       }
       assert.isAbove(pauses[4]!, 50 * 2 ** 4 - 20)
       yield* visitor.call("PUBLISH", "c", "one")
-      yield* until("the message arrives", Effect.sync(() => received.length === 1))
+      yield* until("the message arrives", () => received.length === 1)
       assert.strictEqual(reconnects, 5)
     }))
 
@@ -171,11 +172,11 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       yield* Scope.provide(client.subscribe("c", (message) => received.push(message), () => reconnects++), scope)
       assert.strictEqual(yield* listening, 1)
       yield* visitor.call("PUBLISH", "c", "one")
-      yield* until("the message arrives", Effect.sync(() => received.length === 1))
+      yield* until("the message arrives", () => received.length === 1)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
-      yield* until("it is back", Effect.sync(() => reconnects === 1))
+      yield* until("it is back", () => reconnects === 1)
       yield* visitor.call("PUBLISH", "c", "two")
-      yield* until("the message arrives", Effect.sync(() => received.length === 2))
+      yield* until("the message arrives", () => received.length === 2)
       yield* Scope.close(scope, Exit.void)
       yield* until("nobody listens", Effect.map(listening, (count) => count === 0))
       assert.deepStrictEqual([received, reconnects], [["one", "two"], 1])
@@ -191,7 +192,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
         Effect.eventually(client.subscribe("c", () => {}, () => {})),
         immediately
       )
-      yield* until("the handshake has begun", Effect.sync(() => proxy.sent() > 0))
+      yield* until("the handshake has begun", () => proxy.sent() > 0)
       yield* proxy.heal
       yield* inTime("it is confirmed", Fiber.join(subscribing))
     }))
@@ -222,7 +223,7 @@ describe.skipIf(!isInstalled("redis-server"))("the client port", () => {
       )
       yield* Effect.asVoid(Effect.scoped(unansweredSubscription(server.port)))
       const replyTimer = set.mock.results[set.mock.calls.findLastIndex(([, millis]) => millis === 3000)]!.value
-      yield* until("the timer is cleared", Effect.sync(() => clear.mock.calls.some(([timer]) => timer === replyTimer)))
+      yield* until("the timer is cleared", () => clear.mock.calls.some(([timer]) => timer === replyTimer))
     }))
 
   it.live("commands in flight on the user's client fail when the layer closes", () =>

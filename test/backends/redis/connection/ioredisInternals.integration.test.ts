@@ -8,7 +8,8 @@ import * as path from "node:path"
 import { script } from "../../../../src/backends/redis/connection/client.ts"
 import { make } from "../../../../src/backends/redis/connection/driver.ts"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
-import { failureOf, isInstalled, start, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, isInstalled, start, verbs } from "../../../support/backends/redisLocks.ts"
+import { until } from "../../../support/until.ts"
 
 const timeout = Duration.seconds(20)
 const set = script("return redis.call('SET', KEYS[1], 1)")
@@ -39,7 +40,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis without its
       let reconnects = 0
       yield* client.subscribe("c", () => {}, () => reconnects++)
       client.resubscribe(false)
-      yield* until("the layer subscribes again", Effect.sync(() => reconnects === 1))
+      yield* until("the layer subscribes again", () => reconnects === 1)
       for (const round of [1, 2]) {
         yield* until("it is connected", Effect.isSuccess(client.command("PING", [], timeout)))
         const keys = Array.from({ length: 40 }, (_, nth) => `${round}-${nth}`)

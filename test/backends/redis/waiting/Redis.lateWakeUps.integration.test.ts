@@ -7,18 +7,11 @@ import { Lock, LockBackend, withLock } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
 import { execFileSync } from "node:child_process"
-import {
-  inTime,
-  isInstalled,
-  recordWakeUps,
-  start,
-  until,
-  verbs,
-  visitor as visit
-} from "../../../support/backends/redisLocks.ts"
+import { isInstalled, recordWakeUps, start, verbs, visitor as visit } from "../../../support/backends/redisLocks.ts"
 import { immediately } from "../../../support/immediately.ts"
 import { redisBalancer } from "../../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../../support/servers/RedisPair.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const some = Option.some
 /** A request that timed out would make the layer reconnect, and these tests route and count connections. */
@@ -111,7 +104,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
       yield* two.queue("b")
       const isQueued = Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1)
       const asked = Effect.andThen(Effect.andThen(two.awaitTurn("b"), two.queue("b")), isQueued)
-      yield* inTime("the waiter is queued", Effect.repeat(asked, { until: (is) => is }))
+      yield* until("the waiter is queued", asked)
       assert.isAbove(balancer.connections(), 4)
       yield* one.release("a", { handle: some(handle) })
       yield* inTime("the waiter is woken", two.awaitTurn("b"))
@@ -138,7 +131,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
           // The time is for connections that must not be opened. The warning needs several polls.
           const before = balancer.scripts()
           yield* Effect.sleep("7 seconds")
-          yield* until("the waiter has polled", Effect.sync(() => balancer.scripts() >= before + 4))
+          yield* until("the waiter has polled", () => balancer.scripts() >= before + 4)
           yield* one.release("a", { handle: some(handle) })
           yield* inTime("the caller gets the lock", Fiber.join(waiting))
         })
@@ -164,7 +157,7 @@ describe.skipIf(!isInstalled("redis-server"))("a failover behind one address", {
       )
       let isSwitched = false
       const running = yield* Effect.forkChild(contest(programs, "k", 60, "15 millis", () => isSwitched), immediately)
-      yield* until("the processes make progress", Effect.sync(() => balancer.messages() > 30))
+      yield* until("the processes make progress", () => balancer.messages() > 30)
       // Connections that are open stay with the old master, which follows the new one.
       yield* balancer.route(() => replica.port)
       yield* pair.switchOver
@@ -205,7 +198,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       yield* balancer.freeze
       const connections = balancer.connections()
       yield* round
-      yield* until("the layer reconnects", Effect.sync(() => balancer.connections() > connections))
+      yield* until("the layer reconnects", () => balancer.connections() > connections)
       // The server still lists the dead subscription, so only a message shows the new one.
       yield* until("the layer is woken again", Effect.map(round, (messages) => messages === 1))
     }))
@@ -243,7 +236,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
       yield* inTime("the waiter is woken after the reconnect", Fiber.join(called))
       yield* one.release("a", { handle: some(handle) })
-      yield* until("the message came", Effect.sync(() => balancer.messages() > 0))
+      yield* until("the message came", () => balancer.messages() > 0)
       yield* two.acquire("b", { willWait: true })
     }))
 

@@ -2,16 +2,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Option, Scheduler } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as LockScripts from "../../../../src/backends/redis/lua/lockScripts.ts"
-import {
-  inTime,
-  isInstalled,
-  recordWakeUps,
-  start,
-  until,
-  type visitor as visitorOf
-} from "../../../support/backends/redisLocks.ts"
+import { isInstalled, recordWakeUps, start, type visitor as visitorOf } from "../../../support/backends/redisLocks.ts"
 import { immediately } from "../../../support/immediately.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const some = Option.some
 

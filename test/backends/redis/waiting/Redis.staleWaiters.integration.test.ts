@@ -10,10 +10,8 @@ import * as path from "node:path"
 import { confirmationTtl, maxUnconfirmedMillis } from "../../../../src/backends/redis/lua/queueExpiry.ts"
 import { reader } from "../../../../src/internal/contract/parts.ts"
 import {
-  inTime,
   isInstalled,
   refused,
-  until,
   type Verbs,
   verbsWithin,
   visitor as visit
@@ -23,6 +21,7 @@ import { redisPair } from "../../../support/servers/RedisPair.ts"
 import { redisServerIn } from "../../../support/servers/RedisServer.ts"
 import { relay } from "../../../support/servers/relay.ts"
 import { serverClock } from "../../../support/servers/ServerClock.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const record = "lock:app:{k}"
 const queue = `${record}:q`

@@ -15,7 +15,7 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { inspect } from "node:util"
-import { inTime, refused, tokenOf, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { refused, tokenOf, verbs } from "../../../support/backends/redisLocks.ts"
 import {
   locksOn,
   mysqlClient,
@@ -38,6 +38,7 @@ import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 import { sized } from "../../../support/size.ts"
+import { inTime, until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 import { outcome } from "../transactionOutcome.ts"
 

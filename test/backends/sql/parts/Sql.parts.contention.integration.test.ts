@@ -7,12 +7,13 @@ import { Effect } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import type * as Sql from "effect-lock/layers/Sql"
 import { reader } from "../../../../src/internal/contract/parts.ts"
-import { inTime, tokenOf, until } from "../../../support/backends/redisLocks.ts"
+import { tokenOf } from "../../../support/backends/redisLocks.ts"
 import { onEveryConnection } from "../../../support/backends/sqlClients.ts"
 import { databaseOf } from "../../../support/released/stores.ts"
 import { isEarly, released, startVersion } from "../../../support/released/versions.ts"
 import { urls } from "../../../support/servers/urls.ts"
 import { sized } from "../../../support/size.ts"
+import { inTime, until } from "../../../support/until.ts"
 import { type Database, databases, intercepting, partsOn, setUp } from "./parts.ts"
 
 const all = { concurrency: "unbounded" } as const
@@ -87,7 +88,7 @@ const crowd = (database: Database, options?: Sql.Options, session?: string) => {
       )
       for (const alone of [Lock.guard("k"), Permits.make("k", 3).withPermits(3)]) {
         const before = reads
-        yield* until("readers come", Effect.sync(() => reads > before + 2))
+        yield* until("readers come", () => reads > before + 2)
         const holders = yield* inTime("the caller gets the lock", alone(second!.holders)).pipe(
           Effect.provideService(LockBackend, second!.backend)
         )

@@ -6,9 +6,9 @@ import { Effect, Fiber, Latch } from "effect"
 import { LockBackend, Permits } from "effect-lock"
 import { parseQueue } from "../../../../src/backends/sql/postgres/queueEntries.ts"
 import { type Part, reader } from "../../../../src/internal/contract/parts.ts"
-import { until } from "../../../support/backends/redisLocks.ts"
 import { postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
+import { until } from "../../../support/until.ts"
 import { budget, hours, intercepting, of, type partsOf, partsOn, setUp, withFrozenClock } from "./parts.ts"
 
 const all = { concurrency: "unbounded" } as const

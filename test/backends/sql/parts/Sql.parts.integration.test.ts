@@ -9,13 +9,14 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { maxHolders } from "../../../../src/backends/sql/parts/columnFormat.ts"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import { reader } from "../../../../src/internal/contract/parts.ts"
-import { failureOf, inTime, refused, tokenOf, until } from "../../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf } from "../../../support/backends/redisLocks.ts"
 import { mysqlClient, on, onEveryConnection, postgresClient } from "../../../support/backends/sqlClients.ts"
 import { logged } from "../../../support/logged.ts"
 import { releases } from "../../../support/released/tables.ts"
 import { isEarly } from "../../../support/released/versions.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { sized } from "../../../support/size.ts"
+import { inTime, until } from "../../../support/until.ts"
 import {
   budget,
   type Database,

@@ -2,9 +2,10 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
-import { tokenOf, until } from "../../../support/backends/redisLocks.ts"
+import { tokenOf } from "../../../support/backends/redisLocks.ts"
 import { postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
+import { until } from "../../../support/until.ts"
 import { budget, hours, intercepting, of, partsOn, type Sent, setUp, withEditedSql } from "./parts.ts"
 
 const postgres = { database: postgresDatabase() }

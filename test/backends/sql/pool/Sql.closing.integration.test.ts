@@ -8,13 +8,13 @@ import * as Sql from "effect-lock/layers/Sql"
 import { subscribe, unsubscribe } from "node:diagnostics_channel"
 import { createRequire } from "node:module"
 import type { Socket } from "node:net"
-import { until } from "../../../support/backends/redisLocks.ts"
 import { locksOn, mysqlClient, on } from "../../../support/backends/sqlClients.ts"
 import { backendAt, patient } from "../../../support/backends/storeLocks.ts"
 import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { relay } from "../../../support/servers/relay.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { until } from "../../../support/until.ts"
 
 const server = oncePerFile(
   Effect.tap(
@@ -78,6 +78,6 @@ describe.skipIf(!isInstalled("mariadbd") || !endsStatements)("closing on MariaDB
         gateway.set({ withholdRequests: true })
       }))
       assert.isNotEmpty(sockets)
-      yield* until("the sockets are closed", Effect.sync(() => sockets.every(({ destroyed }) => destroyed)))
+      yield* until("the sockets are closed", () => sockets.every(({ destroyed }) => destroyed))
     }))
 })

@@ -10,7 +10,7 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { writeFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { join } from "node:path"
-import { failureOf, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, verbs } from "../../../support/backends/redisLocks.ts"
 import {
   locksOn,
   mysqlClient,
@@ -25,6 +25,7 @@ import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../../support/servers/PostgresServer.ts"
 import { resetConnection } from "../../../support/servers/reset.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
 /** New connections go where it leads now, and open ones stay where they are. A proxy may `reset` those that end. */
@@ -120,7 +121,7 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         const { message } = yield* failureOf(locks.tryAcquire("a"))
         assert.match(message, /read-only server/)
         assert.notMatch(message, /make the client again/)
-        yield* until("the spare has asked, and closed", Effect.sync(() => host.ended > 0))
+        yield* until("the spare has asked, and closed", () => host.ended > 0)
         assert.sameMembers(yield* sessionsOf(client), before)
 
         host.target = primary
@@ -141,7 +142,7 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         host.target = primary
         // The attempt's own retry may already reach the primary.
         yield* Effect.ignore(verbs(yield* locksOn(client)).tryAcquire("behind a proxy"))
-        yield* until("the pool's connections have ended", Effect.sync(() => host.ended >= before.length))
+        yield* until("the pool's connections have ended", () => host.ended >= before.length)
       }))
 
     it.live("names the remedy where it must not or can't end a connection", () =>
@@ -170,7 +171,7 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         const scope = yield* Scope.make()
         const locks = yield* Scope.provide(locksOn(client, { spare: () => Layer.effectContext(hangs) }), scope)
         yield* Effect.replicateEffect(failureOf(verbs(locks).tryAcquire("a")), 3)
-        yield* until("the spare is being made", Effect.sync(() => events.length > 0))
+        yield* until("the spare is being made", () => events.length > 0)
         yield* Scope.close(scope, Exit.void)
         assert.deepStrictEqual(events, ["asked", "stopped"])
       }))

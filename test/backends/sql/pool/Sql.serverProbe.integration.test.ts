@@ -2,13 +2,14 @@
 import { MysqlClient } from "@effect/sql-mysql2"
 import { PgClient } from "@effect/sql-pg"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer, Logger, Redacted, Schedule } from "effect"
+import { Effect, Layer, Logger, Redacted } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as SqlLock from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { untilNothingIsPending } from "../../../support/recovery.ts"
 import { throughRelays } from "../../../support/servers/relayedServers.ts"
 import { urls } from "../../../support/servers/urls.ts"
+import { until } from "../../../support/until.ts"
 
 describe.concurrent.each(urls.filter(({ scheme }) => ["postgres", "mysql"].includes(scheme)))(
   "on $scheme",
@@ -21,12 +22,13 @@ describe.concurrent.each(urls.filter(({ scheme }) => ["postgres", "mysql"].inclu
           const driver = server.scheme === "postgres" ? PgClient : MysqlClient
           const client: Layer.Layer<SqlClient, unknown> = driver.layer({ url: Redacted.make(url) })
           const counts = { spares: 0, retries: 0, sparesMayConnect: false }
-          const until = (isTrue: () => boolean) =>
-            Effect.repeat(Effect.void, { until: isTrue, schedule: Schedule.spaced("20 millis") })
           const spare = () =>
             Layer.unwrap(Effect.suspend(() => {
               counts.spares++
-              return Effect.as(until(() => counts.sparesMayConnect), client)
+              return Effect.as(
+                until("spares may connect", () => counts.sparesMayConnect, { within: "4 minutes" }),
+                client
+              )
             }))
           const real = yield* Effect.provide(SqlLock.make({ spare }), yield* Layer.build(client))
           const backend = yield* LockBackend.make({
@@ -40,7 +42,7 @@ describe.concurrent.each(urls.filter(({ scheme }) => ["postgres", "mysql"].inclu
           const lease = yield* provide(Lock.withLock("k", { ttl: "10 minutes", operationTimeout: "1 second" }))
           relay!.set({ withholdRequests: true, withholdReplies: true })
           yield* lease.release
-          yield* until(() => counts.retries >= 3)
+          yield* until("three retries", () => counts.retries >= 3, { within: "4 minutes" })
           relay!.heal("reset")
           counts.sparesMayConnect = true
           assert.strictEqual(counts.spares, 1)

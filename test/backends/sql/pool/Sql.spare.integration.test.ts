@@ -9,7 +9,6 @@ import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"
-import { until } from "../../../support/backends/redisLocks.ts"
 import {
   locksOn,
   mysqlClient,
@@ -24,6 +23,7 @@ import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
 const options = { ttl: "10 minutes", operationTimeout: "1 second" } as const

@@ -2,9 +2,10 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
-import { granted, until } from "../../../support/backends/redisLocks.ts"
+import { granted } from "../../../support/backends/redisLocks.ts"
 import { postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
+import { until } from "../../../support/until.ts"
 import { budget, hours, instant, intercepting, partsOn, type Sent, setUp, withClockAhead } from "../parts/parts.ts"
 
 const postgres = { database: postgresDatabase() }

@@ -6,13 +6,14 @@ import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { failureOf, inTime, refused, until, type Verbs, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, refused, type Verbs, verbs } from "../../../support/backends/redisLocks.ts"
 import { locksOn, on, type Open, postgresClient } from "../../../support/backends/sqlClients.ts"
 import { pgbouncerDatabase, postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 import { sized } from "../../../support/size.ts"
+import { inTime, until } from "../../../support/until.ts"
 
 const size = sized({ whole: { waiters: 100, cuts: 20 }, sample: { waiters: 20, cuts: 3 } })
 
@@ -257,7 +258,7 @@ describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
           const [one, two] = [yield* process(open), yield* process(open)]
           const { handle } = yield* one.acquire("a")
           yield* two.queue("b")
-          yield* until("it gives up listening", Effect.sync(() => logged.length > 0))
+          yield* until("it gives up listening", () => logged.length > 0)
           assert.isTrue(Exit.isFailure(yield* Effect.exit(two.awaitTurn("b"))))
           yield* one.release("a", { handle: some(handle) })
           yield* two.acquire("b", { willWait: true })

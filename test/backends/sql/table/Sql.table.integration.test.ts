@@ -10,7 +10,7 @@ import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import * as Schema from "../../../../src/backends/sql/table/schema.ts"
-import { failureOf, inTime, refused, tokenOf, until, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf, verbs } from "../../../support/backends/redisLocks.ts"
 import { locksOn, on, onEveryConnection, type Open } from "../../../support/backends/sqlClients.ts"
 import {
   mysqlDatabase,
@@ -23,6 +23,7 @@ import { later, releases } from "../../../support/released/tables.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
 import { sized } from "../../../support/size.ts"
+import { inTime, until } from "../../../support/until.ts"
 import { backgroundLoad } from "../backgroundLoad.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 

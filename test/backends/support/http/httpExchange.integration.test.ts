@@ -14,6 +14,7 @@ import { immediately } from "../../../support/immediately.ts"
 import { certificate } from "../../../support/servers/certificate.ts"
 import { tcpServer } from "../../../support/servers/respServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
+import { until } from "../../../support/until.ts"
 
 /** Starts a server. `open` counts its connections. */
 const serving = (listener: RequestListener, tls?: { readonly key: Buffer; readonly cert: Buffer }) =>
@@ -111,12 +112,12 @@ describe.each(clients)("an exchange over %s", (_, client) => {
           })
         })
         const pending = yield* Effect.forkChild(send(url), immediately)
-        while (!begun) yield* Effect.sleep(5)
+        yield* until("the request has begun", () => begun)
         // Lets the headers arrive. The connection must also close if they have not.
         yield* Effect.sleep(20)
         yield* Fiber.interrupt(pending)
         // A connection that stays open makes the test time out.
-        while ((yield* open) > 0) yield* Effect.sleep(5)
+        yield* until("no connection is open", open, (count) => count === 0)
       }
     }).pipe(Effect.provide(client)))
 })

@@ -1,12 +1,13 @@
 /** The pages' commands for `effect-lock`, in a shell. `test/cli` has the recipes for `effect-lock run`. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Option, Schedule, type Scope } from "effect"
+import { Effect, Option, type Scope } from "effect"
 import { Job, LockBackend } from "effect-lock"
 import { mkdirSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { program, start, until } from "../../../support/commandLine.ts"
+import { program, start } from "../../../support/commandLine.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { sized } from "../../../support/size.ts"
+import { until } from "../../../support/until.ts"
 import { canLock, connect, key, leaveStuck, ownerId } from "./locks.ts"
 import { blockWith, inlineCode, lacksAny, quoted, shell, temporaryFolder, type Terminal } from "./terminal.ts"
 
@@ -67,11 +68,9 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
       const job = Effect.void.pipe(
         Job.layer("nightly-report", Job.every("2 seconds"), { atMostFor: "1 minute", gracePeriod: "1 minute" })
       )
-      yield* Job.status("nightly-report").pipe(
-        Effect.repeat({
-          schedule: Schedule.spaced("100 millis"),
-          until: (status) => Option.isSome(status.lastSuccess)
-        }),
+      yield* until("the job has run", Job.status("nightly-report"), ({ lastSuccess }) => Option.isSome(lastSuccess), {
+        pause: "100 millis"
+      }).pipe(
         Effect.provide(job),
         Effect.provideService(LockBackend, yield* connect(url))
       )

@@ -1,8 +1,9 @@
 /** The etcd page's command keeps etcd's history from filling it, and the error of a full etcd says how to empty it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { base64, eventually, sendToEtcd } from "../../../support/backends/etcdLocks.ts"
+import { base64, sendToEtcd } from "../../../support/backends/etcdLocks.ts"
 import { etcdServer } from "../../../support/servers/EtcdServer.ts"
+import { until } from "../../../support/until.ts"
 import { canLock, connect } from "./locks.ts"
 import { blockWith, lacksAny, shellWith } from "./terminal.ts"
 
@@ -21,7 +22,7 @@ describe.skipIf(lacksAny("etcd", "etcdctl"))("etcd's history", () => {
       const locks = yield* connect(`etcd://127.0.0.1:${port}`)
       assert.isTrue(yield* canLock(locks))
       const readHistory = sendToEtcd(url, "kv/range", { key: base64("any"), revision: "2" })
-      yield* eventually("a compaction", readHistory, (answer) => JSON.stringify(answer).includes("has been compacted"))
+      yield* until("a compaction", readHistory, (answer) => JSON.stringify(answer).includes("has been compacted"))
       assert.isTrue(yield* canLock(locks))
     }))
 
@@ -31,7 +32,7 @@ describe.skipIf(lacksAny("etcd", "etcdctl"))("etcd's history", () => {
       const locks = yield* connect(`etcd://127.0.0.1:${port}`)
       // Large values stand in for the history of thousands of locks.
       const addHistory = sendToEtcd(url, "kv/put", { key: base64("filler"), value: base64("x".repeat(50_000)) })
-      yield* eventually("a full etcd", addHistory, (answer) => JSON.stringify(answer).includes("space exceeded"))
+      yield* until("a full etcd", addHistory, (answer) => JSON.stringify(answer).includes("space exceeded"))
       const message = String(yield* Effect.flip(canLock(locks)))
       assert.match(message, /Misconfigured: .*database space exceeded/)
       for (const flag of flagsOfPage()) assert.include(message, flag)

@@ -3,7 +3,7 @@
  * that the rights suffice for the other operations.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Schedule } from "effect"
+import { Effect } from "effect"
 import { LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import * as Sql from "effect-lock/layers/Sql"
@@ -15,6 +15,7 @@ import { memcachedServer } from "../../../support/servers/MemcachedServer.ts"
 import { postgresProgram, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { sentinel } from "../../../support/servers/Sentinel.ts"
+import { until } from "../../../support/until.ts"
 import { assertUnauthorized, canLock, connect } from "./locks.ts"
 import { blockWith, inlineCode, lacksAny, promptOf, psql, psqlProgram, shellWith, type Terminal } from "./terminal.ts"
 
@@ -77,10 +78,12 @@ describe.skipIf(lacksAny("redis-server", "redis-cli"))("the access rules in redi
       assert.isTrue(yield* Effect.provide(Effect.flatMap(LockBackend, (backend) => canLock(backend)), locks))
 
       // ioredis hides a refused subscription, so ask the Sentinel. It lists the last command even if it refused it.
-      const clients = yield* Effect.repeat(redisCli(port)("CLIENT LIST"), {
-        schedule: Schedule.spaced("100 millis"),
-        until: (reply) => reply.includes("cmd=subscribe")
-      })
+      const clients = yield* until(
+        "a client subscribes",
+        redisCli(port)("CLIENT LIST"),
+        (reply) => reply.includes("cmd=subscribe"),
+        { pause: "100 millis" }
+      )
       assert.match(clients, / sub=1 .* user=locks\b/)
     }))
 
