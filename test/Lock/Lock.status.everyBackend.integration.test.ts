@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Schedule, Schema } from "effect"
 import { Lock, LockBackend, Status } from "effect-lock"
 import * as Memcached from "effect-lock/layers/Memcached"
-import { verbsWithin } from "../support/backends/redisLocks.ts"
+import { operations } from "../support/backends/redisLocks.ts"
 import { backendsAndStores, type BackendUnderTest, isMissing } from "../support/everyBackend.ts"
 import { memcachedServer } from "../support/servers/MemcachedServer.ts"
 
@@ -29,7 +29,7 @@ describe("the status on every backend", () => {
       () =>
         Effect.gen(function*() {
           const make = yield* backend.start
-          const [holder, operator] = [verbsWithin(budget, yield* make("status")), yield* make("status")]
+          const [holder, operator] = [operations(yield* make("status"), { budget }), yield* make("status")]
           const { closes, drain, parts } = operator.capabilities
           const lineOf = (key: string) =>
             Effect.gen(function*() {
@@ -59,7 +59,7 @@ describe("the status on every backend", () => {
           }
           if (closes === true) {
             const { handle } = yield* holder.acquire("b", { key: "rests", ttl })
-            yield* holder.release("b", { key: "rests", handle: Option.some(handle), closedFor: ttl })
+            yield* holder.release("b", handle, { key: "rests", closedFor: ttl })
             assert.match(yield* lineOf("rests"), /^in a cooldown( for another [^,]*)?$/)
           }
           if (parts !== true) return

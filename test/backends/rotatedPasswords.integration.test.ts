@@ -10,8 +10,9 @@ import * as Sql from "effect-lock/layers/Sql"
 import { Redis as Driver } from "ioredis"
 import { writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { isInstalled, start, verbs } from "../support/backends/redisLocks.ts"
+import { isInstalled, operations, start } from "../support/backends/redisLocks.ts"
 import { locksOn, mysqlClient, on, postgresClient } from "../support/backends/sqlClients.ts"
+import { immediately } from "../support/immediately.ts"
 import { mariadbServer } from "../support/servers/MariadbServer.ts"
 import { hasPostgres, postgresServer } from "../support/servers/PostgresServer.ts"
 import { until } from "../support/until.ts"
@@ -127,7 +128,7 @@ const accounts: ReadonlyArray<readonly [string, isThere: boolean, Effect.Effect<
 ]
 
 const replyOf = (backend: LockBackend["Service"], key: string) =>
-  Effect.match(verbs(backend).tryAcquire("probe", { key }), {
+  Effect.match(operations(backend).tryAcquire("probe", { key }), {
     onSuccess: ({ _tag }) => _tag,
     onFailure: ({ reason }) => `${reason._tag}: ${reason.detail}`
   })
@@ -152,7 +153,7 @@ describe.concurrent("a rotated password", () => {
           yield* untilReply(unused, "first", /^Unauthorized: (?!the credentials have worked)/)
           const waiter = yield* Lock.guard(Effect.succeed("served"), "k", { outageBudget: "5 minutes" }).pipe(
             Effect.provideService(LockBackend, backend),
-            Effect.forkChild({ startImmediately: true })
+            Effect.forkChild(immediately)
           )
           // A caller with a short budget gives up meanwhile.
           const hasty = Lock.guard(Effect.void, "other", { outageBudget: "300 millis" })

@@ -12,7 +12,7 @@ describe.skipIf(!isInstalled("etcd"))("the fence behind an etcd that was restore
       const server = yield* etcdServer()
       const restore = yield* keepEtcd(server)
       const lease = Effect.gen(function*() {
-        const { service } = yield* backend({ endpoints: [server.url] })
+        const { backend: service } = yield* backend({ endpoints: [server.url] })
         return yield* Effect.provideService(withLock("k", { ttl: "1 hour" }), LockBackend, service)
       })
       const before = yield* lease

@@ -21,9 +21,10 @@ import { TestClock } from "effect/testing"
 import * as path from "node:path"
 import type { Part } from "../../src/internal/contract/parts.ts"
 import { base64, sendToEtcd } from "../support/backends/etcdLocks.ts"
-import { fakeApi, grant, observations, processOn, refused } from "../support/backends/kubernetesLocks.ts"
+import { fakeApi, observations, processOn } from "../support/backends/kubernetesLocks.ts"
 import { visitor } from "../support/backends/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../support/backends/sqlClients.ts"
+import { immediately } from "../support/immediately.ts"
 import { isTried } from "../support/released/recordStores.ts"
 import { frozen, type Page, rightsOf } from "../support/released/rights.ts"
 import { retryTimeouts } from "../support/retryTimeouts.ts"
@@ -294,7 +295,7 @@ const everything = (who: string, make: Make, part?: Part) =>
           Effect.map(wait, ({ _tag }) => _tag === "Acquired")
         )
       ),
-      { startImmediately: true }
+      immediately
     )
     const handle = Option.some(first.handle)
     const end = yield* can("release a lock", one.release({ ...own, ownerId: "a", handle, unanswered: false }))
@@ -357,12 +358,12 @@ describe("the Role for Kubernetes", () => {
         yield* TestClock.setTime(1_800_000_000_000)
         const api = yield* fakeApi({ tokens: new Map([["token", verbsOf(rule)]]) })
         const make = processOn(api, { token: Redacted.make("token") })
-        yield* grant(yield* make, "dead")
+        yield* (yield* make).acquire("dead")
         yield* TestClock.adjust("5 seconds")
-        yield* refused(yield* make, "look")
+        yield* (yield* make).expectRefusal("look")
         assert.lengthOf(observations(api), 1, "the observation is stored for the next caller")
         yield* TestClock.adjust("22 seconds")
-        yield* grant(yield* make, "next")
+        yield* (yield* make).acquire("next")
       }))
   }
 })

@@ -4,7 +4,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber } from "effect"
 import { confirmationTtl } from "../../src/backends/redis/lua/queueExpiry.ts"
 import { reader } from "../../src/internal/contract/parts.ts"
-import { isInstalled, recordWakeUps, refused, start, verbsWithin } from "../support/backends/redisLocks.ts"
+import { refused } from "../support/backends/operations.ts"
+import { isInstalled, operations, recordWakeUps, start } from "../support/backends/redisLocks.ts"
 import { has, isBeforeStatus, live, startVersion } from "../support/released/versions.ts"
 import { startNode } from "../support/servers/singleNodeCluster.ts"
 import { until } from "../support/until.ts"
@@ -21,7 +22,7 @@ describe.skipIf(!isInstalled("redis-server"))(
       it.live(`a waiter of ${commit} keeps its place between two that lapse, and passes the lock on`, () =>
         Effect.gen(function*() {
           const { open, server: { url }, visitor: { call } } = yield* start()
-          const one = verbsWithin(Duration.minutes(1), (yield* open()).backend)
+          const one = operations((yield* open()).backend)
           const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)
           const members = Effect.map(call("ZRANGE", queue, 0, -1), (members) => members as Array<string>)
           const at = { url, key: "k" }
@@ -36,7 +37,7 @@ describe.skipIf(!isInstalled("redis-server"))(
           refused(yield* one.tryAcquire("reader", reading))
           assert.deepStrictEqual(yield* members, [ofOld, behind])
 
-          yield* one.release("backup", reading)
+          yield* one.release("backup", undefined, reading)
           const { ownerId } = yield* Fiber.join(taken)
           yield* one.queue("reader", reading)
           assert.deepStrictEqual((yield* members).map((member) => member.split("|")[2]), ["reader"])
@@ -67,7 +68,7 @@ describe.skipIf(!isInstalled("redis-server"))(
       it.live(`a waiter of ${commit} confirms its place, and removes a silent one of this version`, () =>
         Effect.gen(function*() {
           const { open, server: { url }, visitor: { call } } = yield* start()
-          const one = verbsWithin(Duration.minutes(1), (yield* open()).backend)
+          const one = operations((yield* open()).backend)
           const old = yield* Effect.provide(startVersion(folder), NodeServices.layer)
           const owners = Effect.map(
             call("ZRANGE", queue, 0, -1),
@@ -81,7 +82,7 @@ describe.skipIf(!isInstalled("redis-server"))(
           refused(yield* one.tryAcquire("reader", reading))
           const left = yield* owners
 
-          yield* one.release("backup", reading)
+          yield* one.release("backup", undefined, reading)
           assert.deepStrictEqual(left, [(yield* Fiber.join(taken)).ownerId])
           assert.strictEqual(yield* old.send("give", at), "Held")
         }))

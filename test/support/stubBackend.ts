@@ -1,8 +1,9 @@
 /** The memory backend with some operations replaced, and a count of the calls. */
-import { Duration, Effect, Layer, Option } from "effect"
+import { Effect, Layer } from "effect"
 import { LockBackend, LockBackendError, Unreachable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { operationsWith } from "./backends/operations.ts"
 import { immediately } from "./immediately.ts"
 
 export type Service = LockBackend["Service"]
@@ -46,8 +47,7 @@ export const backend = (replace: (real: Service, sent: Array<Sent>) => Partial<S
       provide: Effect.provideService(LockBackend, service),
       count: (verb: Verb) => sent.filter((each) => each.verb === verb).length,
       /** The key's holders, from the real backend. */
-      holder: (key: string) =>
-        Effect.map(real.inspect({ key, budget: real.capabilities.minTtl }), (holders) => holders[0]?.ownerId)
+      holder: (key: string) => operations(real, { key, budget: real.capabilities.minTtl }).holder
     }
   })
 
@@ -57,34 +57,20 @@ export const unreachable = (operation: LockBackendError["operation"], key = "k")
 /** Takes the key from its holder, as another process would. */
 export const steal = (real: Service, key: string) =>
   Effect.gen(function*() {
-    const holders = yield* real.inspect({ key, budget: real.capabilities.minTtl })
-    for (const holder of holders) {
-      yield* real.break!({ key, ownerId: holder.ownerId, now: true, budget: real.capabilities.minTtl })
-    }
+    const { breakLock, holders } = operations(real, { key, budget: real.capabilities.minTtl })
+    for (const ownerId of yield* holders) yield* breakLock(ownerId, true)
     return yield* hold(real, key, "thief")
   })
 
+const day = 3_600_000 * 24
+const operations = operationsWith({ ttl: day, budget: "1 second" })
+
 /** Holds the key as another process would, for longer than any test. */
-export const hold = (real: Service, key: string, ownerId: string, ttl = 3_600_000 * 24) =>
+export const hold = (real: Service, key: string, ownerId: string, ttl = day) =>
   Effect.gen(function*() {
-    const reply = yield* real.tryAcquire({
-      key,
-      ownerId,
-      ttl: Duration.millis(ttl),
-      metadata: { who: ownerId },
-      willWait: false,
-      budget: Duration.seconds(1)
-    })
-    if (reply._tag !== "Acquired") return yield* Effect.die(new Error(`${key} is held`))
-    return {
-      release: real.release({
-        key,
-        ownerId,
-        handle: Option.some(reply.handle),
-        unanswered: false,
-        budget: Duration.seconds(1)
-      })
-    }
+    const { acquire, release } = operations(real, { key, ttl })
+    const { handle } = yield* acquire(ownerId, { metadata: { who: ownerId } })
+    return { release: release(ownerId, handle) }
   })
 
 /** The former name of `immediately`. It can go once no branch imports it. */

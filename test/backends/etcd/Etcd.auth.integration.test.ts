@@ -20,11 +20,12 @@ import {
   backend,
   base64,
   budget,
-  grantOf,
   type Intercept,
   keysUnder,
   sendToEtcd
 } from "../../support/backends/etcdLocks.ts"
+import { granted } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { type EtcdServer, etcdServer, etcdServerWithTls, type TlsFiles } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -87,18 +88,18 @@ const fresh = () => `k${++names}`
 describe.skipIf(!installed)("a user of etcd", () => {
   it.effect("a user with readwrite on the namespace's prefix can run every operation", () =>
     Effect.gen(function*() {
-      const { inspect, paths, release, renew, service, tryAcquire } = yield* as("locks")
+      const { backend: service, inspect, paths, release, renew, tryAcquire } = yield* as("locks")
       const key = fresh()
-      const { handle } = grantOf(yield* tryAcquire("a", { key }))
+      const { handle } = granted(yield* tryAcquire("a", { key }))
       yield* renew("a", handle, { key })
       assert.strictEqual((yield* renew("a", handle, { key, ttl: 900_000 }))._tag, "Renewed")
-      assert.strictEqual((yield* inspect(key))[0]?.ownerId, "a")
+      assert.strictEqual((yield* inspect({ key }))[0]?.ownerId, "a")
       assert.lengthOf(yield* Stream.runCollect(service.list!(key)), 1)
       yield* tryAcquire("b", { key, willWait: true })
-      const wakeUp = yield* Effect.forkChild(service.awaitTurn!({ key, ownerId: "b" }), { startImmediately: true })
+      const wakeUp = yield* Effect.forkChild(service.awaitTurn!({ key, ownerId: "b" }), immediately)
       assert.strictEqual(yield* release("a", handle, { key }), "Released")
       yield* Fiber.join(wakeUp)
-      grantOf(yield* tryAcquire("b", { key, willWait: true }))
+      granted(yield* tryAcquire("b", { key, willWait: true }))
       const request = { key, ownerId: "b", now: true, budget }
       assert.strictEqual(yield* service.break!(request), "Broken")
       yield* release("b", undefined, { key, unanswered: true })
@@ -122,16 +123,16 @@ describe.skipIf(!installed)("a user of etcd", () => {
       const key = fresh()
       const { release, tryAcquire } = yield* as("locks")
       const reader = yield* as("reader")
-      const { handle } = grantOf(yield* tryAcquire("a", { key }))
-      assert.strictEqual((yield* reader.inspect(key))[0]?.ownerId, "a")
-      yield* unauthorized(reader.service.break!({ key, ownerId: "a", now: true, budget }))
+      const { handle } = granted(yield* tryAcquire("a", { key }))
+      assert.strictEqual((yield* reader.inspect({ key }))[0]?.ownerId, "a")
+      yield* unauthorized(reader.backend.break!({ key, ownerId: "a", now: true, budget }))
       yield* unauthorized(reader.release("a", handle, { key }))
       assert.strictEqual(yield* release("a", handle, { key }), "Released")
     }))
 
   it.effect("a user without read access gets Unauthorized from inspect, list and awaitTurn", () =>
     Effect.gen(function*() {
-      const { inspect, service } = yield* as("other")
+      const { backend: service, inspect } = yield* as("other")
       yield* unauthorized(inspect())
       yield* unauthorized(Stream.runDrain(service.list!("")))
       yield* unauthorized(service.awaitTurn!({ key: "k", ownerId: "a" }))
@@ -168,7 +169,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
     Effect.gen(function*() {
       const key = fresh()
       const { release, renew, sent, tryAcquire } = yield* as("locks")
-      const { handle } = grantOf(yield* tryAcquire("a", { key }))
+      const { handle } = granted(yield* tryAcquire("a", { key }))
       assert.deepStrictEqual(sent(), ["auth/authenticate", "lease/grant", "kv/txn"])
       yield* endLogins("locks")
       assert.strictEqual((yield* renew("a", handle, { key }))._tag, "Renewed")
@@ -198,12 +199,12 @@ describe.skipIf(!installed)("a login to etcd", () => {
         { endpoints, auth, namespace: "billing" },
         (path, _body, send) => isChanging && path === "kv/range" ? Effect.andThen(change(current), send) : send
       )
-      const isRetried = Effect.map(Effect.flip(inspect(key)), ({ isRetryable }) => isRetryable)
-      yield* inspect(key)
+      const isRetried = Effect.map(Effect.flip(inspect({ key })), ({ isRetryable }) => isRetryable)
+      yield* inspect({ key })
       yield* Effect.acquireRelease(change("next"), () => change(password))
       assert.isTrue(yield* isRetried)
       current = "next"
-      yield* inspect(key)
+      yield* inspect({ key })
       isChanging = true
       assert.isTrue(yield* isRetried)
     }))
@@ -214,7 +215,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
       const { sent, tryAcquire } = yield* as("locks")
       const all = (owner: string) =>
         Effect.forEach(keys, (key) => tryAcquire(`${owner}-${key}`, { key }), { concurrency: "unbounded" })
-      for (const reply of yield* all("a")) grantOf(reply)
+      for (const reply of yield* all("a")) granted(reply)
       assert.lengthOf(sent().filter((path) => path === "auth/authenticate"), 1)
       yield* endLogins("locks")
       yield* all("b")
@@ -226,10 +227,10 @@ describe.skipIf(!installed)("a login to etcd", () => {
       const key = fresh()
       const a = yield* as("locks")
       const b = yield* as("locks")
-      const { handle } = grantOf(yield* a.tryAcquire("a", { key }))
-      yield* b.inspect(key)
+      const { handle } = yield* a.acquire("a", { key })
+      yield* b.inspect({ key })
       yield* endLogins("locks")
-      const wakeUp = yield* Effect.forkChild(b.service.awaitTurn!({ key, ownerId: "b" }), { startImmediately: true })
+      const wakeUp = yield* Effect.forkChild(b.backend.awaitTurn!({ key, ownerId: "b" }), immediately)
       yield* a.release("a", handle, { key })
       yield* Fiber.join(wakeUp)
     }))
@@ -246,8 +247,8 @@ describe.skipIf(!installed)("a login to etcd", () => {
             ? Effect.andThen(Effect.suspend(() => ++watches === 1 ? endLogins("locks") : Effect.void), send)
             : send
       )
-      const { handle } = grantOf(yield* a.tryAcquire("a", { key }))
-      const wakeUp = yield* Effect.forkChild(b.service.awaitTurn!({ key, ownerId: "b" }), { startImmediately: true })
+      const { handle } = yield* a.acquire("a", { key })
+      const wakeUp = yield* Effect.forkChild(b.backend.awaitTurn!({ key, ownerId: "b" }), immediately)
       yield* until("a second watch", Effect.sync(() => watches), (count) => count === 2)
       yield* a.release("a", handle, { key })
       yield* Fiber.join(wakeUp)
@@ -257,7 +258,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
     Effect.gen(function*() {
       const key = fresh()
       const { renew, tryAcquire } = yield* as("locks")
-      const { handle } = grantOf(yield* tryAcquire("a", { key }))
+      const { handle } = granted(yield* tryAcquire("a", { key }))
       yield* server!.stop
       yield* server!.start
       assert.strictEqual((yield* renew("a", handle, { key }))._tag, "Renewed")
@@ -284,7 +285,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
         void messages.push(inspect(entry.message, { depth: 8 }), Cause.pretty(entry.cause))
       )
       let broken = ""
-      const { service } = yield* backend(
+      const { backend: service } = yield* backend(
         { endpoints, auth: authOf("locks"), namespace: "billing" },
         (path, _, send) =>
           path === broken
@@ -309,7 +310,7 @@ describe.skipIf(!installed)("a login to etcd", () => {
           say(yield* Effect.exit(Effect.provideService(use, LockBackend, service)))
         }
         for (const other of others) {
-          const { service } = yield* other
+          const { backend: service } = yield* other
           say(yield* Effect.exit(Effect.provideService(use, LockBackend, service)))
         }
       }).pipe(

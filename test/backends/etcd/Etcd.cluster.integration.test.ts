@@ -5,15 +5,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import { afterAll } from "vitest"
-import {
-  answer,
-  backend,
-  grantOf,
-  holderOf,
-  type Intercept,
-  keysUnder,
-  sendToEtcd
-} from "../../support/backends/etcdLocks.ts"
+import { answer, backend, type Intercept, keysUnder, sendToEtcd } from "../../support/backends/etcdLocks.ts"
+import { holderOf } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { etcdCluster, type EtcdServer } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
@@ -89,14 +83,14 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
           const next = yield* backend({ endpoints: [...endpoints].reverse(), namespace: `${what}-${role}` })
           const released = yield* Scope.make()
           const lease = yield* withLock("k", options).pipe(
-            Effect.provideService(LockBackend, holder.service),
+            Effect.provideService(LockBackend, holder.backend),
             Scope.provide(released)
           )
           const waiter = yield* Effect.forkChild(
             withLock("k", { ...options, outageBudget: "5 minutes" }).pipe(
-              Effect.provideService(LockBackend, next.service)
+              Effect.provideService(LockBackend, next.backend)
             ),
-            { startImmediately: true }
+            immediately
           )
           yield* injectFault(victim)
           yield* Effect.gen(function*() {
@@ -127,7 +121,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
         stale = undefined
         return Effect.map(answered, (text) => answer(text))
       })
-      const { handle } = grantOf(yield* holder.tryAcquire("a", { ttl: 600_000 }))
+      const { handle } = yield* holder.acquire("a", { ttl: 600_000 })
       const [key] = yield* keysUnder(follower.url, "effect-lock/stale/locks/")
       yield* leader.signal("SIGSTOP")
       const keepAlive = fetch(`${leader.url}/v3/lease/keepalive`, {
@@ -161,7 +155,7 @@ describe.skipIf(!installed)("a cluster of etcd", () => {
       const endpoints = members.map(({ url }) => url)
       const a = yield* backend({ endpoints, namespace: "minority" })
       const b = yield* backend({ endpoints, namespace: "minority" })
-      const { handle } = grantOf(yield* a.tryAcquire("a", { ttl: 600_000 }))
+      const { handle } = yield* a.acquire("a", { ttl: 600_000 })
       const brief = { budget: 1500 }
       yield* follower.kill
       yield* other.signal("SIGSTOP")

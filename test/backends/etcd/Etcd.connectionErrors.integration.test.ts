@@ -62,7 +62,7 @@ describe("failed connections to etcd", { concurrent: true }, () => {
     "the error has the right reason and outcome if etcd %s",
     ([, at, expected, options]) =>
       Effect.gen(function*() {
-        const { service } = yield* open(at, options)
+        const { backend: service } = yield* open(at, options)
         assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), expected)
       })
   )
@@ -72,7 +72,7 @@ describe("failed connections to etcd", { concurrent: true }, () => {
     () =>
       Effect.gen(function*() {
         const { host, port } = yield* server(() => {}, yield* certificate)
-        const { service } = yield* backend({ endpoints: [`https://${host}:${port}`] })
+        const { backend: service } = yield* backend({ endpoints: [`https://${host}:${port}`] })
         assert.strictEqual(yield* outcomeOfOneAttempt(Effect.succeed(service)), "Unreachable, none")
       })
   )

@@ -31,13 +31,12 @@ import {
   backend,
   base64,
   budget,
-  grantOf,
-  holderOf,
   type Intercept,
   keysUnder,
   leases,
   sendToEtcd
 } from "../../support/backends/etcdLocks.ts"
+import { granted, holderOf } from "../../support/backends/operations.ts"
 import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
@@ -157,7 +156,7 @@ describe.skipIf(!installed)("etcd", () => {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
       const b = yield* backend({ endpoints, namespace })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       assert.deepStrictEqual(a.sent(), ["lease/grant", "kv/txn"])
       yield* a.renew("a", handle)
       assert.deepStrictEqual(a.sent(), ["lease/keepalive", "kv/range"])
@@ -171,7 +170,7 @@ describe.skipIf(!installed)("etcd", () => {
       assert.deepStrictEqual(b.sent(), ["kv/range", "lease/timetolive"])
       assert.strictEqual(yield* a.release("a", handle), "Released")
       assert.deepStrictEqual(a.sent(), ["lease/revoke"])
-      const second = grantOf(yield* b.tryAcquire("b", { willWait: true }))
+      const second = yield* b.acquire("b", { willWait: true })
       assert.deepStrictEqual(b.sent(), ["kv/range", "lease/keepalive", "kv/txn"])
       yield* b.release("b", second.handle)
     }))
@@ -181,12 +180,12 @@ describe.skipIf(!installed)("etcd", () => {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
       const b = yield* backend({ endpoints, namespace })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       assert.strictEqual(holderOf(yield* b.tryAcquire("b", { willWait: true })), "a")
       const first = leaseId(namesOf(namespace), "k", "b")
       yield* sendToEtcd(url, "lease/revoke", { ID: first })
       yield* a.release("a", handle)
-      const later = grantOf(yield* b.tryAcquire("b", { willWait: true }))
+      const later = yield* b.acquire("b", { willWait: true })
       const [key] = yield* keysUnder(url, `effect-lock/${namespace}/locks/`)
       assert.notStrictEqual(key?.lease, first)
       b.sent()
@@ -201,7 +200,7 @@ describe.skipIf(!installed)("etcd", () => {
       const lease = leaseId(namesOf(namespace), "k", "a")
       yield* sendToEtcd(url, "lease/grant", { ID: lease, TTL: "300" })
       const a = yield* backend({ endpoints, namespace })
-      const { grantedTtl, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 600_000 }))
+      const { grantedTtl, handle } = yield* a.acquire("a", { ttl: 600_000 })
       assert.deepStrictEqual(grantedTtl, Duration.minutes(10))
       const [key] = yield* keysUnder(url, `effect-lock/${namespace}/locks/`)
       assert.isAbove(Number((yield* sendToEtcd(url, "lease/timetolive", { ID: key?.lease })).TTL), 300)
@@ -227,7 +226,7 @@ describe.skipIf(!installed)("etcd", () => {
       const a = yield* backend({ endpoints, namespace })
       const b = yield* backend({ endpoints, namespace })
       const c = yield* backend({ endpoints, namespace })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       const before = new Set(yield* leases(url))
       const added = Effect.map(leases(url), (all) => all.filter((id) => !before.has(id)).length)
       yield* b.tryAcquire("b")
@@ -244,7 +243,7 @@ describe.skipIf(!installed)("etcd", () => {
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
-      const grant = grantOf(yield* a.tryAcquire("a", { ttl: 601_234.5 }))
+      const grant = yield* a.acquire("a", { ttl: 601_234.5 })
       const [key] = yield* keysUnder(url, `effect-lock/${namespace}/`)
       assert.deepStrictEqual(grant.fencingToken, Option.some(BigInt(key?.revision ?? 0) * 1024n))
       assert.deepStrictEqual(grant.grantedTtl, Duration.seconds(602))
@@ -258,7 +257,7 @@ describe.skipIf(!installed)("etcd", () => {
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
-      const { fencingToken, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 300_000 }))
+      const { fencingToken, handle } = yield* a.acquire("a", { ttl: 300_000 })
       const renewal = yield* a.renew("a", handle, { ttl: 900_000 })
       assert(renewal._tag === "Renewed")
       assert.deepStrictEqual(renewal.grantedTtl, Duration.seconds(900))
@@ -274,7 +273,7 @@ describe.skipIf(!installed)("etcd", () => {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
       // The lock was moved to a longer lease meanwhile.
-      const { fencingToken, handle } = grantOf(yield* a.tryAcquire("a", { ttl: 300_000 }))
+      const { fencingToken, handle } = yield* a.acquire("a", { ttl: 300_000 })
       yield* a.renew("a", handle, { ttl: 900_000 })
       const close = a.release("a", handle, { closedFor: 600_000 })
       assert.strictEqual(yield* close, "Released")
@@ -293,27 +292,27 @@ describe.skipIf(!installed)("etcd", () => {
 
   it.live("break ends the holder's lease, and its work is interrupted with Gone", () =>
     Effect.gen(function*() {
-      const { service } = yield* backend({ endpoints, namespace: fresh() })
+      const { backend: service } = yield* backend({ endpoints, namespace: fresh() })
       const other = yield* backend({ endpoints, namespace: `t${names}` })
       const lease = yield* withLock("k", { ttl: "10 minutes", renewEvery: 100 }).pipe(
         Effect.provideService(LockBackend, service)
       )
       const work = yield* Effect.forkChild(Effect.flip(lease.guard(Effect.never)), immediately)
       const broken = yield* Lock.break("k", lease.ownerId, { now: true }).pipe(
-        Effect.provideService(LockBackend, other.service)
+        Effect.provideService(LockBackend, other.backend)
       )
       assert.strictEqual(broken, "Broken")
-      grantOf(yield* other.tryAcquire("next", { key: "other" }))
+      yield* other.acquire("next", { key: "other" })
       assert.strictEqual((yield* Fiber.join(work)).reason, "Gone")
       const draining = yield* Effect.flip(
-        other.service.break!({ key: "k", ownerId: "x", now: false, budget })
+        other.backend.break!({ key: "k", ownerId: "x", now: false, budget })
       )
       assert.strictEqual(reasonOf(draining), "Misconfigured")
     }).pipe(Effect.provide(Logger.layer([]))))
 
   it.effect("list returns each lock once when there are more than fit on a page", () =>
     Effect.gen(function*() {
-      const { service, tryAcquire } = yield* backend({ endpoints, namespace: fresh() })
+      const { backend: service, tryAcquire } = yield* backend({ endpoints, namespace: fresh() })
       // A page ends between a key and a longer key that starts with it.
       const keys = ["job/"]
       for (let index = 100; index < 400; index++) keys.push(`job/${index}`, `job/${index}!`)
@@ -358,8 +357,8 @@ describe.skipIf(!installed)("foreign values at a lock's key", () => {
   it.effect("list omits a value that is not a lock", () =>
     Effect.gen(function*() {
       const namespace = fresh()
-      const { service, tryAcquire } = yield* backend({ endpoints, namespace })
-      for (const key of ["a", "z"]) grantOf(yield* tryAcquire(key, { key }))
+      const { backend: service, tryAcquire } = yield* backend({ endpoints, namespace })
+      for (const key of ["a", "z"]) granted(yield* tryAcquire(key, { key }))
       yield* put(namespace, "stray")
       const listed = yield* Stream.runCollect(service.list!(""))
       assert.deepStrictEqual(listed.map(({ key }) => key), ["a", "z"])
@@ -368,7 +367,7 @@ describe.skipIf(!installed)("foreign values at a lock's key", () => {
   it.effect("a record of another version is held until its lease expires, and an operator can break it", () =>
     Effect.gen(function*() {
       const namespace = fresh()
-      const { inspect, service, tryAcquire } = yield* backend({ endpoints, namespace })
+      const { inspect, backend: service, tryAcquire } = yield* backend({ endpoints, namespace })
       yield* put(namespace, "{\"v\":2,\"holder\":\"x\"}", yield* grant)
       const ownerId = holderOf(yield* tryAcquire("a")) ?? ""
       assert.match(ownerId, /^other-version:\d+$/)
@@ -376,7 +375,7 @@ describe.skipIf(!installed)("foreign values at a lock's key", () => {
       const request = { key: "k", now: true, budget }
       assert.strictEqual(yield* service.break!({ ...request, ownerId: "x" }), "NotHeld")
       assert.strictEqual(yield* service.break!({ ...request, ownerId }), "Broken")
-      grantOf(yield* tryAcquire("b"))
+      granted(yield* tryAcquire("b"))
     }))
 })
 
@@ -391,7 +390,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       const error = yield* Effect.flip(a.tryAcquire("a", { budget: 600 }))
       assert.strictEqual(reasonOf(error), "TimedOut")
       yield* proxy.heal
-      const grant = grantOf(yield* a.tryAcquire("a"))
+      const grant = yield* a.acquire("a")
       const [key, ...more] = yield* keysUnder(url, `effect-lock/${namespace}/locks/`)
       assert.deepStrictEqual([key?.revision, more.length], [grant.handle, 0])
     }))
@@ -405,7 +404,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       const attempt = yield* Effect.forkChild(a.tryAcquire("a"))
       yield* until("the first request", Effect.sync(proxy.sent), (bytes) => bytes > 0)
       yield* TestClock.adjust(maxRequestTimeout)
-      const { handle } = grantOf(yield* Fiber.join(attempt))
+      const { handle } = granted(yield* Fiber.join(attempt))
       assert.deepStrictEqual(a.sent(), ["lease/grant", "lease/grant", "kv/txn"])
       const sent = proxy.sent()
       assert.strictEqual((yield* a.renew("a", handle))._tag, "Renewed")
@@ -416,7 +415,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
     Effect.gen(function*() {
       const proxy = yield* faultProxy(server!.port)
       const a = yield* backend({ endpoints: [`http://127.0.0.1:${proxy.port}`], namespace: fresh() })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       yield* proxy.reset
       // A grant takes two connections at once, and a request is sent twice: it may meet both of them broken.
       assert.strictEqual((yield* Effect.retry(a.renew("a", handle), { times: 1 }))._tag, "Renewed")
@@ -443,7 +442,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       }
       const observed = new Set<string>()
       const a = yield* backend({ endpoints, namespace }, holdBack)
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       assert.strictEqual(yield* a.release("a", handle), "Released")
       yield* lost
       const remainingKeys = yield* keysUnder(url, `effect-lock/${namespace}/`)
@@ -458,7 +457,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       yield* a.release("a", handle)
       assert.deepStrictEqual(yield* keysUnder(url, `effect-lock/${namespace}/`), [])
     }))
@@ -472,7 +471,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
         { endpoints, namespace },
         (path, _body, send) => path === "kv/txn" && lost++ === 0 ? unanswered : send
       )
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
       yield* a.release("a", handle)
       const remainingKeys = yield* keysUnder(url, `effect-lock/${namespace}/`)
@@ -492,17 +491,17 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       )
       const other = yield* backend({ endpoints, namespace })
 
-      const own = grantOf(yield* a.tryAcquire("own"))
+      const own = yield* a.acquire("own")
       revocations = 1
       assert.strictEqual(yield* a.release("own", own.handle), "Released")
 
-      const inherited = grantOf(yield* other.tryAcquire("inherited"))
+      const inherited = yield* other.acquire("inherited")
       revocations = 1
       assert.strictEqual(yield* a.release("inherited", inherited.handle), "Released")
 
-      grantOf(yield* other.tryAcquire("broken"))
+      yield* other.acquire("broken")
       revocations = 1
-      assert.strictEqual(yield* a.service.break!({ key: "k", ownerId: "broken", now: true, budget }), "Broken")
+      assert.strictEqual(yield* a.backend.break!({ key: "k", ownerId: "broken", now: true, budget }), "Broken")
     }))
 
   it.effect("a refusal stays a refusal if only the clean-up gets no answer", () =>
@@ -513,7 +512,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
         { endpoints, namespace },
         (path, _body, send) => path === "lease/revoke" ? unanswered : send
       )
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       assert.strictEqual(holderOf(yield* b.tryAcquire("b", { budget: 3000 })), "a")
     }))
 })
@@ -533,7 +532,7 @@ describe.skipIf(!installed)("a renewal in etcd", () => {
             )
             : send
       )
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       a.sent()
       assert.strictEqual((yield* a.renew("a", handle))._tag, "Renewed")
       assert.deepStrictEqual(a.sent(), ["lease/keepalive", "kv/range", "lease/keepalive", "kv/range"])
@@ -545,11 +544,11 @@ describe.skipIf(!installed)("a renewal in etcd", () => {
     Effect.gen(function*() {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       yield* sendToEtcd(url, "kv/deleterange", { key: base64(`effect-lock/${namespace}/locks/k`) })
       assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Gone" })
       const b = yield* backend({ endpoints, namespace })
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
       assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Taken" })
     }))
 })
@@ -565,9 +564,9 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
         (path, _body, send) =>
           path === "watch" ? Effect.andThen(Effect.suspend(() => intercept(++watches)), send) : send
       )
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       yield* b.tryAcquire("b", { willWait: true })
-      const wakeUp = yield* Effect.forkChild(b.service.awaitTurn!({ key: "k", ownerId: "b" }), immediately)
+      const wakeUp = yield* Effect.forkChild(b.backend.awaitTurn!({ key: "k", ownerId: "b" }), immediately)
       return {
         a,
         b,
@@ -599,10 +598,10 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
         (path, _body, send) => path === "kv/txn" ? Effect.tap(send, () => afterTransaction) : send
       )
       // The attempt is repeated, as after a lost reply. It finds its own grant, which then expires.
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       const [lock] = yield* keysUnder(url, `effect-lock/${namespace}/locks/`)
       afterTransaction = sendToEtcd(url, "lease/revoke", { ID: lock!.lease })
-      assert.notStrictEqual(grantOf(yield* a.tryAcquire("a")).handle, lock!.revision)
+      assert.notStrictEqual((yield* a.acquire("a")).handle, lock!.revision)
     }))
 
   it.effect("a waiter is woken by a release between its read and its watch", () =>
@@ -615,9 +614,9 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
         { endpoints, namespace },
         (path, _body, send) => path === "watch" ? Effect.andThen(ready, send) : send
       )
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       release = Effect.orDie(a.release("a", handle))
-      yield* b.service.awaitTurn!({ key: "k", ownerId: "b" })
+      yield* b.backend.awaitTurn!({ key: "k", ownerId: "b" })
     }))
 
   it.effect("awaitTurn fails when its watch breaks, and leaves no connection when it is interrupted or woken", () =>
@@ -626,8 +625,8 @@ describe.skipIf(!installed)("a waiter on etcd", () => {
       const namespace = fresh()
       const a = yield* backend({ endpoints, namespace })
       const b = yield* backend({ endpoints: [`http://127.0.0.1:${proxy.port}`], namespace })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
-      const wait = b.service.awaitTurn!({ key: "k", ownerId: "b" })
+      const { handle } = yield* a.acquire("a")
+      const wait = b.backend.awaitTurn!({ key: "k", ownerId: "b" })
       const open = Effect.sync(proxy.connections)
 
       const broken = yield* Effect.forkChild(Effect.flip(wait), immediately)
@@ -659,7 +658,7 @@ describe.skipIf(!installed)("callers of etcd that are interrupted", () => {
   it.live("interrupting an acquisition at any point leaves no lock, and no lease except those of tombstones", () =>
     Effect.gen(function*() {
       const namespace = fresh()
-      const { service } = yield* backend({ endpoints, namespace })
+      const { backend: service } = yield* backend({ endpoints, namespace })
       const before = new Set(yield* leases(url))
       const positions = Array.from({ length: 60 }, (_, index) => index)
       yield* Effect.forEach(positions, (position) =>
@@ -726,7 +725,7 @@ describe("a server that is not the expected etcd", () => {
         const other = yield* etcdServer()
         const proxy = yield* faultProxy(server!.port)
         const a = yield* backend({ endpoints: [`http://127.0.0.1:${proxy.port}`, other.url], namespace: fresh() })
-        const { handle } = grantOf(yield* a.tryAcquire("a"))
+        const { handle } = yield* a.acquire("a")
         yield* proxy.refuse
         const error = yield* Effect.flip(a.renew("a", handle))
         assert.strictEqual(reasonOf(error), "Misconfigured")

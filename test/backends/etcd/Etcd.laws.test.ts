@@ -19,7 +19,7 @@ describe.skipIf(!installed)("etcd that is restored from an older state", { concu
   it.live("etcd keeps the law fencing/over-a-rewind", () =>
     Effect.gen(function*() {
       const server = yield* etcdServer()
-      const make = Effect.map(backend({ endpoints: [server.url] }), ({ service }) => service)
+      const make = Effect.map(backend({ endpoints: [server.url] }), (locks) => locks.backend)
       const law = all.find(({ id }) => id === "fencing/over-a-rewind")
       const environment = LawEnvironment.make({
         first: yield* make,

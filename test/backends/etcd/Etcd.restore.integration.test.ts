@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Option } from "effect"
 import { TestClock } from "effect/testing"
-import { backend, base64, grantOf, keysUnder, leases, sendToEtcd } from "../../support/backends/etcdLocks.ts"
+import { backend, base64, keysUnder, leases, sendToEtcd } from "../../support/backends/etcdLocks.ts"
 import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
@@ -12,12 +12,12 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
       const server = yield* etcdServer()
       const endpoints = [server.url]
       const a = yield* backend({ endpoints })
-      const early = grantOf(yield* a.tryAcquire("early", { key: "early" }))
+      const early = yield* a.acquire("early", { key: "early" })
       const restore = yield* keepEtcd(server)
-      const late = grantOf(yield* a.tryAcquire("late", { key: "late" }))
+      const late = yield* a.acquire("late", { key: "late" })
       let known = 0n
       for (let round = 0; round < 5; round++) {
-        const { fencingToken, handle } = grantOf(yield* a.tryAcquire(`a${round}`))
+        const { fencingToken, handle } = yield* a.acquire(`a${round}`)
         known = Option.getOrThrow(fencingToken)
         yield* a.release(`a${round}`, handle)
       }
@@ -39,7 +39,7 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
       for (let round = 0; round < 30; round++) {
         yield* sendToEtcd(server.url, "kv/put", { key: base64("noise"), value: "" })
       }
-      const { fencingToken } = grantOf(yield* a.tryAcquire("c"))
+      const { fencingToken } = yield* a.acquire("c")
       assert.isAbove(Number(Option.getOrThrow(fencingToken)), Number(known))
     }))
 
@@ -48,10 +48,10 @@ describe.skipIf(!isInstalled("etcd"))("etcd that was restored from an older stat
       const server = yield* etcdServer()
       const restore = yield* keepEtcd(server)
       const a = yield* backend({ endpoints: [server.url] })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       yield* restore
       const b = yield* backend({ endpoints: [server.url] })
-      assert.strictEqual(grantOf(yield* b.tryAcquire("b")).handle, handle)
+      assert.strictEqual((yield* b.acquire("b")).handle, handle)
 
       assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Taken" })
       assert.strictEqual(yield* a.release("a", handle, { closedFor: 60_000 }), "NotHeld")

@@ -1,16 +1,7 @@
 /** The backend says "held" or "not held" only if the disk's answer proves it. Anything else is an error. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Stream } from "effect"
-import {
-  budget,
-  failing,
-  failure,
-  grantOf,
-  intercepted,
-  type Method,
-  open,
-  start
-} from "../../support/backends/diskLocks.ts"
+import { budget, failing, failure, intercepted, type Method, open, start } from "../../support/backends/diskLocks.ts"
 
 const missing = failure("ENOENT", "NotFound")
 
@@ -20,7 +11,7 @@ const heldThenFailing = (...[matches, error]: Parameters<typeof failing>) =>
     const fault = failing(matches, error)
     fault.state.on = false
     const locks = yield* open(yield* start, fault)
-    const { handle } = grantOf(yield* locks.tryAcquire("a"))
+    const { handle } = yield* locks.acquire("a")
     fault.state.on = true
     return { ...locks, handle }
   })
@@ -48,7 +39,7 @@ describe("a file that is missing at every try", () => {
 
   it.effect("a release fails and keeps the lock if it can never link its cooldown", () =>
     Effect.gen(function*() {
-      const { handle, inspect, service } = yield* heldThenFailing((method) => method === "link", missing)
+      const { backend: service, handle, inspect } = yield* heldThenFailing((method) => method === "link", missing)
       const request = { key: "k", ownerId: "a", handle: Option.some(handle), unanswered: false, budget }
       const error = yield* Effect.flip(service.release({ ...request, closedFor: Duration.hours(1) }))
       assert.strictEqual(error.reason._tag, "Unreachable")
@@ -72,7 +63,7 @@ describe("a lock that changes while it is read", () => {
       let grants = 0
       const lockOnce = Effect.orDie(Effect.gen(function*() {
         const ownerId = `faster-${grants++}`
-        yield* faster.release(ownerId, grantOf(yield* faster.tryAcquire(ownerId)).handle)
+        yield* faster.release(ownerId, (yield* faster.acquire(ownerId)).handle)
       }))
       yield* lockOnce
       const fs = intercepted((method, path) => method === "link" && path.includes("/l-k/") ? lockOnce : undefined)
@@ -84,7 +75,7 @@ describe("a lock that changes while it is read", () => {
 describe("a lock that this process may not read", () => {
   it.effect("list fails, because the lock would look free", () =>
     Effect.gen(function*() {
-      const { service } = yield* heldThenFailing(isStatOfRecord, failure("EACCES", "PermissionDenied"))
+      const { backend: service } = yield* heldThenFailing(isStatOfRecord, failure("EACCES", "PermissionDenied"))
       assert.strictEqual((yield* Effect.flip(Stream.runDrain(service.list!("")))).reason._tag, "Unauthorized")
     }))
 })

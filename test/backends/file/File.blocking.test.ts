@@ -103,7 +103,7 @@ describe("a blocking layer", () => {
       for (const ownerId of ["a", "b", "c", "d"]) {
         const reply = yield* tryAcquire(ownerId, { ttl: 600_000 })
         assert(reply._tag === "Acquired")
-        assert.strictEqual((yield* renew(ownerId, reply.handle, 600_000))._tag, "Renewed")
+        assert.strictEqual((yield* renew(ownerId, reply.handle, { ttl: 600_000 }))._tag, "Renewed")
         assert.strictEqual(yield* release(ownerId, reply.handle), "Released")
       }
       assert.deepStrictEqual(used, [])
@@ -178,6 +178,6 @@ describe("a blocking layer", () => {
         for (const fiber of [looping, waiting]) assert.isTrue(Exit.hasInterrupts(yield* Fiber.await(fiber)))
         yield* lease.check
       }).pipe(Effect.scoped, Effect.provide(layerIn(directory)))
-      assert.deepStrictEqual(yield* Effect.provideService(Lock.inspect("k"), LockBackend, other.service), [])
+      assert.deepStrictEqual(yield* Effect.provideService(Lock.inspect("k"), LockBackend, other.backend), [])
     }))
 })

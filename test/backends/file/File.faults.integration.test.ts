@@ -9,15 +9,13 @@ import {
   failing,
   failure,
   freshDirectory,
-  grantOf,
-  holderOf,
   intercepted,
   type Method,
   open,
   type Options,
-  start,
-  tokenOf
+  start
 } from "../../support/backends/diskLocks.ts"
+import { granted, holderOf, tokenOf } from "../../support/backends/operations.ts"
 import { immediately } from "../../support/immediately.ts"
 
 const hour = 3_600_000
@@ -71,8 +69,9 @@ describe("an attempt that is interrupted", () => {
         armed = false
         yield* Deferred.succeed(resume, undefined)
         yield* Fiber.join(interrupting)
-        if ((yield* Fiber.await(attempt))._tag === "Failure") assert.deepStrictEqual(yield* inspect(key), [], stuckAt)
-        else yield* (yield* open(directory)).breakLock("a", true)
+        if ((yield* Fiber.await(attempt))._tag === "Failure") {
+          assert.deepStrictEqual(yield* inspect({ key }), [], stuckAt)
+        } else yield* (yield* open(directory)).breakLock("a", true)
       }
     }))
 })
@@ -83,10 +82,10 @@ const withStaleLease = (options: Options = {}) =>
     const directory = yield* start
     const healthy = yield* open(directory)
     for (const ownerId of ["0", "1"]) {
-      const { handle } = grantOf(yield* healthy.tryAcquire(ownerId))
+      const { handle } = yield* healthy.acquire(ownerId)
       yield* healthy.release(ownerId, handle)
     }
-    grantOf(yield* healthy.tryAcquire("stale"))
+    yield* healthy.acquire("stale")
     const victim = yield* open(directory, options)
     yield* TestClock.adjust(1000)
     return { directory, healthy, victim }
@@ -114,7 +113,7 @@ describe("a machine or process that dies between two steps", () => {
           yield* TestClock.adjust(999)
           if (granted) assert.strictEqual(holderOf(yield* healthy.tryAcquire("next", { key })), "victim")
           yield* TestClock.adjust(1)
-          const next = grantOf(yield* healthy.tryAcquire("next", { key }))
+          const next = yield* healthy.acquire("next", { key })
           if (granted) assert.isTrue(tokenOf(next) > tokenOf(exit.value))
           assert.strictEqual(holderOf(yield* healthy.tryAcquire("third", { key })), "next")
           steps++
@@ -135,13 +134,13 @@ describe("a machine or process that dies between two steps", () => {
             return Effect.fail(failure("EIO"))
           })
           const { healthy, victim } = yield* withStaleLease({ fs })
-          const { handle } = grantOf(yield* victim.tryAcquire("victim"))
+          const { handle } = yield* victim.acquire("victim")
           remainingSteps = survives
           if (verb === "renew") yield* Effect.exit(victim.renew("victim", handle))
           else yield* Effect.exit(victim.release("victim", handle))
           // No time has passed, and a renewal never leaves the mtime as it was: the lease is a millisecond longer.
           yield* TestClock.adjust(1001)
-          grantOf(yield* healthy.tryAcquire("next"))
+          yield* healthy.acquire("next")
         }
       }
     }))
@@ -182,15 +181,15 @@ describe("a file system that fails", () => {
           const mayBeApplied = step === "link" || step === "rename" || step === "utimes"
           assert.strictEqual(error.outcome, mayBeApplied ? "unknown" : "none", step)
           assert.isAbove(fault.state.failed, 0)
-          grantOf(yield* healthy.tryAcquire("b", { key }))
+          yield* healthy.acquire("b", { key })
           // The same owner id may ask again when the file system works again.
           fault.state.on = false
           assert.strictEqual(holderOf(yield* victim.tryAcquire("a", { key })), "b")
         }
         const fault = failing((method) => method === "readDirectory", failure(code, tag))
         fault.state.on = false
-        const { service, ...all } = yield* open(yield* freshDirectory, fault)
-        const { handle } = grantOf(yield* all.tryAcquire("a"))
+        const { backend: service, ...all } = yield* open(yield* freshDirectory, fault)
+        const { handle } = yield* all.acquire("a")
         fault.state.on = true
         const failures: Record<string, Effect.Effect<unknown, LockBackendError>> = {
           renew: all.renew("a", handle),
@@ -215,12 +214,12 @@ describe("a file system that fails", () => {
       const fault = failing((method, path) => method === "remove" && path.includes("/n-/"), failure("EIO"))
       const { release, tryAcquire } = yield* open(directory, fault)
       for (let round = 0; round < 5; round++) {
-        yield* release(`${round}`, grantOf(yield* tryAcquire(`${round}`)).handle)
+        yield* release(`${round}`, granted(yield* tryAcquire(`${round}`)).handle)
       }
       const fs = yield* disk
       assert.strictEqual((yield* fs.readDirectory(`${directory}/n-/l-k`)).length, 5)
       fault.state.on = false
-      grantOf(yield* tryAcquire("last"))
+      granted(yield* tryAcquire("last"))
       assert.lengthOf(yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1), 1)
     }))
 
@@ -234,7 +233,7 @@ describe("a file system that fails", () => {
       const error = yield* Effect.flip(tryAcquire("a"))
       assert.match(error.message, /Misconfigured: .*l-k has entries but no record/)
       yield* fs.remove(`${directory}/n-/l-k/unknown`)
-      grantOf(yield* tryAcquire("a"))
+      granted(yield* tryAcquire("a"))
     }))
 
   // A caller withdrew a record that it could not confirm, while another process stored an observation of it.
@@ -245,7 +244,7 @@ describe("a file system that fails", () => {
       const fs = yield* disk
       yield* fs.makeDirectory(`${directory}/n-/l-k`)
       yield* fs.writeFileString(`${directory}/n-/l-k/s1700000000040000-1700000000040.196`, "")
-      grantOf(yield* tryAcquire("a"))
+      granted(yield* tryAcquire("a"))
     }))
 
   it.effect("metadata that makes a record too large is refused before anything is written", () =>

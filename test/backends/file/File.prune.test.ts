@@ -5,7 +5,8 @@ import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, FileSystem } from "effect"
 import * as File from "../../../src/layers/File.ts"
-import { disk, entriesWhen, failing, failure, freshDirectory, open, tokenOf } from "../../support/backends/diskLocks.ts"
+import { disk, entriesWhen, failing, failure, freshDirectory, open } from "../../support/backends/diskLocks.ts"
+import { tokenOf } from "../../support/backends/operations.ts"
 
 const olderThan = "10 minutes"
 const longKey = "k".repeat(300)
@@ -26,7 +27,7 @@ describe("prune", () => {
       const tokens = new Map<string, bigint>()
       for (const key of ["free", longKey, "recent", "dead", "held"]) {
         tokens.set(key, tokenOf(yield* tryAcquire(`owner of ${key}`, { key, ttl: 600_000 })))
-        if (key !== "dead" && key !== "held") yield* release(`owner of ${key}`, undefined, key)
+        if (key !== "dead" && key !== "held") yield* release(`owner of ${key}`, undefined, { key })
       }
       const [record] = yield* fs.readDirectory(`${locks}/l-dead`)
       yield* age(`${locks}/l-dead/${record}`)
@@ -39,7 +40,7 @@ describe("prune", () => {
       const survivors = ["l-copied", "l-empty", "l-file", "l-held", "l-recent"]
       assert.deepStrictEqual((yield* fs.readDirectory(locks)).sort(), survivors)
       assert.deepStrictEqual(yield* entriesWhen(`${directory}/tmp`, ({ length }) => length === 0), [])
-      assert.strictEqual((yield* inspect("held"))[0]?.ownerId, "owner of held")
+      assert.strictEqual((yield* inspect({ key: "held" }))[0]?.ownerId, "owner of held")
       for (const key of ["free", longKey, "recent", "dead"]) {
         assert.isTrue(tokenOf(yield* tryAcquire(`next of ${key}`, { key })) > tokens.get(key)!, key)
       }

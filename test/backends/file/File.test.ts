@@ -27,14 +27,12 @@ import {
   failing,
   failure,
   freshDirectory,
-  grantOf,
-  holderOf,
   intercepted,
   open,
   present,
-  start,
-  tokenOf
+  start
 } from "../../support/backends/diskLocks.ts"
+import { granted, holderOf, tokenOf } from "../../support/backends/operations.ts"
 import { immediately } from "../../support/immediately.ts"
 
 const hour = 3_600_000
@@ -99,7 +97,7 @@ describe("an expiring lease", () => {
   it.effect("a caller takes over one ttl after the last renewal, and gets a larger token", () =>
     Effect.gen(function*() {
       const { renew, tryAcquire } = yield* open(yield* start)
-      const first = grantOf(yield* tryAcquire("a"))
+      const first = granted(yield* tryAcquire("a"))
       yield* TestClock.adjust(600)
       assert.strictEqual((yield* renew("a", first.handle))._tag, "Renewed")
       yield* TestClock.adjust(999)
@@ -108,7 +106,7 @@ describe("an expiring lease", () => {
       assert(refusal._tag === "Held")
       assert.deepStrictEqual(refusal.retryAfter, Option.some(Duration.millis(1)))
       yield* TestClock.adjust(1)
-      const second = grantOf(yield* tryAcquire("b"))
+      const second = granted(yield* tryAcquire("b"))
       assert.isAbove(Number(tokenOf(second)), Number(tokenOf(first)))
       assert.deepStrictEqual(yield* renew("a", first.handle), { _tag: "Lost", reason: "Taken" })
     }))
@@ -140,7 +138,7 @@ describe("an expiring lease", () => {
         // The test clock rounds by some nanoseconds.
         yield* TestClock.adjust(1.01)
         assert.strictEqual(holderOf(yield* late.tryAcquire("c")), "a")
-        grantOf(yield* patient.tryAcquire("b"))
+        yield* patient.acquire("b")
       }))
   }
 
@@ -161,7 +159,7 @@ describe("an expiring lease", () => {
         assert.strictEqual(holderOf(yield* tryOnce("c")), "a")
         yield* stored[0]!.age(42_001)
         const fourth = yield* open(directory)
-        const { handle } = grantOf(yield* fourth.tryAcquire("d"))
+        const { handle } = yield* fourth.acquire("d")
         yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
         assert.deepStrictEqual(yield* observations(directory), [])
         assert.strictEqual(yield* fourth.release("d", handle), "Released")
@@ -184,7 +182,7 @@ describe("an expiring lease", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const holder = yield* open(directory)
-      const { handle } = grantOf(yield* holder.tryAcquire("a"))
+      const { handle } = yield* holder.acquire("a")
       yield* change(directory, { bootId: "another" })
       const tryOnce = (ownerId: string) => Effect.flatMap(open(directory), ({ tryAcquire }) => tryAcquire(ownerId))
       yield* tryOnce("b")
@@ -218,7 +216,7 @@ describe("an expiring lease", () => {
       assert.include(yield* fs.readFileString(stored!.path), "millis")
       yield* stored!.age(hour)
       yield* TestClock.adjust(2000)
-      grantOf(yield* tryOnce("e"))
+      granted(yield* tryOnce("e"))
     }))
 
   it.effect("a process that may not store its observation keeps it in memory, and takes over", () =>
@@ -236,13 +234,13 @@ describe("an expiring lease", () => {
       assert.strictEqual(holderOf(yield* tryAcquire("b")), "a")
       assert.isAbove(denied.state.failed, 0)
       yield* TestClock.adjust(1051)
-      grantOf(yield* tryAcquire("b"))
+      granted(yield* tryAcquire("b"))
     }))
 
   it.effect("inspect and list store no observation", () =>
     Effect.gen(function*() {
       const directory = yield* start
-      const { inspect, service, tryAcquire } = yield* open(directory)
+      const { inspect, backend: service, tryAcquire } = yield* open(directory)
       yield* tryAcquire("a")
       yield* change(directory, { bootId: "another" })
       yield* inspect()
@@ -258,7 +256,7 @@ describe("an expiring lease", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const { renew, tryAcquire } = yield* open(directory)
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       const { mtime } = yield* currentRecord(directory)
       for (let before = yield* mtime, round = 0; round < 3; round++) {
         assert.strictEqual((yield* renew("a", handle))._tag, "Renewed")
@@ -354,7 +352,7 @@ describe("the holder's process", () => {
       assert.strictEqual(holderOf(yield* tryAcquire("b")), "a")
       yield* change(directory, { startTime: "1" })
       assert.deepStrictEqual(yield* inspect(), [])
-      grantOf(yield* tryAcquire("b"))
+      granted(yield* tryAcquire("b"))
     }))
 
   for (const by of [{ bootId: "another" }, { host: "another" }, { pidNs: "another" }, { startTime: "" }]) {
@@ -372,7 +370,7 @@ describe("the holder's process", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const { inspect, tryAcquire } = yield* open(directory)
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       const { path, record } = yield* currentRecord(directory)
       // The record of a caller that found the lease expired, linked its record, and died.
       const next = `${path.slice(0, -4)}${Number(path.slice(-4)) + 1}`
@@ -380,7 +378,7 @@ describe("the holder's process", () => {
       assert.strictEqual(holderOf(yield* tryAcquire("c")), "a")
       assert.strictEqual((yield* inspect())[0]?.ownerId, "a")
       yield* TestClock.adjust(1000)
-      grantOf(yield* tryAcquire("c"))
+      granted(yield* tryAcquire("c"))
       assert.isAbove(handle.length, 0)
     }))
 })
@@ -390,7 +388,7 @@ describe("a record that can't be read", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const { breakLock, inspect, tryAcquire } = yield* open(directory)
-      const first = grantOf(yield* tryAcquire("a"))
+      const first = granted(yield* tryAcquire("a"))
       const { path, rewrite } = yield* currentRecord(directory)
       yield* rewrite((yield* (yield* disk).readFileString(path)).slice(0, 40))
       assert.match(holderOf(yield* tryAcquire("b")) ?? "", /^damaged:\d{16}$/)
@@ -400,7 +398,7 @@ describe("a record that can't be read", () => {
       assert.deepStrictEqual(holder?.remaining, Option.some(Duration.millis(1)))
       assert.strictEqual(yield* breakLock("a", true), "NotHeld")
       yield* TestClock.adjust(1)
-      const second = grantOf(yield* tryAcquire("b"))
+      const second = granted(yield* tryAcquire("b"))
       assert.match(second.degraded ?? "", /damaged record/)
       assert.isTrue(tokenOf(second) > tokenOf(first))
     }))
@@ -415,7 +413,7 @@ describe("a record that can't be read", () => {
       yield* TestClock.adjust(89_999)
       assert.strictEqual((yield* tryAcquire("b", { ttl: 90_000 }))._tag, "Held")
       yield* TestClock.adjust(1)
-      grantOf(yield* tryAcquire("b", { ttl: 90_000 }))
+      granted(yield* tryAcquire("b", { ttl: 90_000 }))
     }))
 
   it.effect("a record of another version is never taken over, but is free when released, and can be broken", () =>
@@ -436,7 +434,7 @@ describe("a record that can't be read", () => {
       assert.deepStrictEqual(yield* inspect(), [])
       yield* touch(at)
       assert.strictEqual(yield* breakLock(holder!.ownerId, true), "Broken")
-      grantOf(yield* tryAcquire("b"))
+      granted(yield* tryAcquire("b"))
     }))
 
   it.effect("a record of another key causes a Protocol error that names the file", () =>
@@ -472,7 +470,7 @@ describe("operators", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const { breakLock, renew, tryAcquire } = yield* open(directory)
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       const before = yield* (yield* currentRecord(directory)).mtime
       assert.strictEqual(yield* breakLock("a", false), "Draining")
       assert.strictEqual(yield* breakLock("a", false), "Draining")
@@ -481,7 +479,7 @@ describe("operators", () => {
       assert.strictEqual(holderOf(yield* tryAcquire("a")), "a")
       assert.strictEqual(yield* (yield* currentRecord(directory)).mtime, before)
       yield* TestClock.adjust(500)
-      grantOf(yield* tryAcquire("b"))
+      granted(yield* tryAcquire("b"))
     }))
 
   it.effect("a break applies only to its grant, and its marker is removed afterwards", () =>
@@ -489,14 +487,14 @@ describe("operators", () => {
       const directory = yield* start
       const { breakLock, release, renew, tryAcquire } = yield* open(directory)
       for (const ownerId of ["a", "b", "c", "d"]) {
-        const { handle } = grantOf(yield* tryAcquire(ownerId))
+        const { handle } = granted(yield* tryAcquire(ownerId))
         assert.strictEqual((yield* renew(ownerId, handle))._tag, "Renewed")
         assert.strictEqual(yield* breakLock(ownerId, true), "Broken")
         assert.strictEqual(yield* release(ownerId, handle), "NotHeld")
       }
-      const { handle } = grantOf(yield* tryAcquire("e"))
+      const { handle } = granted(yield* tryAcquire("e"))
       assert.strictEqual(yield* release("e", handle), "Released")
-      grantOf(yield* tryAcquire("f"))
+      granted(yield* tryAcquire("f"))
       const names = yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
       assert.deepStrictEqual(names.map((name) => name[0]), ["g"])
     }))
@@ -505,27 +503,27 @@ describe("operators", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const { renew, tryAcquire } = yield* open(directory)
-      const { handle } = grantOf(yield* tryAcquire("a"))
-      const renewed = yield* renew("a", handle, 5000)
+      const { handle } = granted(yield* tryAcquire("a"))
+      const renewed = yield* renew("a", handle, { ttl: 5000 })
       assert(renewed._tag === "Renewed")
       assert.deepStrictEqual(renewed.grantedTtl, Duration.millis(5000))
       yield* TestClock.adjust(4999)
       assert.strictEqual(holderOf(yield* (yield* open(directory)).tryAcquire("b")), "a")
-      assert.strictEqual((yield* renew("a", handle, 1000))._tag, "Renewed")
+      assert.strictEqual((yield* renew("a", handle, { ttl: 1000 }))._tag, "Renewed")
       yield* TestClock.adjust(4999)
       assert.strictEqual(holderOf(yield* tryAcquire("b")), "a")
       yield* TestClock.adjust(1)
-      grantOf(yield* tryAcquire("b"))
+      granted(yield* tryAcquire("b"))
     }))
 
   it.effect("list returns the held keys, also those stored under a hash", () =>
     Effect.gen(function*() {
       const directory = yield* start
-      const { release, service, tryAcquire } = yield* open(directory)
+      const { release, backend: service, tryAcquire } = yield* open(directory)
       const keys = ["job/1", "job/2", `job/${"long".repeat(100)}`, "Job/1", "other"]
-      for (const key of keys) grantOf(yield* tryAcquire(`owner of ${key}`, { key }))
-      const free = grantOf(yield* tryAcquire("a", { key: "job/free" }))
-      yield* release("a", free.handle, "job/free")
+      for (const key of keys) granted(yield* tryAcquire(`owner of ${key}`, { key }))
+      const free = granted(yield* tryAcquire("a", { key: "job/free" }))
+      yield* release("a", free.handle, { key: "job/free" })
       const listed = yield* Stream.runCollect(service.list!("job/"))
       assert.deepStrictEqual(listed.map(({ key }) => key).sort(), keys.slice(0, 3).sort())
       for (const { holders, key } of listed) assert.strictEqual(holders[0]?.ownerId, `owner of ${key}`)
@@ -539,8 +537,8 @@ describe("a list", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const fs = yield* disk
-      const { inspect, service, tryAcquire } = yield* open(directory)
-      for (const key of ["a", "z"]) grantOf(yield* tryAcquire(`owner of ${key}`, { key }))
+      const { inspect, backend: service, tryAcquire } = yield* open(directory)
+      for (const key of ["a", "z"]) granted(yield* tryAcquire(`owner of ${key}`, { key }))
       const locks = `${directory}/n-`
       yield* fs.copy(`${locks}/l-a`, `${locks}/l-m`, { preserveTimestamps: true })
       for (const name of ["l-file", "l-ZZ", "lh-1", ".DS_Store"]) yield* fs.writeFileString(`${locks}/${name}`, "")
@@ -548,15 +546,15 @@ describe("a list", () => {
       yield* fs.makeDirectory(`${locks}/l-empty`)
       const listed = yield* Stream.runCollect(service.list!(""))
       assert.deepStrictEqual(listed.map(({ key }) => key).sort(), ["a", "z"])
-      assert.strictEqual((yield* Effect.flip(inspect("m"))).reason._tag, "Protocol")
+      assert.strictEqual((yield* Effect.flip(inspect({ key: "m" }))).reason._tag, "Protocol")
     }))
 
   it.effect("list fails if a lock can't be read, because the lock would look free", () =>
     Effect.gen(function*() {
       const fault = failing((method, path) => method === "readDirectory" && path.endsWith("/l-k"), failure("EMFILE"))
-      const { service, tryAcquire } = yield* open(yield* start, fault)
+      const { backend: service, tryAcquire } = yield* open(yield* start, fault)
       fault.state.on = false
-      grantOf(yield* tryAcquire("a"))
+      granted(yield* tryAcquire("a"))
       fault.state.on = true
       assert.strictEqual((yield* Effect.flip(Stream.runDrain(service.list!("")))).reason._tag, "Throttled")
     }))
@@ -590,7 +588,7 @@ describe("fencing tokens", () => {
       ]
       let last = -1n
       for (const [round, end] of ends.entries()) {
-        const grant = grantOf(yield* tryAcquire(`owner-${round}`))
+        const grant = granted(yield* tryAcquire(`owner-${round}`))
         assert.isTrue(tokenOf(grant) > last, `round ${round}: ${tokenOf(grant)} after ${last}`)
         last = tokenOf(grant)
         yield* end(`owner-${round}`, grant.handle)
@@ -609,7 +607,7 @@ describe("fencing tokens", () => {
           : undefined
       )
       const { release, tryAcquire } = yield* open(directory, { durable: true, fs })
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       yield* release("a", handle)
       older = (yield* currentRecord(directory)).path
       // The grant waits until the older record is removed: it would become the current one if the newer were deleted.
@@ -629,10 +627,10 @@ describe("fencing tokens", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const { inspect, release, renew, tryAcquire } = yield* open(directory)
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       yield* (yield* disk).remove(`${directory}/n-/l-k`, { recursive: true })
       yield* TestClock.adjust(1)
-      grantOf(yield* tryAcquire("b"))
+      granted(yield* tryAcquire("b"))
       assert.deepStrictEqual(yield* renew("a", handle), { _tag: "Lost", reason: "Taken" })
       assert.strictEqual(yield* release("a", handle), "NotHeld")
       assert.strictEqual((yield* inspect())[0]?.ownerId, "b")
@@ -654,15 +652,15 @@ describe("fencing tokens", () => {
             }))
       })
       const plain = yield* open(directory, { fs })
-      assert.strictEqual(plain.service.capabilities.fencing.grade, "conditional")
-      const { handle } = grantOf(yield* plain.tryAcquire("a"))
+      assert.strictEqual(plain.backend.capabilities.fencing.grade, "conditional")
+      const { handle } = yield* plain.acquire("a")
       yield* plain.release("a", handle)
       assert.deepStrictEqual(synced, [])
       const durable = yield* open(directory, { fs, durable: true })
-      assert.deepStrictEqual(durable.service.capabilities.fencing, { grade: "strict" })
+      assert.deepStrictEqual(durable.backend.capabilities.fencing, { grade: "strict" })
       for (const key of ["k", "new"]) {
         synced.length = 0
-        grantOf(yield* durable.tryAcquire("b", { key }))
+        yield* durable.acquire("b", { key })
         assert(synced.some((path) => path.startsWith(`${directory}/tmp/`)), key)
         assert.includeMembers(synced, [`${directory}/n-/l-${key}`, `${directory}/n-`])
       }
@@ -676,7 +674,7 @@ describe("an owner id that was released", () => {
         const directory = yield* freshDirectory
         if (stuckAt === "link") {
           const before = yield* open(directory)
-          yield* before.release("0", grantOf(yield* before.tryAcquire("0")).handle)
+          yield* before.release("0", (yield* before.acquire("0")).handle)
         }
         const reached = yield* Deferred.make<void>()
         const resume = yield* Deferred.make<void>()
@@ -697,7 +695,7 @@ describe("an owner id that was released", () => {
         assert.strictEqual((yield* Fiber.join(attempt))._tag, "Held", stuckAt)
         assert.deepStrictEqual(yield* inspect(), [], stuckAt)
         assert.strictEqual((yield* tryAcquire("a"))._tag, "Held", `${stuckAt}: the owner id is dead`)
-        grantOf(yield* tryAcquire("b"))
+        granted(yield* tryAcquire("b"))
       }
     }).pipe((test) => Effect.andThen(present, test)))
 
@@ -713,7 +711,7 @@ describe("an owner id that was released", () => {
           : undefined
       )
       const { inspect, release, renew, tryAcquire } = yield* open(directory, { fs })
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       armed = true
       const renewal = yield* Effect.forkChild(renew("a", handle), immediately)
       yield* Deferred.await(reached)
@@ -738,7 +736,7 @@ describe("an owner id that acquires again while it holds", () => {
           : undefined
       )
       const { renew, tryAcquire } = yield* open(yield* start, { fs })
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       armed = true
       const again = yield* Effect.forkChild(tryAcquire("a"), immediately)
       yield* Deferred.await(reached)
@@ -753,7 +751,7 @@ describe("an owner id that acquires again while it holds", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const { renew, tryAcquire } = yield* open(directory)
-      const { handle } = grantOf(yield* tryAcquire("a"))
+      const { handle } = granted(yield* tryAcquire("a"))
       const { mtime, touch } = yield* currentRecord(directory)
       yield* touch((yield* mtime) + hour)
       assert.strictEqual(holderOf(yield* tryAcquire("a")), "a")
@@ -783,7 +781,7 @@ describe("the layer", () => {
       yield* Effect.scoped(Effect.gen(function*() {
         const { release, tryAcquire } = yield* open(directory, { fs: late })
         for (const ownerId of ["a", "b", "c", "d"]) {
-          yield* release(ownerId, grantOf(yield* tryAcquire(ownerId, { ttl: hour })).handle)
+          yield* release(ownerId, granted(yield* tryAcquire(ownerId, { ttl: hour })).handle)
         }
       }))
       const fs = yield* disk
@@ -799,8 +797,8 @@ describe("the layer", () => {
       const scope = yield* Scope.make()
       const { release, tryAcquire } = yield* Scope.provide(open(directory, { fs }), scope)
       hangs = true
-      yield* release("a", grantOf(yield* tryAcquire("a")).handle)
-      yield* release("b", grantOf(yield* tryAcquire("b")).handle)
+      yield* release("a", granted(yield* tryAcquire("a")).handle)
+      yield* release("b", granted(yield* tryAcquire("b")).handle)
       const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("4 seconds")
       assert.isUndefined(closing.pollUnsafe())
@@ -812,7 +810,7 @@ describe("the layer", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const others = yield* open(directory)
-      yield* others.release("a", grantOf(yield* others.tryAcquire("a")).handle)
+      yield* others.release("a", (yield* others.acquire("a")).handle)
       const reached = yield* Deferred.make<void>()
       const resume = yield* Deferred.make<void>()
       const halt = Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(resume))
@@ -825,7 +823,7 @@ describe("the layer", () => {
       yield* Deferred.await(reached)
       yield* Scope.close(scope, Exit.void)
       yield* Deferred.succeed(resume, undefined)
-      grantOf(yield* Fiber.join(trying))
+      granted(yield* Fiber.join(trying))
       assert.deepStrictEqual(openFiles().filter((path) => path.startsWith(directory)), [])
       assert.deepStrictEqual(yield* (yield* disk).readDirectory(`${directory}/tmp`), [])
     }))
@@ -842,13 +840,13 @@ describe("the layer", () => {
       const ours = yield* open(directory, { fs: noted })
       const others = yield* open(directory)
       for (const ownerId of ["a1", "a2"]) {
-        yield* ours.release(ownerId, grantOf(yield* ours.tryAcquire(ownerId)).handle)
+        yield* ours.release(ownerId, (yield* ours.acquire(ownerId)).handle)
       }
       steps.length = 0
-      const { handle } = grantOf(yield* ours.tryAcquire("b"))
+      const { handle } = yield* ours.acquire("b")
       assert.deepStrictEqual(withoutRemoval(steps), ["link", "readDirectory"])
       yield* ours.release("b", handle)
-      const { handle: taken } = grantOf(yield* others.tryAcquire("c"))
+      const { handle: taken } = yield* others.acquire("c")
       // A refused caller would also read an older record that is not removed yet.
       yield* entriesWhen(`${directory}/n-/l-k`, ({ length }) => length === 1)
       steps.length = 0
@@ -859,9 +857,9 @@ describe("the layer", () => {
       assert.strictEqual(holderOf(yield* ours.tryAcquire("d")), "c")
       assert.deepStrictEqual(withoutRemoval(steps), ["readDirectory", "stat", "open"])
       yield* others.release("c", taken)
-      yield* ours.release("d", grantOf(yield* ours.tryAcquire("d")).handle)
+      yield* ours.release("d", (yield* ours.acquire("d")).handle)
       steps.length = 0
-      grantOf(yield* ours.tryAcquire("e"))
+      yield* ours.acquire("e")
       assert.deepStrictEqual(withoutRemoval(steps), ["readDirectory", "stat", "link", "readDirectory"])
     }))
 
@@ -869,7 +867,7 @@ describe("the layer", () => {
     Effect.gen(function*() {
       const directory = yield* start
       const steps: Array<string> = []
-      const { service } = yield* open(directory, { fs: intercepted((method) => void steps.push(method)) })
+      const { backend: service } = yield* open(directory, { fs: intercepted((method) => void steps.push(method)) })
       const lockOnce = Effect.gen(function*() {
         yield* Effect.scoped(withLock("k", { ...patient, awaitRelease: true }))
         yield* entriesWhen(`${directory}/tmp`, ({ length }) => length === 0)
@@ -887,14 +885,14 @@ describe("the layer", () => {
       const ours = yield* open(directory)
       // The old records stay, as they do until the next holder's cleanup has run.
       const others = yield* open(directory, failing((method) => method === "remove", failure("EIO")))
-      yield* ours.release("a", grantOf(yield* ours.tryAcquire("a")).handle)
-      const { handle } = grantOf(yield* ours.tryAcquire("b"))
+      yield* ours.release("a", (yield* ours.acquire("a")).handle)
+      const { handle } = yield* ours.acquire("b")
       yield* TestClock.adjust(1000)
-      grantOf(yield* others.tryAcquire("c"))
+      yield* others.acquire("c")
       const request = { key: "k", ownerId: "b", handle: Option.some(handle), unanswered: false, budget }
-      yield* ours.service.release({ ...request, ignoresReply: true })
+      yield* ours.backend.release({ ...request, ignoresReply: true })
       assert.strictEqual(holderOf(yield* ours.tryAcquire("d")), "c")
-      assert.strictEqual(yield* ours.service.release(request), "NotHeld")
+      assert.strictEqual(yield* ours.backend.release(request), "NotHeld")
     }))
 
   it.live("layerConfig reads the options from configuration", () =>

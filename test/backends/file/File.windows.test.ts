@@ -11,12 +11,11 @@ import {
   disk,
   failure,
   freshDirectory,
-  grantOf,
-  holderOf,
   intercepted,
   type Method,
-  verbs
+  operations
 } from "../../support/backends/diskLocks.ts"
+import { granted, holderOf } from "../../support/backends/operations.ts"
 
 const denied = failure("EPERM", "PermissionDenied")
 const ttl = 600_000
@@ -65,7 +64,7 @@ const machine = Effect.gen(function*() {
     File.make({ directory: "C:\\locks", ...options }).pipe(
       Effect.provideService(FileSystem.FileSystem, intercepted(before)(fs)),
       Effect.provide(NodePath.layerWin32),
-      Effect.map(verbs)
+      Effect.map(operations)
     )
   return { ...state, open }
 })
@@ -84,7 +83,7 @@ describe("on Windows", () => {
       const { drive, open } = yield* machine
       const { tryAcquire } = yield* open()
       mkdirSync(`${drive}/locks/n-/l-k`)
-      grantOf(yield* tryAcquire("a"))
+      granted(yield* tryAcquire("a"))
     }))
 
   it.live("a caller keeps the record that another puts into an empty directory just before its removal", () =>
@@ -104,8 +103,8 @@ describe("on Windows", () => {
           method === step && denials-- > 0 ? Effect.fail(denied) : undefined
         const { release, renew, tryAcquire } = yield* (yield* machine).open({}, deny)
         const lockAs = Effect.fnUntraced(function*(ownerId: string) {
-          const { handle } = grantOf(yield* tryAcquire(ownerId, { ttl }))
-          return [(yield* renew(ownerId, handle, ttl))._tag, yield* release(ownerId, handle)]
+          const { handle } = granted(yield* tryAcquire(ownerId, { ttl }))
+          return [(yield* renew(ownerId, handle, { ttl }))._tag, yield* release(ownerId, handle)]
         })
         denials = 2
         for (const ownerId of ["a", "b"]) assert.deepStrictEqual(yield* lockAs(ownerId), ["Renewed", "Released"])
@@ -122,7 +121,7 @@ describe("on Windows", () => {
       const { release, tryAcquire } = yield* open({ durable: true })
       for (const ownerId of ["first", "second"]) {
         flushed.length = 0
-        const { handle } = grantOf(yield* tryAcquire(ownerId, { ttl }))
+        const { handle } = granted(yield* tryAcquire(ownerId, { ttl }))
         assert.include(flushed, `C:\\locks\\n-\\l-k\\g${handle.split(".")[0]}`)
         yield* release(ownerId, handle)
       }
@@ -136,7 +135,7 @@ describe("on Windows", () => {
         void (method === "link" && path.includes("l-k") && openAtLink.push(opened.size))
       const { release, tryAcquire } = yield* open({}, noteLink)
       for (const ownerId of ["first", "second"]) {
-        yield* release(ownerId, grantOf(yield* tryAcquire(ownerId, { ttl })).handle)
+        yield* release(ownerId, granted(yield* tryAcquire(ownerId, { ttl })).handle)
       }
       assert.deepStrictEqual(openAtLink, [0])
     }))

@@ -220,7 +220,7 @@ describe("the directory's file system", () => {
             ...info,
             mtime: Option.map(info.mtime, (mtime) => new Date(round(mtime.getTime() / grain) * grain))
           }))
-          const { capabilities } = (yield* open(directory, coarse)).service
+          const { capabilities } = (yield* open(directory, coarse)).backend
           const measured = Duration.toMillis(capabilities.ttlGranularity)
           assert(measured >= grain && measured <= grain + 1, `${measured} of ${grain}`)
           assert.strictEqual(Duration.toMillis(capabilities.minTtl), Math.max(minTtl, 4 * measured))

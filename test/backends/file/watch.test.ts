@@ -1,6 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, type FileSystem, Stream } from "effect"
 import { disk, freshDirectory, intercepted, open } from "../../support/backends/diskLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { until } from "../../support/until.ts"
 
 /** Counts the watchers that are installed. */
@@ -43,12 +44,12 @@ describe("awaitTurn", () => {
         const grant = yield* holder.tryAcquire("a", { ttl: 3_600_000 })
         assert(grant._tag === "Acquired")
         assert.strictEqual((yield* waiter.tryAcquire("b"))._tag, "Held")
-        const waiting = yield* Effect.forkChild(waiter.awaitTurn("b"), { startImmediately: true })
+        const waiting = yield* Effect.forkChild(waiter.awaitTurn("b"), immediately)
         yield* until("a watcher", () => watchers.ready === 1)
         // A change that does not free the lock causes a listing, and the wait continues.
         for (
           const change of [
-            holder.renew("a", grant.handle, 3_600_000),
+            holder.renew("a", grant.handle, { ttl: 3_600_000 }),
             holder.breakLock("a", false),
             fs.writeFileString(`${directory}/n-/l-k/unknown`, "")
           ]
@@ -110,7 +111,7 @@ describe("awaitTurn", () => {
       const { fs, watchers } = counting()
       const waiter = yield* open(directory, { fs })
       for (let round = 1; round <= 5; round++) {
-        const waiting = yield* Effect.forkChild(waiter.awaitTurn("b"), { startImmediately: true })
+        const waiting = yield* Effect.forkChild(waiter.awaitTurn("b"), immediately)
         yield* until("a watcher", () => watchers.ready === round)
         yield* Fiber.interrupt(waiting)
         assert.strictEqual(watchers.open, 0)

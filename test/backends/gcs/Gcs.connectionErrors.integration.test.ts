@@ -10,12 +10,13 @@ import { FetchHttpClient, type HttpClient } from "effect/http"
 import { createServer } from "node:tls"
 import * as Gcs from "../../../src/layers/Gcs.ts"
 import { inEventLoopTime } from "../../support/eventLoopTime.ts"
+import { immediately } from "../../support/immediately.ts"
 import { certificate } from "../../support/servers/certificate.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.ts"
 import { tcpServer } from "../../support/servers/respServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { grantOf, open, pass, ttl } from "./gcsLocks.ts"
+import { open, pass, ttl } from "./gcsLocks.ts"
 
 const summaryOf = ({ outcome, reason }: LockBackendError) => `${reason._tag}, ${outcome}`
 
@@ -166,7 +167,7 @@ describe("an operation of several requests", () => {
       Effect.gen(function*() {
         const server = new GcsServer()
         const a = yield* open(server)
-        grantOf(yield* a.tryAcquire("a"))
+        yield* a.acquire("a")
         server.fault = ({ method }) => method === "insert" ? insert : get
         assert.strictEqual(summaryOf(yield* Effect.flip(a.tryAcquire("b"))), expected, what)
       })
@@ -176,7 +177,7 @@ describe("an operation of several requests", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       yield* a.tryAcquire("b")
       server.fault = () => cut
       assert.strictEqual(summaryOf(yield* Effect.flip(a.tryAcquire("b"))), "Unreachable, none")
@@ -187,12 +188,12 @@ describe("an operation of several requests", () => {
 describe("a program", () => {
   const use = (server: GcsServer, wait: Duration.Input) =>
     Effect.gen(function*() {
-      const { service } = yield* open(server)
+      const { backend: service } = yield* open(server)
       const using = yield* Effect.succeed("ran").pipe(
         Lock.guard("k", { ttl, wait }),
         Effect.provideService(LockBackend, service),
         Effect.result,
-        Effect.forkChild({ startImmediately: true })
+        Effect.forkChild(immediately)
       )
       for (let second = 0; second < 60 && using.pollUnsafe() === undefined; second++) yield* pass(1000)
       return yield* Fiber.join(using)
@@ -222,12 +223,12 @@ describe("a program", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const holder = yield* open(server)
-      const { handle } = grantOf(yield* holder.tryAcquire("holder", { ttl: 600_000 }))
-      const { service } = yield* open(server)
+      const { handle } = yield* holder.acquire("holder", { ttl: 600_000 })
+      const { backend: service } = yield* open(server)
       const waiting = yield* withLock("k").pipe(
         Effect.scoped,
         Effect.provideService(LockBackend, service),
-        Effect.forkChild({ startImmediately: true })
+        Effect.forkChild(immediately)
       )
       for (let round = 0; round < 5; round++) {
         yield* pass("6 seconds")
@@ -248,10 +249,13 @@ describe("a program whose credentials' source hangs", () => {
       let readings = 0
       const source = () =>
         ++readings === 1 ? Promise.resolve({ authorization: "Bearer x" }) : new Promise<never>(() => {})
-      const { service } = yield* open(server, { endpoint: undefined, storage: storage("http://127.0.0.1:1", source) })
+      const { backend: service } = yield* open(server, {
+        endpoint: undefined,
+        storage: storage("http://127.0.0.1:1", source)
+      })
       const keys = Array.from({ length: 30 }, (_, index) => `k${index}`)
       yield* Effect.gen(function*() {
-        const taking = yield* Effect.forkChild(Effect.forEach(keys, (key) => withLock(key)), { startImmediately: true })
+        const taking = yield* Effect.forkChild(Effect.forEach(keys, (key) => withLock(key)), immediately)
         yield* pass("1 minute")
         const leases = yield* Fiber.join(taking)
         server.methods()
@@ -260,9 +264,7 @@ describe("a program whose credentials' source hangs", () => {
         yield* Effect.forEach(leases, (lease) => lease.check)
         // A read is abandoned after half a minute.
         assert.isAtMost(readings, 10)
-        const giving = yield* Effect.forkChild(Effect.forEach(leases, (lease) => lease.release), {
-          startImmediately: true
-        })
+        const giving = yield* Effect.forkChild(Effect.forEach(leases, (lease) => lease.release), immediately)
         yield* pass("1 minute")
         yield* Fiber.join(giving)
       }).pipe(Effect.scoped, Effect.provideService(LockBackend, service))

@@ -10,11 +10,13 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { inspect } from "node:util"
 import * as Gcs from "../../../src/layers/Gcs.ts"
+import { granted } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { logged } from "../../support/logged.ts"
 import { GcsServer, type Method, problem } from "../../support/servers/GcsServer.ts"
 import { withVariables } from "../../support/servers/variables.ts"
 import { until } from "../../support/until.ts"
-import { grantOf, verbs } from "./gcsLocks.ts"
+import { operations } from "./gcsLocks.ts"
 
 const clients: ReadonlyArray<readonly [string, Layer.Layer<HttpClient.HttpClient>]> = [
   ["undici", NodeHttpClient.layerUndici],
@@ -29,11 +31,10 @@ const server = Effect.gen(function*() {
 /** Takes, renews and releases a lock. */
 const cycle = (options: Gcs.Options) =>
   Effect.gen(function*() {
-    const { release, renew, tryAcquire } = verbs(
-      yield* Gcs.make({ expiry: "serverDate", ...options }),
-      Duration.minutes(2)
-    )
-    const { handle } = grantOf(yield* tryAcquire("a"))
+    const { release, renew, tryAcquire } = operations(yield* Gcs.make({ expiry: "serverDate", ...options }), {
+      budget: Duration.minutes(2)
+    })
+    const { handle } = granted(yield* tryAcquire("a"))
     const renewed = yield* renew("a", handle)
     assert(renewed._tag === "Renewed")
     assert.strictEqual(yield* release("a", renewed.handle), "Released")
@@ -403,7 +404,7 @@ describe("a request", () => {
         const backend = yield* Gcs.make({ bucket: "locks", endpoint })
         const attempt = yield* Effect.forkChild(
           backend.inspect({ key: "k", budget: Duration.hours(1) }),
-          { startImmediately: true }
+          immediately
         )
         yield* until("a request arrives", () => service.requests.length > 0)
         assert.lengthOf(service.requests, 1)

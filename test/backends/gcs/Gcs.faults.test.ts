@@ -2,9 +2,11 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Option, Stream } from "effect"
 import type { LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { holderOf } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { type Fault, GcsServer, type Method, problem, type Reply } from "../../support/servers/GcsServer.ts"
 import { until } from "../../support/until.ts"
-import { budget, grantOf, holderOf, open, pass, ttl } from "./gcsLocks.ts"
+import { budget, open, pass, ttl } from "./gcsLocks.ts"
 
 const reset = (applied: boolean): Fault => ({ _tag: "Reset", applied })
 const answer = (reply: Reply, applied = false): Fault => ({ _tag: "Answer", reply, applied })
@@ -26,7 +28,7 @@ const held = Effect.gen(function*() {
   const server = new GcsServer()
   const a = yield* open(server)
   const b = yield* open(server)
-  const { handle } = grantOf(yield* a.tryAcquire("a"))
+  const { handle } = yield* a.acquire("a")
   server.methods()
   return { server, a, b, handle }
 })
@@ -156,7 +158,7 @@ describe("error responses", () => {
       const server = new GcsServer()
       const a = yield* open(server, { bucket: "missing" })
       const words = "bucket \"missing\" does not exist"
-      fails(yield* Effect.flip(Stream.runCollect(a.service.list!(""))), "Misconfigured", words)
+      fails(yield* Effect.flip(Stream.runCollect(a.backend.list!(""))), "Misconfigured", words)
       fails(yield* Effect.flip(a.inspect()), "Misconfigured", words)
       fails(yield* Effect.flip(a.breakLock("a", true)), "Misconfigured", words)
     }))
@@ -200,7 +202,7 @@ describe("a create that was not answered", () => {
         const server = new GcsServer()
         const a = yield* open(server)
         server.failNext("insert", fault)
-        const { handle } = grantOf(yield* a.tryAcquire("a"))
+        const { handle } = yield* a.acquire("a")
         assert.deepStrictEqual(server.methods(), ["insert", "get", "patch"])
         assert.strictEqual(server.object.metageneration, "2")
         assert.strictEqual(yield* a.release("a", handle), "Released")
@@ -214,7 +216,7 @@ describe("a create that was not answered", () => {
       server.failNext("insert", reset(false))
       fails(yield* Effect.flip(a.tryAcquire("a")), "Unreachable", "ECONNRESET")
       assert.deepStrictEqual(server.methods(), ["insert", "get"])
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       assert.deepStrictEqual(server.methods(), ["get", "insert"])
     }))
 
@@ -227,7 +229,7 @@ describe("a create that was not answered", () => {
       yield* a.release("a", handle)
       fails(yield* Effect.flip(b.tryAcquire("b")), "Throttled")
       yield* pass(1000)
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
     }))
 
   it.effect("an unanswered create whose result can't be read is an outage, not contention", () =>
@@ -245,7 +247,7 @@ describe("a create that was not answered", () => {
       yield* pass(ttl + 3000)
       server.fault = ({ method, request }) =>
         method === "insert" && request.path.includes("ifMetagenerationMatch") ? reset(true) : undefined
-      const grant = grantOf(yield* b.tryAcquire("b"))
+      const grant = yield* b.acquire("b")
       // The second insert and the delete are of another object, which shows the server's time.
       assert.deepStrictEqual(server.methods(), ["insert", "get", "insert", "insert", "delete", "get", "patch"])
       assert.deepStrictEqual(grant.fencingToken, Option.some(BigInt(server.object.generation) * 1024n))
@@ -256,7 +258,7 @@ describe("a create that was not answered", () => {
       const server = new GcsServer()
       const a = yield* open(server)
       server.failNext("insert", { _tag: "Hang", applied: true })
-      const attempt = yield* Effect.forkChild(a.tryAcquire("a"), { startImmediately: true })
+      const attempt = yield* Effect.forkChild(a.tryAcquire("a"), immediately)
       yield* until("a request arrives", () => server.requests.length > 0)
       yield* Fiber.interrupt(attempt)
       assert.strictEqual(server.data.objects.size, 1)
@@ -268,7 +270,7 @@ describe("a create that was not answered", () => {
 describe("a server that hangs", () => {
   const timed = (self: Effect.Effect<unknown, LockBackendError>) =>
     Effect.gen(function*() {
-      const fiber = yield* Effect.forkChild(Effect.exit(self), { startImmediately: true })
+      const fiber = yield* Effect.forkChild(Effect.exit(self), immediately)
       let waited = 0
       for (; fiber.pollUnsafe() === undefined && waited < 60_000; waited += 100) yield* TestClock.adjust(100)
       return { waited, exit: yield* Fiber.join(fiber) }
@@ -387,11 +389,11 @@ describe("a release", () => {
       Effect.gen(function*() {
         const server = new GcsServer()
         const a = yield* open(server, { onRelease })
-        const { handle } = grantOf(yield* a.tryAcquire("a"))
+        const { handle } = yield* a.acquire("a")
         server.failNext(onRelease === "delete" ? "delete" : "patch", reset(true))
         fails(yield* Effect.flip(a.release("a", handle)), "Unreachable")
         assert.strictEqual(yield* a.release("a", handle), "NotHeld")
-        grantOf(yield* a.tryAcquire("b"))
+        yield* a.acquire("b")
       }))
   }
 
@@ -425,7 +427,7 @@ describe("foreign and damaged objects", () => {
         fails(yield* Effect.flip(b.tryAcquire("b")), "Protocol", words)
         fails(yield* Effect.flip(b.inspect()), "Protocol", words)
         fails(yield* Effect.flip(b.breakLock("a", true)), "Protocol", words)
-        assert.deepStrictEqual(yield* Stream.runCollect(b.service.list!("")), [])
+        assert.deepStrictEqual(yield* Stream.runCollect(b.backend.list!("")), [])
         assert.strictEqual(JSON.stringify(server.object.metadata), before)
         assert.strictEqual(yield* a.release("a", handle), "Released")
       }))

@@ -3,8 +3,10 @@ import { Duration, Effect, Fiber, Option, Stream } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import { HttpClient } from "effect/http"
 import * as Gcs from "../../../src/layers/Gcs.ts"
+import { granted, holderOf, tokenOf } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
-import { budget, grantOf, holderOf, open, pass, tokenOf, ttl, verbs } from "./gcsLocks.ts"
+import { budget, open, operations, pass, ttl } from "./gcsLocks.ts"
 
 const grace = 2000
 const hour = 3_600_000
@@ -14,7 +16,7 @@ const expired = (options: Partial<Gcs.Options> = {}) =>
   Effect.gen(function*() {
     const server = new GcsServer()
     const a = yield* open(server, options)
-    const first = grantOf(yield* a.tryAcquire("a"))
+    const first = yield* a.acquire("a")
     yield* pass(ttl + grace + 1000)
     server.methods()
     return { server, a, first }
@@ -32,7 +34,7 @@ describe("requests", () => {
       const a = yield* open(server, { onRelease })
       const b = yield* open(server, { onRelease })
       const count: Record<string, ReadonlyArray<string>> = {}
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       count["free"] = server.methods()
       yield* b.tryAcquire("b")
       count["held"] = server.methods()
@@ -89,12 +91,12 @@ describe("requests", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const holder = yield* open(server)
-      const { service } = yield* open(server)
-      const { handle } = grantOf(yield* holder.tryAcquire("holder", { ttl: hour }))
+      const { backend: service } = yield* open(server)
+      const { handle } = yield* holder.acquire("holder", { ttl: hour })
       const waiting = yield* withLock("k").pipe(
         Effect.scoped,
         Effect.provideService(LockBackend, service),
-        Effect.forkChild({ startImmediately: true })
+        Effect.forkChild(immediately)
       )
       yield* pass("1 minute")
       const polls = server.methods()
@@ -113,11 +115,11 @@ describe("requests", () => {
       const server = new GcsServer()
       server.settings.requesterPays = true
       const a = yield* open(server, { userProject: "payer", objectPrefix: "app/", namespace: "N s" })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       const renewed = yield* a.renew("a", handle)
       assert(renewed._tag === "Renewed")
       yield* a.inspect()
-      yield* Stream.runCollect(a.service.list!(""))
+      yield* Stream.runCollect(a.backend.list!(""))
       const { generation, name } = server.object
       assert.strictEqual(name, "app/n-%4E%20s/l-k")
       yield* a.release("a", renewed.handle)
@@ -154,7 +156,7 @@ describe("expiry by the server's clock", () => {
         const server = new GcsServer({ skew: skew + 2 * hour })
         const a = yield* open(server)
         const b = yield* open(server)
-        const { handle } = grantOf(yield* a.tryAcquire("a"))
+        const { handle } = yield* a.acquire("a")
         yield* pass(6000)
         assert.strictEqual((yield* a.renew("a", handle))._tag, "Renewed")
         yield* pass(ttl + grace - 1)
@@ -165,7 +167,7 @@ describe("expiry by the server's clock", () => {
         const remainingMillis = Duration.toMillis(Option.getOrThrow(refusal.retryAfter))
         assert.isTrue(remainingMillis > 0 && remainingMillis <= 1000, `${remainingMillis} ms`)
         yield* pass(1000)
-        grantOf(yield* b.tryAcquire("b"))
+        yield* b.acquire("b")
         assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Taken" })
       }))
   }
@@ -179,7 +181,7 @@ describe("expiry by the server's clock", () => {
       yield* pass(ttl + grace - 1)
       assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
       yield* pass(1)
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
     }))
 })
 
@@ -198,14 +200,14 @@ describe("expiry by observation, on an endpoint that is not Google's", () => {
       const c = yield* open(server, { expiry: undefined })
       yield* pass(1)
       assert.strictEqual(holderOf(yield* c.tryAcquire("c")), "a")
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
     }))
 
   it.effect("inspect and list show a lease for as long as it refuses other callers", () =>
     Effect.gen(function*() {
       const { server } = yield* expired({ expiry: undefined })
       const b = yield* open(server, { expiry: undefined })
-      const shown = Effect.all([b.inspect(), Stream.runCollect(b.service.list!(""))])
+      const shown = Effect.all([b.inspect(), Stream.runCollect(b.backend.list!(""))])
       const count = Effect.map(shown, ([holders, keys]) => [holders.length, keys.length])
       assert.deepStrictEqual(yield* count, [1, 1])
       assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
@@ -213,7 +215,7 @@ describe("expiry by observation, on an endpoint that is not Google's", () => {
       assert.deepStrictEqual(yield* count, [1, 1])
       yield* pass(1)
       assert.deepStrictEqual(yield* count, [0, 0])
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
     }))
 
   it.effect("a lease that is renewed never expires", () =>
@@ -221,7 +223,7 @@ describe("expiry by observation, on an endpoint that is not Google's", () => {
       const server = new GcsServer()
       const a = yield* open(server, { expiry: undefined })
       const b = yield* open(server, { expiry: undefined })
-      let { handle } = grantOf(yield* a.tryAcquire("a"))
+      let { handle } = yield* a.acquire("a")
       for (let round = 0; round < 6; round++) {
         assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
         yield* pass(9000)
@@ -243,7 +245,7 @@ describe("races between two operations", () => {
       let inserts = 0
       server.fault = ({ method, request }) =>
         method === "insert" && request.body.includes("\"owner\":\"c\"") && ++inserts === 2
-          ? { _tag: "Meanwhile", effect: Effect.map(b.tryAcquire("b"), grantOf) }
+          ? { _tag: "Meanwhile", effect: Effect.map(b.tryAcquire("b"), granted) }
           : undefined
       assert.strictEqual(holderOf(yield* c.tryAcquire("c")), "b")
       assert.strictEqual(inserts, 2)
@@ -269,7 +271,7 @@ describe("races between two operations", () => {
     Effect.gen(function*() {
       const { a, first, server } = yield* expired()
       const b = yield* open(server)
-      server.failNext("patch", { _tag: "Meanwhile", effect: Effect.map(b.tryAcquire("b"), grantOf) })
+      server.failNext("patch", { _tag: "Meanwhile", effect: Effect.map(b.tryAcquire("b"), granted) })
       assert.deepStrictEqual(yield* a.renew("a", first.handle), { _tag: "Lost", reason: "Taken" })
       assert.strictEqual(server.object.metageneration, "1")
     }))
@@ -294,7 +296,7 @@ describe("races between two operations", () => {
     Effect.gen(function*() {
       const { a, first, server } = yield* expired()
       const b = yield* open(server)
-      server.failNext("delete", { _tag: "Meanwhile", effect: Effect.map(b.tryAcquire("b"), grantOf) })
+      server.failNext("delete", { _tag: "Meanwhile", effect: Effect.map(b.tryAcquire("b"), granted) })
       assert.strictEqual(yield* a.release("a", first.handle), "NotHeld")
       assert.strictEqual((yield* b.inspect())[0]?.ownerId, "b")
     }))
@@ -304,10 +306,10 @@ describe("races between two operations", () => {
       const server = new GcsServer()
       const a = yield* open(server)
       const b = yield* open(server)
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       server.methods()
       server.failNext("get", { _tag: "Meanwhile", effect: a.release("a", handle) })
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
       assert.deepStrictEqual(server.methods(), ["insert", "get", "delete", "insert"])
     }))
 
@@ -316,11 +318,11 @@ describe("races between two operations", () => {
       const server = new GcsServer()
       const a = yield* open(server, { onRelease: "keep" })
       const b = yield* open(server, { onRelease: "keep" })
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       yield* a.release("a", handle)
       assert.deepStrictEqual(yield* a.renew("a", handle), { _tag: "Lost", reason: "Gone" })
       assert.deepStrictEqual(yield* b.inspect(), [])
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
     }))
 })
 
@@ -331,7 +333,7 @@ describe("fencing tokens", () => {
       const a = yield* open(server, { onRelease: "keep" })
       let last = 0n
       for (const generation of ["7000", "9", "8000", "1", "2"]) {
-        const grant = grantOf(yield* a.tryAcquire(generation))
+        const grant = yield* a.acquire(generation)
         // The service could have chosen this generation: it only promises that they differ.
         server.object.generation = generation
         const shownToken = Option.getOrThrow((yield* a.inspect())[0]!.fencingToken)
@@ -346,7 +348,7 @@ describe("fencing tokens", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       server.object.generation = "999999999999999999"
       yield* pass(hour)
       const next = yield* a.tryAcquire("b")
@@ -357,8 +359,8 @@ describe("fencing tokens", () => {
   it.effect("the fencing grade is conditional, and strict where objects are kept", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
-      assert.strictEqual((yield* open(server)).service.capabilities.fencing.grade, "conditional")
-      assert.strictEqual((yield* open(server, { onRelease: "keep" })).service.capabilities.fencing.grade, "strict")
+      assert.strictEqual((yield* open(server)).backend.capabilities.fencing.grade, "conditional")
+      assert.strictEqual((yield* open(server, { onRelease: "keep" })).backend.capabilities.fencing.grade, "strict")
     }))
 })
 
@@ -369,8 +371,8 @@ describe("a cooldown", () => {
         const server = new GcsServer()
         const a = yield* open(server, { onRelease })
         const b = yield* open(server, { onRelease })
-        const first = grantOf(yield* a.tryAcquire("a", { metadata: { job: "x" } }))
-        const close = a.release("a", first.handle, Duration.minutes(1))
+        const first = yield* a.acquire("a", { metadata: { job: "x" } })
+        const close = a.release("a", first.handle, { closedFor: Duration.minutes(1) })
         // A renewal is in flight when the cooldown starts.
         server.failNext("insert", { _tag: "Meanwhile", effect: a.renew("a", first.handle) })
         assert.strictEqual(yield* close, "Released")
@@ -390,8 +392,8 @@ describe("a cooldown", () => {
   it.effect("the backend has no cooldowns when leases expire by observation", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
-      assert.isTrue((yield* open(server)).service.capabilities.closes)
-      assert.isFalse((yield* open(server, { expiry: "observed" })).service.capabilities.closes)
+      assert.isTrue((yield* open(server)).backend.capabilities.closes)
+      assert.isFalse((yield* open(server, { expiry: "observed" })).backend.capabilities.closes)
     }))
 })
 
@@ -401,7 +403,7 @@ describe("an operator", () => {
       const server = new GcsServer()
       const a = yield* open(server)
       const b = yield* open(server)
-      const first = grantOf(yield* a.tryAcquire("a"))
+      const first = yield* a.acquire("a")
       yield* pass(4000)
       server.failNext("insert", { _tag: "Meanwhile", effect: a.renew("a", first.handle) })
       assert.strictEqual(yield* b.breakLock("a", false), "Draining")
@@ -423,13 +425,13 @@ describe("an operator", () => {
       const server = new GcsServer()
       const a = yield* open(server)
       const b = yield* open(server)
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       yield* pass(6000)
       assert.strictEqual(yield* b.breakLock("a", false), "Draining")
       yield* pass(ttl + grace - 6000 - 1)
       assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
       yield* pass(1001)
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
     }))
 
   it.effect("with expiry by observation, a drained lease lasts its ttl from the drain", () =>
@@ -437,7 +439,7 @@ describe("an operator", () => {
       const server = new GcsServer()
       const a = yield* open(server, { expiry: "observed" })
       const b = yield* open(server, { expiry: "observed" })
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       yield* pass(6000)
       // The server's clock may show any time.
       const { now } = server.settings
@@ -446,18 +448,18 @@ describe("an operator", () => {
       assert.strictEqual(server.object.metadata["ttl"], String(ttl))
       assert.strictEqual(holderOf(yield* b.tryAcquire("b")), "a")
       yield* pass(ttl + grace)
-      grantOf(yield* b.tryAcquire("b"))
+      yield* b.acquire("b")
     }))
 
   it.effect("break returns NotHeld for an expired lease, and if another owner id holds the lock by now", () =>
     Effect.gen(function*() {
       const { a, server } = yield* expired()
       assert.strictEqual(yield* a.breakLock("a", true), "NotHeld")
-      grantOf(yield* a.tryAcquire("b"))
+      yield* a.acquire("b")
       assert.strictEqual(yield* a.breakLock("a", true), "NotHeld")
       server.failNext("delete", {
         _tag: "Meanwhile",
-        effect: Effect.andThen(a.release("b"), Effect.map(a.tryAcquire("c"), grantOf))
+        effect: Effect.andThen(a.release("b"), Effect.map(a.tryAcquire("c"), granted))
       })
       assert.strictEqual(yield* a.breakLock("b", true), "NotHeld")
       assert.strictEqual((yield* a.inspect())[0]?.ownerId, "c")
@@ -470,12 +472,12 @@ describe("an operator", () => {
       const keys = Array.from({ length: 450 }, (_, index) => `key-${String(index).padStart(3, "0")}`)
       keys.push("é".repeat(200))
       yield* Effect.forEach(keys, (key) => a.tryAcquire(key, { key }), { concurrency: 50 })
-      const found = yield* Stream.runCollect(a.service.list!(""))
+      const found = yield* Stream.runCollect(a.backend.list!(""))
       assert.deepStrictEqual(found.map(({ key }) => key).sort(), keys.sort())
-      const some = yield* Stream.runCollect(a.service.list!("key-44"))
+      const some = yield* Stream.runCollect(a.backend.list!("key-44"))
       assert.lengthOf(some, 10)
       yield* pass(hour)
-      assert.deepStrictEqual(yield* Stream.runCollect(a.service.list!("")), [])
+      assert.deepStrictEqual(yield* Stream.runCollect(a.backend.list!("")), [])
     }))
 })
 
@@ -484,7 +486,7 @@ describe("other objects in the bucket", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
-      grantOf(yield* a.tryAcquire("a"))
+      yield* a.acquire("a")
       const lock = server.object
       const strays: ReadonlyArray<unknown> = [
         {},
@@ -498,7 +500,7 @@ describe("other objects in the bucket", () => {
       ]
       const body = JSON.stringify({ items: strays.flatMap((stray) => [stray, lock]) })
       server.fault = () => ({ _tag: "Answer", reply: { status: 200, headers: {}, body }, applied: false })
-      const keys = yield* Stream.runCollect(a.service.list!("k"))
+      const keys = yield* Stream.runCollect(a.backend.list!("k"))
       assert.isAtLeast(keys.length, strays.length)
       assert.deepStrictEqual(new Set(keys.map(({ key }) => key)), new Set(["k"]))
     }))
@@ -535,7 +537,7 @@ describe("a program", () => {
       const workers = Array.from({ length: 6 }, (_, index) =>
         Effect.sync(() => served.push(index)).pipe(
           Lock.guard("k"),
-          Effect.provideService(LockBackend, index % 2 === 0 ? first.service : second.service)
+          Effect.provideService(LockBackend, index % 2 === 0 ? first.backend : second.backend)
         ))
       const all = yield* Effect.forkChild(Effect.all(workers, { concurrency: "unbounded" }))
       for (let second = 0; second < 240 && all.pollUnsafe() === undefined; second++) yield* pass(1000)
@@ -551,10 +553,10 @@ describe("unusual requests", () => {
       const server = new GcsServer()
       const a = yield* open(server)
       const b = yield* open(server)
-      const first = grantOf(yield* a.tryAcquire("a"))
+      const first = yield* a.acquire("a")
       server.methods()
       server.failNext("patch", { _tag: "Meanwhile", effect: a.renew("a", first.handle) })
-      const longer = yield* a.renew("a", first.handle, 20_000)
+      const longer = yield* a.renew("a", first.handle, { ttl: 20_000 })
       assert(longer._tag === "Renewed")
       assert.deepStrictEqual(longer.grantedTtl, Duration.seconds(20))
       assert.deepStrictEqual(server.methods(), ["get", "patch", "patch", "get", "patch"])
@@ -566,7 +568,7 @@ describe("unusual requests", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const a = yield* open(server)
-      const { handle } = grantOf(yield* a.tryAcquire("a"))
+      const { handle } = yield* a.acquire("a")
       server.methods()
       for (const foreign of ["", "x", "1.2.3", handle.replace(/a$/, "b")]) {
         assert.deepStrictEqual(yield* a.renew("a", foreign), { _tag: "Lost", reason: "Taken" })
@@ -579,7 +581,7 @@ describe("unusual requests", () => {
   it.effect("an attempt after its owner id was released is refused without a request", () =>
     Effect.gen(function*() {
       const server = new GcsServer()
-      const { release, tryAcquire } = verbs((yield* open(server)).service)
+      const { release, tryAcquire } = operations((yield* open(server)).backend)
       yield* release("a")
       server.methods()
       assert.deepStrictEqual(yield* tryAcquire("a"), { _tag: "Held", holders: [], retryAfter: Option.none() })

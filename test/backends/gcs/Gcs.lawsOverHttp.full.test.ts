@@ -11,7 +11,7 @@ import * as Gcs from "../../../src/layers/Gcs.ts"
 import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
 import { testLaws } from "../../support/testLaws.ts"
-import { verbs } from "./gcsLocks.ts"
+import { operations } from "./gcsLocks.ts"
 
 type Service = LockBackend["Service"]
 
@@ -115,7 +115,7 @@ if (GCS_TEST_BUCKET !== undefined || GCS_TEST_ENDPOINT !== undefined) {
         const tryOnce = (ownerId: string) =>
           Gcs.make({ ...options, expiry: "observed", maxSkew: 0 }).pipe(
             Effect.flatMap(patient),
-            Effect.flatMap((service) => verbs(service).tryAcquire(ownerId)),
+            Effect.flatMap((service) => operations(service).tryAcquire(ownerId)),
             Effect.map(({ _tag }) => _tag),
             Effect.scoped
           )

@@ -6,8 +6,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Scope } from "effect"
 import type * as Gcs from "../../../src/layers/Gcs.ts"
+import { immediately } from "../../support/immediately.ts"
 import { GcsServer, problem } from "../../support/servers/GcsServer.ts"
-import { grantOf, open, pass, ttl } from "./gcsLocks.ts"
+import { open, pass, ttl } from "./gcsLocks.ts"
 
 const hour = 3_600_000
 const grace = 2000
@@ -37,7 +38,7 @@ const takenAfter = (server: GcsServer, pause: number, maxWait: number, options?:
 /** A lock whose holder's process has just died. */
 const orphaned = Effect.gen(function*() {
   const server = new GcsServer()
-  grantOf(yield* (yield* open(server, watched)).tryAcquire("dead"))
+  yield* (yield* open(server, watched)).acquire("dead")
   return server
 })
 
@@ -100,7 +101,7 @@ describe("a dead holder's lock and processes that try once each", () => {
       assert.deepStrictEqual([...server.data.objects.keys()].sort(), ["locks/n-/l-k", "locks/n-/s-k"])
       yield* pass(latest(0))
       const next = yield* open(server, watched)
-      const { handle } = grantOf(yield* next.tryAcquire("next"))
+      const { handle } = yield* next.acquire("next")
       yield* next.release("next", handle)
       yield* pass(1000)
       assert.strictEqual(server.data.objects.size, 0)
@@ -118,7 +119,7 @@ describe("a dead holder's lock and processes that try once each", () => {
             : { _tag: "Answer", reply: problem(403, "forbidden"), applied: false }
         }
         for (const ownerId of [`${kind}-1`, `${kind}-2`]) {
-          const looking = yield* Effect.forkChild(triesOnce(server, ownerId), { startImmediately: true })
+          const looking = yield* Effect.forkChild(triesOnce(server, ownerId), immediately)
           yield* pass("1 minute")
           assert.isFalse(yield* Fiber.join(looking), ownerId)
         }
@@ -127,7 +128,7 @@ describe("a dead holder's lock and processes that try once each", () => {
       const patient = yield* open(server, watched)
       assert.strictEqual((yield* patient.tryAcquire("patient"))._tag, "Held")
       yield* pass(ttl + grace)
-      grantOf(yield* patient.tryAcquire("patient"))
+      yield* patient.acquire("patient")
     }))
 })
 
@@ -154,7 +155,7 @@ describe("a renewed lock and processes that try once each", () => {
       let ahead = 0
       server.settings.now = () => now() + ahead
       const holder = yield* open(server, watched)
-      let { handle } = grantOf(yield* holder.tryAcquire("holder"))
+      let { handle } = yield* holder.acquire("holder")
       for (let round = 0; round < 5; round++) {
         ahead = 0
         yield* pass(500)
@@ -190,7 +191,7 @@ describe("a renewed lock and processes that try once each", () => {
           }
           const scope = yield* Scope.make()
           const holder = yield* Scope.provide(open(server, watched), scope)
-          let { handle } = grantOf(yield* holder.tryAcquire("holder"))
+          let { handle } = yield* holder.acquire("holder")
           for (; round < 20; round++) {
             for (let attempt = 0; attempt < 3; attempt++) {
               assert.isFalse(

@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Result, Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { holderOf } from "../../support/backends/operations.ts"
 import { logged } from "../../support/logged.ts"
 import {
   type Fault,
@@ -12,7 +13,7 @@ import {
   refusal,
   type Reply
 } from "../../support/servers/GcsServer.ts"
-import { grantOf, holderOf, open, pass, ttl } from "./gcsLocks.ts"
+import { open, pass, ttl } from "./gcsLocks.ts"
 
 const answerIf =
   (isAffected: (received: ReceivedRequest) => boolean, reply: Reply) =>
@@ -48,7 +49,7 @@ describe("a 412 that comes from a policy", () => {
       Effect.gen(function*() {
         const server = new GcsServer()
         const locks = yield* open(server)
-        const { handle } = grantOf(yield* locks.tryAcquire("a"))
+        const { handle } = yield* locks.acquire("a")
         server.fault = answerIf(isAffected, reply)
         for (const call of [locks.tryAcquire("b", { key: "free" }), locks.renew("a", handle)]) {
           const failure = yield* failureOf(call)
@@ -125,7 +126,7 @@ describe("a proxy's own 404", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const locks = yield* open(server)
-      const { handle } = grantOf(yield* locks.tryAcquire("a"))
+      const { handle } = yield* locks.acquire("a")
       server.fault = answerIf(always, { status: 404, headers: {}, body: "404 page not found" })
       for (const call of [locks.renew("a", handle), locks.release("a", handle), locks.inspect()]) {
         assert.match(yield* failureOf(call), /^Misconfigured.*check the endpoint/)
@@ -153,9 +154,9 @@ describe("a server that ignores conditions", () => {
     Effect.gen(function*() {
       const server = new GcsServer()
       const emulated = yield* open(server, { expiry: "serverDate" })
-      for (const key of ["a", "b", "c"]) grantOf(yield* emulated.tryAcquire(key, { key }))
+      for (const key of ["a", "b", "c"]) yield* emulated.acquire(key, { key })
       assert.deepStrictEqual(server.methods(), ["insert", "insert", "insert", "insert"])
-      grantOf(yield* (yield* open(server)).tryAcquire("d"))
+      yield* (yield* open(server)).acquire("d")
       assert.deepStrictEqual(server.methods(), ["insert"])
     }))
 
@@ -197,7 +198,7 @@ describe.each(["serverDate", "observed"] as const)("the lock of a holder that di
       yield* (yield* open(server)).tryAcquire("dead")
       yield* TestClock.adjust("2 hours")
       server.fault = fault
-      return (yield* open(server, { expiry })).service
+      return (yield* open(server, { expiry })).backend
     })
   const tryOnce = (backend: LockBackend["Service"]) =>
     Effect.void.pipe(

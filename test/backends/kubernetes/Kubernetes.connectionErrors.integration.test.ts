@@ -12,7 +12,7 @@ import type { Socket } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
-import { hashOnThisThread, tryAcquire } from "../../support/backends/kubernetesLocks.ts"
+import { hashOnThisThread, operations } from "../../support/backends/kubernetesLocks.ts"
 import { inEventLoopTime } from "../../support/eventLoopTime.ts"
 import { certificate } from "../../support/servers/certificate.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
@@ -147,7 +147,7 @@ describe.skipIf(!isInstalled("openssl"))("the layer's own client", () => {
         writeFileSync(path.join(directory, name), text)
       }
       const backend = yield* Kubernetes.makeInCluster({ directory, endpoint: url })
-      yield* Effect.flip(tryAcquire({ backend }, "owner", { budget: Duration.minutes(2) }))
+      yield* Effect.flip(operations(backend).tryAcquire("owner", { budget: Duration.minutes(2) }))
       assert.deepStrictEqual(spoken, ["http/1.1"])
     }))
 })

@@ -5,20 +5,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import { TestClock } from "effect/testing"
 import { closedBy } from "../../../src/LockBackend.ts"
-import {
-  breakLock,
-  edit,
-  fakeApi,
-  grant,
-  observations,
-  only,
-  processOn,
-  refused,
-  release,
-  renew,
-  tryAcquire,
-  ttl
-} from "../../support/backends/kubernetesLocks.ts"
+import { edit, fakeApi, observations, only, processOn, ttl } from "../../support/backends/kubernetesLocks.ts"
 import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 
 type Notes = Record<string, string | undefined>
@@ -89,7 +76,7 @@ describe("a holder of this release", () => {
     Effect.gen(function*() {
       const api = yield* begin
       const [one, two] = [yield* processOn(api), yield* processOn(api)]
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       const observed = Object.entries(versionByRelease).map(([commit, versionOf]) => ({
         commit,
         versionOf,
@@ -108,22 +95,22 @@ describe("a holder of this release", () => {
         }
       }
       for (const what of ["the first renewal", "the second renewal"]) {
-        assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
+        assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Renewed")
         isAlive(what)
       }
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       isAlive("a replay of its attempt")
-      yield* release(two, "stranger")
+      yield* two.release("stranger")
       isNothing("a note on a dead owner id")
-      assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
+      assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Renewed")
       isAlive("a renewal on top of somebody's note")
-      assert.strictEqual(yield* release(one, "owner", handle, false, Duration.seconds(20)), "Released")
+      assert.strictEqual(yield* one.release("owner", handle, { closedFor: Duration.seconds(20) }), "Released")
       assert.strictEqual(only(api).spec.holderIdentity, closedBy("owner"))
       isAlive("the start of a cooldown")
-      assert.strictEqual(yield* breakLock(two, closedBy("owner"), true), "Broken")
-      yield* grant(one, "next")
+      assert.strictEqual(yield* two.breakLock(closedBy("owner"), true), "Broken")
+      yield* one.acquire("next")
       isAlive("the next grant")
-      assert.strictEqual(yield* breakLock(two, "next", false), "Draining")
+      assert.strictEqual(yield* two.breakLock("next", false), "Draining")
       isNothing("a drain")
     }))
 
@@ -131,9 +118,9 @@ describe("a holder of this release", () => {
     Effect.gen(function*() {
       const api = yield* begin
       const one = yield* processOn(api)
-      const { handle } = yield* grant(one, "owner")
-      yield* renew(one, "owner", handle)
-      yield* release(one, "owner", handle)
+      const { handle } = yield* one.acquire("owner")
+      yield* one.renewalOutcome("owner", handle)
+      yield* one.release("owner", handle)
       assert.deepStrictEqual(Object.keys(notesOf(only(api))).sort(), ["effect-lock/key", "effect-lock/namespace"])
     }))
 })
@@ -145,20 +132,20 @@ describe("a holder of the first release", () => {
       Effect.gen(function*() {
         const api = yield* begin
         const one = yield* processOn(api)
-        const { handle } = yield* grant(one, "before")
-        if (before === "a free lock") yield* release(one, "before", handle)
-        else yield* renew(one, "before", handle)
+        const { handle } = yield* one.acquire("before")
+        if (before === "a free lock") yield* one.release("before", handle)
+        else yield* one.renewalOutcome("before", handle)
         first.take(api, "old")
         const watcher = yield* processOn(api)
         for (let round = 0; round < 8; round++) {
-          yield* refused(watcher, "other")
+          yield* watcher.expectRefusal("other")
           yield* TestClock.adjust("6 seconds")
-          yield* refused(yield* processOn(api), `look-${round}`)
+          yield* (yield* processOn(api)).expectRefusal(`look-${round}`)
           first.renew(api)
         }
-        yield* refused(watcher, "other")
+        yield* watcher.expectRefusal("other")
         yield* TestClock.adjust(ttl)
-        yield* grant(watcher, "other")
+        yield* watcher.acquire("other")
       }))
   }
 
@@ -167,11 +154,11 @@ describe("a holder of the first release", () => {
       for (const renewals of [0, 1, 7]) {
         const api = yield* begin
         const one = yield* processOn(api)
-        yield* release(one, "before", (yield* grant(one, "before")).handle)
+        yield* one.release("before", (yield* one.acquire("before")).handle)
         first.take(api, "old")
         for (let count = 0; count < renewals; count++) first.renew(api)
         yield* noteAs6233748(api, long)
-        yield* refused(yield* processOn(api), "look")
+        yield* (yield* processOn(api)).expectRefusal("look")
       }
     }))
 })
@@ -182,8 +169,8 @@ describe("the observation of a dead holder", () => {
       for (const leftover of [undefined, "a mark of the holder before, which 6233748 leaves there"]) {
         const api = yield* begin
         const one = yield* processOn(api)
-        const { handle } = yield* grant(one, "dead")
-        yield* renew(one, "dead", handle)
+        const { handle } = yield* one.acquire("dead")
+        yield* one.renewalOutcome("dead", handle)
         if (leftover !== undefined) {
           edit(api, ({ metadata }) => {
             metadata.annotations["effect-lock/renewals"] = "3f0c"
@@ -191,7 +178,7 @@ describe("the observation of a dead holder", () => {
         }
         yield* TestClock.adjust("5 seconds")
         yield* noteAs6233748(api, long)
-        yield* grant(yield* processOn(api), "next")
+        yield* (yield* processOn(api)).acquire("next")
       }
     }))
 
@@ -199,10 +186,10 @@ describe("the observation of a dead holder", () => {
     Effect.gen(function*() {
       const api = yield* begin
       const one = yield* processOn(api)
-      const { handle } = yield* grant(one, "dead")
-      yield* renew(one, "dead", handle)
+      const { handle } = yield* one.acquire("dead")
+      yield* one.renewalOutcome("dead", handle)
       yield* TestClock.adjust("5 seconds")
-      assert.strictEqual((yield* tryAcquire(yield* processOn(api), "look"))._tag, "Held")
+      assert.strictEqual((yield* (yield* processOn(api)).tryAcquire("look"))._tag, "Held")
       assert.deepStrictEqual(
         observations(api).map((observation) => notesOf(observation)["effect-lock/seen"]),
         [versionByRelease["6233748"](only(api))]

@@ -24,7 +24,7 @@ import * as path from "node:path"
 import { rootCertificates } from "node:tls"
 import { inspect as inspectValue } from "node:util"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
-import { grant, inspect, refused, release, renew, tryAcquire } from "../../support/backends/kubernetesLocks.ts"
+import { operations } from "../../support/backends/kubernetesLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { hasKubeApiserver, kubeApiserver } from "../../support/servers/KubeApiserver.ts"
@@ -120,13 +120,13 @@ describe("over sockets", () => {
         const [name, client] of [["undici", NodeHttpClient.layerUndici], ["fetch", FetchHttpClient.layer]] as const
       ) {
         const backend = yield* makeWith(client, options)
-        yield* grant({ backend }, `owner-${name}`)
-        yield* refused({ backend }, `waiter-${name}`, { willWait: true })
+        yield* operations(backend).acquire(`owner-${name}`)
+        yield* operations(backend).expectRefusal(`waiter-${name}`, { willWait: true })
         const wakeUp = yield* Effect.forkChild(backend.awaitTurn!({ key: "k", ownerId: `waiter-${name}` }), immediately)
         yield* until("a watch", () => server.api.watches === 1)
         yield* Fiber.interrupt(wakeUp)
         yield* until("the end of the watch", () => server.api.watches === 0)
-        yield* release({ backend }, `owner-${name}`)
+        yield* operations(backend).release(`owner-${name}`)
       }
     }))
 
@@ -149,11 +149,11 @@ describe("over sockets", () => {
       }))
       assert.strictEqual(error.reason._tag, "TimedOut")
       yield* proxy.refuse
-      assert.strictEqual((yield* Effect.flip(tryAcquire({ backend }, "owner"))).reason._tag, "Unreachable")
+      assert.strictEqual((yield* Effect.flip(operations(backend).tryAcquire("owner"))).reason._tag, "Unreachable")
       yield* proxy.heal
       yield* proxy.listen
-      yield* release({ backend }, "owner")
-      yield* grant({ backend }, "next")
+      yield* operations(backend).release("owner")
+      yield* operations(backend).acquire("next")
     }))
 
   it.live("a holder's lease survives connections that are reset", () =>
@@ -188,13 +188,13 @@ describe("in a cluster", () => {
       writeFileSync(path.join(directory, "token"), "pod-token\n")
       writeFileSync(path.join(directory, "namespace"), "prod\n")
       const backend = yield* Kubernetes.makeInCluster({ directory, endpoint: server.url })
-      const { handle } = yield* grant({ backend }, "owner")
+      const { handle } = yield* operations(backend).acquire("owner")
       assert.strictEqual(server.api.leases[0]?.metadata.namespace, "prod")
       // The kubelet has rotated the token.
       writeFileSync(path.join(directory, "token"), "next-token\n")
       server.api.tokens = new Map([["next-token", all]])
-      assert.strictEqual(yield* renew({ backend }, "owner", handle), "Renewed")
-      assert.strictEqual(yield* release({ backend }, "owner", handle), "Released")
+      assert.strictEqual(yield* operations(backend).renewalOutcome("owner", handle), "Renewed")
+      assert.strictEqual(yield* operations(backend).release("owner", handle), "Released")
     }))
 
   it.live("outside a cluster, layerInCluster fails with Misconfigured and names the alternative", () =>
@@ -263,12 +263,12 @@ describe("with a kubeconfig", () => {
         ] as const
       ) {
         const backend = yield* Kubernetes.makeKubeconfig({ path: file, ...options })
-        yield* grant({ backend }, `owner in ${namespace}`)
+        yield* operations(backend).acquire(`owner in ${namespace}`)
         assert.isTrue(server.api.leases.some((lease) => lease.metadata.namespace === namespace), namespace)
       }
       const wrong = kubeconfig(yield* folder, server.url, { token: "t-2" })
       const backend = yield* Kubernetes.makeKubeconfig({ path: wrong })
-      assert.strictEqual((yield* Effect.flip(inspect({ backend }))).reason._tag, "Unauthorized")
+      assert.strictEqual((yield* Effect.flip(operations(backend).inspect())).reason._tag, "Unauthorized")
     }))
 
   it.live("the layer runs the kubeconfig's exec plugin to get a token", () =>
@@ -286,7 +286,7 @@ describe("with a kubeconfig", () => {
         interactiveMode: "Never"
       }
       const backend = yield* Kubernetes.makeKubeconfig({ path: kubeconfig(yield* folder, server.url, { exec }) })
-      yield* grant({ backend }, "owner")
+      yield* operations(backend).acquire("owner")
     }))
 
   it.live("an unusable kubeconfig causes Misconfigured or Unauthorized, without showing secrets", () =>
@@ -358,7 +358,7 @@ if (hasKubeApiserver) {
         yield* holds(yield* Kubernetes.makeInCluster({ directory, endpoint: url }))
         writeFileSync(path.join(directory, "ca.crt"), rootCertificates[0] ?? "")
         const backend = yield* Kubernetes.makeInCluster({ directory, endpoint: url })
-        assert.strictEqual((yield* Effect.flip(inspect({ backend }))).reason._tag, "Unreachable")
+        assert.strictEqual((yield* Effect.flip(operations(backend).inspect())).reason._tag, "Unreachable")
       }))
 
     it.live("layerKubeconfig connects", () =>

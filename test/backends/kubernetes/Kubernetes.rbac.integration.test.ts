@@ -1,22 +1,14 @@
 /** The Role of the documentation, and what else decides who may lock where, on a real API server. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Stream } from "effect"
-import type { LockBackend } from "effect-lock"
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as https from "node:https"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { locationOf } from "../../../src/backends/kubernetes/leaseNames.ts"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
-import {
-  breakLock,
-  grant,
-  inspect,
-  patiently,
-  refused,
-  release,
-  renew
-} from "../../support/backends/kubernetesLocks.ts"
+import { patiently } from "../../support/backends/kubernetesLocks.ts"
+import { type Operations } from "../../support/backends/operations.ts"
 import { startKubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -62,26 +54,20 @@ const pod = (namespace: string, role: string) =>
     for (const [name, text] of Object.entries({ "ca.crt": ca, token: status.token, namespace })) {
       writeFileSync(path.join(directory, name), text)
     }
-    return Effect.map(Kubernetes.makeInCluster({ directory, endpoint: url }), (backend) => ({
-      backend: patiently(backend)
-    }))
+    return Effect.map(Kubernetes.makeInCluster({ directory, endpoint: url }), patiently)
   })
 
-interface Process {
-  readonly backend: LockBackend["Service"]
-}
-
 /** Every operation but `list`, which can't be limited to names either. */
-const everything = ([one, two]: readonly [Process, Process]) =>
+const everything = ([one, two]: readonly [Operations, Operations]) =>
   Effect.gen(function*() {
-    const { handle } = yield* grant(one, "a")
-    assert.strictEqual(yield* renew(one, "a", handle), "Renewed")
-    yield* refused(two, "b")
-    assert.deepStrictEqual((yield* inspect(two)).map(({ ownerId }) => ownerId), ["a"])
+    const { handle } = yield* one.acquire("a")
+    assert.strictEqual(yield* one.renewalOutcome("a", handle), "Renewed")
+    yield* two.expectRefusal("b")
+    assert.deepStrictEqual((yield* two.inspect()).map(({ ownerId }) => ownerId), ["a"])
     const wakeUp = two.backend.awaitTurn!({ key: "k", ownerId: "b" })
-    yield* Effect.all([wakeUp, release(one, "a", handle)], { concurrency: "unbounded" })
-    yield* grant(two, "b")
-    assert.strictEqual(yield* breakLock(one, "b", true), "Broken")
+    yield* Effect.all([wakeUp, one.release("a", handle)], { concurrency: "unbounded" })
+    yield* two.acquire("b")
+    assert.strictEqual(yield* one.breakLock("b", true), "Broken")
   })
 
 describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the documented Role", () => {
@@ -90,7 +76,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
       const make = yield* pod("production", role)
       const [one, two] = [yield* make, yield* make] as const
       yield* everything([one, two])
-      yield* grant(one, "c")
+      yield* one.acquire("c")
       assert.lengthOf(yield* Stream.runCollect(two.backend.list!("")), 1)
     }))
 
@@ -99,7 +85,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
       assert.match(page, /`resourceNames`.*`NAME`, and `NAME\.seen`.*Allow `create` in a separate rule without names/)
       const { name } = yield* locationOf("", "k")
       const named = role.replace(/^ +verbs:/m, `    resourceNames: [${name}, ${name}.seen]\n$&`)
-      const { reason } = yield* Effect.flip(grant(yield* yield* pod("named", named), "a"))
+      const { reason } = yield* Effect.flip((yield* yield* pod("named", named)).acquire("a"))
       assert.strictEqual(reason._tag, "Unauthorized")
       assert.match(reason.detail, /not allowed to create/)
       const rule = role.slice(role.indexOf("  - apiGroups")).replace(/verbs: .*/, "verbs: [create]")
@@ -111,7 +97,7 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
     Effect.gen(function*() {
       const one = yield* yield* pod("leaving", role)
       yield* send("DELETE", "/api/v1/namespaces/leaving")
-      const { reason } = yield* Effect.flip(grant(one, "a"))
+      const { reason } = yield* Effect.flip(one.acquire("a"))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.match(reason.detail, /"leaving" is being deleted/)
     }))

@@ -2,14 +2,14 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Stream } from "effect"
 import { TestClock } from "effect/testing"
-import { grant, only, put, refused, release, twoProcesses } from "../../support/backends/kubernetesLocks.ts"
+import { only, put, twoProcesses } from "../../support/backends/kubernetesLocks.ts"
 
 describe("large Leases", () => {
   it.effect("list returns every lock, however long their annotations are", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       const keys = Array.from({ length: 20 }, (_, index) => `k${String(index).padStart(2, "0")}`)
-      for (const key of keys) yield* grant(one, key, { key })
+      for (const key of keys) yield* one.acquire(key, { key })
       for (const lease of api.leases) {
         lease.metadata.annotations["example.com/note"] = "\"".repeat(120_000)
         put(api, lease)
@@ -24,11 +24,11 @@ describe("large Leases", () => {
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       const notes = () => Object.keys(JSON.parse(only(api).metadata.annotations["effect-lock/dead"]))
-      for (let index = 0; index < 100; index++) yield* release(one, `owner-${index}`)
+      for (let index = 0; index < 100; index++) yield* one.release(`owner-${index}`)
       assert.lengthOf(notes(), 64)
-      yield* refused(two, "owner-99")
+      yield* two.expectRefusal("owner-99")
       yield* TestClock.adjust("3 minutes")
-      yield* release(one, "last")
+      yield* one.release("last")
       assert.deepStrictEqual(notes(), ["last"])
     }))
 })

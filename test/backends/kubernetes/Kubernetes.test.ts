@@ -18,27 +18,20 @@ import { TestClock } from "effect/testing"
 import { hostname } from "node:os"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import {
-  breakLock,
   budget,
   edit,
   endpoint,
   fakeApi,
-  grant,
-  granted,
   hashOnThisThread,
-  inspect,
   only,
+  operations,
   processOn,
   put,
-  refused,
-  release,
   remove,
-  renew,
-  tokenOf,
-  tryAcquire,
   ttl,
   twoProcesses
 } from "../../support/backends/kubernetesLocks.ts"
+import { granted, tokenOf } from "../../support/backends/operations.ts"
 import { immediately } from "../../support/immediately.ts"
 import { makeClient } from "../../support/servers/kubernetesClient.ts"
 import { until } from "../../support/until.ts"
@@ -66,7 +59,7 @@ describe("a lease object", () => {
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
       yield* TestClock.setTime(1_800_000_000_123)
-      const { handle } = yield* grant(one, "owner-1", { ttl: Duration.millis(10_001), metadata: { job: "invoices" } })
+      const { handle } = yield* one.acquire("owner-1", { ttl: Duration.millis(10_001), metadata: { job: "invoices" } })
       const held = only(api)
       assert.match(held.metadata.name, /^k-[0-9a-f]{20}$/)
       const { acquireTime, holderIdentity, leaseDurationSeconds, leaseTransitions, renewTime } = held.spec
@@ -81,11 +74,11 @@ describe("a lease object", () => {
       assert.strictEqual(held.metadata.annotations["effect-lock/metadata"], "{\"job\":\"invoices\"}")
 
       yield* TestClock.adjust("2 seconds")
-      assert.strictEqual(yield* renew(one, "owner-1", handle), "Renewed")
+      assert.strictEqual(yield* one.renewalOutcome("owner-1", handle), "Renewed")
       assert.strictEqual(only(api).spec.acquireTime, acquireTime)
       assert.strictEqual(only(api).spec.renewTime, "2027-01-15T08:00:02.123000Z")
 
-      assert.strictEqual(yield* release(one, "owner-1", handle), "Released")
+      assert.strictEqual(yield* one.release("owner-1", handle), "Released")
       const free = only(api)
       assert.strictEqual(free.metadata.uid, held.metadata.uid)
       assert.notProperty(free.spec, "holderIdentity")
@@ -93,22 +86,22 @@ describe("a lease object", () => {
       assert.strictEqual(free.spec.leaseTransitions, 1)
       assert.sameMembers(Object.keys(free.metadata.annotations), ["effect-lock/key", "effect-lock/namespace"])
 
-      yield* grant(one, "owner-2")
+      yield* one.acquire("owner-2")
       assert.strictEqual(only(api).spec.leaseTransitions, 2)
     }))
 
   it.effect("the layer keeps the labels, annotations and fields that others add to the Lease", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       edit(api, (lease) => {
         lease.metadata.labels["team"] = "billing"
         lease.metadata.annotations["example.com/note"] = "kept"
         lease.spec["strategy"] = "OldestEmulationVersion"
       })
-      assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
-      yield* release(one, "owner", handle)
-      yield* grant(one, "next")
+      assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Renewed")
+      yield* one.release("owner", handle)
+      yield* one.acquire("next")
       assert.strictEqual(only(api).metadata.labels["team"], "billing")
       assert.strictEqual(only(api).metadata.annotations["example.com/note"], "kept")
       assert.strictEqual(only(api).spec["strategy"], "OldestEmulationVersion")
@@ -132,7 +125,7 @@ describe("a lease object", () => {
         "x".repeat(511) + "2"
       ]
         .filter((key) => key !== "")
-      for (const key of keys) yield* grant(one, `owner of ${key}`, { key })
+      for (const key of keys) yield* one.acquire(`owner of ${key}`, { key })
       const names = api.leases.map((lease) => lease.metadata.name)
       assert.strictEqual(new Set(names).size, keys.length)
       for (const name of names) assert.match(name, /^[a-z0-9][a-z0-9-]{0,61}[a-z0-9]$/)
@@ -142,14 +135,14 @@ describe("a lease object", () => {
   it.effect("a Lease of another key causes Protocol in every operation, and is not changed", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* release(one, "owner", handle)
+      const { handle } = yield* one.acquire("owner")
+      yield* one.release("owner", handle)
       edit(api, (lease) => {
         lease.metadata.annotations["effect-lock/key"] = "another"
       })
       const before = only(api).metadata.resourceVersion
       for (
-        const verb of [tryAcquire(two, "taker"), release(two, "taker"), breakLock(two, "owner", true), inspect(two)]
+        const verb of [two.tryAcquire("taker"), two.release("taker"), two.breakLock("owner", true), two.inspect()]
       ) {
         const reason = yield* failure<unknown>(verb)
         assert.strictEqual(reason._tag, "Protocol")
@@ -164,14 +157,14 @@ describe("kubectl get leases", () => {
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
       for (const shown of ["node-7_owner", "owner"]) {
-        const { handle } = yield* grant(one, "owner", { metadata: { host: "node-7", pid: "1" } })
+        const { handle } = yield* one.acquire("owner", { metadata: { host: "node-7", pid: "1" } })
         assert.strictEqual(only(api).spec.holderIdentity, "node-7_owner")
-        assert.strictEqual((yield* inspect(two))[0]?.ownerId, "owner")
-        assert.strictEqual((yield* refused(two, "other")).holders[0]?.ownerId, "owner")
-        assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
-        yield* grant(one, "owner")
-        assert.strictEqual(yield* breakLock(two, shown, true), "Broken")
-        assert.strictEqual(yield* renew(one, "owner", handle), "Lost Gone")
+        assert.strictEqual((yield* two.inspect())[0]?.ownerId, "owner")
+        assert.strictEqual((yield* two.expectRefusal("other")).holders[0]?.ownerId, "owner")
+        assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Renewed")
+        yield* one.acquire("owner")
+        assert.strictEqual(yield* two.breakLock(shown, true), "Broken")
+        assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Gone")
       }
     }))
 
@@ -193,19 +186,19 @@ describe("kubectl get leases", () => {
     Effect.gen(function*() {
       for (const host of [{}, { host: "node-7" }]) {
         const { api, one } = yield* twoProcesses
-        const { handle } = yield* grant(one, "owner", { metadata: host })
+        const { handle } = yield* one.acquire("owner", { metadata: host })
         edit(api, (lease) => {
           lease.metadata.annotations = {}
         })
-        assert.strictEqual(yield* renew(one, "owner", handle), "Lost Gone")
+        assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Gone")
       }
       const { api, one } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       edit(api, (lease) => {
         lease.metadata.annotations = { "effect-lock/key": "another" }
         lease.spec = { holderIdentity: "somebody" }
       })
-      const reason = yield* failure(renew(one, "owner", handle))
+      const reason = yield* failure(one.renewalOutcome("owner", handle))
       assert.strictEqual(reason._tag, "Protocol")
       assert.match(reason.detail, /"another"/)
     }))
@@ -215,42 +208,42 @@ describe("a cluster that is restored from a backup", () => {
   it.effect("a process detects the restore before a fencing token repeats", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* release(one, "first", (yield* grant(one, "first")).handle)
+      yield* one.release("first", (yield* one.acquire("first")).handle)
       const restore = api.backup()
       const tokens: Array<bigint> = []
       for (const owner of ["second", "third"]) {
-        const granted = yield* grant(one, owner)
+        const granted = yield* one.acquire(owner)
         tokens.push(tokenOf(granted))
-        yield* release(one, owner, granted.handle)
+        yield* one.release(owner, granted.handle)
       }
       restore()
-      const reason = yield* failure(tryAcquire(one, "fourth"))
+      const reason = yield* failure(one.tryAcquire("fourth"))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.match(reason.detail, /restored from a backup/)
       // The core releases an attempt whose outcome is unknown.
-      assert.strictEqual(yield* release(one, "fourth"), "Released")
+      assert.strictEqual(yield* one.release("fourth"), "Released")
       // A new process can't detect the restore. Once the versions pass the highest known one, attempts succeed again.
       for (let index = 0; index < 3; index++) {
-        yield* release(two, `other-${index}`, (yield* grant(two, `other-${index}`)).handle)
+        yield* two.release(`other-${index}`, (yield* two.acquire(`other-${index}`)).handle)
       }
-      assert.isTrue(tokenOf(yield* grant(one, "fifth")) > tokens.at(-1)!)
+      assert.isTrue(tokenOf(yield* one.acquire("fifth")) > tokens.at(-1)!)
     }))
 
   for (const next of ["renewal", "release"]) {
     it.effect(`the new holder keeps the lock, although the forgotten holder's ${next} has the same version`, () =>
       Effect.gen(function*() {
         const { api, one, two } = yield* twoProcesses
-        yield* release(one, "first", (yield* grant(one, "first")).handle)
+        yield* one.release("first", (yield* one.acquire("first")).handle)
         const restore = api.backup()
-        const { handle } = yield* grant(one, "forgotten")
+        const { handle } = yield* one.acquire("forgotten")
         one.fault = () => ({ when: "before", drop: true })
-        yield* failure(renew(one, "forgotten", handle))
+        yield* failure(one.renewalOutcome("forgotten", handle))
         one.fault = () => undefined
         restore()
-        const second = yield* grant(two, "second")
-        if (next === "renewal") assert.strictEqual(yield* renew(one, "forgotten", handle), "Lost Taken")
-        else assert.strictEqual(yield* release(one, "forgotten", handle), "NotHeld")
-        assert.strictEqual(yield* renew(two, "second", second.handle), "Renewed")
+        const second = yield* two.acquire("second")
+        if (next === "renewal") assert.strictEqual(yield* one.renewalOutcome("forgotten", handle), "Taken")
+        else assert.strictEqual(yield* one.release("forgotten", handle), "NotHeld")
+        assert.strictEqual(yield* two.renewalOutcome("second", second.handle), "Renewed")
       }))
   }
 })
@@ -262,7 +255,7 @@ describe("a list", () => {
   it.effect("list omits objects that are not locks", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
-      for (const key of ["a", "m", "z"]) yield* grant(one, key, { key })
+      for (const key of ["a", "m", "z"]) yield* one.acquire(key, { key })
       const stray = api.leases[1]
       stray.metadata.annotations = { "effect-lock/key": "elsewhere" }
       stray.spec = {}
@@ -284,35 +277,35 @@ describe("requests", () => {
   it.effect("each operation sends only the expected requests", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
-      let { handle } = yield* grant(one, "owner")
+      let { handle } = yield* one.acquire("owner")
       assert.deepStrictEqual(one.methods(), ["GET", "POST"], "the first acquisition of a key")
-      yield* renew(one, "owner", handle)
+      yield* one.renewalOutcome("owner", handle)
       assert.deepStrictEqual(one.methods(), ["PUT"], "a renewal")
-      yield* refused(two, "other")
+      yield* two.expectRefusal("other")
       assert.deepStrictEqual(two.methods(), ["GET"], "a refusal")
-      yield* inspect(two)
+      yield* two.inspect()
       assert.deepStrictEqual(two.methods(), ["GET"], "inspect")
-      yield* renew(two, "owner", handle)
+      yield* two.renewalOutcome("owner", handle)
       assert.deepStrictEqual(two.methods(), ["GET", "PUT"], "a renewal by another instance")
-      yield* renew(one, "owner", handle)
+      yield* one.renewalOutcome("owner", handle)
       assert.deepStrictEqual(one.methods(), ["PUT", "GET", "PUT"], "a renewal after somebody else wrote")
-      yield* release(one, "owner", handle)
+      yield* one.release("owner", handle)
       assert.deepStrictEqual(one.methods(), ["PUT"], "a release")
-      handle = (yield* grant(one, "next")).handle
+      handle = (yield* one.acquire("next")).handle
       assert.deepStrictEqual(one.methods(), ["GET", "PUT"], "an acquisition")
-      yield* breakLock(two, "next", false)
+      yield* two.breakLock("next", false)
       assert.deepStrictEqual(two.methods(), ["GET", "PUT"], "a break")
     }))
 
   it.effect("every update names the uid and resourceVersion that were read, and no request deletes", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* renew(one, "owner", handle)
-      yield* grant(one, "owner")
-      yield* breakLock(two, "owner", false)
-      yield* release(two, "other", undefined, true)
-      yield* release(one, "owner", undefined, true)
+      const { handle } = yield* one.acquire("owner")
+      yield* one.renewalOutcome("owner", handle)
+      yield* one.acquire("owner")
+      yield* two.breakLock("owner", false)
+      yield* two.release("other")
+      yield* one.release("owner")
       const sent = [...one.sent, ...two.sent].filter(({ method }) => method !== "GET")
       assert.sameMembers([...new Set(sent.map(({ method }) => method))], ["POST", "PUT"])
       for (const { body, method } of sent) {
@@ -327,51 +320,51 @@ describe("a grant", () => {
   it.effect("a lease is lost when its object is deleted, and a renewal does not create it again", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       remove(api)
-      assert.strictEqual(yield* renew(one, "owner", handle), "Lost Gone")
+      assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Gone")
       assert.lengthOf(api.leases, 0)
-      const next = yield* grant(two, "next")
-      assert.strictEqual(yield* renew(one, "owner", handle), "Lost Taken")
-      assert.strictEqual(yield* release(one, "owner", handle), "NotHeld")
-      assert.strictEqual(yield* renew(two, "next", next.handle), "Renewed")
+      const next = yield* two.acquire("next")
+      assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Taken")
+      assert.strictEqual(yield* one.release("owner", handle), "NotHeld")
+      assert.strictEqual(yield* two.renewalOutcome("next", next.handle), "Renewed")
     }))
 
   it.effect("the handle of a deleted object does not work on the new one, although the owner id is the same", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
-      const old = yield* grant(one, "owner")
+      const old = yield* one.acquire("owner")
       remove(api)
-      const anew = yield* grant(one, "owner")
+      const anew = yield* one.acquire("owner")
       assert.isTrue(tokenOf(anew) > tokenOf(old))
-      assert.strictEqual(yield* renew(one, "owner", old.handle), "Lost Gone")
-      assert.strictEqual(yield* release(one, "owner", old.handle), "NotHeld")
-      assert.strictEqual(yield* renew(one, "owner", anew.handle), "Renewed")
+      assert.strictEqual(yield* one.renewalOutcome("owner", old.handle), "Gone")
+      assert.strictEqual(yield* one.release("owner", old.handle), "NotHeld")
+      assert.strictEqual(yield* one.renewalOutcome("owner", anew.handle), "Renewed")
     }))
 
   it.effect("a renewal never shortens the duration that was granted", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner", { ttl: Duration.minutes(1) })
+      const { handle } = yield* one.acquire("owner", { ttl: Duration.minutes(1) })
       const reply = yield* one.backend.renew({ key: "k", ownerId: "owner", ttl, handle, budget })
       assert(reply._tag === "Renewed")
       // The holder trusts only the ttl that it asked for, although the lease lasts longer.
       assert.deepStrictEqual(reply.grantedTtl, ttl)
-      assert.deepStrictEqual((yield* grant(one, "owner")).grantedTtl, ttl)
+      assert.deepStrictEqual((yield* one.acquire("owner")).grantedTtl, ttl)
       assert.strictEqual(only(api).spec.leaseDurationSeconds, 60)
     }))
 
   it.effect("a grant keeps its fencing token across renewals, replays and the edits of others", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const first = yield* grant(one, "owner")
-      const shown = Effect.map(inspect(two), ([holder]) => Option.getOrThrow(holder!.fencingToken))
+      const first = yield* one.acquire("owner")
+      const shown = Effect.map(two.inspect(), ([holder]) => Option.getOrThrow(holder!.fencingToken))
       assert.strictEqual(yield* shown, tokenOf(first))
-      yield* release(two, "somebody", undefined, true)
+      yield* two.release("somebody")
       assert.strictEqual(yield* shown, tokenOf(first))
-      yield* renew(one, "owner", first.handle)
+      yield* one.renewalOutcome("owner", first.handle)
       assert.strictEqual(yield* shown, tokenOf(first))
-      assert.strictEqual(tokenOf(yield* grant(two, "owner")), tokenOf(first))
+      assert.strictEqual(tokenOf(yield* two.acquire("owner")), tokenOf(first))
       assert.isTrue(BigInt(only(api).metadata.resourceVersion) * 1024n > tokenOf(first))
     }))
 
@@ -384,10 +377,10 @@ describe("a grant", () => {
         between = false
         return { when: "before", delay: "1 second" }
       }
-      const late = yield* Effect.forkChild(tryAcquire(one, "late"), immediately)
+      const late = yield* Effect.forkChild(one.tryAcquire("late"), immediately)
       yield* Effect.yieldNow
       yield* until("the POST is delayed", () => !between)
-      yield* grant(two, "first")
+      yield* two.acquire("first")
       const reply = yield* driven(late)
       assert(reply._tag === "Held")
       assert.strictEqual(reply.holders[0]?.ownerId, "first")
@@ -400,23 +393,23 @@ describe("a cooldown", () => {
       const api = yield* fakeApi()
       const process = processOn(api, { expiry: "serverDate", maxSkew: 0 })
       const [one, two] = [yield* process, yield* process]
-      const first = yield* grant(one, "an_owner", { metadata: { host: "node-7" }, ttl: Duration.minutes(5) })
-      const close = release(one, "an_owner", first.handle, false, Duration.minutes(1))
+      const first = yield* one.acquire("an_owner", { metadata: { host: "node-7" }, ttl: Duration.minutes(5) })
+      const close = one.release("an_owner", first.handle, { closedFor: Duration.minutes(1) })
       one.fault = ({ method }) => method === "PUT" ? { when: "after", delay: "20 seconds" } : undefined
       yield* driven(Effect.flip(close))
       one.fault = () => undefined
       const closed = only(api).metadata.resourceVersion
       assert.strictEqual(yield* close, "Released")
-      assert.strictEqual(yield* renew(one, "an_owner", first.handle), "Lost Taken")
-      assert.strictEqual(yield* release(one, "an_owner", first.handle), "NotHeld")
+      assert.strictEqual(yield* one.renewalOutcome("an_owner", first.handle), "Taken")
+      assert.strictEqual(yield* one.release("an_owner", first.handle), "NotHeld")
       assert.strictEqual(only(api).metadata.resourceVersion, closed)
       assert.strictEqual(only(api).spec.holderIdentity, "node-7_closed:an_owner")
-      const [holder] = yield* inspect(two)
+      const [holder] = yield* two.inspect()
       assert.deepInclude(holder, { ownerId: "closed:an_owner", fencingToken: first.fencingToken })
       yield* TestClock.adjust("50 seconds")
-      yield* refused(two, "next")
+      yield* two.expectRefusal("next")
       yield* TestClock.adjust("13 seconds")
-      assert.isTrue(tokenOf(yield* grant(two, "next")) > tokenOf(first))
+      assert.isTrue(tokenOf(yield* two.acquire("next")) > tokenOf(first))
     }))
 
   it.effect("the backend has no cooldowns when leases expire by observation", () =>
@@ -432,48 +425,48 @@ describe("a late write", () => {
     it.effect(`the server refuses the late write of an abandoned attempt on a ${exists ? "free" : "missing"} object`, () =>
       Effect.gen(function*() {
         const { api, one, two } = yield* twoProcesses
-        if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
+        if (exists) yield* one.release("before", (yield* one.acquire("before")).handle)
         one.fault = ({ method }) => method === "GET" ? undefined : { when: "before", delay: "20 seconds" }
-        const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
+        const attempt = yield* Effect.forkChild(one.tryAcquire("owner"), immediately)
         yield* until("the owner id is sent", () => one.sent.some(({ body }) => body.includes("\"owner\"")))
         yield* Fiber.interrupt(attempt)
         one.fault = () => undefined
-        assert.strictEqual(yield* release(one, "owner"), "NotHeld")
+        assert.strictEqual(yield* one.release("owner"), "NotHeld")
         const version = only(api).metadata.resourceVersion
         yield* TestClock.adjust("20 seconds")
         assert.match(api.log.at(-1) ?? "", /^(create|update)/, "the late write came")
         assert.strictEqual(only(api).metadata.resourceVersion, version, "the late write was taken")
-        yield* grant(two, "next")
+        yield* two.acquire("next")
       }))
   }
 
   it.effect("the server refuses an abandoned takeover's late write, and the dead holder's lease is not prolonged", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* grant(two, "dead")
-      yield* refused(one, "owner")
+      yield* two.acquire("dead")
+      yield* one.expectRefusal("owner")
       yield* TestClock.adjust(ttl)
       one.fault = ({ method }) => method === "GET" ? undefined : { when: "before", delay: "5 seconds" }
-      const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
+      const attempt = yield* Effect.forkChild(one.tryAcquire("owner"), immediately)
       yield* until("the owner id is sent", () => one.sent.some(({ body }) => body.includes("\"owner\"")))
       yield* Fiber.interrupt(attempt)
       one.fault = () => undefined
-      assert.strictEqual(yield* release(one, "owner"), "NotHeld")
+      assert.strictEqual(yield* one.release("owner"), "NotHeld")
       yield* TestClock.adjust("5 seconds")
       assert.strictEqual(only(api).spec.holderIdentity, "dead")
-      yield* grant(one, "next")
+      yield* one.acquire("next")
     }))
 
   it.effect("the server refuses a renewal that arrives after its release", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       one.fault = () => ({ when: "before", delay: "2 seconds" })
-      const renewal = yield* Effect.forkChild(renew(one, "owner", handle), immediately)
+      const renewal = yield* Effect.forkChild(one.renewalOutcome("owner", handle), immediately)
       yield* until("three requests", () => one.sent.length >= 3)
       yield* Fiber.interrupt(renewal)
       one.fault = () => undefined
-      assert.strictEqual(yield* release(one, "owner", handle), "Released")
+      assert.strictEqual(yield* one.release("owner", handle), "Released")
       yield* TestClock.adjust("2 seconds")
       assert.notProperty(only(api).spec, "holderIdentity")
     }))
@@ -482,12 +475,12 @@ describe("a late write", () => {
     it.effect(`an attempt that was released meanwhile sends no write to a ${exists ? "free" : "missing"} object`, () =>
       Effect.gen(function*() {
         const { api, one } = yield* twoProcesses
-        if (exists) yield* release(one, "before", (yield* grant(one, "before")).handle)
+        if (exists) yield* one.release("before", (yield* one.acquire("before")).handle)
         one.fault = () => ({ when: "after", delay: "1 second" })
-        const attempt = yield* Effect.forkChild(tryAcquire(one, "owner"), immediately)
+        const attempt = yield* Effect.forkChild(one.tryAcquire("owner"), immediately)
         yield* until("a read", () => api.log.at(-1)?.startsWith("get") === true)
         one.fault = () => undefined
-        assert.strictEqual(yield* release(one, "owner", undefined, false), "NotHeld")
+        assert.strictEqual(yield* one.release("owner", undefined, { unanswered: false }), "NotHeld")
         const writes = api.log.filter((line) => !line.startsWith("get")).length
         assert.strictEqual((yield* driven(attempt))._tag, "Held")
         assert.strictEqual(api.log.filter((line) => !line.startsWith("get")).length, writes)
@@ -499,24 +492,24 @@ describe("expiry", () => {
   it.effect("the ttl counts from a process's first observation of the last renewal, on its own clock", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       yield* TestClock.adjust("4 seconds")
-      assert.deepStrictEqual((yield* refused(two, "other")).retryAfter, Option.some(ttl))
+      assert.deepStrictEqual((yield* two.expectRefusal("other")).retryAfter, Option.some(ttl))
       yield* TestClock.adjust("4 seconds")
-      assert.deepStrictEqual((yield* refused(two, "other")).retryAfter, Option.some(Duration.seconds(6)))
-      yield* renew(one, "owner", handle)
+      assert.deepStrictEqual((yield* two.expectRefusal("other")).retryAfter, Option.some(Duration.seconds(6)))
+      yield* one.renewalOutcome("owner", handle)
       yield* TestClock.adjust("8 seconds")
-      assert.deepStrictEqual((yield* refused(two, "other")).retryAfter, Option.some(ttl))
+      assert.deepStrictEqual((yield* two.expectRefusal("other")).retryAfter, Option.some(ttl))
       yield* TestClock.adjust("9999 millis")
-      yield* refused(two, "other")
+      yield* two.expectRefusal("other")
       yield* TestClock.adjust("1 millis")
-      yield* grant(two, "other")
+      yield* two.acquire("other")
     }))
 
   it.effect("a lease does not expire early if only the wall clock or only the monotonic clock jumps forward", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       const real = yield* Clock.Clock
       const skewed = (wall: number, monotonic: number): Clock.Clock => ({
         currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + wall,
@@ -528,25 +521,25 @@ describe("expiry", () => {
         sleep: (duration) => real.sleep(duration)
       })
       const by = (clock: Clock.Clock) => Effect.provideService(Clock.Clock, clock)
-      yield* by(skewed(0, 0))(refused(two, "other"))
-      yield* by(skewed(3_600_000, 0))(refused(two, "other"))
-      yield* by(skewed(0, 3_600_000))(refused(two, "other"))
-      yield* by(skewed(10_000, 10_000))(grant(two, "other"))
+      yield* by(skewed(0, 0))(two.expectRefusal("other"))
+      yield* by(skewed(3_600_000, 0))(two.expectRefusal("other"))
+      yield* by(skewed(0, 3_600_000))(two.expectRefusal("other"))
+      yield* by(skewed(10_000, 10_000))(two.acquire("other"))
     }))
 
   it.effect("a holder's clock that is years off neither prolongs nor shortens its lease", () =>
     Effect.gen(function*() {
       for (const renewTime of ["2099-01-01T00:00:00.000000Z", "2001-01-01T00:00:00.000000Z"]) {
         const { api, one, two } = yield* twoProcesses
-        yield* grant(one, "owner")
+        yield* one.acquire("owner")
         edit(api, (lease) => {
           lease.spec.renewTime = renewTime
         })
-        yield* refused(two, "other")
+        yield* two.expectRefusal("other")
         yield* TestClock.adjust("9 seconds")
-        yield* refused(two, "other")
+        yield* two.expectRefusal("other")
         yield* TestClock.adjust("1 second")
-        yield* grant(two, "other")
+        yield* two.acquire("other")
       }
     }))
 
@@ -555,16 +548,16 @@ describe("expiry", () => {
       const api = yield* fakeApi()
       const one = yield* processOn(api)
       yield* TestClock.setTime(1_800_000_000_999)
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       yield* TestClock.adjust("5 seconds")
-      yield* renew(one, "owner", handle)
+      yield* one.renewalOutcome("owner", handle)
       const options = { expiry: "serverDate", maxSkew: "5 seconds" } as const
       yield* TestClock.adjust("9999 millis")
       // The server that answers is ahead of the one that gave the holder its time.
-      yield* refused(Object.assign(yield* processOn(api, options), { ahead: 5000 }), "ahead")
+      yield* Object.assign(yield* processOn(api, options), { ahead: 5000 }).expectRefusal("ahead")
       yield* TestClock.adjust("8 seconds")
-      yield* refused(yield* processOn(api), "another")
-      yield* grant(yield* processOn(api, options), "other")
+      yield* (yield* processOn(api)).expectRefusal("another")
+      yield* (yield* processOn(api, options)).acquire("other")
     }))
 
   it.effect("expiry by the server's date does not end the lease of a holder that was paused before its write", () =>
@@ -574,7 +567,7 @@ describe("expiry", () => {
         let stoodStill = 0
         const api = yield* fakeApi({ now: () => clock.currentTimeMillisUnsafe() + stoodStill })
         const one = yield* processOn(api)
-        yield* release(one, "before", (yield* grant(one, "before")).handle)
+        yield* one.release("before", (yield* one.acquire("before")).handle)
         const stand = () => {
           one.fault = ({ method }) => {
             if (method === "PUT" && stoodStill === 0) stoodStill = 40_000
@@ -582,25 +575,25 @@ describe("expiry", () => {
           }
         }
         if (writes === "an acquisition") stand()
-        const { handle } = yield* grant(one, "owner")
+        const { handle } = yield* one.acquire("owner")
         stand()
-        yield* renew(one, "owner", handle)
-        yield* refused(yield* processOn(api, { expiry: "serverDate", maxSkew: 0 }), "other")
+        yield* one.renewalOutcome("owner", handle)
+        yield* (yield* processOn(api, { expiry: "serverDate", maxSkew: 0 })).expectRefusal("other")
       }
     }))
 
   it.effect("a drain or another caller's tombstone does not delay the expiry", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* refused(two, "other")
+      const { handle } = yield* one.acquire("owner")
+      yield* two.expectRefusal("other")
       yield* TestClock.adjust("5 seconds")
-      assert.strictEqual(yield* breakLock(two, "owner", false), "Draining")
-      yield* release(two, "somebody", undefined, true)
-      assert.strictEqual(yield* renew(one, "owner", handle), "Lost Gone")
-      yield* refused(one, "owner")
+      assert.strictEqual(yield* two.breakLock("owner", false), "Draining")
+      yield* two.release("somebody")
+      assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Gone")
+      yield* one.expectRefusal("owner")
       yield* TestClock.adjust("5 seconds")
-      yield* grant(two, "other")
+      yield* two.acquire("other")
     }))
 })
 
@@ -621,23 +614,23 @@ describe("leases of other software", () => {
   it.effect("a foreign lease is held until it was observed for its duration", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const ours = yield* grant(one, "owner")
+      const ours = yield* one.acquire("owner")
       edit(api, clientGo("pod-7"))
-      const { holders } = yield* refused(two, "other")
+      const { holders } = yield* two.expectRefusal("other")
       assert.strictEqual(holders[0]?.ownerId, "pod-7")
       assert.deepStrictEqual(holders[0]?.fencingToken, Option.none())
       assert.deepStrictEqual(holders[0]?.metadata, { leaseTransitions: "2" })
-      assert.strictEqual(yield* renew(one, "owner", ours.handle), "Lost Taken")
+      assert.strictEqual(yield* one.renewalOutcome("owner", ours.handle), "Taken")
       yield* TestClock.adjust("14 seconds")
       edit(api, (lease) => {
         lease.spec.renewTime = "2026-11-02T03:04:19.678901Z"
       })
       yield* TestClock.adjust("10 seconds")
-      yield* refused(two, "other")
+      yield* two.expectRefusal("other")
       yield* TestClock.adjust("14 seconds")
-      yield* refused(two, "other")
+      yield* two.expectRefusal("other")
       yield* TestClock.adjust("1 second")
-      const taken = yield* grant(two, "other")
+      const taken = yield* two.acquire("other")
       assert.isTrue(tokenOf(taken) > tokenOf(ours))
       assert.strictEqual(only(api).spec.leaseTransitions, 3)
     }))
@@ -645,48 +638,48 @@ describe("leases of other software", () => {
   it.effect("a foreign lease never expires by the server's date", () =>
     Effect.gen(function*() {
       const { api, one } = yield* twoProcesses
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       edit(api, clientGo("pod-7"))
       yield* TestClock.adjust("1 hour")
-      yield* refused(yield* processOn(api, { expiry: "serverDate" }), "other")
-      assert.strictEqual((yield* inspect(one))[0]?.ownerId, "pod-7")
+      yield* (yield* processOn(api, { expiry: "serverDate" })).expectRefusal("other")
+      assert.strictEqual((yield* one.inspect())[0]?.ownerId, "pod-7")
     }))
 
   it.effect("a foreign lease is free with an empty holder, and never expires without a duration", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* release(one, "owner", (yield* grant(one, "owner")).handle)
+      yield* one.release("owner", (yield* one.acquire("owner")).handle)
       edit(api, (lease) => {
         clientGo("pod-7")(lease)
         delete lease.spec.leaseDurationSeconds
       })
-      assert.deepStrictEqual((yield* refused(two, "other")).retryAfter, Option.none())
+      assert.deepStrictEqual((yield* two.expectRefusal("other")).retryAfter, Option.none())
       yield* TestClock.adjust("10 hours")
-      yield* refused(two, "other")
+      yield* two.expectRefusal("other")
       edit(api, clientGo("", 1))
-      yield* grant(two, "other")
+      yield* two.acquire("other")
     }))
 
   it.effect("a foreign lease can be broken with now, but not drained", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* release(one, "owner", (yield* grant(one, "owner")).handle)
+      yield* one.release("owner", (yield* one.acquire("owner")).handle)
       edit(api, clientGo("pod-7"))
-      assert.strictEqual((yield* failure(breakLock(two, "pod-7", false)))._tag, "Misconfigured")
-      assert.strictEqual(yield* breakLock(two, "pod-8", true), "NotHeld")
-      assert.strictEqual(yield* breakLock(two, "pod-7", true), "Broken")
-      yield* grant(two, "other")
+      assert.strictEqual((yield* failure(two.breakLock("pod-7", false)))._tag, "Misconfigured")
+      assert.strictEqual(yield* two.breakLock("pod-8", true), "NotHeld")
+      assert.strictEqual(yield* two.breakLock("pod-7", true), "Broken")
+      yield* two.acquire("other")
     }))
 
   it.effect("a lease that client-go took over counts as foreign, although our annotations are still on it", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* breakLock(two, "owner", false)
+      const { handle } = yield* one.acquire("owner")
+      yield* two.breakLock("owner", false)
       edit(api, clientGo("pod-7"))
-      assert.strictEqual(yield* release(one, "owner", handle), "NotHeld")
+      assert.strictEqual(yield* one.release("owner", handle), "NotHeld")
       assert.strictEqual(only(api).spec.holderIdentity, "pod-7")
-      assert.deepStrictEqual((yield* refused(two, "other")).holders[0]?.metadata, { leaseTransitions: "2" })
+      assert.deepStrictEqual((yield* two.expectRefusal("other")).holders[0]?.metadata, { leaseTransitions: "2" })
     }))
 })
 
@@ -695,7 +688,7 @@ describe("refusals of the API server", () => {
     Effect.gen(function*() {
       const { one } = yield* twoProcesses
       one.fault = () => ({ when: "before", status, ...(retryAfter === undefined ? {} : { retryAfter }) })
-      return yield* failure(tryAcquire(one, "owner"))
+      return yield* failure(one.tryAcquire("owner"))
     })
 
   it.effect("each HTTP status becomes the matching reason", () =>
@@ -716,10 +709,10 @@ describe("refusals of the API server", () => {
       // An admission webhook chooses the status and the reason of its denial.
       for (const [status, reason] of [[409, "Conflict"], [409, ""], [404, "NotFound"]] as const) {
         const { one, two } = yield* twoProcesses
-        yield* release(one, "earlier", (yield* grant(one, "earlier")).handle)
+        yield* one.release("earlier", (yield* one.acquire("earlier")).handle)
         const denial = { reason, message: `admission webhook "freeze.example.com" denied the request` }
         two.fault = ({ method }) => method === "PUT" ? { when: "before", status, fields: denial } : undefined
-        const { _tag, detail } = yield* failure(tryAcquire(two, "owner"))
+        const { _tag, detail } = yield* failure(two.tryAcquire("owner"))
         assert.strictEqual(_tag, "Throttled")
         assert.match(detail, /admission webhook/)
       }
@@ -728,24 +721,24 @@ describe("refusals of the API server", () => {
   it.effect("a caller that loses every race to other holders is refused", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* release(one, "earlier", (yield* grant(one, "earlier")).handle)
+      yield* one.release("earlier", (yield* one.acquire("earlier")).handle)
       two.fault = ({ method }) => {
         if (method === "PUT") edit(api, (lease) => lease.spec.leaseTransitions++)
         return undefined
       }
-      yield* refused(two, "owner")
+      yield* two.expectRefusal("owner")
     }))
 
   it.effect("a 404 that is not about the Lease does not count as a missing Lease", () =>
     Effect.gen(function*() {
       const { one } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       const fields = { reason: "NotFound", message: "the server could not find the requested resource" }
       one.fault = () => ({ when: "before", status: 404, fields })
-      assert.strictEqual((yield* failure(inspect(one)))._tag, "Misconfigured")
-      assert.strictEqual((yield* failure(breakLock(one, "owner", true)))._tag, "Misconfigured")
-      assert.strictEqual((yield* failure(renew(one, "owner", handle)))._tag, "Misconfigured")
-      assert.strictEqual((yield* failure(release(one, "owner", handle)))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(one.inspect()))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(one.breakLock("owner", true)))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(one.renewalOutcome("owner", handle)))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(one.release("owner", handle)))._tag, "Misconfigured")
     }))
 
   it.effect("a single temporary refusal does not fail a caller that does not wait", () =>
@@ -769,10 +762,10 @@ describe("refusals of the API server", () => {
       for (const method of ["GET", "PUT"]) {
         for (const status of [...none, 408, 500, 503, 504]) {
           const { one } = yield* twoProcesses
-          const { handle } = yield* grant(one, "before")
-          yield* release(one, "before", handle)
+          const { handle } = yield* one.acquire("before")
+          yield* one.release("before", handle)
           one.fault = (request) => request.method === method ? { when: "after", status } : undefined
-          const { outcome } = yield* Effect.flip(tryAcquire(one, "owner"))
+          const { outcome } = yield* Effect.flip(one.tryAcquire("owner"))
           // No real server applies a write and then answers 401. This tests only how the status is interpreted.
           assert.strictEqual(
             outcome,
@@ -782,14 +775,14 @@ describe("refusals of the API server", () => {
         }
       }
       const { api, one } = yield* twoProcesses
-      yield* release(one, "before", (yield* grant(one, "before")).handle)
+      yield* one.release("before", (yield* one.acquire("before")).handle)
       // The write may have been applied, and then refused when a proxy sent it again.
       let writes = 0
       one.fault = ({ method }) => {
         if (method === "PUT" && writes++ === 0) edit(api, ({ metadata }) => void (metadata.annotations["x"] = "y"))
         return method === "GET" && writes > 0 ? { when: "before", drop: true } : undefined
       }
-      assert.strictEqual((yield* Effect.flip(tryAcquire(one, "owner"))).outcome, "unknown")
+      assert.strictEqual((yield* Effect.flip(one.tryAcquire("owner"))).outcome, "unknown")
     }))
 
   it.effect("the layer works with an HttpClient that fails on error statuses", () =>
@@ -800,13 +793,13 @@ describe("refusals of the API server", () => {
         const backend = yield* Kubernetes.make({ endpoint, kubernetesNamespace: "default" }).pipe(
           Effect.provideService(HttpClient.HttpClient, client)
         )
-        return { backend }
+        return operations(backend)
       })
       const [one, two] = [yield* make, yield* make]
-      const { handle } = yield* grant(one, "owner")
-      yield* refused(two, "other")
-      yield* release(one, "owner", handle)
-      yield* grant(two, "other")
+      const { handle } = yield* one.acquire("owner")
+      yield* two.expectRefusal("other")
+      yield* one.release("owner", handle)
+      yield* two.acquire("other")
     }))
 
   it.effect("the error for a 403 names the verb, the resource and the namespace", () =>
@@ -816,9 +809,9 @@ describe("refusals of the API server", () => {
         const api = yield* fakeApi({ tokens: new Map([["t", verbs.filter((verb) => verb !== missing)]]) })
         const one = yield* processOn(api, { token: Redacted.make("t") })
         const everything = Effect.gen(function*() {
-          const { handle } = yield* grant(one, "owner")
-          yield* renew(one, "owner", handle)
-          yield* refused(one, "other", { willWait: true })
+          const { handle } = yield* one.acquire("owner")
+          yield* one.renewalOutcome("owner", handle)
+          yield* one.expectRefusal("other", { willWait: true })
           yield* Effect.timeoutOption(one.backend.awaitTurn!({ key: "k", ownerId: "other" }), "1 second")
         })
         const listing = Stream.runDrain(one.backend.list!(""))
@@ -835,7 +828,7 @@ describe("refusals of the API server", () => {
     Effect.gen(function*() {
       const api = yield* fakeApi()
       const one = yield* processOn(api, { kubernetesNamespace: "typo" })
-      const reason = yield* failure(tryAcquire(one, "owner"))
+      const reason = yield* failure(one.tryAcquire("owner"))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.match(reason.detail, /namespaces "typo" not found/)
     }))
@@ -844,7 +837,7 @@ describe("refusals of the API server", () => {
     Effect.gen(function*() {
       const api = yield* fakeApi()
       const one = yield* processOn(api, { endpoint: `${endpoint}/elsewhere` })
-      assert.strictEqual((yield* failure(tryAcquire(one, "owner")))._tag, "Misconfigured")
+      assert.strictEqual((yield* failure(one.tryAcquire("owner")))._tag, "Misconfigured")
     }))
 })
 
@@ -862,19 +855,19 @@ describe("the token", () => {
       })
       const one = yield* processOn(api, { token: read })
       assert.strictEqual(reads, 0)
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       yield* TestClock.adjust("59 seconds")
-      yield* renew(one, "owner", handle)
+      yield* one.renewalOutcome("owner", handle)
       assert.strictEqual(reads, 1)
       yield* TestClock.adjust("1 second")
-      yield* renew(one, "owner", handle)
+      yield* one.renewalOutcome("owner", handle)
       assert.strictEqual(reads, 2)
       token = "second"
       api.tokens = new Map([["second", all]])
-      assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
+      assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Renewed")
       assert.strictEqual(reads, 3)
       api.tokens = new Map()
-      assert.include(yield* failure(renew(one, "owner", handle)), { _tag: "Unauthorized", isRetryable: true })
+      assert.include(yield* failure(one.renewalOutcome("owner", handle)), { _tag: "Unauthorized", isRetryable: true })
     }))
 
   it.effect("the last token stays in use if it can't be read again, and no token at all is an outage", () =>
@@ -883,25 +876,25 @@ describe("the token", () => {
       let works = true
       const read = Effect.suspend(() => works ? Effect.succeed(Redacted.make("t")) : Effect.fail("no file"))
       const one = yield* processOn(api, { token: read })
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       works = false
       yield* TestClock.adjust("61 seconds")
-      assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
-      assert.strictEqual((yield* failure(tryAcquire(yield* processOn(api, { token: read }), "x")))._tag, "Unreachable")
+      assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Renewed")
+      assert.strictEqual((yield* failure((yield* processOn(api, { token: read })).tryAcquire("x")))._tag, "Unreachable")
     }))
 
   it.effect("a fixed token that is refused causes Unauthorized after one request", () =>
     Effect.gen(function*() {
       const api = yield* fakeApi({ tokens: new Map() })
       const one = yield* processOn(api, { token: Redacted.make("wrong") })
-      assert.strictEqual((yield* failure(tryAcquire(one, "owner")))._tag, "Unauthorized")
+      assert.strictEqual((yield* failure(one.tryAcquire("owner")))._tag, "Unauthorized")
       assert.deepStrictEqual(one.methods(), ["GET"])
     }))
 
   it.effect("a token that is not a valid header causes Misconfigured, and is not shown", () =>
     Effect.gen(function*() {
       const one = yield* processOn(yield* fakeApi(), { token: Redacted.make("two\nlines") })
-      const reason = yield* failure(tryAcquire(one, "owner"))
+      const reason = yield* failure(one.tryAcquire("owner"))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.notInclude(JSON.stringify(reason), "lines")
       assert.lengthOf(one.sent, 0)
@@ -918,10 +911,10 @@ describe("a token's source", () => {
       const read = Effect.suspend(() => ++reads === 1 ? Effect.succeed(Redacted.make("t")) : Effect.never)
       yield* Effect.scoped(Effect.gen(function*() {
         const one = yield* processOn(yield* known(), { token: Effect.uninterruptible(read) })
-        const { handle } = yield* grant(one, "owner")
+        const { handle } = yield* one.acquire("owner")
         for (let minute = 0; minute < 5; minute++) {
           yield* TestClock.adjust("1 minute")
-          assert.strictEqual(yield* renew(one, "owner", handle), "Renewed")
+          assert.strictEqual(yield* one.renewalOutcome("owner", handle), "Renewed")
         }
       }))
       assert.isAbove(reads, 1)
@@ -930,7 +923,7 @@ describe("a token's source", () => {
   it.effect("a source that hangs from the start causes TimedOut, and nothing is sent", () =>
     Effect.gen(function*() {
       const one = yield* processOn(yield* known(), { token: Effect.never })
-      const error = yield* driven(Effect.flip(tryAcquire(one, "owner")))
+      const error = yield* driven(Effect.flip(one.tryAcquire("owner")))
       assert.strictEqual(error.reason._tag, "TimedOut")
       assert.match(error.reason.detail, /token/)
       assert.strictEqual(error.outcome, "none")
@@ -946,7 +939,7 @@ describe("a token's source", () => {
       })
       const one = yield* processOn(yield* known(), { token: read })
       const keys = Array.from({ length: 50 }, (_, index) => `k${index}`)
-      yield* driven(Effect.forEach(keys, (key) => grant(one, key, { key, budget: Duration.hours(1) }), {
+      yield* driven(Effect.forEach(keys, (key) => one.acquire(key, { key, budget: Duration.hours(1) }), {
         concurrency: "unbounded"
       }))
       assert.strictEqual(reads, 1)
@@ -955,14 +948,14 @@ describe("a token's source", () => {
   it.effect("after a 401 the layer sends the request once more before it fails", () =>
     Effect.gen(function*() {
       const one = yield* processOn(yield* known(), { token: Effect.succeed(Redacted.make("t")) })
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       // As from an API server whose token webhook does not answer.
       let refusals = 0
       one.fault = () => refusals++ === 0 ? { when: "before", status: 401 } : undefined
-      yield* refused(one, "waiter", { willWait: true })
+      yield* one.expectRefusal("waiter", { willWait: true })
       one.fault = () => ({ when: "before", status: 401 })
       one.methods()
-      assert.include(yield* failure(tryAcquire(one, "waiter")), { _tag: "Unauthorized", isRetryable: true })
+      assert.include(yield* failure(one.tryAcquire("waiter")), { _tag: "Unauthorized", isRetryable: true })
       assert.lengthOf(one.sent, 2)
     }))
 
@@ -970,7 +963,7 @@ describe("a token's source", () => {
     Effect.gen(function*() {
       for (const given of ["plain", 5, Redacted.make(5), null]) {
         const token = Effect.succeed(given) as Effect.Effect<never>
-        const reason = yield* failure(tryAcquire(yield* processOn(yield* known(), { token }), "owner"))
+        const reason = yield* failure((yield* processOn(yield* known(), { token })).tryAcquire("owner"))
         assert.strictEqual(reason._tag, "Misconfigured")
         assert.notInclude(reason.detail, "plain")
       }
@@ -1060,12 +1053,12 @@ describe("inspect", () => {
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
       yield* TestClock.setTime(1_800_000_000_000)
-      granted(yield* tryAcquire(one, "owner", { metadata: { job: "x" } }))
-      const [holder] = yield* inspect(two)
+      granted(yield* one.tryAcquire("owner", { metadata: { job: "x" } }))
+      const [holder] = yield* two.inspect()
       assert.strictEqual(holder?.ownerId, "owner")
       assert.deepStrictEqual(holder?.metadata, { job: "x" })
       assert.strictEqual(Option.getOrThrow(holder!.since).epochMilliseconds, 1_800_000_000_000)
       yield* TestClock.adjust(Duration.sum(ttl, Duration.seconds(2)))
-      assert.lengthOf(yield* inspect(two), 0)
+      assert.lengthOf(yield* two.inspect(), 0)
     }))
 })

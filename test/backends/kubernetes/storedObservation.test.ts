@@ -6,18 +6,9 @@ import { Clock, Duration, Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import * as Observations from "../../../src/backends/support/expiry/observations.ts"
 import type * as Kubernetes from "../../../src/layers/Kubernetes.ts"
-import {
-  edit,
-  fakeApi,
-  grant,
-  observations,
-  processOn,
-  refused,
-  renew,
-  tokenOf,
-  tryAcquire,
-  ttl
-} from "../../support/backends/kubernetesLocks.ts"
+import { edit, fakeApi, observations, processOn, ttl } from "../../support/backends/kubernetesLocks.ts"
+import { tokenOf } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 import type { FakeClient } from "../../support/servers/kubernetesClient.ts"
 import { sized } from "../../support/size.ts"
@@ -36,7 +27,7 @@ let attempts = 0
 /** Whether a fresh process gets the lock. */
 const tryOnce = (api: FakeApi, processOptions?: ProcessOptions) =>
   Effect.gen(function*() {
-    const reply = yield* tryAcquire(yield* fresh(api, processOptions), `look-${attempts++}`)
+    const reply = yield* (yield* fresh(api, processOptions)).tryAcquire(`look-${attempts++}`)
     return reply._tag
   })
 
@@ -44,7 +35,7 @@ const tryOnce = (api: FakeApi, processOptions?: ProcessOptions) =>
 const crashed = Effect.gen(function*() {
   yield* TestClock.setTime(1_800_000_000_000)
   const api = yield* fakeApi()
-  const token = tokenOf(yield* grant(yield* processOn(api), "dead"))
+  const token = tokenOf(yield* (yield* processOn(api)).acquire("dead"))
   yield* TestClock.adjust("5 seconds")
   return { api, token }
 })
@@ -62,7 +53,7 @@ describe("processes that try once after a crash", () => {
         assert.strictEqual(yield* tryOnce(api), "Held", `${second} s after the first look`)
       }
       yield* TestClock.adjust("1 second")
-      const next = yield* grant(yield* processOn(api), "next")
+      const next = yield* (yield* processOn(api)).acquire("next")
       assert.isTrue(tokenOf(next) > token)
       yield* TestClock.adjust(0)
       assert.lengthOf(observations(api), 0, "the next holder removes the observation")
@@ -78,10 +69,10 @@ describe("processes that try once after a crash", () => {
         const one = yield* processOn(api)
         for (let index = 0; index <= Observations.capacity; index++) {
           const key = `held-${index}`
-          yield* grant(holder, key, { key })
-          yield* refused(one, `look-${key}`, { key })
+          yield* holder.acquire(key, { key })
+          yield* one.expectRefusal(`look-${key}`, { key })
         }
-        yield* grant(one, "next")
+        yield* one.acquire("next")
       }))
   }
 
@@ -122,14 +113,14 @@ describe("processes that try once after a crash", () => {
         const process = yield* fresh(api, {
           fault: (request) => isObservationRequest(request) || request.method === "POST" ? fault : undefined
         })
-        const first = yield* Effect.forkChild(refused(process, "other"), { startImmediately: true })
+        const first = yield* Effect.forkChild(process.expectRefusal("other"), immediately)
         yield* until("a read of the observation", () => process.sent.some(isObservationRequest))
         // Of the 3 seconds that the call has.
         yield* TestClock.adjust("1 second")
         yield* until("a refusal, whatever becomes of the observation", () => first.pollUnsafe() !== undefined)
         yield* Fiber.join(first)
         yield* TestClock.adjust("9 seconds")
-        yield* grant(process, "other")
+        yield* process.acquire("other")
       }
     }))
 
@@ -159,13 +150,13 @@ describe("a holder that is alive", () => {
       yield* TestClock.setTime(1_800_000_000_000)
       const api = yield* fakeApi()
       const holder = yield* processOn(api)
-      const { handle } = yield* grant(holder, "owner")
+      const { handle } = yield* holder.acquire("owner")
       for (let round = 0; round < 12; round++) {
         yield* TestClock.adjust("3 seconds")
         const process = yield* processOn(api)
-        yield* refused(process, `other-${round}`)
+        yield* process.expectRefusal(`other-${round}`)
         assert.deepStrictEqual(process.methods(), ["GET"])
-        assert.strictEqual(yield* renew(holder, "owner", handle), "Renewed")
+        assert.strictEqual(yield* holder.renewalOutcome("owner", handle), "Renewed")
       }
     }))
 
@@ -174,13 +165,13 @@ describe("a holder that is alive", () => {
       yield* TestClock.setTime(1_800_000_000_000)
       const api = yield* fakeApi()
       const holder = yield* processOn(api)
-      const { handle } = yield* grant(holder, "owner")
+      const { handle } = yield* holder.acquire("owner")
       for (let round = 0; round < 8; round++) {
         for (let second = 0; second < 9; second++) {
           yield* TestClock.adjust("1 second")
           assert.strictEqual(yield* tryOnce(api, { maxSkew: 0 }), "Held")
         }
-        assert.strictEqual(yield* renew(holder, "owner", handle), "Renewed")
+        assert.strictEqual(yield* holder.renewalOutcome("owner", handle), "Renewed")
         assert.lengthOf(observations(api), 1)
       }
     }))
@@ -190,7 +181,7 @@ describe("a holder that is alive", () => {
       yield* TestClock.setTime(1_800_000_000_000)
       const api = yield* fakeApi()
       const holder = yield* processOn(api)
-      const { handle } = yield* grant(holder, "owner")
+      const { handle } = yield* holder.acquire("owner")
       const watcher = yield* processOn(api)
       for (let round = 0; round < 8; round++) {
         edit(api, ({ metadata: { annotations } }) => {
@@ -198,8 +189,8 @@ describe("a holder that is alive", () => {
             annotations[`effect-lock/${name}`] = ["NaN", "1e999", "-1"][round % 3]
           }
         })
-        assert.strictEqual(yield* renew(holder, "owner", handle), "Renewed")
-        yield* refused(watcher, "other")
+        assert.strictEqual(yield* holder.renewalOutcome("owner", handle), "Renewed")
+        yield* watcher.expectRefusal("other")
         yield* TestClock.adjust("4 seconds")
       }
     }))
@@ -255,7 +246,7 @@ describe("API servers' clocks", () => {
     const step = { by: 0 }
     const api = yield* fakeApi({ now: () => clock.currentTimeMillisUnsafe() + step.by })
     const holder = yield* processOn(api)
-    const first = yield* grant(holder, "owner")
+    const first = yield* holder.acquire("owner")
     yield* TestClock.adjust("5 seconds")
     yield* tryOnce(api)
     return { api, holder, first, step }
@@ -279,8 +270,8 @@ describe("API servers' clocks", () => {
       step.by = 10_000
       assert.strictEqual(yield* tryOnce(api), "Held")
       step.by = 3_600_000
-      const next = yield* grant(yield* processOn(api), "next")
+      const next = yield* (yield* processOn(api)).acquire("next")
       assert.isTrue(tokenOf(next) > tokenOf(first))
-      assert.strictEqual(yield* renew(holder, "owner", first.handle), "Lost Taken")
+      assert.strictEqual(yield* holder.renewalOutcome("owner", first.handle), "Taken")
     }))
 })

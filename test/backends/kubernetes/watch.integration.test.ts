@@ -5,7 +5,7 @@ import { Context, Deferred, Effect, Fiber, Layer, Redacted, Stream } from "effec
 import { HttpClient, HttpClientResponse } from "effect/http"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import { base64, sendToEtcd } from "../../support/backends/etcdLocks.ts"
-import { grant, patiently, refused, release } from "../../support/backends/kubernetesLocks.ts"
+import { patiently } from "../../support/backends/kubernetesLocks.ts"
 import { startKubeApiserver, trusting } from "../../support/servers/KubeApiserver.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
@@ -41,15 +41,15 @@ it.live.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))(
       const connect = Kubernetes.make({ endpoint: url, kubernetesNamespace: "default", token: Redacted.make(token) })
         .pipe(
           Effect.provideService(HttpClient.HttpClient, client),
-          Effect.map((made) => ({ backend: patiently(made) }))
+          Effect.map(patiently)
         )
       const [holder, waiter] = [yield* connect, yield* connect]
-      const { handle } = yield* grant(holder, "holder")
-      yield* grant(holder, "other", { key: "other" })
+      const { handle } = yield* holder.acquire("holder")
+      yield* holder.acquire("other", { key: "other" })
       yield* server.stop
       yield* server.start
 
-      yield* Effect.retry(refused(waiter, "waiter", { willWait: true }), { while: (error) => error.isRetryable })
+      yield* Effect.retry(waiter.expectRefusal("waiter", { willWait: true }), { while: (error) => error.isRetryable })
       // Any other write makes etcd's revision newer than that of the API server's cache of Leases.
       yield* sendToEtcd(etcd.url, "kv/put", { key: base64("noise"), value: "" })
       // A server that has just started throttles watches until its cache is filled.
@@ -59,7 +59,7 @@ it.live.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))(
       )
       yield* Effect.raceFirst(Deferred.await(currentStateSent), Fiber.join(wakeUp))
       assert.isUndefined(wakeUp.pollUnsafe())
-      yield* release(holder, "holder", handle)
+      yield* holder.release("holder", handle)
       yield* Fiber.join(wakeUp)
     })
 )

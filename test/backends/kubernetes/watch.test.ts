@@ -1,25 +1,14 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Redacted } from "effect"
 import { TestClock } from "effect/testing"
-import {
-  edit,
-  fakeApi,
-  grant,
-  type Process,
-  processOn,
-  refused,
-  release,
-  remove,
-  renew,
-  twoProcesses
-} from "../../support/backends/kubernetesLocks.ts"
+import { edit, fakeApi, type Process, processOn, remove, twoProcesses } from "../../support/backends/kubernetesLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
 import { until } from "../../support/until.ts"
 
 const waiting = (api: FakeApi, process: Process, ownerId = "waiter") =>
   Effect.gen(function*() {
-    yield* refused(process, ownerId, { willWait: true })
+    yield* process.expectRefusal(ownerId, { willWait: true })
     process.methods()
     const fiber = yield* Effect.forkChild(process.backend.awaitTurn!({ key: "k", ownerId }), immediately)
     yield* until("a watch", () => api.watches > 0)
@@ -35,7 +24,7 @@ describe("a watch", () => {
   it.effect("a watch starts at the version of the refusal with one request, and ends with the release", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       const wakeUp = yield* waiting(api, two)
       assert.lengthOf(two.sent, 1)
       const { query } = two.sent[0]!
@@ -44,9 +33,9 @@ describe("a watch", () => {
       assert.match(query.get("resourceVersion") ?? "", /^[0-9]+$/)
       assert.strictEqual(query.get("allowWatchBookmarks"), "true")
       assert.match(query.get("timeoutSeconds") ?? "", /^[0-9]+$/)
-      yield* renew(one, "owner", handle)
+      yield* one.renewalOutcome("owner", handle)
       assert.isTrue(yield* isOpen(wakeUp), "a renewal does not wake the waiter")
-      yield* release(one, "owner", handle)
+      yield* one.release("owner", handle)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
       yield* until("the end of the watch", () => api.watches === 0)
@@ -55,10 +44,10 @@ describe("a watch", () => {
   it.effect("a watch does not miss a release between the refusal and its start", () =>
     Effect.gen(function*() {
       const { one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* refused(two, "waiter", { willWait: true })
-      yield* release(one, "owner", handle)
-      yield* grant(one, "next")
+      const { handle } = yield* one.acquire("owner")
+      yield* two.expectRefusal("waiter", { willWait: true })
+      yield* one.release("owner", handle)
+      yield* one.acquire("next")
       const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
@@ -69,7 +58,7 @@ describe("a watch", () => {
       const { one, two } = yield* twoProcesses
       yield* two.backend.awaitTurn!({ key: "k", ownerId: "waiter" })
       assert.deepStrictEqual(two.methods(), ["GET"])
-      yield* release(one, "owner", (yield* grant(one, "owner")).handle)
+      yield* one.release("owner", (yield* one.acquire("owner")).handle)
       yield* two.backend.awaitTurn!({ key: "k", ownerId: "waiter" })
       assert.deepStrictEqual(two.methods(), ["GET"])
     }))
@@ -77,20 +66,20 @@ describe("a watch", () => {
   it.effect("a watch ignores bookmarks and events of unknown kinds", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       const wakeUp = yield* waiting(api, two)
       api.bookmark()
       api.say("")
       api.say(JSON.stringify({ type: "SOMETHING", object: {} }))
       assert.isTrue(yield* isOpen(wakeUp))
-      yield* release(one, "owner", handle)
+      yield* one.release("owner", handle)
       yield* ended(wakeUp)
     }))
 
   it.effect("a watch ends when the object is deleted", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       const wakeUp = yield* waiting(api, two)
       remove(api)
       yield* ended(wakeUp)
@@ -100,15 +89,15 @@ describe("a watch", () => {
   it.effect("a watch from a compacted version (410) reads the lock and starts again", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* refused(two, "waiter", { willWait: true })
-      yield* renew(one, "owner", handle)
+      const { handle } = yield* one.acquire("owner")
+      yield* two.expectRefusal("waiter", { willWait: true })
+      yield* one.renewalOutcome("owner", handle)
       api.compact()
       two.methods()
       const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until("the second watch", () => api.watches === 1)
       assert.deepStrictEqual(api.log.slice(-3).map((line) => line.split(" ")[0]), ["watch", "get", "watch"])
-      yield* release(one, "owner", handle)
+      yield* one.release("owner", handle)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
     }))
@@ -116,16 +105,16 @@ describe("a watch", () => {
   it.effect("a waiter is woken although the holder's last write is older than the server's history", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* grant(one, "other", { key: "other" })
+      const { handle } = yield* one.acquire("owner")
+      yield* one.acquire("other", { key: "other" })
       api.compact()
-      yield* refused(two, "waiter", { willWait: true })
+      yield* two.expectRefusal("waiter", { willWait: true })
       two.methods()
       const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until("a watch that stays open", () => api.watches === 1 || wakeUp.pollUnsafe() !== undefined)
       assert.isTrue(yield* isOpen(wakeUp), "the holder's Lease does not wake the waiter")
       assert.lengthOf(two.sent, 3)
-      yield* release(one, "owner", handle)
+      yield* one.release("owner", handle)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
     }))
@@ -133,7 +122,7 @@ describe("a watch", () => {
   it.effect("a watch that follows a 410 does not miss a release between the read and its start", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       two.fault = ({ query }) => {
         if (query.has("watch") && query.get("resourceVersion") !== "0") return { when: "before", status: 410 }
         if (query.has("watch")) edit(api, (lease) => delete lease.spec.holderIdentity)
@@ -145,8 +134,8 @@ describe("a watch", () => {
   it.effect("a watch that gets the HTTP status 410 starts again", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
-      yield* refused(two, "waiter", { willWait: true })
+      const { handle } = yield* one.acquire("owner")
+      yield* two.expectRefusal("waiter", { willWait: true })
       let gone = true
       two.fault = ({ query }) => {
         if (!query.has("watch") || !gone) return undefined
@@ -155,18 +144,18 @@ describe("a watch", () => {
       }
       const wakeUp = yield* Effect.forkChild(two.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until("the second watch", () => api.watches === 1)
-      yield* release(one, "owner", handle)
+      yield* one.release("owner", handle)
       yield* ended(wakeUp)
     }))
 
   it.effect("a watch that the server ends starts again, and finds a release in between", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       const wakeUp = yield* waiting(api, two)
       for (let round = 0; round < 6; round++) {
         yield* TestClock.adjust("4 minutes")
-        yield* renew(one, "owner", handle)
+        yield* one.renewalOutcome("owner", handle)
         api.endWatches()
         yield* until("another watch", () => api.watches === 1)
       }
@@ -184,7 +173,7 @@ describe("a watch", () => {
   it.effect("awaitTurn fails with Unreachable if the server keeps ending the watch at once", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       const wakeUp = yield* waiting(api, two)
       for (let round = 0; round < 3 && wakeUp.pollUnsafe() === undefined; round++) {
         yield* until("another watch", () => api.watches === 1 || wakeUp.pollUnsafe() !== undefined)
@@ -198,11 +187,11 @@ describe("a watch", () => {
   it.effect("a watch that never ends is replaced after a few minutes", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner", { ttl: Duration.minutes(10) })
+      const { handle } = yield* one.acquire("owner", { ttl: Duration.minutes(10) })
       const wakeUp = yield* waiting(api, two)
       const before = api.log.filter((line) => line === "watch").length
       for (let minute = 0; minute < 5; minute++) {
-        yield* renew(one, "owner", handle)
+        yield* one.renewalOutcome("owner", handle)
         yield* TestClock.adjust("1 minute")
       }
       yield* until("another watch", () => api.log.filter((line) => line === "watch").length === before + 1)
@@ -215,13 +204,13 @@ describe("a watch", () => {
       const api = yield* fakeApi({ tokens: new Map([["one", all]]) })
       let token = "one"
       const one = yield* processOn(api, { token: Effect.sync(() => Redacted.make(token)) })
-      const { handle } = yield* grant(one, "owner")
-      yield* refused(one, "waiter", { willWait: true })
+      const { handle } = yield* one.acquire("owner")
+      yield* one.expectRefusal("waiter", { willWait: true })
       token = "two"
       api.tokens = new Map([["two", all]])
       const wakeUp = yield* Effect.forkChild(one.backend.awaitTurn!({ key: "k", ownerId: "waiter" }), immediately)
       yield* until("a watch", () => api.watches === 1)
-      yield* release(one, "owner", handle)
+      yield* one.release("owner", handle)
       yield* ended(wakeUp)
       yield* Fiber.join(wakeUp)
       api.tokens = new Map()
@@ -233,8 +222,8 @@ describe("a watch", () => {
     Effect.gen(function*() {
       const api = yield* fakeApi({ tokens: new Map([["pod-token-1", ["get", "create", "update"]]]) })
       const one = yield* processOn(api, { token: Redacted.make("pod-token-1") })
-      yield* grant(one, "owner")
-      yield* refused(one, "waiter", { willWait: true })
+      yield* one.acquire("owner")
+      yield* one.expectRefusal("waiter", { willWait: true })
       const { reason } = yield* Effect.flip(one.backend.awaitTurn!({ key: "k", ownerId: "waiter" }))
       assert.strictEqual(reason._tag, "Unauthorized")
       assert.match(reason.detail, /not allowed to watch .*cannot watch resource/)
@@ -246,7 +235,7 @@ describe("a watch", () => {
   it.effect("an interrupted watch is closed", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      yield* grant(one, "owner")
+      yield* one.acquire("owner")
       const wakeUp = yield* waiting(api, two)
       yield* Fiber.interrupt(wakeUp)
       yield* until("the end of the watch", () => api.watches === 0)
@@ -262,7 +251,7 @@ describe("a watch", () => {
         ] as const
       ) {
         const { api, one, two } = yield* twoProcesses
-        yield* grant(one, "owner")
+        yield* one.acquire("owner")
         const wakeUp = yield* waiting(api, two)
         api.say(line)
         yield* ended(wakeUp)
@@ -274,12 +263,12 @@ describe("a watch", () => {
   it.effect("a waiter observes through its watch, and takes over one ttl after the last renewal", () =>
     Effect.gen(function*() {
       const { api, one, two } = yield* twoProcesses
-      const { handle } = yield* grant(one, "owner")
+      const { handle } = yield* one.acquire("owner")
       const wakeUp = yield* waiting(api, two)
       yield* TestClock.adjust("5 seconds")
-      yield* renew(one, "owner", handle)
+      yield* one.renewalOutcome("owner", handle)
       assert.isTrue(yield* isOpen(wakeUp))
       yield* TestClock.adjust("10 seconds")
-      yield* grant(two, "waiter")
+      yield* two.acquire("waiter")
     }))
 })

@@ -12,7 +12,7 @@ import {
   Redacted,
   type Scope
 } from "effect"
-import { LockBackend, type LockBackendError, withLock } from "effect-lock"
+import { LockBackend, withLock } from "effect-lock"
 import * as Memcached from "effect-lock/layers/Memcached"
 import { BackendLaws } from "effect-lock/testing"
 import { execFileSync } from "node:child_process"
@@ -21,6 +21,8 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { connect, createServer, type Socket } from "node:net"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
+import { operationsWith, reasonOf } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { resetConnection } from "../../support/servers/reset.ts"
@@ -29,35 +31,12 @@ import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 import { until } from "../../support/until.ts"
 import { wrongTypesAccepted } from "../../support/wrongOptionTypes.ts"
 
-type Service = LockBackend["Service"]
-
 const host = "127.0.0.1"
 const ttl = Duration.minutes(10)
 const budget = Duration.seconds(45)
 const longTimeout = Duration.minutes(1)
 
-const tryAcquire = (backend: Service, key: string, ownerId: string, options: { ttl?: Duration.Duration } = {}) =>
-  backend.tryAcquire({ key, ownerId, ttl, metadata: {}, willWait: true, budget, ...options })
-
-const grant = (backend: Service, key: string, ownerId: string, options: { ttl?: Duration.Duration } = {}) =>
-  Effect.map(tryAcquire(backend, key, ownerId, options), (reply) => {
-    assert(reply._tag === "Acquired", `${key} is held`)
-    return reply.handle
-  })
-
-const renew = (backend: Service, key: string, ownerId: string, handle: string) =>
-  Effect.map(
-    backend.renew({ key, ownerId, handle, ttl, budget }),
-    (reply) => reply._tag === "Lost" ? reply.reason : reply._tag
-  )
-
-const release = (backend: Service, key: string, ownerId: string, handle?: string) =>
-  backend.release({ key, ownerId, handle: Option.fromUndefinedOr(handle), unanswered: handle === undefined, budget })
-
-const holderOf = (backend: Service, key: string, callBudget = budget) =>
-  Effect.map(backend.inspect({ key, budget: callBudget }), (holders) => holders.map(({ ownerId }) => ownerId).join())
-
-const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
+const operations = operationsWith({ key: "key", ttl, budget, willWait: true })
 
 /** The number of a `stats` line. */
 const stat = (port: number, name: string) =>
@@ -143,7 +122,7 @@ describe.skipIf(withoutServer)("a Memcached that loses items or runs out of room
     Effect.gen(function*() {
       const backend = yield* Memcached.make({ host, port })
       const lease = yield* Effect.provideService(withLock("key", { ttl, renewEvery }), LockBackend, backend)
-      const work = yield* Effect.forkChild(Effect.flip(lease.guard(Effect.never)), { startImmediately: true })
+      const work = yield* Effect.forkChild(Effect.flip(lease.guard(Effect.never)), immediately)
       yield* accident
       return (yield* Fiber.join(work)).reason
     }).pipe(Effect.provide(Logger.layer([])))
@@ -174,85 +153,85 @@ describe.skipIf(withoutServer)("a Memcached that loses items or runs out of room
       const { port } = yield* memcachedServer()
       assert.strictEqual(yield* lossOf(port, tcpAnswer(port, "set effect-lock::key 0 0 5\r\nother\r\n")), "Taken")
       assert.include(yield* tcpAnswer(port, "get effect-lock::key\r\n"), "other")
-      const backend = yield* Memcached.make({ host, port })
-      assert.strictEqual((yield* reasonOf(tryAcquire(backend, "key", "a")))._tag, "Protocol")
-      assert.strictEqual((yield* reasonOf(backend.inspect({ key: "key", budget })))._tag, "Protocol")
-      assert.strictEqual(yield* release(backend, "key", "a"), "NotHeld")
+      const locks = operations(yield* Memcached.make({ host, port }))
+      assert.strictEqual((yield* reasonOf(locks.tryAcquire("a")))._tag, "Protocol")
+      assert.strictEqual((yield* reasonOf(locks.inspect()))._tag, "Protocol")
+      assert.strictEqual(yield* locks.release("a"), "NotHeld")
     }))
 
   it.live("a cas value from before a restart frees and renews nothing, although the new one is equal", () =>
     Effect.gen(function*() {
       const server = yield* memcachedServer()
       const options = { host, port: server.port }
-      const old = yield* Memcached.make(options)
-      const handle = yield* grant(old, "key", "before")
+      const old = operations(yield* Memcached.make(options))
+      const { handle } = yield* old.acquire("before")
       yield* server.kill
       yield* server.start
-      const next = yield* grant(yield* Memcached.make(options), "key", "after")
+      const { handle: next } = yield* operations(yield* Memcached.make(options)).acquire("after")
       assert.strictEqual(next.split(" ")[1], handle.split(" ")[1])
-      assert.strictEqual(yield* renew(old, "key", "before", handle), "Taken")
-      assert.strictEqual(yield* release(old, "key", "before", handle), "NotHeld")
-      assert.strictEqual(yield* holderOf(old, "key"), "after")
+      assert.strictEqual(yield* old.renewalOutcome("before", handle), "Taken")
+      assert.strictEqual(yield* old.release("before", handle), "NotHeld")
+      assert.deepStrictEqual(yield* old.holders, ["after"])
     }))
 
   it.live("a full server without eviction refuses new locks, and a contender does not remove the holder's record", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-m", "4", "-M")
-      const backend = yield* Memcached.make({ host, port })
-      yield* grant(backend, "key", "holder")
+      const locks = operations(yield* Memcached.make({ host, port }))
+      yield* locks.acquire("holder")
       yield* traffic(port, (answers) => Effect.succeed(!answers.includes("HD")))
       for (const ownerId of ["a", "b", "c"]) {
-        assert.strictEqual((yield* tryAcquire(backend, "key", ownerId))._tag, "Held")
+        assert.strictEqual((yield* locks.tryAcquire(ownerId))._tag, "Held")
       }
-      assert.strictEqual(yield* holderOf(backend, "key"), "holder")
-      const reason = yield* reasonOf(tryAcquire(backend, "another", "a"))
+      assert.deepStrictEqual(yield* locks.holders, ["holder"])
+      const reason = yield* reasonOf(locks.tryAcquire("a", { key: "another" }))
       assert.strictEqual(reason._tag, "Throttled")
       assert.include(reason.detail, "-m")
       // The connection is still in order.
-      assert.strictEqual(yield* holderOf(backend, "key"), "holder")
+      assert.deepStrictEqual(yield* locks.holders, ["holder"])
     }))
 
   it.live("on a full server without eviction a lock can be renewed and drained, and a late renewal removes no record", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-m", "4", "-M")
-      const backend = yield* Memcached.make({ host, port })
+      const locks = operations(yield* Memcached.make({ host, port }))
       const other = yield* Memcached.make({ host, port })
       const [short, long] = [Duration.minutes(5), Duration.minutes(20)]
-      let handle = yield* grant(backend, "key", "holder", { ttl: short })
-      const late = yield* grant(backend, "next", "before")
-      yield* backend.break!({ key: "next", ownerId: "before", now: true, budget })
-      yield* grant(backend, "next", "after", { ttl: short })
+      let { handle } = yield* locks.acquire("holder", { ttl: short })
+      const { handle: late } = yield* locks.acquire("before", { key: "next" })
+      yield* locks.backend.break!({ key: "next", ownerId: "before", now: true, budget })
+      yield* locks.acquire("after", { key: "next", ttl: short })
       yield* traffic(port, (answers) => Effect.succeed(!answers.includes("HD")))
 
-      for (const from of [backend, backend, other]) {
+      for (const from of [locks.backend, locks.backend, other]) {
         const renewed = yield* from.renew({ key: "key", ownerId: "holder", handle, ttl: long, budget })
         assert(renewed._tag === "Renewed")
         handle = renewed.handle
       }
-      const [holder] = yield* backend.inspect({ key: "key", budget })
+      const [holder] = yield* locks.inspect()
       assert.isAbove(Duration.toMinutes(Option.getOrThrow(holder!.remaining)), 6)
-      const drain = backend.break!({ key: "key", ownerId: "holder", now: false, budget })
+      const drain = locks.breakLock("holder", false)
       assert.strictEqual(yield* drain, "Draining")
-      assert.strictEqual(yield* renew(backend, "key", "holder", handle), "Gone")
-      assert.strictEqual((yield* tryAcquire(backend, "key", "holder"))._tag, "Held")
-      assert.strictEqual(yield* release(backend, "key", "holder", handle), "Released")
+      assert.strictEqual(yield* locks.renewalOutcome("holder", handle), "Gone")
+      assert.strictEqual((yield* locks.tryAcquire("holder"))._tag, "Held")
+      assert.strictEqual(yield* locks.release("holder", handle), "Released")
 
-      assert.strictEqual(yield* renew(backend, "next", "before", late), "Taken")
-      assert.strictEqual(yield* holderOf(backend, "next"), "after")
+      assert.strictEqual(yield* locks.renewalOutcome("before", late, { key: "next" }), "Taken")
+      assert.deepStrictEqual(yield* locks.with({ key: "next" }).holders, ["after"])
     }))
 
   it.live("a record that is too large fails with Misconfigured, and does not remove the holder's", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-I", "1k", "-o", "slab_chunk_max=512")
-      const backend = yield* Memcached.make({ host, port })
-      yield* grant(backend, "key", "holder")
+      const locks = operations(yield* Memcached.make({ host, port }))
+      yield* locks.acquire("holder")
       const large = { ownerId: "a", ttl, metadata: { text: "x".repeat(3000) }, willWait: true, budget }
-      assert.strictEqual((yield* backend.tryAcquire({ ...large, key: "key" }))._tag, "Held")
-      assert.strictEqual(yield* holderOf(backend, "key"), "holder")
-      const reason = yield* reasonOf(backend.tryAcquire({ ...large, key: "another" }))
+      assert.strictEqual((yield* locks.backend.tryAcquire({ ...large, key: "key" }))._tag, "Held")
+      assert.deepStrictEqual(yield* locks.holders, ["holder"])
+      const reason = yield* reasonOf(locks.backend.tryAcquire({ ...large, key: "another" }))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.include(reason.detail, "-I")
-      yield* grant(backend, "another", "b")
+      yield* locks.acquire("b", { key: "another" })
     }))
 
   it.live("a server at its connection limit fails calls with that reason, and serves them when it has room", () =>
@@ -261,15 +240,15 @@ describe.skipIf(withoutServer)("a Memcached that loses items or runs out of room
       const sockets = Array.from({ length: 100 }, () => connect({ port, host }).on("error", () => {}))
       yield* Effect.addFinalizer(() => Effect.sync(() => sockets.forEach((socket) => socket.destroy())))
       yield* until("it is full", Effect.map(tcpAnswer(port, "mn\r\n"), (received) => !received.startsWith("MN")))
-      const backend = yield* Memcached.make({ host, port })
+      const locks = operations(yield* Memcached.make({ host, port }))
       for (let round = 0; round < 5; round++) {
-        const error = yield* Effect.flip(tryAcquire(backend, "key", "a"))
+        const error = yield* Effect.flip(locks.tryAcquire("a"))
         assert.match(error.message, /too many connections|out of connections/)
         assert.strictEqual(error.outcome, "none")
       }
       for (const socket of sockets) socket.destroy()
       yield* until("it has room", Effect.map(tcpAnswer(port, "mn\r\n"), (received) => received.startsWith("MN")))
-      yield* grant(backend, "key", "a")
+      yield* locks.acquire("a")
     }))
 })
 
@@ -286,22 +265,22 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
   it.live("an attempt whose reply is lost fails with TimedOut, and finds its grant when it is resent", () =>
     Effect.gen(function*() {
       const { backend, direct, proxy } = yield* throughProxy
-      yield* holderOf(backend, "warm")
+      yield* operations(backend, { key: "warm" }).holders
       yield* proxy.set({ loseReplies: true })
       const request = { key: "key", ownerId: "a", ttl, metadata: {}, willWait: true, ...short }
       assert.strictEqual((yield* reasonOf(backend.tryAcquire(request)))._tag, "TimedOut")
-      yield* until("the attempt has arrived", Effect.map(holderOf(direct, "key"), (owner) => owner === "a"))
+      yield* until("the attempt has arrived", Effect.map(operations(direct).holders, (owners) => owners.join() === "a"))
       yield* proxy.heal
-      const handle = yield* grant(backend, "key", "a")
-      assert.strictEqual((yield* tryAcquire(direct, "key", "b"))._tag, "Held")
-      assert.strictEqual(yield* release(backend, "key", "a", handle), "Released")
-      yield* grant(direct, "key", "b")
+      const { handle } = yield* operations(backend).acquire("a")
+      assert.strictEqual((yield* operations(direct).tryAcquire("b"))._tag, "Held")
+      assert.strictEqual(yield* operations(backend).release("a", handle), "Released")
+      yield* operations(direct).acquire("b")
     }))
 
   it.live("renewals and releases whose replies are lost can be sent again", () =>
     Effect.gen(function*() {
       const { backend, direct, proxy } = yield* throughProxy
-      const handle = yield* grant(backend, "key", "a")
+      const { handle } = yield* operations(backend).acquire("a")
       yield* proxy.set({ loseReplies: true })
       const request = { key: "key", ownerId: "a", handle, ttl, ...short }
       assert.strictEqual((yield* reasonOf(backend.renew(request)))._tag, "TimedOut")
@@ -312,14 +291,14 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       const last = { key: "key", ownerId: "a", handle: Option.some(renewed.handle), unanswered: false, ...short }
       assert.strictEqual((yield* reasonOf(backend.release(last)))._tag, "TimedOut")
       yield* proxy.heal
-      assert.strictEqual(yield* release(backend, "key", "a", handle), "NotHeld")
-      assert.strictEqual(yield* holderOf(direct, "key"), "")
+      assert.strictEqual(yield* operations(backend).release("a", handle), "NotHeld")
+      assert.deepStrictEqual(yield* operations(direct).holders, [])
     }))
 
   it.live("in a black hole every request ends, those in the pipeline too, and the next connection works", () =>
     Effect.gen(function*() {
       const { backend, proxy } = yield* throughProxy
-      yield* holderOf(backend, "warm")
+      yield* operations(backend, { key: "warm" }).holders
       yield* proxy.blackHole
       const reasons = yield* Effect.forEach(
         ["a", "b", "c", "d"],
@@ -334,51 +313,52 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       // The handshake gets no answer, so the request is never sent.
       assert.strictEqual((yield* reasonOf(backend.inspect({ key: "a", ...short })))._tag, "Unreachable")
       yield* proxy.heal
-      yield* grant(backend, "a", "a")
+      yield* operations(backend).acquire("a", { key: "a" })
     }))
 
   it.live("a reset fails the request with Unreachable, and the next request works", () =>
     Effect.gen(function*() {
       const { backend, proxy } = yield* throughProxy
-      const handle = yield* grant(backend, "key", "a")
+      const { handle } = yield* operations(backend).acquire("a")
       yield* proxy.set({ loseReplies: true })
       const sent = proxy.sent()
-      const renewing = yield* Effect.forkChild(Effect.exit(renew(backend, "key", "a", handle)), {
-        startImmediately: true
-      })
+      const renewing = yield* Effect.forkChild(
+        Effect.exit(operations(backend).renewalOutcome("a", handle)),
+        immediately
+      )
       yield* until("the renewal is sent", () => proxy.sent() > sent)
       yield* proxy.reset
       const exit = yield* Fiber.join(renewing)
       const error = Option.getOrThrow(Exit.findErrorOption(exit))
       assert.strictEqual(error.reason._tag, "Unreachable")
       yield* proxy.heal
-      assert.strictEqual(yield* renew(backend, "key", "a", handle), "Renewed")
+      assert.strictEqual(yield* operations(backend).renewalOutcome("a", handle), "Renewed")
     }))
 
   it.live("a refused connection fails with Unreachable and the system's code", () =>
     Effect.gen(function*() {
       const { backend, proxy } = yield* throughProxy
       yield* proxy.refuse
-      const reason = yield* reasonOf(tryAcquire(backend, "key", "a"))
+      const reason = yield* reasonOf(operations(backend).tryAcquire("a"))
       assert.strictEqual(reason._tag, "Unreachable")
       assert.include(reason.detail, "ECONNREFUSED")
       yield* proxy.listen
-      yield* grant(backend, "key", "a")
+      yield* operations(backend).acquire("a")
     }))
 
   it.live("an interrupted request leaves the answers to the others in order", () =>
     Effect.gen(function*() {
       const { backend, proxy } = yield* throughProxy
-      yield* grant(backend, "held", "holder")
+      yield* operations(backend).acquire("holder", { key: "held" })
       yield* proxy.set({ latency: 30 })
       for (let round = 0; round < 5; round++) {
-        const gone = yield* Effect.forkChild(tryAcquire(backend, `gone-${round}`, "a"), { startImmediately: true })
-        const pending = yield* Effect.forkChild(holderOf(backend, "held"), { startImmediately: true })
+        const gone = yield* Effect.forkChild(operations(backend).tryAcquire("a", { key: `gone-${round}` }), immediately)
+        const pending = yield* Effect.forkChild(operations(backend, { key: "held" }).holders, immediately)
         yield* Effect.sleep(round * 10)
         yield* Fiber.interrupt(gone)
-        assert.strictEqual(yield* Fiber.join(pending), "holder")
-        yield* release(backend, `gone-${round}`, "a")
-        assert.strictEqual(yield* holderOf(backend, `gone-${round}`), "")
+        assert.deepStrictEqual(yield* Fiber.join(pending), ["holder"])
+        yield* operations(backend).release("a", undefined, { key: `gone-${round}` })
+        assert.deepStrictEqual(yield* operations(backend, { key: `gone-${round}` }).holders, [])
       }
       assert.strictEqual(proxy.connections(), 1)
     }))
@@ -388,18 +368,18 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
       const { direct, proxy } = yield* throughProxy
       for (const kind of ["idle", "busy", "opening"]) {
         yield* Effect.scoped(Effect.gen(function*() {
-          const backend = yield* Memcached.make({ host, port: proxy.port })
-          if (kind !== "opening") yield* grant(backend, kind, "a")
+          const locks = operations(yield* Memcached.make({ host, port: proxy.port }))
+          if (kind !== "opening") yield* locks.acquire("a", { key: kind })
           if (kind !== "idle") {
             yield* proxy.blackHole
-            yield* Effect.forkChild(Effect.exit(holderOf(backend, kind)), { startImmediately: true })
+            yield* Effect.forkChild(Effect.exit(locks.with({ key: kind }).holders), immediately)
           }
           yield* Effect.sleep("20 millis")
         }))
         yield* proxy.heal
         yield* until(`the ${kind} connection is closed`, () => proxy.connections() === 0)
       }
-      yield* holderOf(direct, "idle")
+      yield* operations(direct, { key: "idle" }).holders
       // One is `direct`, one asks.
       yield* until("the server has no other", Effect.map(stat(proxy.port, "curr_connections"), (count) => count <= 3))
     }))
@@ -407,23 +387,23 @@ describe.skipIf(withoutServer)("Memcached on a bad network", { concurrent: true 
   it.live("an attempt that fails with its connection is resent over another one, and finds its grant", () =>
     Effect.gen(function*() {
       const { backend, direct, proxy } = yield* throughProxy
-      yield* holderOf(backend, "key")
+      yield* operations(backend).holders
       yield* proxy.set({ loseReplies: true })
       const once = { key: "key", ownerId: "a", ttl, metadata: {}, willWait: false, budget }
-      const asked = yield* Effect.forkChild(backend.tryAcquire(once), { startImmediately: true })
-      yield* until("it is taken", Effect.map(holderOf(direct, "key"), (owner) => owner === "a"))
+      const asked = yield* Effect.forkChild(backend.tryAcquire(once), immediately)
+      yield* until("it is taken", Effect.map(operations(direct).holders, (owners) => owners.join() === "a"))
       yield* proxy.heal
       yield* proxy.reset
       assert.strictEqual((yield* Fiber.join(asked))._tag, "Acquired")
-      yield* release(backend, "key", "a")
-      assert.strictEqual(yield* holderOf(direct, "key"), "")
+      yield* operations(backend).release("a")
+      assert.deepStrictEqual(yield* operations(direct).holders, [])
     }))
 
   it.live("a closed layer fails calls with Unreachable", () =>
     Effect.gen(function*() {
       const { server } = yield* throughProxy
-      const backend = yield* Effect.scoped(Memcached.make({ host, port: server.port }))
-      assert.strictEqual((yield* reasonOf(tryAcquire(backend, "key", "a")))._tag, "Unreachable")
+      const locks = operations(yield* Effect.scoped(Memcached.make({ host, port: server.port })))
+      assert.strictEqual((yield* reasonOf(locks.tryAcquire("a")))._tag, "Unreachable")
     }))
 })
 
@@ -443,8 +423,8 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
     it.live(`the call fails with ${tag} at once if the other end is ${what}`, () =>
       Effect.gen(function*() {
         const { allReceived, port } = yield* fakeServer((_, socket) => void socket.write(answer))
-        const backend = yield* Memcached.make({ host, port })
-        const reason = yield* reasonOf(tryAcquire(backend, "key", "a"))
+        const locks = operations(yield* Memcached.make({ host, port }))
+        const reason = yield* reasonOf(locks.tryAcquire("a"))
         assert.strictEqual(reason._tag, tag)
         assert.match(reason.detail, detail)
         assert.notInclude(allReceived(), "ms ", "no data is sent to a server that is not memcached")
@@ -455,7 +435,7 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
   it.live("if the server closes before its first answer, the error suggests the connection limit", () =>
     Effect.gen(function*() {
       const { port } = yield* fakeServer((_, socket) => resetConnection(socket))
-      const reason = yield* reasonOf(tryAcquire(yield* Memcached.make({ host, port }), "key", "a"))
+      const reason = yield* reasonOf(operations(yield* Memcached.make({ host, port })).tryAcquire("a"))
       assert.strictEqual(reason._tag, "Unreachable")
       assert.match(reason.detail, /too many connections \(-c\)/)
     }))
@@ -478,8 +458,8 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
           const greeted = greeting(received)
           socket.write(greeted === "" ? answer : greeted)
         })
-        const backend = yield* Memcached.make({ host, port })
-        const error = yield* Effect.flip(tryAcquire(backend, "key", "a"))
+        const locks = operations(yield* Memcached.make({ host, port }))
+        const error = yield* Effect.flip(locks.tryAcquire("a"))
         assert.strictEqual(error.reason._tag, tag, error.message)
       }))
   }
@@ -500,21 +480,21 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
         }
         behind.write(received.replace(/^mg (\S+)\r\n/gm, "ms $1\r\n"))
       })
-      const backend = yield* Memcached.make({ host, port })
-      const handle = yield* grant(backend, "key", "a")
-      assert.strictEqual(yield* renew(backend, "key", "a", handle), "Renewed")
-      assert.strictEqual(yield* holderOf(backend, "key"), "a")
-      assert.strictEqual(yield* backend.break!({ key: "key", ownerId: "a", now: false, budget }), "Draining")
-      assert.strictEqual(yield* renew(backend, "key", "a", handle), "Gone")
-      assert.strictEqual(yield* release(backend, "key", "a"), "Released")
+      const locks = operations(yield* Memcached.make({ host, port }))
+      const { handle } = yield* locks.acquire("a")
+      assert.strictEqual(yield* locks.renewalOutcome("a", handle), "Renewed")
+      assert.deepStrictEqual(yield* locks.holders, ["a"])
+      assert.strictEqual(yield* locks.breakLock("a", false), "Draining")
+      assert.strictEqual(yield* locks.renewalOutcome("a", handle), "Gone")
+      assert.strictEqual(yield* locks.release("a"), "Released")
     }))
 
   it.live("a caller that finds a name claimed but still empty polls until the claim is resolved", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
-      const backend = yield* Memcached.make({ host, port })
+      const locks = operations(yield* Memcached.make({ host, port }))
       yield* tcpAnswer(port, "ms effect-lock::k 0 T60\r\n\r\n")
-      const asked = yield* Effect.forkChild(grant(backend, "k", "a"), { startImmediately: true })
+      const asked = yield* Effect.forkChild(locks.acquire("a", { key: "k" }), immediately)
       yield* until("the caller has read the item", Effect.map(stat(port, "cmd_get"), (reads) => reads > 0))
       yield* Effect.sleep("20 millis")
       assert.strictEqual(yield* tcpAnswer(port, "md effect-lock::k\r\n"), "HD\r\n")
@@ -529,8 +509,8 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
         }`
         socket.write(greeted === "" ? "SERVER_ERROR out of memory storing object\r\n" : greeted)
       })
-      const backend = yield* Memcached.make({ host, port })
-      assert.strictEqual((yield* reasonOf(tryAcquire(backend, "key", "a")))._tag, "Throttled")
+      const locks = operations(yield* Memcached.make({ host, port }))
+      assert.strictEqual((yield* reasonOf(locks.tryAcquire("a")))._tag, "Throttled")
       assert.match(allReceived(), /^mn *\r\nversion\r\nstats settings\r\nmg effect-lock::key N\d+ v c t\r\n$/)
     }))
 
@@ -551,9 +531,9 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
         }
         next()
       })
-      const backend = yield* Memcached.make({ host, port })
+      const locks = operations(yield* Memcached.make({ host, port }))
       // A turn of the event loop for each byte: on a busy machine that takes a while.
-      assert.strictEqual(yield* holderOf(backend, "key", longTimeout), "héritière")
+      assert.deepStrictEqual(yield* locks.with({ budget: longTimeout }).holders, ["héritière"])
     }))
 
   it.live("the layer keeps the start of a reply that arrives with the previous one until the rest comes", () =>
@@ -573,12 +553,12 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
           unsent = unsent.slice(end)
         }
       })
-      const backend = yield* Memcached.make({ host, port })
-      const first = yield* Effect.forkChild(holderOf(backend, "a", longTimeout), { startImmediately: true })
-      const second = yield* Effect.forkChild(holderOf(backend, "b", longTimeout), { startImmediately: true })
-      assert.strictEqual(yield* Fiber.join(first), "owner-of-a")
-      assert.strictEqual(yield* holderOf(backend, "c", longTimeout), "owner-of-c")
-      assert.strictEqual(yield* Fiber.join(second), "owner-of-b")
+      const locks = operations(yield* Memcached.make({ host, port }))
+      const first = yield* Effect.forkChild(locks.with({ key: "a", budget: longTimeout }).holders, immediately)
+      const second = yield* Effect.forkChild(locks.with({ key: "b", budget: longTimeout }).holders, immediately)
+      assert.deepStrictEqual(yield* Fiber.join(first), ["owner-of-a"])
+      assert.deepStrictEqual(yield* locks.with({ key: "c", budget: longTimeout }).holders, ["owner-of-c"])
+      assert.deepStrictEqual(yield* Fiber.join(second), ["owner-of-b"])
     }))
 
   it.live("if the server never answers the handshake, the outcome is none", () =>
@@ -593,8 +573,8 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
   it.live("an echo of what was sent does not carry the password into an error", () =>
     Effect.gen(function*() {
       const { port } = yield* fakeServer((received, socket) => void socket.write(received))
-      const backend = yield* Memcached.make({ url: `memcached://user:s3cret@${host}:${port}` })
-      const error = yield* Effect.flip(tryAcquire(backend, "key", "a"))
+      const locks = operations(yield* Memcached.make({ url: `memcached://user:s3cret@${host}:${port}` }))
+      const error = yield* Effect.flip(locks.tryAcquire("a"))
       assert.strictEqual(error.reason._tag, "Protocol")
       assert.notInclude(`${error.message} ${String(error.stack)} ${JSON.stringify(error)}`, "s3cret")
     }))
@@ -605,8 +585,8 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
   ])("$line is $reason although it contains the password", ({ line, reason, text }) =>
     Effect.gen(function*() {
       const { port } = yield* fakeServer((_, socket) => void socket.write(`${line}\r\n`))
-      const backend = yield* Memcached.make({ url: `memcached://user:auth@${host}:${port}` })
-      const error = yield* Effect.flip(tryAcquire(backend, "key", "a"))
+      const locks = operations(yield* Memcached.make({ url: `memcached://user:auth@${host}:${port}` }))
+      const error = yield* Effect.flip(locks.tryAcquire("a"))
       assert.strictEqual(error.reason._tag, reason)
       assert.include(error.message, text)
     }))
@@ -630,8 +610,8 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
         const [holder] = yield* backend.inspect({ key: text, budget })
         assert.strictEqual(holder?.ownerId, text)
         assert.deepStrictEqual(holder?.metadata, metadata)
-        assert.strictEqual(yield* renew(backend, text, text, reply.handle), "Renewed")
-        assert.strictEqual(yield* release(backend, text, text, reply.handle), "Released")
+        assert.strictEqual(yield* operations(backend).renewalOutcome(text, reply.handle, { key: text }), "Renewed")
+        assert.strictEqual(yield* operations(backend).release(text, reply.handle, { key: text }), "Released")
       }
       assert.include(yield* tcpAnswer(port, "get canary\r\n"), "\r\n1\r\n")
     }))
@@ -642,10 +622,10 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
       const namespaces = ["", "n".repeat(512), "N".repeat(512), `${"n".repeat(511)}m`, "語".repeat(170)]
       const held: Array<string> = []
       for (const [index, namespace] of namespaces.entries()) {
-        const backend = yield* Memcached.make({ host, port, namespace })
+        const locks = operations(yield* Memcached.make({ host, port, namespace }))
         for (const key of BackendLaws.hostileKeys.slice(-12)) {
-          yield* grant(backend, key, `${index}`)
-          held.push(yield* holderOf(backend, key))
+          yield* locks.acquire(`${index}`, { key })
+          held.push((yield* locks.with({ key }).holders).join())
         }
       }
       assert.deepStrictEqual(held, namespaces.flatMap((_, index) => Array.from({ length: 12 }, () => `${index}`)))
@@ -655,9 +635,9 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
   it.live("a lock's item has a name that people can read, and an expiry", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
-      const backend = yield* Memcached.make({ host, port, namespace: "billing" })
+      const locks = operations(yield* Memcached.make({ host, port, namespace: "billing" }))
       const since = performance.now()
-      yield* grant(backend, "invoices/2026-11", "a", { ttl: Duration.millis(599_500) })
+      yield* locks.acquire("a", { key: "invoices/2026-11", ttl: Duration.millis(599_500) })
       const received = yield* tcpAnswer(port, "mg effect-lock:billing:invoices%2F2026-11 t\r\n")
       const seconds = Number(/^HD t(\d+)\r\n$/.exec(received)?.[1])
       assert.isAtMost(seconds, 601)
@@ -668,17 +648,17 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
   it.live("an uncontended lock costs two commands, and a refusal two", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
-      const backend = yield* Memcached.make({ host, port })
-      yield* release(backend, "key", "a", yield* grant(backend, "key", "a"))
+      const locks = operations(yield* Memcached.make({ host, port }))
+      yield* locks.release("a", (yield* locks.acquire("a")).handle)
       // Sets, removals, reads.
       const commands = Effect.all([stat(port, "cmd_set"), stat(port, "delete_hits"), stat(port, "cmd_get")])
       const before = yield* commands
-      yield* release(backend, "key", "a", yield* grant(backend, "key", "a"))
+      yield* locks.release("a", (yield* locks.acquire("a")).handle)
       const between = yield* commands
       assert.deepStrictEqual(between.map((count, index) => count - (before[index] ?? 0)), [1, 1, 0])
-      yield* grant(backend, "key", "a")
+      yield* locks.acquire("a")
       const held = yield* commands
-      yield* tryAcquire(backend, "key", "b")
+      yield* locks.tryAcquire("b")
       assert.deepStrictEqual((yield* commands).map((count, index) => count - (held[index] ?? 0)), [1, 0, 1])
     }))
 })
@@ -694,12 +674,12 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
         },
         answers: (port) => Effect.map(tcpAnswer(port, "version\r\n"), (received) => received.startsWith("CLIENT_ERROR"))
       })
-      yield* grant(yield* Memcached.make({ url: `memcached://user:s3cret@${host}:${port}` }), "key", "a")
+      yield* operations(yield* Memcached.make({ url: `memcached://user:s3cret@${host}:${port}` })).acquire("a")
       const auth = (password: string) => ({ username: "user", password: Redacted.make(password) })
-      const right = yield* Memcached.make({ host, port, auth: auth("s3cret") })
-      assert.strictEqual(yield* holderOf(right, "key"), "a")
+      const right = operations(yield* Memcached.make({ host, port, auth: auth("s3cret") }))
+      assert.deepStrictEqual(yield* right.holders, ["a"])
       for (const options of [{}, { auth: auth("wr0ng") }]) {
-        const error = yield* Effect.flip(tryAcquire(yield* Memcached.make({ host, port, ...options }), "key", "b"))
+        const error = yield* Effect.flip(operations(yield* Memcached.make({ host, port, ...options })).tryAcquire("b"))
         assert.strictEqual(error.reason._tag, "Unauthorized")
         assert.notInclude(`${error.message} ${JSON.stringify(error)}`, "wr0ng")
       }
@@ -716,7 +696,7 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
       const errorWith = (password?: string) =>
         Memcached.make({ host, port, ...(password === undefined ? {} : { auth: { username: "user", password } }) })
           .pipe(
-            Effect.flatMap((backend) => reasonOf(tryAcquire(backend, "key", "b"))),
+            Effect.flatMap((backend) => reasonOf(operations(backend).tryAcquire("b"))),
             Effect.map(({ detail }) => detail)
           )
       assert.match(yield* errorWith("wr0ng"), /does not accept the user and password/)
@@ -726,14 +706,14 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
   it.live("credentials work on a server that needs none, and are not stored there", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer()
-      yield* grant(yield* Memcached.make({ url: `memcached://user:s3cret@${host}:${port}` }), "key", "a")
+      yield* operations(yield* Memcached.make({ url: `memcached://user:s3cret@${host}:${port}` })).acquire("a")
       assert.strictEqual(yield* tcpAnswer(port, "mg effect-lock-auth v\r\n"), "EN\r\n")
     }))
 
   it.live("the layer refuses a server without compare-and-swap before it writes anything", () =>
     Effect.gen(function*() {
       const { port } = yield* memcachedServer("-C")
-      const reason = yield* reasonOf(tryAcquire(yield* Memcached.make({ host, port }), "key", "a"))
+      const reason = yield* reasonOf(operations(yield* Memcached.make({ host, port })).tryAcquire("a"))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.include(reason.detail, "-C")
       assert.strictEqual(yield* stat(port, "total_items"), 0)
@@ -756,9 +736,9 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
             )
           ).pipe(Effect.orDie)
       })
-      yield* grant(yield* Memcached.make({ path: socket }), "key", "a")
-      const other = yield* Memcached.make({ url: `memcached://${socket}` })
-      assert.strictEqual(yield* holderOf(other, "key"), "a")
+      yield* operations(yield* Memcached.make({ path: socket })).acquire("a")
+      const other = operations(yield* Memcached.make({ url: `memcached://${socket}` }))
+      assert.deepStrictEqual(yield* other.holders, ["a"])
     }))
 
   it.live("silence on a Unix socket fails with TimedOut", () =>
@@ -792,10 +772,10 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
             )
           ).pipe(Effect.orDie)
       })
-      const backend = yield* Memcached.make({ host, port, tls: { ca } })
-      yield* release(backend, "key", "a", yield* grant(backend, "key", "a"))
-      const untrusting = yield* Memcached.make({ host, port, tls: true })
-      assert.strictEqual((yield* reasonOf(tryAcquire(untrusting, "key", "a")))._tag, "Misconfigured")
+      const locks = operations(yield* Memcached.make({ host, port, tls: { ca } }))
+      yield* locks.release("a", (yield* locks.acquire("a")).handle)
+      const untrusting = operations(yield* Memcached.make({ host, port, tls: true }))
+      assert.strictEqual((yield* reasonOf(untrusting.tryAcquire("a")))._tag, "Misconfigured")
       const plain = yield* memcachedServer()
       for (
         const [options, complaint] of [
@@ -803,7 +783,9 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
           [{ port: plain.port, tls: true }, /^Misconfigured: .*does this port use TLS\?.*\(-Z\)/]
         ] as const
       ) {
-        const { _tag, detail } = yield* reasonOf(tryAcquire(yield* Memcached.make({ host, ...options }), "key", "a"))
+        const { _tag, detail } = yield* reasonOf(
+          operations(yield* Memcached.make({ host, ...options })).tryAcquire("a")
+        )
         assert.match(`${_tag}: ${detail}`, complaint)
       }
     }))
@@ -820,7 +802,7 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
       yield* Effect.gen(function*() {
         const backend = yield* LockBackend
         assert.deepStrictEqual(backend.defaults?.ttl, Duration.seconds(7))
-        yield* grant(backend, "key", "a")
+        yield* operations(backend).acquire("a")
       }).pipe(Effect.provide(layer))
     }))
 })

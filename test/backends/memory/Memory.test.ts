@@ -3,33 +3,19 @@ import { Clock, Config, ConfigProvider, Deferred, Duration, Effect, Fiber, Layer
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-
-type Service = LockBackend["Service"]
+import { type Operations, operationsWith } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 
 const ttl = Duration.seconds(30)
 const budget = Duration.seconds(5)
 
-const tryAcquire = (backend: Service, key: string, ownerId: string) =>
-  backend.tryAcquire({ key, ownerId, ttl, metadata: {}, willWait: true, budget })
+const operations = operationsWith({ key: "key", ttl, budget, willWait: true })
 
-const release = (backend: Service, key: string, ownerId: string, handle = Option.none<string>()) =>
-  backend.release({ key, ownerId, handle, unanswered: Option.isNone(handle), budget })
+const isGranted = (locks: Operations, ownerId: string) =>
+  Effect.map(locks.attemptOutcome(ownerId), (outcome) => outcome === "Acquired")
 
-const grant = (backend: Service, key: string, ownerId: string) =>
-  Effect.map(tryAcquire(backend, key, ownerId), (reply) => {
-    assert(reply._tag === "Acquired", `${key} is held`)
-    return reply
-  })
-
-const isGranted = (backend: Service, key: string, ownerId: string) =>
-  Effect.map(tryAcquire(backend, key, ownerId), (reply) => reply._tag === "Acquired")
-
-const waitFor = (backend: Service, key: string, ownerId: string) =>
-  Effect.gen(function*() {
-    assert.strictEqual((yield* tryAcquire(backend, key, ownerId))._tag, "Held")
-    assert(backend.awaitTurn !== undefined)
-    return yield* Effect.forkChild(backend.awaitTurn({ key, ownerId }), { startImmediately: true })
-  })
+const waitFor = (locks: Operations, ownerId: string) =>
+  Effect.andThen(locks.queue(ownerId), () => Effect.forkChild(locks.awaitTurn(ownerId), immediately))
 
 const ended = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
   fibers.map((fiber) => fiber.pollUnsafe() !== undefined)
@@ -48,8 +34,8 @@ const twoInstances = Effect.gen(function*() {
   const store = yield* Memory.makeStore()
   return {
     store,
-    first: yield* Memory.make({ store }),
-    second: yield* Memory.make({ store })
+    first: operations(yield* Memory.make({ store })),
+    second: operations(yield* Memory.make({ store }))
   }
 })
 
@@ -59,8 +45,8 @@ describe("Memory", () => {
       Effect.gen(function*() {
         const { store, first } = yield* twoInstances
         for (let round = 0; round < 100_000; round++) {
-          const { handle } = yield* grant(first, "key", `owner-${round}`)
-          yield* release(first, "key", `owner-${round}`, Option.some(handle))
+          const { handle } = yield* first.acquire(`owner-${round}`)
+          yield* first.release(`owner-${round}`, handle)
         }
         assert.deepStrictEqual(sizes(store), { grants: 0, waiters: 0, tombstones: 1024 })
       }))
@@ -69,8 +55,8 @@ describe("Memory", () => {
       Effect.gen(function*() {
         const { store, first } = yield* twoInstances
         for (let index = 0; index < 100_000; index++) {
-          const { handle } = yield* grant(first, `key-${index}`, `owner-${index}`)
-          yield* release(first, `key-${index}`, `owner-${index}`, Option.some(handle))
+          const { handle } = yield* first.acquire(`owner-${index}`, { key: `key-${index}` })
+          yield* first.release(`owner-${index}`, handle, { key: `key-${index}` })
         }
         assert.strictEqual(sizes(store).grants, 0)
       }))
@@ -79,7 +65,9 @@ describe("Memory", () => {
       Effect.gen(function*() {
         const { store, first } = yield* twoInstances
         for (let round = 0; round < 20; round++) {
-          for (let index = 0; index < 1000; index++) yield* grant(first, `${round}-${index}`, `${round}-${index}`)
+          for (let index = 0; index < 1000; index++) {
+            yield* first.acquire(`${round}-${index}`, { key: `${round}-${index}` })
+          }
           yield* TestClock.adjust(ttl)
         }
         assert.isAtMost(sizes(store).grants, 2048)
@@ -88,21 +76,21 @@ describe("Memory", () => {
     it.effect("an owner id that was released without a handle is refused for a minute, and then forgotten", () =>
       Effect.gen(function*() {
         const { store, first } = yield* twoInstances
-        for (let index = 0; index < 2000; index++) yield* release(first, "key", `owner-${index}`)
+        for (let index = 0; index < 2000; index++) yield* first.release(`owner-${index}`)
         assert.strictEqual(sizes(store).tombstones, 2000)
         yield* TestClock.adjust("59 seconds")
-        assert.isFalse(yield* isGranted(first, "key", "owner-0"))
-        assert.isFalse(yield* isGranted(first, "key", "owner-1999"))
+        assert.isFalse(yield* isGranted(first, "owner-0"))
+        assert.isFalse(yield* isGranted(first, "owner-1999"))
         yield* TestClock.adjust("1 second")
-        assert.isTrue(yield* isGranted(first, "key", "another"))
+        assert.isTrue(yield* isGranted(first, "another"))
         assert.strictEqual(sizes(store).tombstones, 0)
       }))
 
     it.effect("waiters that are interrupted leave the queue", () =>
       Effect.gen(function*() {
         const { store, first, second } = yield* twoInstances
-        yield* grant(first, "key", "holder")
-        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, "key", ownerId))
+        yield* first.acquire("holder")
+        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, ownerId))
         assert.strictEqual(sizes(store).waiters, 1)
         yield* Fiber.interruptAll(waiters)
         assert.strictEqual(sizes(store).waiters, 0)
@@ -113,14 +101,14 @@ describe("Memory", () => {
     it.effect("each release wakes one waiter, in order of arrival", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        yield* grant(first, "key", "holder")
-        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, "key", ownerId))
+        yield* first.acquire("holder")
+        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, ownerId))
         let holder = "holder"
         for (const [index, next] of ["a", "b", "c"].entries()) {
-          yield* release(first, "key", holder)
+          yield* first.release(holder)
           yield* TestClock.adjust(0)
           assert.deepStrictEqual(ended(waiters), [true, index >= 1, index >= 2])
-          yield* grant(second, "key", next)
+          yield* second.acquire(next)
           yield* TestClock.adjust("1 second")
           assert.deepStrictEqual(ended(waiters), [true, index >= 1, index >= 2])
           holder = next
@@ -130,9 +118,9 @@ describe("Memory", () => {
     it.effect("the next waiter is woken after 50 ms if the woken one makes no attempt", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        yield* grant(first, "key", "holder")
-        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, "key", ownerId))
-        yield* release(first, "key", "holder")
+        yield* first.acquire("holder")
+        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, ownerId))
+        yield* first.release("holder")
         yield* TestClock.adjust("49 millis")
         assert.deepStrictEqual(ended(waiters), [true, false, false])
         yield* TestClock.adjust("1 millis")
@@ -144,9 +132,9 @@ describe("Memory", () => {
     it.effect("the next waiter is woken if the woken one is interrupted before it runs", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        yield* grant(first, "key", "holder")
-        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, "key", ownerId))
-        yield* Effect.tap(release(first, "key", "holder"), () => Effect.sync(() => waiters[0]?.interruptUnsafe()))
+        yield* first.acquire("holder")
+        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, ownerId))
+        yield* Effect.tap(first.release("holder"), () => Effect.sync(() => waiters[0]?.interruptUnsafe()))
         yield* TestClock.adjust(0)
         assert.deepStrictEqual(ended(waiters), [true, true, false])
       }))
@@ -154,10 +142,10 @@ describe("Memory", () => {
     it.effect("the next waiter is woken if the woken one gives up", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        yield* grant(first, "key", "holder")
-        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, "key", ownerId))
-        yield* release(first, "key", "holder")
-        yield* release(second, "key", "a")
+        yield* first.acquire("holder")
+        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, ownerId))
+        yield* first.release("holder")
+        yield* second.release("a")
         yield* TestClock.adjust(0)
         assert.deepStrictEqual(ended(waiters), [true, true, false])
       }))
@@ -165,9 +153,9 @@ describe("Memory", () => {
     it.effect("the third waiter is woken if the first makes no attempt and the second is interrupted", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        yield* grant(first, "key", "holder")
-        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, "key", ownerId))
-        yield* release(first, "key", "holder")
+        yield* first.acquire("holder")
+        const waiters = yield* Effect.forEach(["a", "b", "c"], (ownerId) => waitFor(second, ownerId))
+        yield* first.release("holder")
         yield* TestClock.adjust("10 millis")
         yield* Fiber.interrupt(waiters[1]!)
         yield* TestClock.adjust("50 millis")
@@ -177,13 +165,12 @@ describe("Memory", () => {
     it.effect("a break wakes a waiter only if it has now", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        yield* grant(first, "key", "holder")
-        const waiter = yield* waitFor(second, "key", "a")
-        assert(first.break !== undefined)
-        assert.strictEqual(yield* first.break({ key: "key", ownerId: "holder", now: false, budget }), "Draining")
+        yield* first.acquire("holder")
+        const waiter = yield* waitFor(second, "a")
+        assert.strictEqual(yield* first.breakLock("holder", false), "Draining")
         yield* TestClock.adjust(0)
         assert.deepStrictEqual(ended([waiter]), [false])
-        assert.strictEqual(yield* first.break({ key: "key", ownerId: "holder", now: true, budget }), "Broken")
+        assert.strictEqual(yield* first.breakLock("holder", true), "Broken")
         yield* TestClock.adjust(0)
         assert.deepStrictEqual(ended([waiter]), [true])
       }))
@@ -193,31 +180,30 @@ describe("Memory", () => {
     it.effect("a renewal after expiry returns Gone, even if the lock is still free", () =>
       Effect.gen(function*() {
         const { first } = yield* twoInstances
-        const { handle } = yield* grant(first, "key", "owner")
+        const { handle } = yield* first.acquire("owner")
         yield* TestClock.adjust(ttl)
-        const reply = yield* first.renew({ key: "key", ownerId: "owner", handle, ttl, budget })
+        const reply = yield* first.renew("owner", handle)
         assert.deepStrictEqual(reply, { _tag: "Lost", reason: "Gone" })
       }))
 
     it.effect("a release with the handle of an earlier grant frees nothing", () =>
       Effect.gen(function*() {
         const { first } = yield* twoInstances
-        const old = yield* grant(first, "key", "owner")
+        const old = yield* first.acquire("owner")
         yield* TestClock.adjust(ttl)
-        yield* grant(first, "key", "owner")
-        assert.strictEqual(yield* release(first, "key", "owner", Option.some(old.handle)), "NotHeld")
-        assert.strictEqual((yield* first.inspect({ key: "key", budget })).length, 1)
+        yield* first.acquire("owner")
+        assert.strictEqual(yield* first.release("owner", old.handle), "NotHeld")
+        assert.strictEqual((yield* first.inspect()).length, 1)
       }))
 
     it.effect("a replay by the holder does not extend a draining lock", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        yield* grant(first, "key", "owner")
-        assert(second.break !== undefined)
-        yield* second.break({ key: "key", ownerId: "owner", now: false, budget })
-        assert.isFalse(yield* isGranted(first, "key", "owner"))
+        yield* first.acquire("owner")
+        yield* second.breakLock("owner", false)
+        assert.isFalse(yield* isGranted(first, "owner"))
         yield* TestClock.adjust(ttl)
-        assert.isTrue(yield* isGranted(second, "key", "another"))
+        assert.isTrue(yield* isGranted(second, "another"))
       }))
   })
 
@@ -226,12 +212,12 @@ describe("Memory", () => {
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
         yield* TestClock.setTime(1_000_000)
-        yield* grant(first, "key", "owner")
+        yield* first.acquire("owner")
         yield* TestClock.setTime(0)
         yield* TestClock.adjust(Duration.subtract(ttl, Duration.millis(1)))
-        assert.isFalse(yield* isGranted(second, "key", "another"))
+        assert.isFalse(yield* isGranted(second, "another"))
         yield* TestClock.adjust(1)
-        assert.isTrue(yield* isGranted(second, "key", "another"))
+        assert.isTrue(yield* isGranted(second, "another"))
       }))
 
     it.effect("fencing tokens start at the wall clock, come in blocks, and never go back with it", () =>
@@ -239,18 +225,18 @@ describe("Memory", () => {
         const { first } = yield* twoInstances
         yield* TestClock.setTime(1_700_000_000_000)
         const start = 1_700_000_000_000n * 2048n
-        assert.deepStrictEqual((yield* grant(first, "a", "1")).fencingToken, Option.some(start))
-        assert.deepStrictEqual((yield* grant(first, "b", "2")).fencingToken, Option.some(start + 16n))
+        assert.deepStrictEqual((yield* first.acquire("1", { key: "a" })).fencingToken, Option.some(start))
+        assert.deepStrictEqual((yield* first.acquire("2", { key: "b" })).fencingToken, Option.some(start + 16n))
         yield* TestClock.setTime(0)
-        assert.deepStrictEqual((yield* grant(first, "c", "3")).fencingToken, Option.some(start + 32n))
+        assert.deepStrictEqual((yield* first.acquire("3", { key: "c" })).fencingToken, Option.some(start + 32n))
       }))
 
     it.effect("a store that is given a clock uses it instead of the fiber's", () =>
       Effect.gen(function*() {
         const store = yield* Memory.makeStore({ clock: yield* Clock.Clock })
-        const backend = yield* Memory.make({ store })
-        const elsewhere = TestClock.withLive(isGranted(backend, "key", "another"))
-        yield* grant(backend, "key", "owner")
+        const locks = operations(yield* Memory.make({ store }))
+        const elsewhere = TestClock.withLive(isGranted(locks, "another"))
+        yield* locks.acquire("owner")
         assert.isFalse(yield* elsewhere)
         yield* TestClock.adjust(ttl)
         assert.isTrue(yield* elsewhere)
@@ -261,39 +247,39 @@ describe("Memory", () => {
     it.effect("a fiber with another clock can't acquire or renew while a lease is held", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        const { handle } = yield* grant(first, "key", "owner")
+        const { handle } = yield* first.acquire("owner")
         const requests: ReadonlyArray<Effect.Effect<unknown, LockBackendError>> = [
-          tryAcquire(second, "key", "another"),
-          tryAcquire(second, "other key", "another"),
-          first.renew({ key: "key", ownerId: "owner", handle, ttl, budget })
+          second.tryAcquire("another"),
+          second.tryAcquire("another", { key: "other key" }),
+          first.renew("owner", handle)
         ]
         for (const request of requests) {
           const { outcome, reason } = yield* Effect.flip(TestClock.withLive(request))
           assert.deepStrictEqual([reason._tag, outcome], ["Misconfigured", "none"])
           assert.match(reason.detail, /one clock.*makeStore\(\{ clock \}\)/)
         }
-        assert.isFalse(yield* isGranted(second, "key", "another"))
+        assert.isFalse(yield* isGranted(second, "another"))
       }))
 
     it.effect("a fiber with another clock can inspect and release a lease, and then acquire one", () =>
       Effect.gen(function*() {
         const { first, second } = yield* twoInstances
-        const { handle } = yield* grant(first, "key", "owner")
+        const { handle } = yield* first.acquire("owner")
         yield* TestClock.withLive(Effect.gen(function*() {
-          const [holder] = yield* second.inspect({ key: "key", budget })
+          const [holder] = yield* second.inspect()
           assert.deepStrictEqual(holder!.remaining, Option.some(ttl))
-          yield* release(second, "key", "owner", Option.some(handle))
-          assert.isTrue(yield* isGranted(second, "key", "another"))
+          yield* second.release("owner", handle)
+          assert.isTrue(yield* isGranted(second, "another"))
         }))
-        assert.strictEqual((yield* Effect.flip(tryAcquire(first, "key", "third"))).reason._tag, "Misconfigured")
+        assert.strictEqual((yield* Effect.flip(first.tryAcquire("third"))).reason._tag, "Misconfigured")
       }))
 
     it.effect("a lease that has expired on its own clock does not block a fiber with another clock", () =>
       Effect.gen(function*() {
         const { first } = yield* twoInstances
-        yield* grant(first, "key", "owner")
+        yield* first.acquire("owner")
         yield* TestClock.adjust(ttl)
-        assert.isTrue(yield* TestClock.withLive(isGranted(first, "key", "another")))
+        assert.isTrue(yield* TestClock.withLive(isGranted(first, "another")))
       }))
   })
 
@@ -328,8 +314,8 @@ describe("Memory", () => {
     for (const test of ["one", "another"]) {
       it.effect(`${test} test in virtual time finds the shared layer's store empty`, () =>
         Effect.gen(function*() {
-          const backend = yield* Effect.provide(LockBackend, constant)
-          yield* grant(backend, "left by a test", test)
+          const locks = operations(yield* Effect.provide(LockBackend, constant))
+          yield* locks.acquire(test, { key: "left by a test" })
         }))
     }
   })
@@ -366,8 +352,8 @@ describe("Memory", () => {
           [{ store: {} }, /store must come from makeStore/]
         ]
         for (const [options, message] of wrong) {
-          const backend = yield* Memory.make(options as Memory.Options)
-          const error = yield* Effect.flip(tryAcquire(backend, "key", "owner"))
+          const locks = operations(yield* Memory.make(options as Memory.Options))
+          const error = yield* Effect.flip(locks.tryAcquire("owner"))
           assert.strictEqual(error.reason._tag, "Misconfigured")
           assert.match(error.reason.detail, message)
         }
@@ -376,7 +362,8 @@ describe("Memory", () => {
     it.effect("layers have separate stores unless they are given the same one", () =>
       Effect.gen(function*() {
         const store = yield* Memory.makeStore()
-        const free = (ownerId: string) => Effect.flatMap(LockBackend, (backend) => isGranted(backend, "key", ownerId))
+        const free = (ownerId: string) =>
+          Effect.flatMap(LockBackend, (backend) => isGranted(operations(backend), ownerId))
         assert.isTrue(yield* Effect.provide(free("1"), Memory.layer()))
         assert.isTrue(yield* Effect.provide(free("2"), Memory.layer()))
         assert.isTrue(yield* Effect.provide(free("3"), Memory.layer({ store })))

@@ -8,11 +8,13 @@ import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
 import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
+import { operationsWith } from "../../support/backends/operations.ts"
 import { sized } from "../../support/size.ts"
 
 const key = "k"
 const ttl = 10_000
 const budget = Duration.seconds(3)
+const operations = operationsWith({ ttl, budget })
 const oneOfTwo = { permits: 1, limit: 2 }
 
 /** What a store reports besides the age: nothing, `writtenAt`, or both in whole seconds as HTTP dates do. */
@@ -42,24 +44,24 @@ let owners = 0
 /** A new process that asks for this part, or for all of the lock. */
 const open = (store: Records.Store, part?: Part) =>
   Effect.map(Records.make(store), (service) => {
-    const base = { key, budget, part, ownerId: `owner${owners++}`, ttl: Duration.millis(ttl) }
+    const locks = operations(service, { key, part })
+    const ownerId = `owner${owners++}`
     let handle: string | undefined
     const tryAcquire = (willWait: boolean) =>
-      Effect.map(service.tryAcquire({ ...base, metadata: {}, willWait }), (reply) => {
+      Effect.map(locks.tryAcquire(ownerId, { willWait }), (reply) => {
         if (reply._tag === "Acquired") handle = reply.handle
         return reply._tag
       })
     return {
       service,
-      ownerId: base.ownerId,
+      ownerId,
       try: tryAcquire(false),
       wait: tryAcquire(true),
-      renew: Effect.suspend(() => Effect.map(service.renew({ ...base, handle: handle! }), ({ _tag }) => _tag)),
+      renew: Effect.suspend(() => Effect.map(locks.renew(ownerId, handle!), ({ _tag }) => _tag)),
       /** Without a grant, it gives up an unanswered attempt, which writes the record. */
-      release: (closedFor?: Duration.Duration) =>
-        service.release({ ...base, handle: Option.fromUndefinedOr(handle), unanswered: !handle, closedFor }),
-      break: (ownerId: string) => service.break!({ key, budget, ownerId, now: false }),
-      shown: Effect.all([service.inspect(base), Stream.runCollect(service.list!(""))]).pipe(
+      release: (closedFor?: Duration.Duration) => locks.release(ownerId, handle, { closedFor }),
+      break: (holder: string) => locks.breakLock(holder, false),
+      shown: Effect.all([locks.inspect(), Stream.runCollect(service.list!(""))]).pipe(
         Effect.map((all) => all.map(({ length }) => length))
       )
     }

@@ -13,45 +13,29 @@ import { recordsIn } from "../../../src/backends/records/textStore.ts"
 import { reservedFor } from "../../../src/backends/support/permitFairness.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
 import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
+import { operationsWith } from "../../support/backends/operations.ts"
 import { knowingNoParts, stranger } from "../../support/backends/versionWithoutParts.ts"
+import { immediately } from "../../support/immediately.ts"
 import { sized } from "../../support/size.ts"
 import { DistantStore } from "./distantStore.ts"
 
 const ttl = Duration.seconds(10)
 const budget = Duration.seconds(3)
+const operations = operationsWith({ ttl, budget })
 const oneOfTwo = { permits: 1, limit: 2 }
 
-/** One process that asks for this part, or for all of the lock. A release without a handle gives up an unanswered attempt. */
+/** One process that asks for this part, or for all of the lock. */
 const open = (store: Records.Store, part?: Part, key = "k", namespace?: string) =>
-  Effect.map(Records.make(store, { namespace }), (service) => {
-    const base = { key, budget, ttl, part }
-    const tryAcquire = (ownerId: string, more?: Partial<Parameters<typeof service.tryAcquire>[0]>) =>
-      service.tryAcquire({ ...base, ownerId, metadata: {}, willWait: false, ...more })
-    return {
-      service,
-      tryAcquire,
-      try: (...args: Parameters<typeof tryAcquire>) => Effect.map(tryAcquire(...args), ({ _tag }) => _tag),
-      take: (...args: Parameters<typeof tryAcquire>) =>
-        Effect.map(
-          tryAcquire(...args),
-          (reply) => reply._tag === "Acquired" ? reply.handle : assert.fail("it is held")
-        ),
-      renew: (ownerId: string, handle: string) =>
-        Effect.map(service.renew({ ...base, ownerId, handle }), ({ _tag }) => _tag),
-      release: (ownerId: string, handle?: string, unanswered = handle === undefined) =>
-        service.release({ ...base, ownerId, handle: Option.fromUndefinedOr(handle), unanswered }),
-      break: (ownerId: string, now: boolean) => service.break!({ key, budget, ownerId, now }),
-      holders: Effect.map(service.inspect(base), (holders) => holders.map(({ ownerId }) => ownerId))
-    }
-  })
+  Effect.map(Records.make(store, { namespace }), (backend) => operations(backend, { key, part }))
 
 /** The answer to a process that starts, tries once and ends. */
-const oneShot = (store: Records.Store, part?: Part) => Effect.flatMap(open(store, part), (it) => it.try("one-shot"))
+const oneShot = (store: Records.Store, part?: Part) =>
+  Effect.flatMap(open(store, part), (it) => it.attemptOutcome("one-shot"))
 
 const name = "n-/l-k"
 const recordIn = (memory: MemoryRecords) => JSON.parse(memory.entries.get(name)?.text ?? "{}")
 const all = <A, E>(effects: ReadonlyArray<Effect.Effect<A, E>>) => Effect.all(effects, { concurrency: "unbounded" })
-const start = <A, E>(effect: Effect.Effect<A, E>) => Effect.forkChild(effect, { startImmediately: true })
+const start = <A, E>(effect: Effect.Effect<A, E>) => Effect.forkChild(effect, immediately)
 
 /** Lets started fibers send their requests, and then time pass. */
 const pass = (duration: Duration.Input) =>
@@ -60,7 +44,7 @@ const pass = (duration: Duration.Input) =>
 /** Lets time pass until the effect has ended. */
 const inTime = <A, E, R>(effect: Effect.Effect<A, E, R>) =>
   Effect.gen(function*() {
-    const fiber = yield* Effect.forkChild(effect, { startImmediately: true })
+    const fiber = yield* Effect.forkChild(effect, immediately)
     while (fiber.pollUnsafe() === undefined) yield* pass(50)
     return yield* Fiber.join(fiber)
   })
@@ -88,14 +72,14 @@ describe("requests for parts", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory.store(), oneOfTwo), yield* open(memory.store(), oneOfTwo)]
-      const first = yield* a.take("a1")
+      const { handle: first } = yield* a.acquire("a1")
       yield* Effect.all([a.renew("a1", first), a.release("a1", first)])
-      const second = yield* a.take("a2")
+      const { handle: second } = yield* a.acquire("a2")
       assert.deepStrictEqual(memory.operations(), ["read", "write", "write", "write", "write"])
-      const third = yield* b.take("b1")
+      const { handle: third } = yield* b.acquire("b1")
       yield* a.renew("a2", second)
       assert.deepStrictEqual(memory.operations(), ["read", "write", "write", "read", "write"])
-      yield* Effect.all([b.renew("b1", third), a.renew("a2", second), b.try("b2")])
+      yield* Effect.all([b.renew("b1", third), a.renew("a2", second), b.attemptOutcome("b2")])
       assert.deepStrictEqual(memory.operations(), ["read", "write", "read", "write", "read"])
     }))
 
@@ -117,7 +101,7 @@ describe("requests for parts", () => {
       const memory = new MemoryRecords()
       const write = (name: string, text: string) => Effect.sync(() => memory.set(name, text))
       const a = yield* open(memory.store({ write, isConditional: undefined }), reader)
-      for (const { reason } of yield* all(["a1", "a2"].map((id) => Effect.flip(a.try(id))))) {
+      for (const { reason } of yield* all(["a1", "a2"].map((id) => Effect.flip(a.attemptOutcome(id))))) {
         assert.strictEqual(reason._tag, "Misconfigured")
       }
     }))
@@ -130,7 +114,7 @@ describe("requests for parts", () => {
         if (before !== "nothing") yield* oneShot(memory.store(), before === "shared" ? reader : undefined)
         if (before === "whole and over") yield* TestClock.adjust(ttl)
         memory.failNext("write", { _tag: "Late", by: 5000 })
-        const taking = yield* start(Effect.flip(a.try("a")))
+        const taking = yield* start(Effect.flip(a.attemptOutcome("a")))
         yield* pass(budget)
         assert.strictEqual((yield* Fiber.join(taking)).outcome, "unknown")
         assert.strictEqual(yield* a.release("a"), "NotHeld")
@@ -145,12 +129,12 @@ describe("operations that share a write", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory.store(), reader)
-      const handle = yield* a.take("a1")
+      const { handle } = yield* a.acquire("a1")
       memory.failNext("write", { _tag: "Late", by: 3_600_000 })
-      yield* start(a.try("a2", { budget: Duration.hours(1) }))
+      yield* start(a.attemptOutcome("a2", { budget: Duration.hours(1) }))
       const renewing = yield* start(a.renew("a1", handle))
       yield* pass(budget)
-      assert.strictEqual(yield* Fiber.join(renewing), "Renewed")
+      assert.strictEqual((yield* Fiber.join(renewing))._tag, "Renewed")
     }))
 
   it.effect("a caller is not answered from a read that was sent before its call", () =>
@@ -160,11 +144,11 @@ describe("operations that share a write", () => {
         read: (...args) => Effect.tap(memory.store().read(...args), () => Effect.sleep(100))
       })
       const [a, b] = [yield* open(slow, reader), yield* open(memory.store())]
-      const handle = yield* b.take("b")
-      const early = yield* start(a.try("a1"))
+      const { handle } = yield* b.acquire("b")
+      const early = yield* start(a.attemptOutcome("a1"))
       yield* pass(50)
       yield* b.release("b", handle)
-      const late = yield* start(a.try("a2"))
+      const late = yield* start(a.attemptOutcome("a2"))
       yield* Effect.andThen(pass(100), pass(100))
       assert.deepStrictEqual([yield* Fiber.join(early), yield* Fiber.join(late)], ["Held", "Acquired"])
     }))
@@ -173,9 +157,14 @@ describe("operations that share a write", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory.store(), oneOfTwo)
-      const handle = yield* (yield* open(memory.store(), oneOfTwo)).take("a1", { part: { permits: 2, limit: 2 } })
+      const { handle } = yield* (yield* open(memory.store(), oneOfTwo)).acquire("a1", {
+        part: { permits: 2, limit: 2 }
+      })
       memory.failNext("write", { _tag: "Late", by: 5000 })
-      const [releasing, taking] = [yield* start(a.release("a1", handle)), yield* start(Effect.flip(a.try("a2")))]
+      const [releasing, taking] = [
+        yield* start(a.release("a1", handle)),
+        yield* start(Effect.flip(a.attemptOutcome("a2")))
+      ]
       yield* pass(100)
       yield* Fiber.interrupt(releasing)
       assert.strictEqual((yield* Fiber.join(taking)).outcome, "unknown")
@@ -190,7 +179,7 @@ describe("operations that share a write", () => {
       for (const operations of sized({ whole: [3, 4, 5, 6, 8, 12], sample: [24] })) {
         for (let yields = 0; yields < 720 / operations; yields++) {
           const memory = new MemoryRecords()
-          const { service } = yield* open(memory.store())
+          const { backend: service } = yield* open(memory.store())
           const run = (body: Effect.Effect<void>) =>
             Permits.make("k", 2).withPermitsIfAvailable(1)(body).pipe(
               Effect.provideService(LockBackend, service),
@@ -212,7 +201,7 @@ describe("operations that share a write", () => {
 describe("write conflicts with other processes", () => {
   const shared = Effect.gen(function*() {
     const memory = new MemoryRecords()
-    return { memory, handle: yield* (yield* open(memory.store(), reader)).take("a") }
+    return { memory, handle: (yield* (yield* open(memory.store(), reader)).acquire("a")).handle }
   })
 
   it.effect("a caller whose part fits gets it however many races it loses, or Throttled when its time is over", () =>
@@ -223,11 +212,14 @@ describe("write conflicts with other processes", () => {
           yield* oneShot(memory.store(), part)
           for (const took of [0, 700]) {
             const b = yield* open(outrun(memory, Infinity, took), part)
-            const { reason } = yield* Effect.flip(inTime(b.try("b", { willWait })))
+            const { reason } = yield* Effect.flip(inTime(b.attemptOutcome("b", { willWait })))
             assert.strictEqual(reason._tag, "Throttled")
           }
           const c = yield* open(outrun(memory, 30), part)
-          assert.strictEqual(yield* inTime(c.try("c", { willWait, budget: Duration.minutes(2) })), "Acquired")
+          assert.strictEqual(
+            yield* inTime(c.attemptOutcome("c", { willWait, budget: Duration.minutes(2) })),
+            "Acquired"
+          )
         }
       }
     }))
@@ -251,14 +243,14 @@ describe("write conflicts with other processes", () => {
     Effect.gen(function*() {
       const { memory } = yield* shared
       const again = yield* open(outrun(memory, Infinity), reader)
-      const { outcome, reason } = yield* Effect.flip(inTime(again.try("a")))
+      const { outcome, reason } = yield* Effect.flip(inTime(again.attemptOutcome("a")))
       assert.deepStrictEqual([reason._tag, outcome], ["Throttled", "unknown"])
     }))
 
   it.effect("a renewal and a release get more rounds, and a renewal then fails instead of returning Lost", () =>
     Effect.gen(function*() {
       const { handle, memory } = yield* shared
-      assert.strictEqual(yield* (yield* open(outrun(memory, 20), reader)).renew("a", handle), "Renewed")
+      assert.strictEqual((yield* (yield* open(outrun(memory, 20), reader)).renew("a", handle))._tag, "Renewed")
       const never = yield* open(outrun(memory, Infinity), reader)
       assert.isTrue((yield* Effect.flip(never.renew("a", handle))).isRetryable)
       assert.strictEqual(yield* (yield* open(outrun(memory, 20), reader)).release("a", handle), "Released")
@@ -285,9 +277,9 @@ describe("a record that is written constantly", () => {
         yield* oneShot(store, oneOfTwo)
         for (let second = 0; second < 10; second++) {
           const short = yield* open(store, oneOfTwo)
-          const handle = yield* short.take(`b${second}`)
+          const { handle } = yield* short.acquire(`b${second}`)
           yield* TestClock.adjust(999)
-          assert.strictEqual(yield* short.try("third"), "Held")
+          assert.strictEqual(yield* short.attemptOutcome("third"), "Held")
           yield* TestClock.adjust(1)
           yield* short.release(`b${second}`, handle)
         }
@@ -299,16 +291,16 @@ describe("a record that is written constantly", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory.store(), reader), yield* open(memory.store())]
-      memory.failNext("read", { _tag: "Meanwhile", effect: Effect.all([pass(800), a.take("a"), pass(100)]) })
-      assert.strictEqual(yield* b.try("b"), "Held")
+      memory.failNext("read", { _tag: "Meanwhile", effect: Effect.all([pass(800), a.acquire("a"), pass(100)]) })
+      assert.strictEqual(yield* b.attemptOutcome("b"), "Held")
       yield* TestClock.adjust(9899)
-      assert.strictEqual(yield* b.try("b"), "Held")
+      assert.strictEqual(yield* b.attemptOutcome("b"), "Held")
     }))
 
   it.effect("small errors in the ages do not add up over many writes", () =>
     Effect.gen(function*() {
       const store = offBy(new MemoryRecords(), 5)
-      yield* (yield* open(store, reader)).take("a", { ttl: Duration.millis(100) })
+      yield* (yield* open(store, reader)).acquire("a", { ttl: Duration.millis(100) })
       for (let write = 0; write < 25; write++) yield* (yield* open(store, reader)).release(`b${write}`)
       assert.strictEqual(yield* oneShot(store), "Held")
     }))
@@ -318,25 +310,25 @@ describe("the older release that has no parts", () => {
   const shared = Effect.gen(function*() {
     const memory = new MemoryRecords()
     const [a, old] = [yield* open(memory.store(), oneOfTwo), yield* open(knowingNoParts(memory.store()))]
-    return { memory, a, old, handle: yield* a.take("a") }
+    return { memory, a, old, handle: (yield* a.acquire("a")).handle }
   })
 
   it.effect("the older release is refused until the longest part expires, and keeps parts out while it holds", () =>
     Effect.gen(function*() {
       const { a, old } = yield* shared
       yield* TestClock.adjust(1000)
-      yield* a.take("short", { ttl: Duration.seconds(1) })
+      yield* a.acquire("short", { ttl: Duration.seconds(1) })
       yield* TestClock.adjust(8999)
-      assert.strictEqual(yield* old.try("old"), "Held")
+      assert.strictEqual(yield* old.attemptOutcome("old"), "Held")
       yield* TestClock.adjust(1)
-      yield* old.take("old")
-      assert.deepStrictEqual([yield* a.try("a2"), yield* a.holders], ["Held", ["old"]])
+      yield* old.acquire("old")
+      assert.deepStrictEqual([yield* a.attemptOutcome("a2"), yield* a.holders], ["Held", ["old"]])
     }))
 
   it.effect("the older release does not change a part's age when it records dead owner ids", () =>
     Effect.gen(function*() {
       const { a, memory, old } = yield* shared
-      yield* a.take("long", { ttl: Duration.hours(1) })
+      yield* a.acquire("long", { ttl: Duration.hours(1) })
       for (const id of ["x", "y", "z"]) yield* Effect.andThen(TestClock.adjust(3000), old.release(id))
       yield* TestClock.adjust(999)
       assert.strictEqual(yield* oneShot(memory.store(), oneOfTwo), "Held")
@@ -347,25 +339,25 @@ describe("the older release that has no parts", () => {
   it.effect("a drain by the older release applies to every part, and later writes keep it", () =>
     Effect.gen(function*() {
       const { a, handle, old } = yield* shared
-      assert.strictEqual(yield* old.break(stranger, false), "Draining")
-      yield* a.release("a2", yield* a.take("a2"))
-      assert.deepStrictEqual([yield* a.renew("a", handle), yield* old.try("old")], ["Lost", "Held"])
+      assert.strictEqual(yield* old.breakLock(stranger, false), "Draining")
+      yield* a.release("a2", (yield* a.acquire("a2")).handle)
+      assert.deepStrictEqual([(yield* a.renew("a", handle))._tag, yield* old.attemptOutcome("old")], ["Lost", "Held"])
     }))
 
   for (const then of ["nothing", "takes the lock", "takes and releases the lock"]) {
     it.effect(`parts stay invalid after the older release breaks a shared lock and then ${then === "nothing" ? "does nothing" : then}`, () =>
       Effect.gen(function*() {
         const { a, handle, memory, old } = yield* shared
-        assert.strictEqual(yield* old.break(stranger, true), "Broken")
-        const own = then === "nothing" ? undefined : yield* old.take("old")
+        assert.strictEqual(yield* old.breakLock(stranger, true), "Broken")
+        const own = then === "nothing" ? undefined : (yield* old.acquire("old")).handle
         if (then === "takes and releases the lock") yield* old.release("old", own)
         assert.lengthOf(recordIn(memory).parts, 1)
-        assert.strictEqual(yield* a.renew("a", handle), "Lost")
+        assert.strictEqual((yield* a.renew("a", handle))._tag, "Lost")
         assert.strictEqual(yield* a.release("a", handle), "NotHeld")
         assert.deepStrictEqual(yield* a.holders, then === "takes the lock" ? ["old"] : [])
         if (then === "takes the lock") yield* old.release("old", own)
-        yield* a.take("a2")
-        assert.deepStrictEqual([yield* a.renew("a", handle), yield* a.holders], ["Lost", ["a2"]])
+        yield* a.acquire("a2")
+        assert.deepStrictEqual([(yield* a.renew("a", handle))._tag, yield* a.holders], ["Lost", ["a2"]])
       }))
   }
 })
@@ -374,8 +366,8 @@ describe("the reservation of a waiting writer", () => {
   const waiting = (store: Records.Store) =>
     Effect.gen(function*() {
       const [a, writer] = [yield* open(store, reader), yield* open(store)]
-      const handle = yield* a.take("a", { ttl: Duration.hours(1) })
-      const wait = writer.try("writer", { willWait: true })
+      const { handle } = yield* a.acquire("a", { ttl: Duration.hours(1) })
+      const wait = writer.attemptOutcome("writer", { willWait: true })
       yield* wait
       return { wait, leave: a.release("a", handle) }
     })
@@ -419,7 +411,7 @@ describe("one record", () => {
       const [first] = yield* all(
         Array.from(
           { length: Parts.maxHolders },
-          (_, index) => a.take(id(index), { ...more(index), part: part(index) })
+          (_, index) => a.acquire(id(index), { ...more(index), part: part(index) })
         )
       )
       yield* TestClock.adjust("9 days")
@@ -429,28 +421,28 @@ describe("one record", () => {
       assert(refusal._tag === "Held")
       assert.include(refusal.holders[0]!.metadata["full"], "at most 100 holders")
       assert.isBelow(Buffer.byteLength([...memory.entries.values()][0]!.text), 64_000)
-      const holders = yield* a.service.inspect({ key, budget })
+      const holders = yield* a.backend.inspect({ key, budget })
       assert.deepStrictEqual(
         [holders[0]!.metadata, Object.keys(holders[99]!.metadata)],
         [more(0).metadata, ["omitted"]]
       )
-      yield* a.release(id(0), first)
-      yield* a.take(id(100))
+      yield* a.release(id(0), first!.handle)
+      yield* a.acquire(id(100))
     }))
 
   it.effect("list shows the sum of the live parts, and omits a record that has only a reservation", () =>
     Effect.gen(function*() {
       const store = new MemoryRecords().store()
       const [a, b] = [yield* open(store, { permits: 2, limit: 5 }), yield* open(store)]
-      const listed = Stream.runCollect(Stream.flatMap(b.service.list!(""), ({ holders }) => Stream.fromArray(holders)))
-      const handle = yield* a.take("long")
-      yield* a.take("short", { ttl: Duration.seconds(1) })
+      const listed = Stream.runCollect(Stream.flatMap(b.backend.list!(""), ({ holders }) => Stream.fromArray(holders)))
+      const { handle } = yield* a.acquire("long")
+      yield* a.acquire("short", { ttl: Duration.seconds(1) })
       yield* TestClock.adjust(1000)
       const listedHolders = (yield* listed).map((
         { fencingToken, metadata, ownerId }
       ) => [ownerId, metadata, fencingToken])
       assert.deepStrictEqual(listedHolders, [["%shared", { permits: "2 of 5" }, Option.none()]])
-      yield* Effect.andThen(b.try("writer", { willWait: true }), a.release("long", handle))
+      yield* Effect.andThen(b.attemptOutcome("writer", { willWait: true }), a.release("long", handle))
       assert.deepStrictEqual([yield* listed, yield* b.holders], [[], []])
     }))
 
@@ -458,10 +450,10 @@ describe("one record", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory.store(), reader)
-      const handle = yield* a.take("a")
+      const { handle } = yield* a.acquire("a")
       const record = recordIn(memory)
       memory.set(name, JSON.stringify({ ...record, later: 1, parts: [{ ...record.parts[0], later: 2 }] }))
-      yield* Effect.all([a.renew("a", handle), a.take("b"), a.break("a", false)])
+      yield* Effect.all([a.renew("a", handle), a.acquire("b"), a.breakLock("a", false)])
       assert.deepStrictEqual([recordIn(memory).later, recordIn(memory).parts.at(-1).later], [1, 2])
     }))
 
@@ -469,9 +461,16 @@ describe("one record", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory.store(), reader), yield* open(memory.store())]
-      const handle = yield* a.take("a")
+      const { handle } = yield* a.acquire("a")
       const { version } = memory.set(name, JSON.stringify({ ...recordIn(memory), parts: [{ ownerId: "a" }] }))
-      const verbs = [a.renew("a", handle), a.try("a2"), b.try("b"), a.release("a"), a.break("a", true), a.holders]
+      const verbs = [
+        a.renew("a", handle),
+        a.attemptOutcome("a2"),
+        b.attemptOutcome("b"),
+        a.release("a"),
+        a.breakLock("a", true),
+        a.holders
+      ]
       for (const verb of verbs) {
         assert.strictEqual(
           (yield* Effect.flip<unknown, Effect.Error<typeof verb>, never>(verb)).reason._tag,
@@ -486,9 +485,9 @@ describe("one record", () => {
       const store = new MemoryRecords().store()
       const part = { permits: 2, limit: 2 }
       const [a, b] = [yield* open(store, oneOfTwo), yield* open(store, part)]
-      const handle = yield* a.take("a")
-      yield* b.try("b", { willWait: true })
-      const waiting = yield* start(b.service.awaitTurn!({ key: "k", ownerId: "b", part }))
+      const { handle } = yield* a.acquire("a")
+      yield* b.attemptOutcome("b", { willWait: true })
+      const waiting = yield* start(b.backend.awaitTurn!({ key: "k", ownerId: "b", part }))
       yield* Effect.andThen(a.renew("a", handle), pass(1))
       assert.isUndefined(waiting.pollUnsafe())
       yield* Effect.andThen(a.release("a", handle), Fiber.join(waiting))

@@ -1,14 +1,14 @@
 /** A store that refuses writes on a version which its reads still show. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option } from "effect"
+import { Effect } from "effect"
 import type { LockBackendError } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
 import { threshold, writeInProgress } from "../../../src/backends/records/spuriousConflicts.ts"
 import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
+import { operationsWith } from "../../support/backends/operations.ts"
 
-const [ttl, budget] = [Duration.minutes(10), Duration.minutes(1)]
-const claim = (ownerId: string, key = "k") => ({ key, ownerId, ttl, budget, metadata: {}, willWait: false })
+const operations = operationsWith({ ttl: "10 minutes", budget: "1 minute" })
 const part = { permits: 1, limit: 2 }
 
 /** A lock `k`, a permit of `p` and a released lock `free`. Then each write is answered by `state.answer`, if it is set. */
@@ -16,26 +16,20 @@ const refusing = Effect.gen(function*() {
   const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
   const { write } = memory.store()
   const state: { answer?: ReturnType<typeof write> | undefined } = {}
-  const locks = yield* Records.make(memory.store({ write: (...args) => state.answer ?? write(...args) }))
-  const grant = (request: Parameters<typeof locks.tryAcquire>[0]) =>
-    Effect.map(locks.tryAcquire(request), (reply) => {
-      assert(reply._tag === "Acquired")
-      return { ...request, handle: reply.handle }
-    })
-  const release = (held: Effect.Success<ReturnType<typeof grant>>) =>
-    locks.release({ ...held, handle: Option.some(held.handle), unanswered: false })
-  const [whole, permit] = [yield* grant(claim("a")), yield* grant({ ...claim("b", "p"), part })]
-  yield* release(yield* grant(claim("c", "free")))
+  const locks = operations(yield* Records.make(memory.store({ write: (...args) => state.answer ?? write(...args) })))
+  const [permits, free] = [locks.with({ key: "p", part }), locks.with({ key: "free" })]
+  const [whole, permit] = [yield* locks.acquire("a"), yield* permits.acquire("b")]
+  yield* free.release("c", (yield* free.acquire("c")).handle)
   const verbs = {
-    "a first grant": locks.tryAcquire(claim("d", "new")),
-    "a later grant": locks.tryAcquire(claim("d", "free")),
-    "a renewal": locks.renew(whole),
-    "a release": release(whole),
-    "a break": locks.break!({ ...claim("a"), now: true }),
-    "a grant of a permit": locks.tryAcquire({ ...claim("d", "p"), part }),
-    "a renewal of a permit": locks.renew(permit),
-    "a release of a permit": release(permit),
-    "the check of the clock": Effect.andThen(Effect.sync(() => memory.ahead = 1e7), locks.tryAcquire(claim("d")))
+    "a first grant": locks.tryAcquire("d", { key: "new" }),
+    "a later grant": free.tryAcquire("d"),
+    "a renewal": locks.renew("a", whole.handle),
+    "a release": locks.release("a", whole.handle),
+    "a break": locks.breakLock("a", true),
+    "a grant of a permit": permits.tryAcquire("d"),
+    "a renewal of a permit": permits.renew("b", permit.handle),
+    "a release of a permit": permits.release("b", permit.handle),
+    "the check of the clock": Effect.andThen(Effect.sync(() => memory.ahead = 1e7), locks.tryAcquire("d"))
   }
   state.answer = Effect.undefined
   return { state, verbs }

@@ -15,53 +15,38 @@ import { recordsIn } from "../../../src/backends/records/textStore.ts"
 import { reservedFor } from "../../../src/backends/support/permitFairness.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
 import { MemoryRecords } from "../../support/backends/memoryRecords.ts"
+import { type Operations, operationsWith } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 
 const ttl = 20_000
 const base = { key: "k", ttl: Duration.millis(ttl), budget: Duration.seconds(3), metadata: {} }
+const operations = operationsWith({ ttl, budget: base.budget, unanswered: false })
 const name = "n-/l-k"
 const recordIn = (memory: MemoryRecords) => JSON.parse(memory.entries.get(name)!.text)
 
 /** One process that asks for this part, or for all of the lock. */
 const open = (store: Records.Store, part?: Part) =>
-  Effect.map(Records.make(store), (service) => {
-    const attempt = (ownerId: string, willWait: boolean) => service.tryAcquire({ ...base, part, ownerId, willWait })
-    return {
-      service,
-      attempt,
-      wait: (ownerId: string) => Effect.map(attempt(ownerId, true), ({ _tag }) => _tag),
-      take: (ownerId: string) =>
-        Effect.map(
-          attempt(ownerId, false),
-          (reply) => reply._tag === "Acquired" ? reply.handle : assert.fail("it is held")
-        ),
-      release: (ownerId: string, handle?: string, closedFor?: Duration.Duration) =>
-        service.release({
-          ...base,
-          part,
-          ownerId,
-          handle: Option.fromUndefinedOr(handle),
-          unanswered: false,
-          closedFor
-        })
-    }
-  })
+  Effect.map(Records.make(store), (backend) => operations(backend, { part }))
+
+/** The answer to an attempt of a waiter. */
+const wait = (locks: Operations, ownerId: string) => locks.attemptOutcome(ownerId, { willWait: true })
 
 /** The answer to the first attempt of a new process. */
 const newcomer = (store: Records.Store, willWait: boolean, part?: Part) =>
-  Effect.flatMap(open(store, part), (it) => Effect.map(it.attempt("new", willWait), ({ _tag }) => _tag))
+  Effect.flatMap(open(store, part), (it) => it.attemptOutcome("new", { willWait }))
 
 /** `w` was refused a second ago, and `busy` has taken the lock again since. The next attempt names `w`. */
 const passed = Effect.fnUntraced(function*(store: Records.Store, part?: Part, waitersStore = store) {
   const [busy, waiter] = [yield* open(store), yield* open(waitersStore, part)]
-  const first = yield* busy.take("first")
-  yield* waiter.wait("w")
+  const { handle: first } = yield* busy.acquire("first")
+  yield* wait(waiter, "w")
   yield* busy.release("first", first)
-  const handle = yield* busy.take("busy")
+  const { handle } = yield* busy.acquire("busy")
   yield* TestClock.adjust(1000)
   return { busy, waiter, handle }
 })
 
-const named = (store: Records.Store, part?: Part) => Effect.tap(passed(store, part), ({ waiter }) => waiter.wait("w"))
+const named = (store: Records.Store, part?: Part) => Effect.tap(passed(store, part), ({ waiter }) => wait(waiter, "w"))
 
 for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", reader]] as const) {
   describe(`${who} that a busy process has passed`, () => {
@@ -70,20 +55,20 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
         const [busy, waiter] = [yield* open(memory.store()), yield* open(memory.store(), part)]
         const writes = Effect.sync(() => memory.operations().filter((each) => each === "write").length)
-        const first = yield* busy.take("first")
-        yield* Effect.andThen(waiter.wait("w"), busy.release("first", first))
-        const handle = yield* Effect.tap(busy.take("busy"), writes)
+        const { handle: first } = yield* busy.acquire("first")
+        yield* Effect.andThen(wait(waiter, "w"), busy.release("first", first))
+        const { handle } = yield* Effect.tap(busy.acquire("busy"), writes)
         for (const [pause, expected] of [[999, 0], [1, 1], [2000, 0], [10_000, 0]] as const) {
-          yield* Effect.andThen(TestClock.adjust(pause), waiter.wait("w"))
+          yield* Effect.andThen(TestClock.adjust(pause), wait(waiter, "w"))
           assert.strictEqual(yield* writes, expected)
         }
-        const renewed = yield* busy.service.renew({ ...base, ownerId: "busy", handle })
+        const renewed = yield* busy.renew("busy", handle)
         assert(renewed._tag === "Renewed")
         assert.strictEqual(yield* busy.release("busy", renewed.handle), "Released")
         const refusal = { _tag: "Held", holders: [], retryAfter: Option.some(Duration.millis(reservedFor)) } as const
-        assert.deepStrictEqual(yield* busy.attempt("next", true), refusal)
-        assert.isEmpty(yield* busy.service.inspect(base))
-        assert.strictEqual(yield* waiter.wait("w"), "Acquired")
+        assert.deepStrictEqual(yield* busy.tryAcquire("next", { willWait: true }), refusal)
+        assert.isEmpty(yield* busy.inspect())
+        assert.strictEqual(yield* wait(waiter, "w"), "Acquired")
         assert.notProperty(recordIn(memory), "successor")
       }))
 
@@ -94,8 +79,8 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
             const store = Object.assign(new MemoryRecords(), { tellsTime }).store({ tellsAge })
             const { waiter } = yield* passed(store, part)
             const observer = yield* open(store)
-            yield* Effect.andThen(TestClock.adjust(4000), waiter.wait("w"))
-            yield* observer.wait("o")
+            yield* Effect.andThen(TestClock.adjust(4000), wait(waiter, "w"))
+            yield* wait(observer, "o")
             if (givesUp) {
               yield* Effect.andThen(
                 Effect.andThen(TestClock.adjust(1), waiter.release("w")),
@@ -104,7 +89,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
             } else yield* TestClock.adjust(ttl - 5001)
             // Without ages, its ttl counts from its first observation.
             if (!tellsAge) yield* TestClock.adjust(5000)
-            const next = tellsAge ? newcomer(store, true) : observer.wait("o")
+            const next = tellsAge ? newcomer(store, true) : wait(observer, "o")
             assert.strictEqual(yield* next, "Held")
             yield* TestClock.adjust(1)
             assert.strictEqual(yield* next, "Acquired")
@@ -119,7 +104,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
             const store = new MemoryRecords().store()
             const { busy, handle } = yield* named(store, part)
             yield* TestClock.adjust(ttl / 2)
-            yield* busy.release("busy", handle, cooldown === 0 ? undefined : Duration.millis(cooldown))
+            yield* busy.release("busy", handle, { closedFor: cooldown === 0 ? undefined : Duration.millis(cooldown) })
             yield* TestClock.adjust(cooldown + reservedFor - 1)
             assert.strictEqual(yield* newcomer(store, true, wanted), "Held")
             yield* TestClock.adjust(1)
@@ -134,7 +119,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
           for (const isFirst of [true, false]) {
             const store = new MemoryRecords().store()
             const { busy, handle, waiter } = yield* named(store, part)
-            const releases = [waiter.release("w"), busy.release("busy", handle, cooldown)]
+            const releases = [waiter.release("w"), busy.release("busy", handle, { closedFor: cooldown })]
             yield* Effect.all(isFirst ? releases : releases.toReversed())
             yield* TestClock.adjust(100)
             assert.strictEqual(yield* newcomer(store, true), "Acquired")
@@ -145,11 +130,17 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
     it.effect("the waiter does not get the lock before a cooldown is over", () =>
       Effect.gen(function*() {
         const { busy, handle, waiter } = yield* named(new MemoryRecords().store(), part)
-        yield* busy.release("busy", handle, Duration.millis(3000))
+        yield* busy.release("busy", handle, { closedFor: Duration.millis(3000) })
         yield* TestClock.adjust(2999)
-        assert.strictEqual(yield* waiter.wait("w"), "Held")
+        assert.strictEqual(yield* wait(waiter, "w"), "Held")
         yield* TestClock.adjust(1)
-        assert.deepStrictEqual([yield* busy.wait("next"), yield* waiter.wait("w")], ["Held", "Acquired"])
+        assert.deepStrictEqual(
+          [
+            yield* wait(busy, "next"),
+            yield* wait(waiter, "w")
+          ],
+          ["Held", "Acquired"]
+        )
       }))
 
     it.effect("giving up never restores an earlier text, whose hash would be an earlier version", () =>
@@ -157,7 +148,7 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         const memory = new MemoryRecords()
         const { waiter } = yield* passed(memory.store({ tellsAge: false }), part)
         const before = recordIn(memory)
-        yield* Effect.andThen(waiter.wait("w"), waiter.release("w"))
+        yield* Effect.andThen(wait(waiter, "w"), waiter.release("w"))
         assert.notDeepEqual(recordIn(memory), before)
       }))
 
@@ -166,9 +157,9 @@ for (const [who, part] of [["a waiter for the lock", undefined], ["a reader", re
         const memory = new MemoryRecords()
         const { busy, handle, waiter } = yield* passed(memory.store(), part)
         memory.failNext("write", { _tag: "Late", by: 5000 })
-        const pending = yield* Effect.forkChild(Effect.ignore(waiter.wait("w")), { startImmediately: true })
+        const pending = yield* Effect.forkChild(Effect.ignore(wait(waiter, "w")), immediately)
         yield* Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 20), TestClock.adjust(3000))
-        yield* Effect.all([Fiber.join(pending), busy.release("busy", handle), busy.take("later")])
+        yield* Effect.all([Fiber.join(pending), busy.release("busy", handle), busy.acquire("later")])
         const before = recordIn(memory)
         yield* TestClock.adjust(5000)
         assert.deepStrictEqual(recordIn(memory), before)
@@ -188,7 +179,7 @@ describe("a free lock that is reserved", () => {
     Effect.gen(function*() {
       const ran = Effect.succeed("ran")
       for (const call of [Lock.guardIfAvailable(ran, "k"), Job.guard(ran, "k", { atMostFor: "1 minute" })]) {
-        const { service } = yield* Effect.flatMap(reserved, ({ memory }) => open(memory.store()))
+        const { backend: service } = yield* Effect.flatMap(reserved, ({ memory }) => open(memory.store()))
         assert.deepStrictEqual(yield* Effect.provideService(call, LockBackend, service), Option.some("ran"))
       }
     }))
@@ -209,10 +200,14 @@ describe("two waiters", () => {
       for (const order of ["late early release", "early late release", "late release"]) {
         const store = new MemoryRecords().store()
         const { busy, handle, waiter: early } = yield* passed(store)
-        const late = yield* Effect.tap(open(store), (it) => it.wait("late"))
+        const late = yield* Effect.tap(open(store), (it) => wait(it, "late"))
         yield* busy.release("busy", handle)
-        const last = yield* Effect.tap(busy.take("last"), TestClock.adjust(1000))
-        const steps = { early: early.wait("w"), late: late.wait("late"), release: busy.release("last", last) }
+        const last = yield* Effect.tap(busy.acquire("last"), TestClock.adjust(1000))
+        const steps = {
+          early: wait(early, "w"),
+          late: wait(late, "late"),
+          release: busy.release("last", last.handle)
+        }
         for (const step of order.split(" ")) yield* steps[step as keyof typeof steps]
         if (order.includes("early")) assert.strictEqual(yield* steps.late, "Held", order)
         assert.strictEqual(yield* steps.early, "Acquired", order)
@@ -225,7 +220,7 @@ it.effect("a waiter whose write is throttled gets Held, and its pause is not sho
     const memory = Object.assign(new MemoryRecords(), { tellsTime: true })
     const write = () => Effect.fail(new Throttled({ detail: "one write a second", retryAfter: Option.none() }))
     const { waiter } = yield* passed(memory.store(), undefined, memory.store({ write }))
-    const reply = yield* waiter.attempt("w", true)
+    const reply = yield* waiter.tryAcquire("w", { willWait: true })
     assert.deepStrictEqual(reply._tag === "Held" && reply.retryAfter, Option.some(Duration.millis(ttl - 1000)))
   }))
 
@@ -255,12 +250,15 @@ describe("odd values in a record", () => {
         const memory = new MemoryRecords()
         const [rival, waiter] = [yield* open(memory.store()), yield* open(memory.store())]
         yield* newcomer(memory.store(), false, reader)
-        yield* Effect.andThen(rival.wait("rival"), waiter.wait("w"))
+        yield* Effect.andThen(
+          wait(rival, "rival"),
+          wait(waiter, "w")
+        )
         const owners = []
         for (const pause of [2500, 2500, 1]) {
-          yield* Effect.andThen(TestClock.adjust(pause), rival.wait("rival"))
+          yield* Effect.andThen(TestClock.adjust(pause), wait(rival, "rival"))
           rewrite(memory, ({ parts: [held, wanted] }) => ({ parts: [held, { ...wanted, firstGrant }] }))
-          yield* waiter.wait("w")
+          yield* wait(waiter, "w")
           owners.push(recordIn(memory).parts[1].ownerId)
         }
         assert.deepStrictEqual(owners, ["rival", "rival", "w"], JSON.stringify(firstGrant))
@@ -277,14 +275,14 @@ it.effect("a backend forgets a waiter that is served or gives up, and remembers 
         const request = { ...base, ownerId, willWait: true }
         return part === undefined ? tryAcquire(locks, request) : Parts.tryAcquire(locks, request, part)
       }
-      const handle = yield* holder.take("h")
+      const { handle } = yield* holder.acquire("h")
       yield* Effect.all([wait("served"), wait("gone")])
       assert.strictEqual(locks.waiters.size, 2)
       yield* release(locks, { ...base, part, ownerId: "gone", handle: Option.none(), unanswered: false })
       yield* Effect.all([wait("gone"), holder.release("h", handle), wait("served")])
       assert.strictEqual(locks.waiters.size, 0)
       yield* TestClock.adjust(ttl)
-      yield* holder.take("again")
+      yield* holder.acquire("again")
       for (let each = 0; each <= State.maxRemembered; each++) yield* wait(`never released ${each}`)
       assert.strictEqual(locks.waiters.size, State.maxRemembered)
     }

@@ -2,41 +2,31 @@
  * The requests that the protocol over versioned records sends, and its behaviour beyond what the laws check.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Option, Scheduler, Stream } from "effect"
+import { Duration, Effect, Fiber, Scheduler, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as Records from "effect-lock/layers/Records"
 import { TestClock } from "effect/testing"
+import type { Acquired, Held } from "../../../src/LockBackend.ts"
 import { type Fault, MemoryRecords } from "../../support/backends/memoryRecords.ts"
+import { granted, operationsWith } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { sized } from "../../support/size.ts"
 
 const ttl = Duration.seconds(10)
 const budget = Duration.seconds(3)
+const operations = operationsWith({ ttl, budget, willWait: true })
 
-/** One process, and its operations on one key. A release without a handle gives up an unanswered attempt. */
+/** One process, and its operations on one key. */
 const open = (memory: MemoryRecords, key = "k", changes?: Partial<Records.Store>, namespace?: string) =>
-  Effect.map(Records.make(memory.store(changes), { namespace }), (service) => ({
-    service,
-    take: (ownerId: string) => service.tryAcquire({ key, budget, ownerId, ttl, metadata: {}, willWait: true }),
-    renew: (ownerId: string, handle: string) => service.renew({ key, budget, ownerId, handle, ttl }),
-    release: (ownerId: string, given?: string, closedFor?: Duration.Duration) => {
-      const handle = Option.fromUndefinedOr(given)
-      return service.release({ key, budget, ownerId, handle, unanswered: given === undefined, closedFor })
-    },
-    break: (ownerId: string, now: boolean) => service.break!({ key, budget, ownerId, now })
-  }))
+  Effect.map(Records.make(memory.store(changes), { namespace }), (backend) => operations(backend, { key }))
 
 /** The answer to a process that starts, tries once and ends. */
 const oneShot = (memory: MemoryRecords, changes?: Partial<Records.Store>) =>
-  Effect.map(Effect.flatMap(open(memory, "k", changes), ({ take }) => take("one-shot")), ({ _tag }) => _tag)
+  Effect.flatMap(open(memory, "k", changes), ({ attemptOutcome }) => attemptOutcome("one-shot"))
 
 const recordIn = (memory: MemoryRecords) => JSON.parse(memory.entries.get("n-/l-k")?.text ?? "{}")
 
-type Process = Effect.Success<ReturnType<typeof open>>
-
-const handleOf = (reply: Effect.Success<ReturnType<Process["take"]>>): string => {
-  assert(reply._tag === "Acquired")
-  return reply.handle
-}
+const handleOf = (reply: Acquired | Held): string => granted(reply).handle
 
 describe("requests", () => {
   it.effect("a renewal, a release, a refusal and retaking a lock that this process released take one request each", () =>
@@ -46,25 +36,25 @@ describe("requests", () => {
       const count: Record<string, ReadonlyArray<string>> = {}
       const counted = <A, E>(what: string, effect: Effect.Effect<A, E>) =>
         Effect.tap(effect, () => Effect.sync(() => count[what] = memory.operations()))
-      const first = handleOf(yield* counted("never used", a.take("a1")))
+      const first = handleOf(yield* counted("never used", a.tryAcquire("a1")))
       const renewed = yield* counted("renewed", a.renew("a1", first))
       assert(renewed._tag === "Renewed")
-      yield* counted("held", b.take("b1"))
+      yield* counted("held", b.tryAcquire("b1"))
       yield* counted("released", a.release("a1", renewed.handle))
-      const second = handleOf(yield* counted("released by this process", a.take("a2")))
+      const second = handleOf(yield* counted("released by this process", a.tryAcquire("a2")))
       yield* a.release("a2", second)
       memory.operations()
-      const third = handleOf(yield* counted("polled and free", b.take("b1")))
+      const third = handleOf(yield* counted("polled and free", b.tryAcquire("b1")))
       yield* b.release("b1", third)
       memory.operations()
       // The process wrongly assumes, once, that no other process uses the lock.
-      const fourth = handleOf(yield* counted("released by another, the first time", a.take("a3")))
+      const fourth = handleOf(yield* counted("released by another, the first time", a.tryAcquire("a3")))
       yield* a.release("a3", fourth)
-      yield* b.release("b2", handleOf(yield* b.take("b2")))
+      yield* b.release("b2", handleOf(yield* b.tryAcquire("b2")))
       memory.operations()
-      handleOf(yield* counted("released by another", a.take("a4")))
+      handleOf(yield* counted("released by another", a.tryAcquire("a4")))
       yield* TestClock.adjust(ttl)
-      handleOf(yield* counted("its holder died", b.take("b3")))
+      handleOf(yield* counted("its holder died", b.tryAcquire("b3")))
       assert.deepStrictEqual(count, {
         "never used": ["read", "write"],
         renewed: ["write"],
@@ -90,7 +80,7 @@ describe("requests", () => {
           memory.failNext("write", fault)
         })
         yield* failNext
-        const handle = handleOf(yield* a.take("a"))
+        const handle = handleOf(yield* a.tryAcquire("a"))
         assert.deepStrictEqual(memory.operations(), ["read", "write", "read"])
         yield* failNext
         const renewed = yield* a.renew("a", handle)
@@ -107,7 +97,7 @@ describe("requests", () => {
       const memory = new MemoryRecords()
       const a = yield* open(memory, "k", { isConditional: undefined })
       for (const [ownerId, requests] of Object.entries({ a: 4, b: 3, c: 2, d: 2 })) {
-        yield* a.release(ownerId, handleOf(yield* a.take(ownerId)))
+        yield* a.release(ownerId, handleOf(yield* a.tryAcquire(ownerId)))
         assert.lengthOf(memory.operations(), requests)
       }
     }))
@@ -116,7 +106,7 @@ describe("requests", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory), yield* open(memory)]
-      const handle = handleOf(yield* a.take("a"))
+      const handle = handleOf(yield* a.tryAcquire("a"))
       for (let caller = 0; caller < 100; caller++) yield* b.release(`b${caller}`)
       assert.lengthOf(recordIn(memory).dead, 32)
       memory.operations()
@@ -127,7 +117,7 @@ describe("requests", () => {
   it.effect("a renewal or release with the handle of another lock sends nothing", () =>
     Effect.gen(function*() {
       const memory = new MemoryRecords()
-      const handle = handleOf(yield* (yield* open(memory)).take("a"))
+      const handle = handleOf(yield* (yield* open(memory)).tryAcquire("a"))
       memory.operations()
       for (const other of [yield* open(memory, "other"), yield* open(memory, "k", {}, "other")]) {
         assert.strictEqual((yield* other.renew("a", handle))._tag, "Lost")
@@ -140,12 +130,12 @@ describe("requests", () => {
     Effect.gen(function*() {
       for (const part of [undefined, { permits: 1, limit: 2 }]) {
         const memory = new MemoryRecords()
-        const { service } = yield* open(memory)
+        const { backend: service } = yield* open(memory)
         const request = { key: "k", ownerId: "a", budget, ttl, part }
         const handle = handleOf(yield* service.tryAcquire({ ...request, metadata: {}, willWait: false }))
         // A request's timeout is a second.
         memory.failNext("write", { _tag: "Late", by: 1300 })
-        const renewing = yield* Effect.forkChild(service.renew({ ...request, handle }), { startImmediately: true })
+        const renewing = yield* Effect.forkChild(service.renew({ ...request, handle }), immediately)
         while (renewing.pollUnsafe() === undefined) yield* TestClock.adjust(10)
         assert.strictEqual((yield* Fiber.join(renewing))._tag, "Renewed")
       }
@@ -156,7 +146,7 @@ describe("requests", () => {
       const memory = new MemoryRecords()
       const a = yield* open(memory)
       memory.fault = (operation) => operation === "write" ? { _tag: "Reset", applied: false } : undefined
-      assert.strictEqual((yield* Effect.flip(a.take("a"))).outcome, "unknown")
+      assert.strictEqual((yield* Effect.flip(a.tryAcquire("a"))).outcome, "unknown")
       assert.deepStrictEqual(memory.operations(), ["read", "write", "read"])
     }))
 })
@@ -168,17 +158,17 @@ describe("an attempt that arrives after its caller has given up", () => {
         const memory = new MemoryRecords()
         const [a, b] = [yield* open(memory), yield* open(memory)]
         if (before !== "nothing") {
-          const handle = handleOf(yield* b.take("b"))
+          const handle = handleOf(yield* b.tryAcquire("b"))
           if (before === "free") yield* b.release("b", handle)
           else yield* TestClock.adjust(ttl)
         }
         memory.failNext("write", { _tag: "Late", by: 5000 })
-        const taking = yield* Effect.forkChild(Effect.flip(a.take("a")), { startImmediately: true })
+        const taking = yield* Effect.forkChild(Effect.flip(a.tryAcquire("a")), immediately)
         yield* Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 20), TestClock.adjust("3 seconds"))
         assert.strictEqual((yield* Fiber.join(taking)).outcome, "unknown")
         assert.strictEqual(yield* a.release("a"), "NotHeld")
         yield* TestClock.adjust("5 seconds")
-        handleOf(yield* b.take("c"))
+        handleOf(yield* b.tryAcquire("c"))
       }
     }))
 })
@@ -188,19 +178,19 @@ describe("fields of a later release", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const [a, b] = [yield* open(memory), yield* open(memory)]
-      const handle = handleOf(yield* a.take("a"))
+      const handle = handleOf(yield* a.tryAcquire("a"))
       const later = [{ ownerId: "x", permits: 2 }]
       memory.set("n-/l-k", JSON.stringify({ ...recordIn(memory), later }))
       const writes: Readonly<Record<string, Effect.Effect<unknown, Error>>> = {
         renewal: a.renew("a", handle),
-        replay: a.take("a"),
+        replay: a.tryAcquire("a"),
         "giving up": b.release("b1"),
-        restamp: Effect.andThen(Effect.sync(() => memory.ahead = -60_000), b.take("b2")),
-        drain: b.break("a", false),
-        close: a.release("a", handle, ttl),
-        takeover: Effect.andThen(TestClock.adjust(ttl), b.take("b2")),
-        break: a.break("b2", true),
-        grant: a.take("a2"),
+        restamp: Effect.andThen(Effect.sync(() => memory.ahead = -60_000), b.tryAcquire("b2")),
+        drain: b.breakLock("a", false),
+        close: a.release("a", handle, { closedFor: ttl }),
+        takeover: Effect.andThen(TestClock.adjust(ttl), b.tryAcquire("b2")),
+        break: a.breakLock("b2", true),
+        grant: a.tryAcquire("a2"),
         release: a.release("a2"),
         "giving up on a free lock": b.release("b3")
       }
@@ -216,7 +206,7 @@ describe("fields of a later release", () => {
 describe("a crashed holder and callers that try once", () => {
   const crashed = Effect.gen(function*() {
     const memory = new MemoryRecords()
-    yield* (yield* open(memory)).take("a")
+    yield* (yield* open(memory)).tryAcquire("a")
     return memory
   })
   const isFreeIn = Effect.fnUntraced(
@@ -234,7 +224,7 @@ describe("a crashed holder and callers that try once", () => {
       const memory = yield* crashed
       const b = yield* open(memory)
       yield* Effect.andThen(TestClock.adjust(3000), b.release("b"))
-      yield* Effect.andThen(TestClock.adjust(3000), b.break("a", false))
+      yield* Effect.andThen(TestClock.adjust(3000), b.breakLock("a", false))
       yield* isFreeIn(4000, memory)
     }))
 
@@ -278,7 +268,7 @@ describe("prune", () => {
         yield* TestClock.adjust("30 days")
         const hold = Effect.fnUntraced(function*(key: string, namespace?: string) {
           const process = yield* open(memory, key, {}, namespace)
-          const handle = handleOf(yield* process.take("a"))
+          const handle = handleOf(yield* process.tryAcquire("a"))
           return { release: process.release("a", handle), renew: process.renew("a", handle) }
         })
         const [old, elsewhere] = [yield* hold("k"), yield* hold("k", "other")]
@@ -301,10 +291,10 @@ describe("prune", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const a = yield* open(memory)
-      yield* a.release("a", handleOf(yield* a.take("a")))
+      yield* a.release("a", handleOf(yield* a.tryAcquire("a")))
       memory.set("n-/l-ahead", JSON.stringify({ ...recordIn(memory), key: "ahead", number: String(1e15) }))
       yield* TestClock.adjust("2 days")
-      memory.failNext("remove", { _tag: "Meanwhile", effect: a.take("b") })
+      memory.failNext("remove", { _tag: "Meanwhile", effect: a.tryAcquire("b") })
       assert.strictEqual(yield* prune(memory), 0)
       assert.strictEqual(recordIn(memory).ownerId, "b")
     }))
@@ -315,10 +305,10 @@ describe("a backend", () => {
     Effect.gen(function*() {
       const memory = new MemoryRecords()
       const names = [{ namespace: "a", key: "k" }, { namespace: "N".repeat(100), key: "K".repeat(100) }]
-      for (const { key, namespace } of names) yield* (yield* open(memory, key, {}, namespace)).take("a")
+      for (const { key, namespace } of names) yield* (yield* open(memory, key, {}, namespace)).tryAcquire("a")
       const here = yield* open(memory)
-      yield* here.release("a", handleOf(yield* here.take("a")))
-      assert.deepStrictEqual(yield* Stream.runCollect(here.service.listAllNamespaces!()), names)
+      yield* here.release("a", handleOf(yield* here.tryAcquire("a")))
+      assert.deepStrictEqual(yield* Stream.runCollect(here.backend.listAllNamespaces!()), names)
     }))
 
   for (const before of ["nothing", "released", "held"]) {
@@ -330,12 +320,12 @@ describe("a backend", () => {
           for (let yields = 0; yields < 720 / operations; yields++) {
             const memory = new MemoryRecords()
             const a = yield* open(memory, "k", { isConditional: undefined })
-            if (before === "released") yield* a.release("a", handleOf(yield* a.take("a")))
-            if (before === "held") yield* a.take("a")
+            if (before === "released") yield* a.release("a", handleOf(yield* a.tryAcquire("a")))
+            if (before === "held") yield* a.tryAcquire("a")
             const fiber = yield* Lock.guard(Effect.never, "k").pipe(
-              Effect.provideService(LockBackend, a.service),
+              Effect.provideService(LockBackend, a.backend),
               Effect.provideService(Scheduler.MaxOpsBeforeYield, operations),
-              Effect.forkChild({ startImmediately: true })
+              Effect.forkChild(immediately)
             )
             for (let step = 0; step < yields; step++) yield* Effect.yieldNow
             hadLock ||= recordIn(memory).state === "held"

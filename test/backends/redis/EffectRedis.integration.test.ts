@@ -1,11 +1,12 @@
 /** Locks over a program's `Redis` service, on real servers. They don't rely on what that service does not promise. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Layer, Logger, Option, Scope } from "effect"
+import { Duration, Effect, Exit, Fiber, Layer, Logger, Scope } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import { Redis } from "effect/persistence"
-import { failureOf, isInstalled, start, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf } from "../../support/backends/operations.ts"
+import { isInstalled, operations, start } from "../../support/backends/redisLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
@@ -13,7 +14,6 @@ import { redisPair } from "../../support/servers/RedisPair.ts"
 import { inTime, until } from "../../support/until.ts"
 import { hold } from "./holders.ts"
 
-const some = Option.some
 const short = { budget: Duration.millis(500) }
 
 type ServiceOptions = NonNullable<Parameters<typeof NodeRedis.layer>[0]> & { readonly url: string }
@@ -25,7 +25,7 @@ const service = (options: ServiceOptions) =>
 const open = (options: ServiceOptions) =>
   Effect.gen(function*() {
     const context = yield* service(options)
-    return verbs(yield* Effect.orDie(Effect.provideContext(EffectRedis.make(), context)))
+    return operations(yield* Effect.orDie(Effect.provideContext(EffectRedis.make(), context)))
   })
 
 describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () => {
@@ -37,9 +37,9 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
         const { handle } = yield* holder.acquire("a")
         yield* waiter.queue("b")
         assert.strictEqual(yield* waiter.holder, "a")
-        yield* holder.release("a", { handle: some(handle) })
+        yield* holder.release("a", handle)
         yield* inTime("the waiter is woken", waiter.awaitTurn("b"))
-        yield* waiter.release("b", { handle: some((yield* waiter.acquire("b")).handle) })
+        yield* waiter.release("b", (yield* waiter.acquire("b")).handle)
         yield* visitor.call("FLUSHALL")
       }
       let counter = 0
@@ -71,7 +71,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       const { server, visitor } = yield* start()
       const balancer = yield* redisBalancer(() => server.port)
       const locks = yield* open({ url: balancer.url })
-      yield* locks.release("warm", { handle: some((yield* locks.acquire("warm")).handle) })
+      yield* locks.release("warm", (yield* locks.acquire("warm")).handle)
       yield* balancer.holdUpOne
       // The layer resends it over another connection.
       yield* Effect.provideService(Lock.guard(Effect.void, "k"), LockBackend, locks.backend)
@@ -87,7 +87,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
       const { server, visitor } = yield* start()
       const proxy = yield* faultProxy(server.port)
       const locks = yield* open({ url: `redis://127.0.0.1:${proxy.port}` })
-      yield* locks.release("warm", { handle: some((yield* locks.acquire("warm")).handle) })
+      yield* locks.release("warm", (yield* locks.acquire("warm")).handle)
       yield* proxy.blackHole
       const lost = yield* inTime("the call fails", failureOf(locks.tryAcquire("a", { budget: Duration.millis(1200) })))
       assert.deepStrictEqual([lost.reason._tag, lost.outcome], ["TimedOut", "unknown"])
@@ -152,7 +152,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
         context
       )
       yield* Effect.scoped(Effect.gen(function*() {
-        const locks = verbs(yield* Effect.provideContext(EffectRedis.make(), context))
+        const locks = operations(yield* Effect.provideContext(EffectRedis.make(), context))
         const { outcome, reason } = yield* failureOf(locks.tryAcquire("a", short))
         assert.deepStrictEqual([reason._tag, outcome], ["Unreachable", "none"])
         yield* Scope.close(others, Exit.void)
@@ -172,7 +172,7 @@ describe.skipIf(!isInstalled("redis-server"))("locks over Effect's Redis", () =>
         const { server } = yield* start(...args)
         const password = args[1]
         const context = yield* service({ url: server.url, ...(password === undefined ? {} : { password }) })
-        const locks = verbs(yield* Effect.provideContext(EffectRedis.make(), context))
+        const locks = operations(yield* Effect.provideContext(EffectRedis.make(), context))
         const change = Effect.flatMap(Redis.Redis, ({ send }) => send("CONFIG", "SET", "requirepass", "two"))
         yield* Effect.provideContext(change, context)
         const { message, reason } = yield* failureOf(locks.tryAcquire("a"))

@@ -1,9 +1,10 @@
 import { assert, describe, it, vi } from "@effect/vitest"
-import { Effect, Option, Stream } from "effect"
+import { Effect, Stream } from "effect"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import type { Acquired } from "../../../src/LockBackend.ts"
-import { failureOf, isInstalled, start, type Verbs, visitor as visitorOf } from "../../support/backends/redisLocks.ts"
+import { failureOf, type Operations } from "../../support/backends/operations.ts"
+import { isInstalled, start, visitor as visitorOf } from "../../support/backends/redisLocks.ts"
 import { inTime, until } from "../../support/until.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/redis.md"), "utf8")
@@ -27,7 +28,7 @@ const prepare = (words: ReadonlyArray<string>) =>
   })
 
 /** Uses every operation on plain locks. */
-const everything = (one: Verbs, two: Verbs) =>
+const everything = (one: Operations, two: Operations) =>
   Effect.gen(function*() {
     const { handle } = yield* one.acquire("a", { willWait: true })
     yield* one.renew("a", handle)
@@ -37,15 +38,15 @@ const everything = (one: Verbs, two: Verbs) =>
     yield* one.holder
     assert(one.backend.list !== undefined)
     assert.lengthOf(yield* Stream.runCollect(one.backend.list("")), 1)
-    yield* one.release("a", { handle: Option.some(handle) })
+    yield* one.release("a", handle)
     yield* inTime("the waiter is woken", two.awaitTurn("b"))
     const next = yield* two.acquire("b", { willWait: true })
-    assert.strictEqual(yield* one.break("b", false), "Draining")
-    assert.strictEqual(yield* two.release("b", { handle: Option.some(next.handle), unanswered: true }), "Released")
+    assert.strictEqual(yield* one.breakLock("b", false), "Draining")
+    assert.strictEqual(yield* two.release("b", next.handle, { unanswered: true }), "Released")
   })
 
 /** Uses every operation on parts. */
-const allOfParts = (one: Verbs, two: Verbs) =>
+const allOfParts = (one: Operations, two: Operations) =>
   Effect.gen(function*() {
     const part = { permits: 1, limit: 2 }
     const { handle } = yield* one.acquire("p", { part })
@@ -53,11 +54,11 @@ const allOfParts = (one: Verbs, two: Verbs) =>
     assert.strictEqual((yield* one.renew("p", handle, { part }))._tag, "Renewed")
     yield* two.queue("r", { part })
     assert.oneOf(yield* one.holder, ["p", "q"])
-    assert.strictEqual(yield* one.release("p", { part, unanswered: true }), "Released")
+    assert.strictEqual(yield* one.release("p", undefined, { part, unanswered: true }), "Released")
     yield* inTime("the waiter is woken", two.awaitTurn("r"))
     yield* two.acquire("r", { part, willWait: true })
-    assert.strictEqual(yield* one.break("q", false), "Draining")
-    assert.strictEqual(yield* one.break("r", true), "Broken")
+    assert.strictEqual(yield* one.breakLock("q", false), "Draining")
+    assert.strictEqual(yield* one.breakLock("r", true), "Broken")
   })
 
 describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
@@ -77,7 +78,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       assert.strictEqual(error.reason._tag, "Unauthorized", error.message)
       assert.deepStrictEqual(yield* visitor.keys, [])
       yield* locks.acquire("a")
-      assert.strictEqual(yield* locks.break("b", true), "NotHeld")
+      assert.strictEqual(yield* locks.breakLock("b", true), "NotHeld")
     }))
 
   it.live("without +pubsub|numsub, the sum of permits stays right although a script is refused halfway", () =>
@@ -90,7 +91,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       yield* whole.acquire("b", { part })
       yield* whole.queue("c", { part })
       // The script frees the part, and is then refused the count of subscribers.
-      yield* locks.release("a", { part })
+      yield* locks.release("a", undefined, { part })
       assert.include(String(yield* visitor.call("GET", "lock:app:{k}")), `"1 of 2"`)
       yield* whole.acquire("c", { part, willWait: true })
       yield* locks.queue("d", { part })
@@ -167,19 +168,19 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
         const { handle } = yield* whole.acquire("a")
         yield* waiter.queue("b")
         yield* waiter.queue("b")
-        yield* whole.release("a", { handle: Option.some(handle) })
+        yield* whole.release("a", handle)
         const second = yield* waiter.acquire("b", { willWait: true })
         assertReportsPolling(second)
         assert.strictEqual((yield* waiter.renew("b", second.handle))._tag, "Renewed")
         assert.strictEqual(yield* waiter.holder, "b")
         assert.lengthOf(yield* Stream.runCollect(waiter.backend.list!("")), 1)
 
-        const free: Readonly<Record<string, (one: Verbs, handle: string) => Effect.Effect<string, unknown>>> = {
-          "a release": (one, handle) => one.release("c", { handle: Option.some(handle) }),
-          "a release of whatever it has": (one) => one.release("c", { unanswered: true }),
-          "a break": (one) => one.break("c", true)
+        const free: Readonly<Record<string, (one: Operations, handle: string) => Effect.Effect<string, unknown>>> = {
+          "a release": (one, handle) => one.release("c", handle),
+          "a release of whatever it has": (one) => one.release("c", undefined, { unanswered: true }),
+          "a break": (one) => one.breakLock("c", true)
         }
-        yield* waiter.release("b", { handle: Option.some(second.handle) })
+        yield* waiter.release("b", second.handle)
         for (const [name, by] of Object.entries(free)) {
           const one = yield* open()
           for (const time of ["the first time", "again"]) {
@@ -187,7 +188,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
             yield* next.queue("d")
             assert.include(["Released", "Broken"], yield* by(one, handle), `${name}, ${time}`)
             const { handle: last } = yield* next.acquire("d", { willWait: true })
-            assert.strictEqual(yield* next.release("d", { handle: Option.some(last) }), "Released", `${name}, ${time}`)
+            assert.strictEqual(yield* next.release("d", last), "Released", `${name}, ${time}`)
             yield* visitor.call("DEL", `${record}:d:c`)
           }
         }
@@ -198,7 +199,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
         const queueGone = visitor.call("ZADD", `${record}:q`, 1, "gone|20000|dead|{}")
         const takeAndFree = Effect.gen(function*() {
           const { handle } = yield* passerBy.acquire("e")
-          assert.strictEqual(yield* passerBy.release("e", { handle: Option.some(handle) }), "Released")
+          assert.strictEqual(yield* passerBy.release("e", handle), "Released")
           assert.isNull(yield* visitor.call("GET", record))
         })
         yield* queueGone
@@ -228,7 +229,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
           (count) => count === 1
         )
       )
-      yield* one.release("a", { handle: Option.some(handle) })
+      yield* one.release("a", handle)
       yield* inTime("the waiter is woken", two.awaitTurn("b"))
       assert.isUndefined((yield* two.acquire("b", { willWait: true })).degraded)
     }))
@@ -240,7 +241,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       const [one, two] = [yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b")
-      yield* one.release("a", { handle: Option.some(handle) })
+      yield* one.release("a", handle)
       assert.match(
         (yield* two.acquire("b", { willWait: true })).degraded ?? "",
         /fall back to polling.*may not run SUBSCRIBE/
@@ -261,7 +262,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that lacks a command", (
       assert.match(reason.detail, /no INFO.*acceptEviction: true/)
       const accepting = yield* open({ acceptEviction: true })
       const { handle } = yield* accepting.acquire("a")
-      assert.strictEqual(yield* accepting.release("a", { handle: Option.some(handle) }), "Released")
+      assert.strictEqual(yield* accepting.release("a", handle), "Released")
     }))
 
   it.live("without SUBSCRIBE, waiters poll", () =>
@@ -270,7 +271,7 @@ describe.skipIf(!isInstalled("redis-server"))("a server that lacks a command", (
       const [one, two] = [yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b")
-      yield* one.release("a", { handle: Option.some(handle) })
+      yield* one.release("a", handle)
       assert.match((yield* two.acquire("b", { willWait: true })).degraded ?? "", /fall back to polling.*SUBSCRIBE/)
     }))
 })

@@ -7,7 +7,8 @@ import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { execFileSync } from "node:child_process"
-import { isInstalled, verbs, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
+import { isInstalled, operations, visitor } from "../../support/backends/redisLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { type Faults, relay } from "../../support/servers/relay.ts"
 import { until } from "../../support/until.ts"
@@ -71,14 +72,14 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
     Effect.gen(function*() {
       const { port, url } = yield* redisServer()
       const backend = yield* Redis.make({ url })
-      yield* verbs(backend).acquire("a", { key: "first" })
+      yield* operations(backend).acquire("a", { key: "first" })
       const { call } = yield* visitor(port)
       const ids = Effect.map(call("CLIENT", "LIST"), (text) => String(text).match(/^id=\d+/gm))
       const before = yield* ids
-      const attempt = verbsWithin(Duration.seconds(1), backend).acquire("b", { key: "second" })
+      const attempt = operations(backend, { budget: Duration.seconds(1) }).acquire("b", { key: "second" })
       // It starts after the sockets were read, so timers come next.
       yield* nextTurn
-      const fiber = yield* Effect.forkChild(attempt, { startImmediately: true })
+      const fiber = yield* Effect.forkChild(attempt, immediately)
       const end = performance.now() + 1100
       const keys = () => execFileSync("redis-cli", ["-p", String(port), "KEYS", "*second*"], { encoding: "utf8" })
       while (!keys().includes("second") || performance.now() < end) execFileSync("sleep", ["0.1"])

@@ -1,9 +1,10 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option } from "effect"
+import { Duration, Effect } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
 import { Cluster } from "ioredis"
 import { reader } from "../../../src/internal/contract/parts.ts"
-import { failureOf, isInstalled, verbs, verbsWithin } from "../../support/backends/redisLocks.ts"
+import { failureOf } from "../../support/backends/operations.ts"
+import { isInstalled, operations } from "../../support/backends/redisLocks.ts"
 import { startNode } from "../../support/servers/singleNodeCluster.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true }, () => {
@@ -13,12 +14,12 @@ describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true },
       const spaces = [["", "{n}"], ["", "{}"], ["", ""], ["{app}:", "}"], ["a{", "n"], ["}", "{"]] as const
       for (const [keyPrefix, namespace] of spaces) {
         const backend = yield* Redis.make({ client: yield* cluster(keyPrefix), namespace })
-        const locks = verbsWithin(Duration.minutes(1), backend)
+        const locks = operations(backend)
         for (const key of ["k", "{a}b", "a}{b", "{}", "}{", "ключ"]) {
           const reading = { key, part: reader, ttl: Duration.minutes(5) }
           const { handle } = yield* locks.acquire("{}a", reading)
           assert.strictEqual((yield* locks.renew("{}a", handle, reading))._tag, "Renewed")
-          yield* locks.release("b", { key, unanswered: true })
+          yield* locks.release("b", undefined, { key, unanswered: true })
           const keys = yield* Effect.repeat(Effect.andThen(locks.queue("c", { key }), visitor.keys), {
             until: (keys) => keys.some((name) => name.endsWith(":r"))
           })
@@ -40,7 +41,7 @@ describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true },
     Effect.gen(function*() {
       const { cluster, visitor } = yield* startNode(0, 16_000)
       const client = yield* cluster()
-      const locks = verbs(yield* Redis.make({ client }))
+      const locks = operations(yield* Redis.make({ client }))
       const served: Array<string> = []
       const unserved: Array<string> = []
       for (let index = 0; unserved.length === 0 || served.length === 0; index++) {
@@ -57,6 +58,6 @@ describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true },
       const { open } = yield* startNode(0, 16_383)
       const locks = yield* open()
       const { handle } = yield* locks.acquire("a")
-      assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+      assert.strictEqual(yield* locks.release("a", handle), "Released")
     }))
 })

@@ -9,9 +9,11 @@ import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { reservedFor } from "../../../src/backends/support/permitFairness.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
-import { failureOf, granted, isInstalled, refused, tokenOf, verbsWithin } from "../../support/backends/redisLocks.ts"
+import { failureOf, granted, refused, tokenOf } from "../../support/backends/operations.ts"
+import { isInstalled, operations } from "../../support/backends/redisLocks.ts"
 import { run } from "../../support/command.ts"
 import { program } from "../../support/commandLine.ts"
+import { immediately } from "../../support/immediately.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { clientOf } from "../../support/servers/singleNodeCluster.ts"
@@ -30,7 +32,7 @@ const backendAt = (url: string) =>
 /** One process, and its operations on one key. Without a part they are for the whole lock. */
 const processOn = Effect.fnUntraced(function*(key: string, url?: string) {
   const backend = yield* backendAt(url ?? (yield* cluster).url)
-  const locks = verbsWithin(Duration.minutes(1), backend)
+  const locks = operations(backend)
   // ioredis gives a node one second to name the slots.
   yield* Effect.eventually(Effect.delay(backend.inspect({ key, budget: short }), 1))
   const attempt = (ownerId: string, part?: Part, willWait = false) =>
@@ -42,9 +44,10 @@ const processOn = Effect.fnUntraced(function*(key: string, url?: string) {
       Effect.map(Effect.map(attempt(ownerId, part), granted), (grant) => ({
         token: tokenOf(grant),
         renew: (ttl = short) => Effect.map(locks.renew(ownerId, grant.handle, { key, part, ttl }), ({ _tag }) => _tag),
-        release: locks.release(ownerId, { key, part, handle: Option.some(grant.handle) })
+        release: locks.release(ownerId, grant.handle, { key, part })
       })),
-    leave: (ownerId: string, part?: Part, unanswered = false) => locks.release(ownerId, { key, part, unanswered }),
+    leave: (ownerId: string, part?: Part, unanswered = false) =>
+      locks.release(ownerId, undefined, { key, part, unanswered }),
     break: (ownerId: string, now: boolean) => backend.break!({ key, ownerId, now, budget: short }),
     status: Effect.provideService(Lock.status(key), LockBackend, backend),
     holders: Effect.map(backend.inspect({ key, budget: short }), (all) => all.map(({ ownerId }) => ownerId).sort())
@@ -155,7 +158,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", () => {
             Permits.make(key, 3, options).withPermit,
             Effect.provideService(LockBackend, other.backend),
             Effect.provide(Logger.layer([])),
-            Effect.forkScoped({ startImmediately: true })
+            Effect.forkScoped(immediately)
           )
           const move = yield* (yield* cluster).move(key)
           const names = (yield* move.remainingKeys).toSorted()
@@ -285,7 +288,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", () => {
         const client = new Cluster(servers, { redisOptions, lazyConnect: true, slotsRefreshTimeout: 60_000 })
         yield* Effect.addFinalizer(() => Effect.sync(() => client.disconnect()))
         if (when === "before") yield* Effect.promise(() => client.connect())
-        const locks = verbsWithin(Duration.minutes(1), yield* Redis.make({ client }))
+        const locks = operations(yield* Redis.make({ client }))
         const { handle } = yield* locks.acquire("a", { key: when })
         const moving = yield* move(when)
         yield* moving.carry(`lock::{${when}}`)
@@ -319,7 +322,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", () => {
       const other = yield* on(Redis.layer({ url, namespace: "other", defaults: { ttl: "8 minutes" } }))
       assert.deepStrictEqual([one.defaults?.ttl, other.defaults?.ttl], [Duration.minutes(7), "8 minutes"])
       const answers = yield* Effect.forEach([one, same, yield* backendAt(url), other], (backend, nth) => {
-        const attempt = verbsWithin(Duration.minutes(1), backend).tryAcquire(`o${nth}`, { key: "by url" })
+        const attempt = operations(backend).tryAcquire(`o${nth}`, { key: "by url" })
         return Effect.map(Effect.retry(attempt, { while: ({ isRetryable }) => isRetryable }), ({ _tag }) => _tag)
       })
       assert.deepStrictEqual(answers, ["Acquired", "Held", "Held", "Acquired"])

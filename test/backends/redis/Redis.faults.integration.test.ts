@@ -1,23 +1,15 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger, Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
-import {
-  failureOf,
-  granted,
-  isInstalled,
-  start,
-  tokenOf,
-  type Verbs,
-  verbs
-} from "../../support/backends/redisLocks.ts"
+import { failureOf, granted, type Operations, tokenOf } from "../../support/backends/operations.ts"
+import { isInstalled, operations, start } from "../../support/backends/redisLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 import { inTime, until } from "../../support/until.ts"
 
-const some = Option.some
 const short = { budget: Duration.millis(500) }
 
 /** A server behind a proxy, and locks that reach it through that. */
@@ -28,10 +20,10 @@ const startProxied = Effect.gen(function*() {
   return { server, visitor, proxy, url, open: () => open({ url }), openDirect: () => open() }
 })
 
-const ready = (locks: Verbs) =>
+const ready = (locks: Operations) =>
   Effect.gen(function*() {
     const { handle } = yield* locks.acquire("ready", { key: "ready" })
-    yield* locks.release("ready", { key: "ready", handle: some(handle) })
+    yield* locks.release("ready", handle, { key: "ready" })
   })
 
 const usersClient = (port: number) =>
@@ -59,7 +51,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
       const { handle, unanswered = false } = granted(yield* Fiber.join(pending))
       assert.strictEqual(handle, fence)
       // The first copy may still arrive, and would take a lock that no holder releases.
-      yield* locks.release("a", { handle: some(handle), unanswered })
+      yield* locks.release("a", handle, { unanswered })
       assert.include(yield* visitor.keys, "lock::{k}:d:a")
     }))
 
@@ -67,13 +59,13 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       const proxy = yield* faultProxy(server.port, "eval")
-      const { backend, ...locks } = verbs(yield* Redis.make({ url: `redis://127.0.0.1:${proxy.port}` }))
+      const { backend, ...locks } = operations(yield* Redis.make({ url: `redis://127.0.0.1:${proxy.port}` }))
       yield* ready({ backend, ...locks })
       yield* proxy.silenceMarked
       const { handle, unanswered = false } = yield* locks.acquire("a", { budget: Duration.minutes(1) })
       yield* proxy.silenceMarked
       assert.strictEqual((yield* backend.inspect({ key: "k", budget: Duration.minutes(1) }))[0]?.ownerId, "a")
-      yield* locks.release("a", { handle: some(handle), unanswered, budget: Duration.minutes(1) })
+      yield* locks.release("a", handle, { unanswered, budget: Duration.minutes(1) })
       assert.include(yield* visitor.keys, "lock::{k}:d:a")
     }))
 
@@ -81,7 +73,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
     Effect.gen(function*() {
       const { proxy, visitor } = yield* startProxied
       const client = yield* usersClient(proxy.port)
-      const locks = verbs(yield* Redis.make({ client }))
+      const locks = operations(yield* Redis.make({ client }))
       yield* ready(locks)
       yield* proxy.set({ loseReplies: true })
       const pending = yield* Effect.forkChild(locks.acquire("a"), immediately)
@@ -100,14 +92,14 @@ describe.skipIf(!isInstalled("redis-server"))("a lost reply", () => {
       const { open, proxy, visitor } = yield* startProxied
       const locks = yield* open()
       yield* ready(locks)
-      const handle = some((yield* locks.acquire("a")).handle)
+      const { handle } = yield* locks.acquire("a")
       yield* proxy.set({ loseReplies: true })
-      const releasing = yield* Effect.forkChild(locks.release("a", { handle }), immediately)
+      const releasing = yield* Effect.forkChild(locks.release("a", handle), immediately)
       yield* until("it is released", Effect.map(visitor.keys, (keys) => !keys.includes("lock::{k}")))
       yield* proxy.heal
       yield* proxy.reset
       yield* failureOf(Fiber.join(releasing))
-      assert.strictEqual(yield* locks.release("a", { handle }), "NotHeld")
+      assert.strictEqual(yield* locks.release("a", handle), "NotHeld")
       yield* locks.acquire("b")
     }))
 })
@@ -130,14 +122,14 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
     Effect.gen(function*() {
       const { proxy, visitor } = yield* startProxied
       const client = yield* usersClient(proxy.port)
-      const locks = verbs(yield* Redis.make({ client }))
+      const locks = operations(yield* Redis.make({ client }))
       yield* ready(locks)
       yield* proxy.set({ loseRequests: true })
       const unanswered = yield* failureOf(locks.tryAcquire("a", short))
       assert.deepStrictEqual([unanswered.reason._tag, unanswered.outcome], ["TimedOut", "unknown"])
       yield* proxy.refuse
       yield* until("the client has noticed", () => client.status !== "ready")
-      yield* failureOf(locks.release("a", { ...short, unanswered: true }))
+      yield* failureOf(locks.release("a", undefined, { ...short, unanswered: true }))
       yield* proxy.heal
       yield* proxy.listen
       const tombstone = "lock::{k}:d:a"
@@ -150,7 +142,7 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
     Effect.gen(function*() {
       const { proxy } = yield* startProxied
       const client = yield* usersClient(proxy.port)
-      const locks = verbs(yield* Redis.make({ client }))
+      const locks = operations(yield* Redis.make({ client }))
       yield* ready(locks)
       yield* proxy.refuse
       yield* until("the client has noticed", () => client.status !== "ready")
@@ -170,7 +162,7 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
     Effect.gen(function*() {
       const { openDirect, visitor } = yield* startProxied
       const [one, two] = [yield* openDirect(), yield* openDirect()]
-      yield* one.release("a", { unanswered: true })
+      yield* one.release("a", undefined, { unanswered: true })
       assert.strictEqual((yield* two.tryAcquire("a", { willWait: true }))._tag, "Held")
       yield* one.acquire("b")
       yield* two.queue("a")
@@ -181,8 +173,8 @@ describe.skipIf(!isInstalled("redis-server"))("an abandoned attempt", () => {
     Effect.gen(function*() {
       const { openDirect, visitor } = yield* startProxied
       const locks = yield* openDirect()
-      const handle = some((yield* locks.acquire("a")).handle)
-      yield* locks.release("a", { handle })
+      const { handle } = yield* locks.acquire("a")
+      yield* locks.release("a", handle)
       assert.deepStrictEqual((yield* visitor.keys).filter((key) => key.includes(":d:")), [])
     }))
 })
@@ -211,7 +203,7 @@ describe.skipIf(!isInstalled("redis-server"))("a network that drops everything",
     Effect.gen(function*() {
       const { proxy, url } = yield* startProxied
       const scope = yield* Scope.make()
-      const locks = verbs(yield* Scope.provide(Redis.make({ url }), scope))
+      const locks = operations(yield* Scope.provide(Redis.make({ url }), scope))
       yield* ready(locks)
       yield* proxy.blackHole
       const hour = { budget: Duration.hours(1) }
@@ -262,7 +254,7 @@ describe.skipIf(!isInstalled("redis-server"))("faults of the server", () => {
       yield* visitor.call("SCRIPT", "FLUSH")
       assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
       yield* visitor.call("SCRIPT", "FLUSH")
-      assert.strictEqual(yield* locks.release("a", { handle: some(handle) }), "Released")
+      assert.strictEqual(yield* locks.release("a", handle), "Released")
     }))
 
   it.live("a holder keeps its lease although the server closes its connections repeatedly", () =>

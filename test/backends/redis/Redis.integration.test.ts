@@ -20,17 +20,9 @@ import { Cluster, Redis as Driver, type RedisOptions } from "ioredis"
 import { inspect, isDeepStrictEqual } from "node:util"
 import type { LockBackendError } from "../../../src/LockError.ts"
 import { isBuiltIn } from "../../../src/LockOptions.ts"
-import {
-  budget,
-  failureOf,
-  isInstalled,
-  refused,
-  start,
-  tokenOf,
-  ttl,
-  verbs,
-  visitor as visitorOf
-} from "../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf } from "../../support/backends/operations.ts"
+import { budget, isInstalled, operations, start, ttl, visitor as visitorOf } from "../../support/backends/redisLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { logged } from "../../support/logged.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { until } from "../../support/until.ts"
@@ -46,7 +38,7 @@ describe.skipIf(!isInstalled("redis-server"))("the cost of a lock", () => {
     Effect.gen(function*() {
       const { open, visitor } = yield* start()
       const locks = yield* open()
-      yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
+      yield* locks.release("first", (yield* locks.acquire("first")).handle)
       const requests = <E>(self: Effect.Effect<unknown, E>) =>
         Effect.gen(function*() {
           const before = yield* visitor.scripts
@@ -62,9 +54,9 @@ describe.skipIf(!isInstalled("redis-server"))("the cost of a lock", () => {
       counts.push(yield* requests(locks.renew("a", handle)))
       yield* locks.holder
       counts.push(yield* requests(locks.holder))
-      yield* locks.break("b", true)
-      counts.push(yield* requests(locks.break("a", true)))
-      counts.push(yield* requests(locks.release("a", { handle: Option.some(handle) })))
+      yield* locks.breakLock("b", true)
+      counts.push(yield* requests(locks.breakLock("a", true)))
+      counts.push(yield* requests(locks.release("a", handle)))
       assert.deepStrictEqual(counts, [1, 1, 1, 1, 1, 1])
     }))
 
@@ -73,7 +65,7 @@ describe.skipIf(!isInstalled("redis-server"))("the cost of a lock", () => {
       const { open, visitor } = yield* start()
       const locks = yield* open()
       const { handle } = yield* locks.acquire("a")
-      assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+      assert.strictEqual(yield* locks.release("a", handle), "Released")
       assert.deepStrictEqual(yield* visitor.keys, ["lock::{k}:f"])
       const remainingMillis = Number(yield* visitor.call("PTTL", "lock::{k}:f"))
       assert.isAbove(remainingMillis, 24 * 3_600_000)
@@ -102,7 +94,7 @@ describe.skipIf(!isInstalled("redis-server"))("fencing tokens", () => {
       for (let round = 0n; round < 3n; round++) {
         const grant = yield* locks.acquire(`owner-${round}`)
         assert.strictEqual(tokenOf(grant), ahead + 1n + 64n * round)
-        yield* locks.release(`owner-${round}`, { handle: Option.some(grant.handle) })
+        yield* locks.release(`owner-${round}`, grant.handle)
       }
     }))
 
@@ -120,7 +112,7 @@ describe.skipIf(!isInstalled("redis-server"))("a draining lock", () => {
       const { open, visitor } = yield* start()
       const locks = yield* open()
       yield* locks.acquire("a", { ttl: Duration.minutes(2) })
-      assert.strictEqual(yield* locks.break("a", false), "Draining")
+      assert.strictEqual(yield* locks.breakLock("a", false), "Draining")
       assert.strictEqual((yield* locks.tryAcquire("a", { willWait: true }))._tag, "Held")
       assert.isAtMost(Number(yield* visitor.call("PTTL", "lock::{k}")), 120_000)
       yield* locks.release("a")
@@ -143,7 +135,7 @@ describe.skipIf(!isInstalled("redis-server"))("other data in the database", () =
           locks.tryAcquire("a"),
           locks.renew("a", "1"),
           locks.release("a"),
-          locks.break("a", true),
+          locks.breakLock("a", true),
           locks.holder
         ]
         for (const call of calls) misconfigured(yield* failureOf(call), /other data/)
@@ -203,7 +195,7 @@ describe.skipIf(!isInstalled("redis-server"))("eviction and full memory", () => 
       const { open, visitor } = yield* start()
       const locks = yield* open()
       const { handle } = yield* locks.acquire("a")
-      yield* locks.release("a", { handle: Option.some(handle) })
+      yield* locks.release("a", handle)
       yield* visitor.call("CONFIG", "SET", "maxmemory", "100mb")
       yield* visitor.call("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
       yield* locks.acquire("b")
@@ -235,17 +227,16 @@ describe.skipIf(!isInstalled("redis-server"))("eviction and full memory", () => 
       yield* locks.acquire("a")
       // A queue entry, and a hand-over.
       yield* locks.queue("b", waits)
-      assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+      assert.strictEqual(yield* locks.release("a", handle), "Released")
       yield* locks.awaitTurn("b")
       const given = yield* locks.acquire("b", waits)
       assert.strictEqual((yield* locks.renew("b", given.handle))._tag, "Renewed")
       assert.isAbove(Number(yield* visitor.call("PTTL", "lock::{k}")), 15_000)
       // A tombstone and a cooldown.
-      assert.strictEqual(yield* locks.release("b", { unanswered: true }), "Released")
+      assert.strictEqual(yield* locks.release("b", undefined, { unanswered: true }), "Released")
       refused(yield* locks.tryAcquire("b"))
       const last = yield* locks.acquire("c")
-      const closing = { handle: Option.some(last.handle), closedFor: ttl }
-      assert.strictEqual(yield* locks.release("c", closing), "Released")
+      assert.strictEqual(yield* locks.release("c", last.handle, { closedFor: ttl }), "Released")
       refused(yield* locks.tryAcquire("d"))
       yield* locks.acquire("a", { key: "drained" })
       const { backend } = locks
@@ -340,7 +331,7 @@ describe("options", () => {
       Effect.gen(function*() {
         const { server, visitor } = yield* start()
         const url = server.url + end
-        const { lines } = yield* logged(Effect.flatMap(Redis.make({ url }), (made) => verbs(made).acquire("a")))
+        const { lines } = yield* logged(Effect.flatMap(Redis.make({ url }), (made) => operations(made).acquire("a")))
         assert.include(yield* visitor.keys, "lock::{k}")
         assert.lengthOf(lines, 1)
         assert.match(lines[0]!, /has an option (inside the value of family|after a #)\. It is used as written/)
@@ -538,7 +529,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
     Effect.gen(function*() {
       const { client, ...rest } = yield* withClient(options)
       yield* Effect.promise(() => client.ping())
-      return { client, locks: verbs(yield* Redis.make({ client })), ...rest }
+      return { client, locks: operations(yield* Redis.make({ client })), ...rest }
     })
   const ofClient = (what: () => Promise<unknown>) => Effect.promise(what)
   /** The databases that contain the lock. */
@@ -565,7 +556,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
         yield* ofClient(() => client.select(home))
         assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
         yield* ofClient(() => client.pipeline().select(8).set("x", 1).select(home).exec())
-        assert.strictEqual(yield* locks.release("a", { handle: Option.some(handle) }), "Released")
+        assert.strictEqual(yield* locks.release("a", handle), "Released")
         assert.deepStrictEqual(yield* databases(visitor), [])
       }))
 
@@ -573,7 +564,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
       Effect.gen(function*() {
         const { client, visitor } = yield* withClient({ db: home })
         yield* ofClient(() => client.select(8))
-        const locks = verbs(yield* Redis.make({ client }))
+        const locks = operations(yield* Redis.make({ client }))
         for (let index = 0; index < 2; index++) {
           misconfigured(yield* failureOf(locks.tryAcquire("a")), /has selected database 8\./)
           // After a reconnect the client selects database 8 again.
@@ -589,8 +580,8 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
   it.live("with auto-pipelining, a lock's commands are sent before a later SELECT", () =>
     Effect.gen(function*() {
       const { client, locks, visitor } = yield* shared({ enableAutoPipelining: true })
-      yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
-      const acquiring = yield* Effect.forkChild(locks.acquire("a"), { startImmediately: true })
+      yield* locks.release("first", (yield* locks.acquire("first")).handle)
+      const acquiring = yield* Effect.forkChild(locks.acquire("a"), immediately)
       yield* ofClient(() => client.select(8))
       yield* Fiber.join(acquiring)
       assert.deepStrictEqual(yield* databases(visitor), [0])
@@ -617,7 +608,7 @@ describe.skipIf(!isInstalled("redis-server"))("a client that other code uses too
   it.live("a call during other code's MULTI fails with Misconfigured, and leaves no lock after EXEC", () =>
     Effect.gen(function*() {
       const { client, locks, visitor } = yield* shared()
-      yield* locks.release("first", { handle: Option.some((yield* locks.acquire("first")).handle) })
+      yield* locks.release("first", (yield* locks.acquire("first")).handle)
       yield* ofClient(() => client.multi({ pipeline: false }))
       const lock = Effect.provideService(Lock.guard(Effect.void, "k"), LockBackend, locks.backend)
       const error = yield* failureOf(Effect.provide(lock, Logger.layer([])))

@@ -1,9 +1,11 @@
 /** One of three Cluster nodes or Sentinels stops while a holder and a waiter use it through a URL. */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Duration, Effect, Fiber, Layer, Logger, Option, Redacted } from "effect"
+import { Deferred, Duration, Effect, Fiber, Layer, Logger, Redacted } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
-import { failureOf, granted, isInstalled, verbs, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
+import { failureOf, granted } from "../../support/backends/operations.ts"
+import { isInstalled, operations, visitor } from "../../support/backends/redisLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisServer, slots } from "../../support/servers/RedisServer.ts"
 import { sentinel, untilConnected } from "../../support/servers/Sentinel.ts"
@@ -25,22 +27,22 @@ const survives = <E, R>(
 ) =>
   Effect.gen(function*() {
     const options = { ttl: "5 minutes", operationTimeout: "2 seconds", outageBudget: "5 minutes" } as const
-    const locks = verbsWithin(Duration.seconds(2), holder!)
+    const locks = operations(holder!, { budget: Duration.seconds(2) })
     const ttl = Duration.minutes(5)
     const { handle } = yield* Effect.eventually(locks.acquire("holder", { ttl }))
-    yield* Effect.eventually(verbs(waiter!).holder)
+    yield* Effect.eventually(operations(waiter!).holder)
     const served = yield* Deferred.make<void>()
     const waiting = yield* Deferred.succeed(served, undefined).pipe(
       Lock.guard("k", options),
       Effect.provideService(LockBackend, waiter!),
       Effect.provide(Logger.layer([])),
-      Effect.forkChild({ startImmediately: true })
+      Effect.forkChild(immediately)
     )
     yield* event
     const renewal = Effect.eventually(Effect.delay(locks.renew("holder", handle, { ttl }), 10))
     assert.strictEqual((yield* inTime("the holder reaches a server", renewal))._tag, "Renewed")
     assert.isFalse(yield* Deferred.isDone(served))
-    yield* Effect.eventually(locks.release("holder", { handle: Option.some(handle) }))
+    yield* Effect.eventually(locks.release("holder", handle))
     yield* Fiber.join(waiting)
   })
 
@@ -84,7 +86,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("the failure of one nod
       Effect.gen(function*() {
         const { first, second, third } = yield* cluster
         const open = processAt("redis+cluster", [second])
-        const late = verbs(yield* processAt("redis+cluster", [second, first, third]))
+        const late = operations(yield* processAt("redis+cluster", [second, first, third]))
         yield* Effect.eventually(late.holder)
         yield* survives(yield* Effect.all([open, open]), stop(second))
         // Its check for eviction comes now, and asks every master.
@@ -122,7 +124,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("the failure of one nod
             call("CLIENT", "KILL", "TYPE", "pubsub")
           ])
         )
-        yield* Effect.eventually(verbs(yield* open).acquire("late"))
+        yield* Effect.eventually(operations(yield* open).acquire("late"))
       }))
   }
 
@@ -146,7 +148,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("errors of a Cluster", 
   it.live("the error names the key's node if that is down, and the layer refuses the node if it comes back evicting", () =>
     Effect.gen(function*() {
       const { first, second } = yield* cluster
-      const locks = verbsWithin(Duration.seconds(30), yield* processAt("redis+cluster", [first]))
+      const locks = operations(yield* processAt("redis+cluster", [first]), { budget: Duration.seconds(30) })
       assert.closeTo(Number(yield* first.call("CLUSTER", "KEYSLOT", "d")), 11_500, 1400)
       // ioredis gives a node one second to name the slots.
       yield* Effect.eventually(locks.holder)
@@ -173,7 +175,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("errors of a Cluster", 
       const { call, port, says } = yield* node("--cluster-announce-port", String(announced))
       yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
       yield* says("cluster_state:ok", "CLUSTER", "INFO")
-      const locks = verbsWithin(Duration.seconds(30), yield* processAt("redis+cluster", [{ port }]))
+      const locks = operations(yield* processAt("redis+cluster", [{ port }]), { budget: Duration.seconds(30) })
       // If the node does not name its slots within ioredis' one second, the error is about the node's own address.
       const { outcome, reason } = yield* inTime(
         "the client learns the slots",

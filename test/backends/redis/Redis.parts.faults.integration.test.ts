@@ -1,29 +1,28 @@
 /** The lease of a part on real servers, with late wake-ups, a replica, a dead connection and a lost write. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Logger, Option, Schedule } from "effect"
+import { Duration, Effect, Fiber, Logger, Schedule } from "effect"
 import { LockBackend, Permits } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
-import { budget, isInstalled, start, type Verbs, verbs, visitor as visit } from "../../support/backends/redisLocks.ts"
+import { type Operations } from "../../support/backends/operations.ts"
+import { budget, isInstalled, operations, start, visitor as visit } from "../../support/backends/redisLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../support/servers/RedisPair.ts"
 import { relay } from "../../support/servers/relay.ts"
 import { inTime, until } from "../../support/until.ts"
 
-const some = Option.some
-
 const one = { permits: 1, limit: 2 }
 const both = { permits: 2, limit: 2 }
 
-const open = (url: string) => Effect.map(Effect.orDie(RedisLock.make({ url, acceptEviction: true })), verbs)
+const open = (url: string) => Effect.map(Effect.orDie(RedisLock.make({ url, acceptEviction: true })), operations)
 
-const on = ({ backend }: Verbs) => <A, E, R>(self: Effect.Effect<A, E, R>) =>
+const on = ({ backend }: Operations) => <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.provide(Effect.provideService(self, LockBackend, backend), Logger.layer([]))
 
-const holdersOf = ({ backend }: Verbs) =>
+const holdersOf = ({ backend }: Operations) =>
   Effect.map(backend.inspect({ key: "k", budget }), (holders) => holders.map(({ ownerId }) => ownerId).sort())
 
-const awaitTurnOf = ({ backend }: Verbs, ownerId: string) => backend.awaitTurn!({ key: "k", ownerId, part: one })
+const awaitTurnOf = ({ backend }: Operations, ownerId: string) => backend.awaitTurn!({ key: "k", ownerId, part: one })
 
 /** Retries until a server answers. */
 const patiently = <A, E extends { readonly _tag: string }, R>(self: Effect.Effect<A, E, R>) =>
@@ -41,7 +40,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
         const first = yield* others.acquire("a", { part })
         yield* waiter.queue("b", options)
         yield* balancer.hold
-        yield* others.release("a", { part, handle: some(first.handle) })
+        yield* others.release("a", first.handle, { part })
         yield* until("the reservation has expired", Effect.map(holdersOf(others), (holders) => holders.length === 0))
         const second = yield* others.acquire("c", { part: both })
         const called = yield* Effect.forkChild(awaitTurnOf(waiter, "b"), immediately)
@@ -50,7 +49,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
         yield* inTime("the waiter is woken", Fiber.join(called))
         yield* waiter.queue("b", { part: one })
         assert.deepStrictEqual(yield* holdersOf(others), ["c"])
-        yield* others.release("c", { part: both, handle: some(second.handle) })
+        yield* others.release("c", second.handle, { part: both })
         yield* inTime("the waiter is woken again", awaitTurnOf(waiter, "b"))
         yield* waiter.acquire("b", { part: one })
       }))
@@ -72,7 +71,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis under faults", { c
       const channels = Effect.map(onReplica.call("PUBSUB", "CHANNELS", "*"), (list) => (list as Array<string>).length)
       yield* until("it listens on the replica", Effect.map(channels, (count) => count > 0))
 
-      yield* others.release("a", { part: one, handle: some(handle) })
+      yield* others.release("a", handle, { part: one })
       assert.deepStrictEqual(yield* holdersOf(others), ["stays"])
       assert.notMatch(String(yield* visitor.call("INFO", "commandstats")), /cmdstat_publish/)
       yield* others.acquire("c", { part: one })

@@ -7,7 +7,8 @@ import { LockBackend, Permits } from "effect-lock"
 import * as LockScripts from "../../../src/backends/redis/lua/lockScripts.ts"
 import { releasePart } from "../../../src/backends/redis/lua/partScripts.ts"
 import { maxInspected, reader } from "../../../src/internal/contract/parts.ts"
-import { budget, failureOf, isInstalled, refused, start, tokenOf } from "../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf } from "../../support/backends/operations.ts"
+import { budget, isInstalled, start } from "../../support/backends/redisLocks.ts"
 import { inTime, until } from "../../support/until.ts"
 
 const record = "lock::{k}"
@@ -65,8 +66,8 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       assert.sameMembers((yield* call("ZRANGE", set, 0, -1)) as Array<string>, ["2|10|a", "1|9|b%7Cc"])
       assert.match(String(yield* call("GET", `${set}:a`)), /^1\|a\|\d+\|\d+\|h\|2 of 10 \{"who":"a"\}$/)
       for (const key of yield* visitor.keys) assert.isAbove(Number(yield* call("PTTL", key)), 0, key)
-      yield* one.release("a", of(2, 10))
-      yield* one.release("b|c", of(1, 9))
+      yield* one.release("a", undefined, of(2, 10))
+      yield* one.release("b|c", undefined, of(1, 9))
       assert.deepStrictEqual(yield* visitor.keys, [`${record}:f`])
     }))
 
@@ -87,7 +88,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
         yield* one.acquire("a", of(1, 1))
         const waiter = yield* Effect.forkChild(take)
         yield* until("it waits", Effect.map(started.visitor.call("ZCARD", queue), (size) => size === 1))
-        yield* one.release("a", of(1, 1))
+        yield* one.release("a", undefined, of(1, 1))
         yield* inTime("its turn comes", Fiber.join(waiter))
       })
       // The first time it subscribes, and the server learns the scripts.
@@ -103,7 +104,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       const visit = Effect.gen(function*() {
         const { handle } = yield* one.acquire("a", reading)
         assert.strictEqual((yield* one.renew("a", handle, reading))._tag, "Renewed")
-        assert.strictEqual(yield* one.release("a", reading), "Released")
+        assert.strictEqual(yield* one.release("a", undefined, reading), "Released")
       })
       yield* visit
       const few = yield* commandsOf(visit)
@@ -120,10 +121,10 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* two.queue("writer")
       yield* addReaders(3 * LockScripts.maxSkipped + 1, 1)
       const [key, before] = [yield* set, yield* visitor.scripts]
-      yield* one.release("a", reading)
+      yield* one.release("a", undefined, reading)
       yield* until("only one is left", Effect.map(call("ZCARD", key), (size) => size === 1))
       assert.isAtLeast((yield* visitor.scripts) - before, 4)
-      yield* one.release("b", reading)
+      yield* one.release("b", undefined, reading)
       yield* inTime("the writer is woken", two.awaitTurn("writer"))
       yield* two.acquire("writer", waits)
       assert.deepStrictEqual(yield* visitor.keys, [record, `${record}:f`])
@@ -152,7 +153,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
         const dead = Array.from({ length: 2 * LockScripts.maxSkipped + 1 }, (_, i) => [i, `gone|9000|d${i}|1 of 2 {}`])
         yield* call("ZADD", queue, ...dead.flat())
         if (free === "claim") yield* one.acquire("first", { ...of(1, 2), ...waits })
-        else yield* free === "break" ? one.break("a", true) : one.release("a", of(2, 2))
+        else yield* free === "break" ? one.breakLock("a", true) : one.release("a", undefined, of(2, 2))
         yield* inTime("the last one is woken", two.awaitTurn("last"))
       }))
   }
@@ -163,7 +164,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* one.acquire("long", { ...of(1, 3), ttl: Duration.hours(2) })
       yield* one.acquire("short", { ...of(1, 3), ttl: Duration.hours(1) })
       const last = yield* one.acquire("gone", { ...of(1, 3), ttl: Duration.hours(3) })
-      yield* one.release("gone", of(1, 3))
+      yield* one.release("gone", undefined, of(1, 3))
       for (const [wanted, hours] of [[{}, 2], [of(2, 3), 1]] as const) {
         const { holders: [holder], retryAfter } = refused(yield* two.tryAcquire("b", wanted))
         assert.deepInclude(holder, { ownerId: "%shared", metadata: { permits: "2 of 3" } })
@@ -228,7 +229,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* call("DEL", record)
       yield* one.acquire("b", of(2, 2))
       assert.deepStrictEqual(yield* one.renew("a", handle, of(1, 2)), { _tag: "Lost", reason: "Gone" })
-      assert.strictEqual(yield* one.release("a", of(1, 2)), "NotHeld")
+      assert.strictEqual(yield* one.release("a", undefined, of(1, 2)), "NotHeld")
       refused(yield* one.tryAcquire("c", of(1, 2)))
     }))
 
@@ -240,11 +241,13 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* two.queue("b", of(1, 2))
       const [member, arrival] = (yield* call("ZRANGE", queue, 0, 0, "WITHSCORES")) as [string, string]
       // As if its release had been lost.
-      yield* two.release("b", of(1, 2))
+      yield* two.release("b", undefined, of(1, 2))
       yield* call("ZADD", queue, arrival, member)
       // Only a script changes the sums. The expiry of the two-second reservation does not.
       const isFree = Effect.map(value, (text) => text.includes(`"1 of 2"`))
-      const { publish } = yield* commandsOf(Effect.andThen(one.release("a", of(1, 2)), until("it is free", isFree)))
+      const { publish } = yield* commandsOf(
+        Effect.andThen(one.release("a", undefined, of(1, 2)), until("it is free", isFree))
+      )
       assert.strictEqual(publish, 1)
     }))
 
@@ -254,7 +257,7 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* one.acquire("a", of(3, 3))
       yield* two.queue("b", of(1, 3))
       const [member, arrival] = (yield* call("ZRANGE", queue, 0, 0, "WITHSCORES")) as [string, string]
-      yield* one.release("a", of(3, 3))
+      yield* one.release("a", undefined, of(3, 3))
       const { handle } = yield* two.acquire("b", { ...of(1, 3), ...waits })
       yield* call("ZADD", queue, arrival, member)
       yield* one.acquire("c", of(1, 3))
@@ -287,7 +290,10 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
         const { call, one, set } = yield* fresh
         yield* one.acquire("a", of(1, 5))
         for (const [name, ...args] of commands(yield* set)) yield* call(String(name), ...args)
-        for (const verb of [Effect.asVoid(one.tryAcquire("a", of(1, 5))), Effect.asVoid(one.release("a", of(1, 5)))]) {
+        for (const verb of [
+          Effect.asVoid(one.tryAcquire("a", of(1, 5))),
+          Effect.asVoid(one.release("a", undefined, of(1, 5)))
+        ]) {
           const { message, reason } = yield* failureOf(verb)
           assert.strictEqual(reason._tag, "Misconfigured", message)
           assert.include(message, "holds other data")
@@ -307,10 +313,10 @@ describe.skipIf(!isInstalled("redis-server"))("parts on Redis", () => {
       yield* one.acquire("b", of(1, 2))
       assert.strictEqual((yield* one.renew("a", handle, of(1, 2)))._tag, "Renewed")
       yield* two.queue("c", of(1, 2))
-      assert.strictEqual(yield* one.break("b", false), "Draining")
-      assert.strictEqual(yield* one.release("a", { ...of(1, 2), unanswered: true }), "Released")
+      assert.strictEqual(yield* one.breakLock("b", false), "Draining")
+      assert.strictEqual(yield* one.release("a", undefined, { ...of(1, 2), unanswered: true }), "Released")
       yield* inTime("the waiter is woken", two.awaitTurn("c"))
       yield* two.acquire("c", { ...of(1, 2), ...waits })
-      assert.strictEqual(yield* one.break("b", true), "Broken")
+      assert.strictEqual(yield* one.breakLock("b", true), "Broken")
     }))
 })

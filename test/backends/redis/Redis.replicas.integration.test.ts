@@ -1,7 +1,7 @@
 /** Which answers of a replica count. Each history runs on real servers. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Latch, Layer, Logger, Option, type Scope } from "effect"
+import { Effect, Latch, Layer, Logger, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError, type LockOptions, Permits } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
@@ -9,7 +9,8 @@ import * as Redlock from "effect-lock/layers/Redlock"
 import { Redis as Driver } from "ioredis"
 import * as ClusterScripts from "../../../src/backends/redis/lua/clusterScripts.ts"
 import type { RenewRequest } from "../../../src/LockBackend.ts"
-import { budget, failureOf, isInstalled, start, verbs, visitor } from "../../support/backends/redisLocks.ts"
+import { failureOf } from "../../support/backends/operations.ts"
+import { budget, isInstalled, operations, start, visitor } from "../../support/backends/redisLocks.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
@@ -261,7 +262,7 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
   it.live("on a Cluster, an early renewal fails on a replica, but not while a slot moves", () =>
     Effect.gen(function*() {
       const { masterOf, move, nodes, url } = yield* redisCluster
-      const locks = verbs(yield* Redis.make({ url }))
+      const locks = operations(yield* Redis.make({ url }))
       const replica = yield* visitor(nodes[nodes.indexOf(yield* masterOf("k")) + 3]!.port)
       // Without this command, the replica redirects the script to its master.
       yield* replica.call("READONLY")
@@ -290,7 +291,7 @@ describe.skipIf(!isInstalled("redis-server"))("other operations on a server that
     it.live(`${name} takes neither "held" nor "not held" from a replica`, () =>
       Effect.gen(function*() {
         const { server, visitor } = yield* start()
-        const locks = verbs(yield* connect(server.port))
+        const locks = operations(yield* connect(server.port))
         yield* locks.acquire("former holder")
         // The replica keeps its old data, because it never reaches its master.
         yield* visitor.call("REPLICAOF", host, yield* closedPort)
@@ -298,10 +299,10 @@ describe.skipIf(!isInstalled("redis-server"))("other operations on a server that
         const calls: ReadonlyArray<Effect.Effect<unknown, LockBackendError>> = [
           ...parts.flatMap((part) => [
             locks.tryAcquire("a", { part }),
-            locks.release("a", { part, handle: Option.some("1") }),
-            locks.release("a", { part, handle: Option.some("1"), key: "missing" })
+            locks.release("a", "1", { part }),
+            locks.release("a", "1", { part, key: "missing" })
           ]),
-          locks.break("a", true)
+          locks.breakLock("a", true)
         ]
         for (const call of calls) {
           // Each refusal ends the connection, so the next call may fail for that reason at first.
@@ -313,7 +314,7 @@ describe.skipIf(!isInstalled("redis-server"))("other operations on a server that
     it.live(`${name} takes both from a master, and writes nothing for them`, () =>
       Effect.gen(function*() {
         const { server, visitor } = yield* start()
-        const locks = verbs(yield* connect(server.port))
+        const locks = operations(yield* connect(server.port))
         yield* locks.acquire("holder")
         const writes = Effect.map(
           visitor.call("INFO", "persistence"),
@@ -323,7 +324,7 @@ describe.skipIf(!isInstalled("redis-server"))("other operations on a server that
         for (const replicas of [0, 1]) {
           yield* visitor.call("CONFIG", "SET", "min-replicas-to-write", replicas)
           assert.strictEqual((yield* locks.tryAcquire("a"))._tag, "Held")
-          assert.strictEqual(yield* locks.break("a", true), "NotHeld")
+          assert.strictEqual(yield* locks.breakLock("a", true), "NotHeld")
         }
         assert.strictEqual(yield* writes, before)
       }))

@@ -1,14 +1,15 @@
 /** Services that speak Redis, played by a real server behind a relay that changes its scripts or its INFO. */
 import { NodeRedis } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer, Option, Result, Stream } from "effect"
+import { Effect, Layer, Result, Stream } from "effect"
 import { Lock, type LockBackend } from "effect-lock"
 import * as EffectRedis from "effect-lock/layers/EffectRedis"
 import * as Redis from "effect-lock/layers/Redis"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { Cluster } from "ioredis"
 import { type AddressInfo, connect, createServer } from "node:net"
-import { budget, failureOf, isInstalled, recordWakeUps, start, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf } from "../../support/backends/operations.ts"
+import { budget, isInstalled, operations, recordWakeUps, start } from "../../support/backends/redisLocks.ts"
 import { logged } from "../../support/logged.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { commandIn } from "../../support/servers/respServer.ts"
@@ -100,7 +101,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a server that restrict
     Effect.gen(function*() {
       const { server, visitor } = yield* start()
       yield* visitor.call("ACL", ..."SETUSER locks on >secret allkeys +@all -info +info|memory".split(" "))
-      yield* verbs(yield* Redis.make({ url: server.url.replace("//", "//locks:secret@") })).acquire("a")
+      yield* operations(yield* Redis.make({ url: server.url.replace("//", "//locks:secret@") })).acquire("a")
     }))
 
   it.live("with acceptEviction, no operation sends INFO", () =>
@@ -112,13 +113,13 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a server that restrict
           return name === "INFO"
         }
       })
-      const locks = verbs(yield* Redis.make({ url, acceptEviction: true }))
+      const locks = operations(yield* Redis.make({ url, acceptEviction: true }))
       yield* locks.acquire("a")
       yield* locks.queue("b")
       yield* locks.holder
       yield* locks.backend.status!({ key: "k", budget })
       yield* Stream.runDrain(locks.backend.list!(""))
-      yield* locks.break("a", true)
+      yield* locks.breakLock("a", true)
       assert.include(sent, "EVAL")
       assert.notInclude(sent, "INFO")
     }))
@@ -152,14 +153,14 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
       it.live(`with ${way}, a release, a break and an attempt each wake the next waiter for ${what}`, () =>
         Effect.gen(function*() {
           const { url, visitor, woken } = yield* serverless()
-          const [holder, waiter] = [verbs(yield* open(url)), verbs(yield* open(url))]
+          const [holder, waiter] = [operations(yield* open(url)), operations(yield* open(url))]
           const frees = {
             b: (handle: string) =>
               Effect.map(
-                holder.release("a", { ...partOptions, handle: Option.some(handle) }),
+                holder.release("a", handle, { ...partOptions }),
                 (reply) => assert.strictEqual(reply, "Released")
               ),
-            c: () => Effect.map(holder.break("a", true), (reply) => assert.strictEqual(reply, "Broken")),
+            c: () => Effect.map(holder.breakLock("a", true), (reply) => assert.strictEqual(reply, "Broken")),
             // A caller that waits would subscribe and ask again, and the reservation could have expired by then.
             d: () =>
               Effect.andThen(
@@ -173,7 +174,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
             yield* free(handle)
             assert.strictEqual((yield* woken).at(-1), owner)
             yield* waiter.awaitTurn(owner)
-            yield* waiter.release(owner, partOptions)
+            yield* waiter.release(owner, undefined, partOptions)
           }
         }))
     }
@@ -182,20 +183,20 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
   it.live("one release wakes all waiters that have room, also if their channel is on another node", () =>
     Effect.gen(function*() {
       const { url, woken } = yield* serverless(otherNode)
-      const locks = verbs(yield* Redis.make({ url }))
+      const locks = operations(yield* Redis.make({ url }))
       const all = { part: { permits: 2, limit: 2 } }
       yield* locks.acquire("a", all)
       for (const owner of ["b", "c"]) yield* locks.queue(owner, { part })
-      assert.strictEqual(yield* locks.release("a", all), "Released")
+      assert.strictEqual(yield* locks.release("a", undefined, all), "Released")
       assert.deepStrictEqual(yield* woken, ["b", "c"])
     }))
 
   it.live("a client of the Cluster lets the waiter of a plain URL go first", () =>
     Effect.gen(function*() {
       const { port, url, visitor, woken } = yield* serverless()
-      const cluster = verbs(yield* Redis.make({ client: yield* clusterThrough(port, url) }))
+      const cluster = operations(yield* Redis.make({ client: yield* clusterThrough(port, url) }))
       yield* cluster.acquire("a")
-      yield* verbs(yield* Redis.make({ url })).queue("b")
+      yield* operations(yield* Redis.make({ url })).queue("b")
       yield* visitor.call("DEL", "lock::{k}")
       yield* cluster.queue("c")
       assert.deepStrictEqual(yield* woken, ["b"])
@@ -205,7 +206,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
     Effect.gen(function*() {
       let infos = 0
       const { url, woken } = yield* serverless(otherSlot, { hangsUpAt: (name) => name === "INFO" && ++infos === 1 })
-      const locks = verbs(yield* Redis.make({ url }))
+      const locks = operations(yield* Redis.make({ url }))
       yield* Effect.ignore(locks.holder)
       yield* Effect.retry(locks.acquire("a"), { times: 1 })
       yield* locks.queue("b")
@@ -216,7 +217,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
   it.live("a release counts although its message is lost, and any other refusal to publish fails it", () =>
     Effect.gen(function*() {
       const release = Effect.fnUntraced(function*({ url }: { readonly url: string }) {
-        const locks = verbs(yield* Redis.make({ url }))
+        const locks = operations(yield* Redis.make({ url }))
         yield* locks.acquire("a")
         yield* locks.queue("b")
         return yield* Effect.catch(locks.release("a"), ({ reason }) => Effect.succeed(reason._tag))
@@ -230,7 +231,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
 
   it.live("the layer lists locks of several slots", () =>
     Effect.gen(function*() {
-      const locks = verbs(yield* Redis.make({ url: (yield* serverless()).url }))
+      const locks = operations(yield* Redis.make({ url: (yield* serverless()).url }))
       for (const key of ["one", "two"]) yield* locks.acquire("a", { key })
       const listed = yield* Stream.runCollect(locks.backend.list!(""))
       assert.sameMembers(listed.map(({ key }) => key), ["one", "two"])
@@ -259,14 +260,14 @@ local redis = {call = call, pcall = call, error_reply = real.error_reply}
         const { server, visitor } = yield* started
         const url = yield* behind(server.port, { script })
         const options = kind === "one server" ? { url } : { client: yield* clusterThrough(server.port, url) }
-        const locks = verbs(yield* Redis.make(options))
+        const locks = operations(yield* Redis.make(options))
         const { handle } = yield* locks.acquire("a", { part })
         yield* locks.acquire("b", { part })
         assert.strictEqual((yield* locks.renew("a", handle, { part }))._tag, "Renewed")
         assert.lengthOf(yield* locks.backend.inspect({ key: "k", budget }), 2)
         assert.lengthOf((yield* locks.backend.status!({ key: "k", budget })).holders, 2)
-        assert.strictEqual(yield* locks.break("b", true), "Broken")
-        assert.strictEqual(yield* locks.release("a", { part, handle: Option.some(handle) }), "Released")
+        assert.strictEqual(yield* locks.breakLock("b", true), "Broken")
+        assert.strictEqual(yield* locks.release("a", handle, { part }), "Released")
         assert.strictEqual((yield* locks.renew("c", (yield* locks.acquire("c")).handle))._tag, "Renewed")
         if (kind === "a Cluster") return
         yield* locks.queue("d")
@@ -288,7 +289,10 @@ local redis = {call = call, pcall = call, error_reply = real.error_reply}
       })
       const redlock = Redlock.make({ nodes: [url], restartGuard: false, perNodeTimeout: "10 seconds" })
       for (const backend of [yield* Redis.make({ url }), yield* redlock]) {
-        assert.match((yield* failureOf(verbs(backend).tryAcquire("a"))).message, /not allowed from script.* need TIME/)
+        assert.match(
+          (yield* failureOf(operations(backend).tryAcquire("a"))).message,
+          /not allowed from script.* need TIME/
+        )
       }
     }))
 })

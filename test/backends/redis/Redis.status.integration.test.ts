@@ -6,7 +6,7 @@ import * as Redis from "effect-lock/layers/Redis"
 import { Cluster } from "ioredis"
 import { maxVisited } from "../../../src/backends/redis/lua/statusScript.ts"
 import { reader } from "../../../src/internal/contract/parts.ts"
-import { isInstalled, start, verbsWithin, visitor } from "../../support/backends/redisLocks.ts"
+import { isInstalled, operations, start, visitor } from "../../support/backends/redisLocks.ts"
 import { slots } from "../../support/servers/RedisServer.ts"
 import { until } from "../../support/until.ts"
 
@@ -18,7 +18,7 @@ const statusOn = (backend: LockBackend["Service"]) => Effect.provideService(Lock
 
 const setUp = Effect.gen(function*() {
   const { open, server, visitor: { call } } = yield* start()
-  const locks = verbsWithin(budget, (yield* open({ defaults: { ttl, operationTimeout: budget } })).backend)
+  const locks = operations((yield* open({ defaults: { ttl, operationTimeout: budget } })).backend, { budget })
   const { driver } = yield* visitor(server.port)
   yield* Effect.promise(() => driver.subscribe("lock::i:old", "lock::i:new+"))
   const now = Effect.map(call("TIME"), (time) => Number((time as Array<string>)[0]) * 1000)
@@ -125,7 +125,7 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
         Effect.sync(() => new Cluster([{ port, host: "127.0.0.1" }]).on("error", () => {})),
         (client) => Effect.sync(() => client.disconnect())
       )
-      const locks = verbsWithin(budget, yield* Redis.make({ client, defaults: { ttl, operationTimeout: budget } }))
+      const locks = operations(yield* Redis.make({ client, defaults: { ttl, operationTimeout: budget } }), { budget })
       yield* locks.acquire("holder", { ttl, part: { permits: 3, limit: 5 } })
       const status = yield* Effect.repeat(
         Effect.andThen(locks.queue("a|b", { ttl, part: { permits: 4, limit: 5 } }), statusOn(locks.backend)),

@@ -3,6 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Latch, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Redlock from "effect-lock/layers/Redlock"
+import { reasonOf } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { serverClock } from "../../support/servers/ServerClock.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../../support/until.ts"
@@ -11,17 +13,12 @@ import {
   allHold,
   asOftenAsItTakes,
   backendOn,
-  grant,
   grantOnAll,
-  holderOf,
   type Master,
   masters,
   mastersIn,
-  patient,
-  reasonOf,
-  release,
-  renew,
-  tryAcquire
+  operations,
+  patient
 } from "./masters.ts"
 
 /** Ways to lose a master and to get it back. */
@@ -51,9 +48,9 @@ const rounds = (backend: LockBackend["Service"], count: number) =>
   Effect.forEach(Array.from({ length: count }), () =>
     Effect.gen(function*() {
       const ownerId = `round-${++round}`
-      const { handle } = yield* grant(backend, "k", ownerId, brief)
-      assert.strictEqual(yield* renew(backend, "k", ownerId, handle, brief), "Renewed")
-      assert.strictEqual(yield* release(backend, "k", ownerId, handle), "Released")
+      const { handle } = yield* operations(backend).acquire(ownerId, { ttl: brief })
+      assert.strictEqual(yield* operations(backend).renewalOutcome(ownerId, handle, { ttl: brief }), "Renewed")
+      assert.strictEqual(yield* operations(backend).release(ownerId, handle), "Released")
     }), { discard: true })
 
 describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters that fail", () => {
@@ -64,31 +61,31 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
         const lost = all.slice(0, 2)
         const { clock, timers } = yield* stoppableTimers
         const onClock = Effect.provideService(Clock.Clock, clock)
-        const backend = yield* onClock(backendOn(all, { perNodeTimeout: "2 seconds" }))
-        yield* grantOnAll(all, backend, "first", "first")
-        yield* release(backend, "first", "first")
+        const locks = operations(yield* onClock(backendOn(all, { perNodeTimeout: "2 seconds" })))
+        yield* grantOnAll(all, locks, "first", "first")
+        yield* locks.release("first", undefined, { key: "first" })
         yield* allFree(all)
         yield* Effect.forEach(lost, lose)
         yield* until(
           "it is noticed",
           Effect.gen(function*() {
             const ownerId = `noticer-${++round}`
-            const { degraded } = yield* grant(backend, "noticed", ownerId, brief)
-            yield* release(backend, "noticed", ownerId)
+            const { degraded } = yield* locks.acquire(ownerId, { key: "noticed", ttl: brief })
+            yield* locks.release(ownerId, undefined, { key: "noticed" })
             return degraded?.startsWith("2 of 5") === true
           })
         )
         // No timeout ends now, so a round that waited for a lost master would never end.
         yield* timers.close
-        yield* Effect.ensuring(onClock(rounds(backend, 30)), timers.open)
-        const { degraded, handle } = yield* grant(backend, "k", "holder")
+        yield* Effect.ensuring(onClock(rounds(locks.backend, 30)), timers.open)
+        const { degraded, handle } = yield* locks.acquire("holder")
         assert.match(degraded ?? "", /^2 of 5 nodes did not take part: /)
 
         yield* Effect.forEach(lost, heal)
         // Renewals give the lease to the masters that are back.
-        const renewal = renew(backend, "k", "holder", handle)
+        const renewal = locks.renewalOutcome("holder", handle)
         yield* allHold(all, "holder", Effect.map(renewal, (outcome) => assert.strictEqual(outcome, "Renewed")))
-        assert.strictEqual(yield* release(backend, "k", "holder", handle), "Released")
+        assert.strictEqual(yield* locks.release("holder", handle), "Released")
         yield* allFree(all)
       }))
   }
@@ -96,13 +93,13 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
   it.live("with three of five masters lost, the attempt fails with each master's reason and leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(5)
-      const backend = yield* backendOn(all)
-      yield* rounds(backend, 1)
+      const locks = operations(yield* backendOn(all))
+      yield* rounds(locks.backend, 1)
       const [one, two, three] = all
       yield* one!.kill
       yield* two!.signal("SIGSTOP")
       yield* three!.proxy.blackHole
-      const reason = yield* reasonOf(tryAcquire(backend, "k", "a"))
+      const reason = yield* reasonOf(locks.tryAcquire("a"))
       assert.isTrue(reason.isRetryable)
       assert(reason.cause instanceof Redlock.QuorumNotReached)
       assert.deepStrictEqual(
@@ -112,47 +109,47 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       assert.strictEqual(reason.cause.granted, 2)
       assert.match(reason.detail, /^3 of 5 nodes did not take part; a majority is 3\. /)
       yield* allFree(all.slice(3))
-      assert.isTrue((yield* reasonOf(release(backend, "k", "a"))).isRetryable)
+      assert.isTrue((yield* reasonOf(locks.release("a"))).isRetryable)
       yield* two!.signal("SIGCONT")
       // The black hole has swallowed requests. On the same connection, each later reply would go to the wrong request.
       yield* Effect.andThen(three!.proxy.heal, three!.proxy.reset)
       yield* until(
         "it works again",
-        Effect.matchEffect(tryAcquire(backend, "k", "b"), {
+        Effect.matchEffect(locks.tryAcquire("b"), {
           onSuccess: ({ _tag }) => Effect.succeed(_tag === "Acquired"),
           onFailure: () => Effect.succeed(false)
         })
       )
       // A master that is back may still lose its old connection, and miss a release.
-      yield* until("it is released", Effect.isSuccess(release(backend, "k", "b")))
-      yield* allFree(all.slice(1), Effect.ignore(release(backend, "k", "b")))
+      yield* until("it is released", Effect.isSuccess(locks.release("b")))
+      yield* allFree(all.slice(1), Effect.ignore(locks.release("b")))
     }))
 
   it.live("a held lock is reported as contention while two of five masters hang", () =>
     Effect.gen(function*() {
       const all = yield* masters(5)
-      const first = yield* backendOn(all)
-      const second = yield* backendOn(all)
-      yield* rounds(second, 1)
+      const first = operations(yield* backendOn(all))
+      const second = operations(yield* backendOn(all))
+      yield* rounds(second.backend, 1)
       yield* Effect.forEach(all.slice(0, 2), ({ proxy }) => proxy.blackHole)
-      yield* grant(first, "k", "a")
-      const reply = yield* asOftenAsItTakes(tryAcquire(second, "k", "b"))
+      yield* first.acquire("a")
+      const reply = yield* asOftenAsItTakes(second.tryAcquire("b"))
       assert(reply._tag === "Held")
       assert.strictEqual(reply.holders[0]?.ownerId, "a")
-      assert.strictEqual(yield* holderOf(second, "k"), "a")
+      assert.deepStrictEqual(yield* second.holders, ["a"])
     }))
 
   it.live("a cooldown needs a majority, and a repeated release does not extend it", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
-      const { handle } = yield* grantOnAll(all, backend, "k", "a")
+      const redlock = operations(yield* backendOn(all))
+      const { handle } = yield* grantOnAll(all, redlock, "a")
       const locks = Effect.map(Effect.forEach(all, ({ locks }) => locks), (each) => each.flat())
       // One master has lost the lock and one does not answer, so only one confirms.
       const [one, two, three] = all
       yield* Effect.promise(() => one!.client.flushall())
       yield* two!.signal("SIGSTOP")
-      const close = backend.release({
+      const close = redlock.backend.release({
         ...{ key: "k", ownerId: "a", handle: Option.some(handle), unanswered: false },
         ...{ closedFor: Duration.minutes(10), budget: Duration.seconds(5) }
       })
@@ -167,21 +164,21 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       )
       assert.isAtMost(yield* remainingMillis, before)
       assert.deepStrictEqual(yield* locks, ["closed%3Aa", "closed%3Aa"])
-      assert.strictEqual((yield* tryAcquire(backend, "k", "b"))._tag, "Held")
+      assert.strictEqual((yield* redlock.tryAcquire("b"))._tag, "Held")
     }))
 
   it.live("a lease outlives the loss of two of five masters, and is lost with the third", () =>
     Effect.gen(function*() {
       const all = yield* masters(5)
-      const backend = yield* backendOn(all)
-      const { handle } = yield* grantOnAll(all, backend, "k", "a")
+      const locks = operations(yield* backendOn(all))
+      const { handle } = yield* grantOnAll(all, locks, "a")
       yield* Effect.forEach(all.slice(0, 2), ({ kill }) => kill)
-      assert.strictEqual(yield* renew(backend, "k", "a", handle), "Renewed")
+      assert.strictEqual(yield* locks.renewalOutcome("a", handle), "Renewed")
       yield* Effect.forEach(all.slice(2), ({ kill, start }) => Effect.andThen(kill, start))
       yield* until(
         "the renewal returns Gone",
         Effect.map(
-          Effect.orElseSucceed(renew(backend, "k", "a", handle), () => "unknown"),
+          Effect.orElseSucceed(locks.renewalOutcome("a", handle), () => "unknown"),
           (outcome) => outcome === "Gone"
         )
       )
@@ -195,7 +192,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
         const all = yield* mastersIn(clock.environment, 5)
         const guarded = { restartGuard: true, maxTtl: "1 hour" } as const
         const lives = Duration.hours(1)
-        const young = yield* reasonOf(tryAcquire(yield* backendOn(all, guarded), "k", "early", lives))
+        const young = yield* reasonOf(operations(yield* backendOn(all, guarded)).tryAcquire("early", { ttl: lives }))
         assert(young._tag === "Throttled")
         assert.isTrue(Option.isSome(young.retryAfter))
         assert.match(young.detail, /was restarted and may have forgotten leases.*restartGuard: false/)
@@ -207,21 +204,21 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
           "the masters report the new uptime",
           Effect.promise(async () => Math.min(...await Promise.all(all.map(uptimeOf))) >= 7200)
         )
-        const first = yield* backendOn(all, guarded)
-        const second = yield* backendOn(all, guarded)
-        yield* grant(second, "other", "second", lives)
-        const { handle } = yield* grant(first, "k", "a", lives)
+        const first = operations(yield* backendOn(all, guarded))
+        const second = operations(yield* backendOn(all, guarded))
+        yield* second.acquire("second", { key: "other", ttl: lives })
+        const { handle } = yield* first.acquire("a", { ttl: lives })
         yield* Effect.forEach(all.slice(0, 3), ({ kill, start }) => Effect.andThen(kill, start))
         yield* until(
           "they are connected again, and refuse to vote",
-          Effect.map(Effect.result(tryAcquire(second, "k", "thief", lives)), (outcome) => {
+          Effect.map(Effect.result(second.tryAcquire("thief", { ttl: lives })), (outcome) => {
             assert(outcome._tag === "Failure" || outcome.success._tag === "Held", "it was given twice")
             return outcome._tag === "Failure" && outcome.failure.reason._tag === "Throttled"
           })
         )
         // Without the guard the lock is granted twice, but the tokens still order the two holders.
-        const careless = yield* backendOn(all, { restartGuard: false })
-        const twice = yield* grant(careless, "k", "careless")
+        const careless = operations(yield* backendOn(all, { restartGuard: false }))
+        const twice = yield* careless.acquire("careless")
         assert.isAbove(Number(Option.getOrThrow(twice.fencingToken)), Number(handle))
       })
   )
@@ -234,7 +231,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       yield* Effect.forEach(all, ({ proxy }, index) => proxy.set({ latency: 5 + 5 * index }))
       for (let after = 0; after < 60; after += 6) {
         const call = Effect.scoped(withLock(`k${after}`)).pipe(Effect.provideService(LockBackend, backend))
-        const fiber = yield* Effect.forkChild(call, { startImmediately: true })
+        const fiber = yield* Effect.forkChild(call, immediately)
         yield* Effect.sleep(after)
         yield* Fiber.interrupt(fiber)
       }
@@ -244,15 +241,15 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
   it.live("an attempt that some masters never answered leaves no lock on them when they resume", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all, { perNodeTimeout: "2 seconds" })
-      yield* rounds(backend, 1)
+      const locks = operations(yield* backendOn(all, { perNodeTimeout: "2 seconds" }))
+      yield* rounds(locks.backend, 1)
       const stopped = all.slice(0, 2)
       yield* Effect.forEach(stopped, ({ signal }) => signal("SIGSTOP"))
-      yield* reasonOf(tryAcquire(backend, "k", "a"))
-      yield* Effect.ignore(release(backend, "k", "a"))
+      yield* reasonOf(locks.tryAcquire("a"))
+      yield* Effect.ignore(locks.release("a"))
       yield* Effect.forEach(stopped, ({ signal }) => signal("SIGCONT"))
       yield* allFree(all)
-      const other = yield* Redlock.make({ nodes: all.map(({ url }) => url), ...patient })
-      yield* grant(other, "k", "b")
+      const other = operations(yield* Redlock.make({ nodes: all.map(({ url }) => url), ...patient }))
+      yield* other.acquire("b")
     }))
 })

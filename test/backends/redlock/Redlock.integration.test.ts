@@ -21,6 +21,8 @@ import { Redis } from "ioredis"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { inspect } from "node:util"
+import { granted, reasonOf } from "../../support/backends/operations.ts"
+import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../../support/until.ts"
@@ -29,18 +31,12 @@ import {
   allFree,
   allHold,
   backendOn,
-  grant,
-  grantOf,
   grantOnAll,
-  holderOf,
   type Master,
   master,
   masters,
+  operations,
   patient,
-  reasonOf,
-  release,
-  renew,
-  tryAcquire,
   ttl
 } from "./masters.ts"
 
@@ -130,15 +126,15 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("an attempt with a majority succeeds although one master is down, and its release leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
-      yield* grantOnAll(all, backend, "before", "a")
-      yield* release(backend, "before", "a")
+      const locks = operations(yield* backendOn(all))
+      yield* grantOnAll(all, locks, "a", "before")
+      yield* locks.release("a", undefined, { key: "before" })
       yield* all[1]!.kill
       yield* until("the connection is closed", () => all[1]!.proxy.connections() === 0)
-      const { degraded, fencingToken, handle } = yield* grant(backend, "k", "a")
+      const { degraded, fencingToken, handle } = yield* locks.acquire("a")
       assert.match(degraded ?? "", /^1 of 3 nodes did not take part: 127\.0\.0\.1:\d+ is not connected$/)
       assert.isTrue(Option.isSome(fencingToken))
-      assert.strictEqual(yield* release(backend, "k", "a", handle), "Released")
+      assert.strictEqual(yield* locks.release("a", handle), "Released")
       yield* allFree([all[0]!, all[2]!])
     }))
 
@@ -170,7 +166,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const all = yield* masters(3)
       const backend = yield* backendOn(all)
-      yield* grant(backend, "k", "a")
+      yield* operations(backend).acquire("a")
       const schedule = Schedule.spaced("20 millis").pipe(Schedule.upTo({ times: 3 }))
       const error = yield* Effect.flip(
         withLock("k", { schedule }).pipe(Effect.provideService(LockBackend, backend))
@@ -184,54 +180,54 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("a release by a caller without the lock, or by an earlier holder, frees nothing", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
-      yield* grant(backend, "k", "a")
-      assert.strictEqual(yield* release(backend, "k", "b"), "NotHeld")
-      assert.strictEqual(yield* holderOf(backend, "k"), "a")
+      const locks = operations(yield* backendOn(all))
+      yield* locks.acquire("a")
+      assert.strictEqual(yield* locks.release("b"), "NotHeld")
+      assert.deepStrictEqual(yield* locks.holders, ["a"])
       const budget = Duration.minutes(1)
-      assert.strictEqual(yield* backend.break!({ key: "k", ownerId: "a", now: true, budget }), "Broken")
-      yield* grant(backend, "k", "c")
-      assert.strictEqual(yield* release(backend, "k", "a"), "NotHeld")
-      assert.strictEqual(yield* holderOf(backend, "k"), "c")
+      assert.strictEqual(yield* locks.backend.break!({ key: "k", ownerId: "a", now: true, budget }), "Broken")
+      yield* locks.acquire("c")
+      assert.strictEqual(yield* locks.release("a"), "NotHeld")
+      assert.deepStrictEqual(yield* locks.holders, ["c"])
     }))
 
   it.live("a tie among two or four masters is a refusal, and leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(4)
       const [one, two] = all
-      const half = yield* backendOn([one!])
-      const otherHalf = yield* backendOn([two!])
-      yield* grant(half, "k", "left")
-      yield* grant(otherHalf, "other", "right")
-      const pair = yield* backendOn([one!, two!])
-      const tied = yield* tryAcquire(pair, "k", "late")
+      const half = operations(yield* backendOn([one!]))
+      const otherHalf = operations(yield* backendOn([two!]))
+      yield* half.acquire("left")
+      yield* otherHalf.acquire("right", { key: "other" })
+      const pair = operations(yield* backendOn([one!, two!]))
+      const tied = yield* pair.tryAcquire("late")
       assert(tied._tag === "Held")
       assert.deepStrictEqual(yield* two!.locks, ["right"])
-      yield* grant(otherHalf, "k", "left")
-      const four = yield* backendOn(all)
-      const reply = yield* tryAcquire(four, "k", "late")
+      yield* otherHalf.acquire("left")
+      const four = operations(yield* backendOn(all))
+      const reply = yield* four.tryAcquire("late")
       assert(reply._tag === "Held")
       assert.strictEqual(reply.holders[0]?.ownerId, "left")
       yield* allFree(all.slice(2))
-      yield* release(half, "k", "left")
+      yield* half.release("left")
       yield* until(
         "three of four are a majority",
-        Effect.map(tryAcquire(four, "k", "late"), ({ _tag }) => _tag === "Acquired")
+        Effect.map(four.tryAcquire("late"), ({ _tag }) => _tag === "Acquired")
       )
     }))
 
   it.live("one master works alone, and two masters work while both are up", () =>
     Effect.gen(function*() {
       const [one, two] = yield* masters(2)
-      const alone = yield* backendOn([one!], { namespace: "alone" })
-      const { handle } = yield* grant(alone, "k", "a")
-      assert.strictEqual(yield* renew(alone, "k", "a", handle), "Renewed")
-      assert.strictEqual(yield* release(alone, "k", "a", handle), "Released")
-      const both = yield* backendOn([one!, two!], { namespace: "both" })
-      const pair = yield* grant(both, "k", "a")
-      assert.strictEqual(yield* release(both, "k", "a", pair.handle), "Released")
+      const alone = operations(yield* backendOn([one!], { namespace: "alone" }))
+      const { handle } = yield* alone.acquire("a")
+      assert.strictEqual(yield* alone.renewalOutcome("a", handle), "Renewed")
+      assert.strictEqual(yield* alone.release("a", handle), "Released")
+      const both = operations(yield* backendOn([one!, two!], { namespace: "both" }))
+      const pair = yield* both.acquire("a")
+      assert.strictEqual(yield* both.release("a", pair.handle), "Released")
       yield* two!.kill
-      assert.isTrue((yield* reasonOf(tryAcquire(both, "k", "b"))).isRetryable)
+      assert.isTrue((yield* reasonOf(both.tryAcquire("b"))).isRetryable)
       yield* allFree([one!])
     }))
 
@@ -239,33 +235,33 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const all = yield* masters(2)
       const [one, two] = all
-      const backend = yield* Redlock.make({ nodes: [one!.url, one!.proxied, two!.url], ...patient })
-      const twice = yield* Redlock.make({ nodes: [one!.url, one!.proxied], ...patient })
-      const reason = yield* reasonOf(tryAcquire(twice, "k", "a"))
+      const locks = operations(yield* Redlock.make({ nodes: [one!.url, one!.proxied, two!.url], ...patient }))
+      const twice = operations(yield* Redlock.make({ nodes: [one!.url, one!.proxied], ...patient }))
+      const reason = yield* reasonOf(twice.tryAcquire("a"))
       assert(reason._tag === "Misconfigured")
       assert.match(reason.detail, /are one server: each node must be a separate master/)
       // Two of these three nodes are different servers, so they are a real majority.
-      grantOf(yield* tryAcquire(backend, "k", "a"))
+      granted(yield* locks.tryAcquire("a"))
     }))
 
   it.live("a ttl above maxTtl is refused", () =>
     Effect.gen(function*() {
       const all = yield* masters(1)
-      const backend = yield* backendOn(all, { maxTtl: "20 seconds" })
-      const reason = yield* reasonOf(tryAcquire(backend, "k", "a"))
+      const locks = operations(yield* backendOn(all, { maxTtl: "20 seconds" }))
+      const reason = yield* reasonOf(locks.tryAcquire("a"))
       assert(reason._tag === "Misconfigured")
       assert.match(reason.detail, /^a ttl of 4m is more than maxTtl \(20s\)/)
-      yield* grant(backend, "k", "a", Duration.seconds(20))
+      yield* locks.acquire("a", { ttl: Duration.seconds(20) })
     }))
 
   it.live("a master that may evict locks does not vote", () =>
     Effect.gen(function*() {
       const evicting = yield* master("--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru")
       const others = yield* masters(2)
-      const backend = yield* backendOn([evicting, ...others])
-      const { degraded } = yield* grant(backend, "k", "a")
-      yield* grant(backend, "k2", "a2")
-      const reason = yield* reasonOf(tryAcquire(yield* backendOn([evicting]), "k3", "b"))
+      const locks = operations(yield* backendOn([evicting, ...others]))
+      const { degraded } = yield* locks.acquire("a")
+      yield* locks.acquire("a2", { key: "k2" })
+      const reason = yield* reasonOf(operations(yield* backendOn([evicting])).tryAcquire("b", { key: "k3" }))
       assert(reason._tag === "Misconfigured", reason._tag)
       assert.match(reason.detail, /maxmemory-policy allkeys-lru/)
       assert.isTrue(degraded === undefined || degraded.includes("maxmemory"))
@@ -274,20 +270,20 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("a caller that does not wait gets the lock although all connections have just closed", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
+      const locks = operations(yield* backendOn(all))
       const once = (ownerId: string) =>
-        backend.tryAcquire({ key: "k", ownerId, ttl, metadata: {}, willWait: false, budget: Duration.minutes(1) })
-      const { handle } = yield* grantOnAll(all, backend, "k", "a")
-      yield* release(backend, "k", "a", handle)
+        locks.backend.tryAcquire({ key: "k", ownerId, ttl, metadata: {}, willWait: false, budget: Duration.minutes(1) })
+      const { handle } = yield* grantOnAll(all, locks, "a")
+      yield* locks.release("a", handle)
       // The cut would lose a release that is still on its way to the last master.
       yield* allFree(all)
       const cut = Effect.forEach(all, ({ proxy }) => proxy.reset)
       yield* cut
-      const held = grantOf(yield* Effect.retry(once("b"), { while: ({ reason }) => reason._tag === "TimedOut" }))
+      const held = granted(yield* Effect.retry(once("b"), { while: ({ reason }) => reason._tag === "TimedOut" }))
       yield* cut
-      assert.strictEqual(yield* holderOf(backend, "k"), "b")
-      yield* release(backend, "k", "b", held.handle)
-      yield* allFree(all, release(backend, "k", "b", held.handle))
+      assert.deepStrictEqual(yield* locks.holders, ["b"])
+      yield* locks.release("b", held.handle)
+      yield* allFree(all, locks.release("b", held.handle))
       // The caller fails during an outage, and gets the lock afterwards.
       for (const { proxy } of all) yield* proxy.refuse
       assert.strictEqual((yield* reasonOf(once("c")))._tag, "Unreachable")
@@ -296,30 +292,30 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         "the caller gets the lock",
         Effect.match(once("d"), { onSuccess: () => true, onFailure: () => false })
       )
-      yield* release(backend, "k", "d")
+      yield* locks.release("d")
       yield* allFree(all)
     }))
 
   it.live("an attempt that is refused over new connections leaves tombstones against its copies on the old ones", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
-      const { handle } = yield* grantOnAll(all, backend, "k", "a")
+      const locks = operations(yield* backendOn(all))
+      const { handle } = yield* grantOnAll(all, locks, "a")
       const sent = () => all.map(({ proxy }) => proxy.sent())
       for (const { proxy } of all) yield* proxy.set({ loseReplies: true })
       const before = sent()
       const attempt = yield* Effect.forkChild(
         Lock.guardIfAvailable(Effect.void, "k", { ttl, operationTimeout: "1 minute" }).pipe(
-          Effect.provideService(LockBackend, backend)
+          Effect.provideService(LockBackend, locks.backend)
         ),
-        { startImmediately: true }
+        immediately
       )
       yield* until("all were asked", () => sent().every((bytes, index) => bytes > before[index]!))
       for (const { proxy } of all) yield* Effect.andThen(proxy.heal, proxy.reset)
       assert.isTrue(Option.isNone(yield* Fiber.join(attempt)))
       const dead = Effect.promise(() => Promise.all(all.map(({ client }) => client.keys("*:t:{k}:*"))))
       yield* until("a majority has a tombstone", Effect.map(dead, (keys) => keys.flat().length >= 2))
-      yield* release(backend, "k", "a", handle)
+      yield* locks.release("a", handle)
     }))
 
   // ioredis 6.2 does this when a server sends MOVING: pending writes go to the new server.
@@ -327,8 +323,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     Effect.gen(function*() {
       const [one, two] = [yield* master(), yield* master()]
       yield* Effect.promise(() => Promise.all([one.client.ping(), two.client.ping()]))
-      const backend = yield* Redlock.make({ nodes: [{ client: one.client }], ...patient })
-      yield* grant(backend, "k", "a")
+      const locks = operations(yield* Redlock.make({ nodes: [{ client: one.client }], ...patient }))
+      yield* locks.acquire("a")
       const { call, stream } = one.client
       const move = (...args: Parameters<typeof call>) => {
         const { commandQueue, condition, stream } = two.client
@@ -336,43 +332,46 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         return one.client.call(...args)
       }
       Object.assign(one.client, { call: move })
-      assert.match((yield* reasonOf(tryAcquire(backend, "k", "b"))).detail, /has reconnected; its vote does not count/)
+      assert.match((yield* reasonOf(locks.tryAcquire("b"))).detail, /has reconnected; its vote does not count/)
       stream.destroy()
     }))
 
   it.live("a free lock is not reported as held if every token is too old when it arrives", () =>
     Effect.gen(function*() {
       const distant = yield* master()
-      const backend = yield* backendOn([distant])
-      yield* grant(backend, "other", "a")
+      const locks = operations(yield* backendOn([distant]))
+      yield* locks.acquire("a", { key: "other" })
       yield* distant.proxy.set({ latency: 600 })
       // From this reply on, the node's clock is known with a delay too.
-      yield* Effect.ignore(tryAcquire(backend, "another", "c"))
-      const outcome = yield* Effect.catch(tryAcquire(backend, "k", "b"), ({ reason }) => Effect.succeed(reason))
+      yield* Effect.ignore(locks.tryAcquire("c", { key: "another" }))
+      const outcome = yield* Effect.catch(locks.tryAcquire("b"), ({ reason }) => Effect.succeed(reason))
       assert.notStrictEqual(outcome._tag, "Held")
     }))
 
   it.live("every operation works on a master whose memory is full", () =>
     Effect.gen(function*() {
       const full = yield* master("--maxmemory-policy", "noeviction")
-      const backend = yield* backendOn([full])
+      const locks = operations(yield* backendOn([full]))
       yield* Effect.promise(() => full.client.config("SET", "maxmemory", "1"))
-      const { handle } = yield* grant(backend, "k", "a")
-      assert.strictEqual(yield* renew(backend, "k", "a", handle), "Renewed")
+      const { handle } = yield* locks.acquire("a")
+      assert.strictEqual(yield* locks.renewalOutcome("a", handle), "Renewed")
       // This release writes a tombstone.
-      assert.strictEqual(yield* release(backend, "k", "a"), "Released")
+      assert.strictEqual(yield* locks.release("a"), "Released")
       const closing = { key: "k", ownerId: "b", unanswered: false, closedFor: ttl, budget: ttl }
-      const last = yield* grant(backend, "k", "b")
-      assert.strictEqual(yield* backend.release({ ...closing, handle: Option.some(last.handle) }), "Released")
-      assert.strictEqual((yield* tryAcquire(backend, "k", "c"))._tag, "Held")
-      yield* grant(backend, "drained", "a")
-      assert.strictEqual(yield* backend.break!({ key: "drained", ownerId: "a", now: false, budget: ttl }), "Draining")
+      const last = yield* locks.acquire("b")
+      assert.strictEqual(yield* locks.backend.release({ ...closing, handle: Option.some(last.handle) }), "Released")
+      assert.strictEqual((yield* locks.tryAcquire("c"))._tag, "Held")
+      yield* locks.acquire("a", { key: "drained" })
+      assert.strictEqual(
+        yield* locks.backend.break!({ key: "drained", ownerId: "a", now: false, budget: ttl }),
+        "Draining"
+      )
     }))
 
   it.live("a node of a Redis Cluster does not vote, and the error points to the Redis layer", () =>
     Effect.gen(function*() {
       const node = yield* master("--cluster-enabled", "yes")
-      const reason = yield* reasonOf(tryAcquire(yield* backendOn([node]), "k", "a"))
+      const reason = yield* reasonOf(operations(yield* backendOn([node])).tryAcquire("a"))
       assert(reason._tag === "Misconfigured", reason._tag)
       assert.match(reason.detail, /is a node of a Redis Cluster.*use effect-lock\/layers\/Redis/)
       assert.notInclude(reason.detail, "new Cluster")
@@ -383,14 +382,16 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       const secret = "canary-in-the-password"
       const locked = yield* master("--requirepass", "something else")
       const nobody = yield* closedPort
-      const backend = yield* Redlock.make({
-        nodes: [locked.port, nobody].map((port) => `redis://canary-user:${secret}@127.0.0.1:${port}`),
-        ...patient
-      })
+      const locks = operations(
+        yield* Redlock.make({
+          nodes: [locked.port, nobody].map((port) => `redis://canary-user:${secret}@127.0.0.1:${port}`),
+          ...patient
+        })
+      )
       const outcomes = yield* Effect.all([
-        Effect.flip(tryAcquire(backend, "k", "a")),
-        Effect.flip(release(backend, "k", "a")),
-        Effect.flip(Stream.runCollect(backend.list!("")))
+        Effect.flip(locks.tryAcquire("a")),
+        Effect.flip(locks.release("a")),
+        Effect.flip(Stream.runCollect(locks.backend.list!("")))
       ])
       for (const error of outcomes) {
         const output = `${JSON.stringify(error)}${inspect(error, { depth: 20 })}${error.stack}${error.message}`
@@ -417,26 +418,30 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         all,
         ({ client }) => Effect.promise(() => client.call("ACL", "SETUSER", ...rule.split(" ")))
       )
-      const backend = yield* Redlock.make({
-        nodes: all.map(({ port }) => `redis://locks:secret@127.0.0.1:${port}`),
-        namespace: "app",
-        ...patient
-      })
-      const { handle } = yield* grant(backend, "k", "a")
-      assert.strictEqual((yield* tryAcquire(backend, "k", "b"))._tag, "Held")
-      assert.strictEqual(yield* renew(backend, "k", "a", handle), "Renewed")
-      assert.strictEqual(yield* holderOf(backend, "k"), "a")
-      assert.lengthOf(yield* Stream.runCollect(backend.list!("")), 1)
+      const redlock = operations(
+        yield* Redlock.make({
+          nodes: all.map(({ port }) => `redis://locks:secret@127.0.0.1:${port}`),
+          namespace: "app",
+          ...patient
+        })
+      )
+      const { handle } = yield* redlock.acquire("a")
+      assert.strictEqual((yield* redlock.tryAcquire("b"))._tag, "Held")
+      assert.strictEqual(yield* redlock.renewalOutcome("a", handle), "Renewed")
+      assert.deepStrictEqual(yield* redlock.holders, ["a"])
+      assert.lengthOf(yield* Stream.runCollect(redlock.backend.list!("")), 1)
       const budget = Duration.minutes(1)
-      assert.strictEqual(yield* backend.break!({ key: "k", ownerId: "a", now: false, budget }), "Draining")
-      assert.strictEqual(yield* renew(backend, "k", "a", handle), "Gone")
-      assert.strictEqual(yield* release(backend, "k", "a"), "Released")
-      const other = yield* Redlock.make({
-        nodes: all.map(({ port }) => `redis://locks:secret@127.0.0.1:${port}`),
-        namespace: "other",
-        ...patient
-      })
-      assert.strictEqual((yield* reasonOf(tryAcquire(other, "k", "a")))._tag, "Unauthorized")
+      assert.strictEqual(yield* redlock.backend.break!({ key: "k", ownerId: "a", now: false, budget }), "Draining")
+      assert.strictEqual(yield* redlock.renewalOutcome("a", handle), "Gone")
+      assert.strictEqual(yield* redlock.release("a"), "Released")
+      const other = operations(
+        yield* Redlock.make({
+          nodes: all.map(({ port }) => `redis://locks:secret@127.0.0.1:${port}`),
+          namespace: "other",
+          ...patient
+        })
+      )
+      assert.strictEqual((yield* reasonOf(other.tryAcquire("a")))._tag, "Unauthorized")
     }))
 
   it.live("the layer uses the user's clients unchanged, and leaves them open", () =>
@@ -448,7 +453,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         Redlock.make({ nodes: clients.map((client) => ({ client })), ...patient }),
         scope
       )
-      yield* grant(backend, "k", "a")
+      yield* operations(backend).acquire("a")
       const listed = yield* Stream.runCollect(backend.list!("k"))
       assert.deepStrictEqual(listed.map(({ holders, key }) => [key, holders[0]?.ownerId]), [["k", "a"]])
       yield* until(
@@ -472,17 +477,17 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
         Effect.sync(() => all.map(({ port }) => new Redis(port))),
         (clients) => Effect.sync(() => clients.forEach((client) => client.disconnect()))
       )
-      const backend = yield* Redlock.make({ nodes: clients.map((client) => ({ client })), ...patient })
+      const locks = operations(yield* Redlock.make({ nodes: clients.map((client) => ({ client })), ...patient }))
       const select = (count: number, database: number) =>
         Effect.promise(() => Promise.all(clients.slice(0, count).map((client) => client.select(database))))
       yield* select(1, 8)
-      yield* grant(backend, "k", "a")
+      yield* locks.acquire("a")
       yield* select(2, 8)
-      const reason = yield* reasonOf(tryAcquire(backend, "other", "b"))
+      const reason = yield* reasonOf(locks.tryAcquire("b", { key: "other" }))
       assert.strictEqual(reason._tag, "Misconfigured")
       assert.match(reason.detail, /made for database 0.* has selected database 8.*client\.duplicate\(\)/)
       yield* select(2, 0)
-      yield* grant(backend, "other", "b")
+      yield* locks.acquire("b", { key: "other" })
     }))
 
   it.live("closing the layer closes its connections", () =>
@@ -499,14 +504,14 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("tokens grow although masters restarted empty, one after the other", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
+      const locks = operations(yield* backendOn(all))
       let last = 0n
       for (const [round, { kill, start }] of all.entries()) {
-        const reply = yield* Effect.retry(tryAcquire(backend, "k", `round-${round}`), Schedule.spaced("50 millis"))
-        const token = Option.getOrThrow(grantOf(reply).fencingToken)
+        const reply = yield* Effect.retry(locks.tryAcquire(`round-${round}`), Schedule.spaced("50 millis"))
+        const token = Option.getOrThrow(granted(reply).fencingToken)
         assert.isTrue(token > last, `${token} after ${last}`)
         last = token
-        yield* release(backend, "k", `round-${round}`)
+        yield* locks.release(`round-${round}`)
         yield* Effect.andThen(kill, start)
       }
     }))
@@ -514,13 +519,13 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("a stored token that is an hour ahead of the masters' clocks does not block the key", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
-      const first = yield* grant(backend, "k", "a")
-      yield* release(backend, "k", "a", first.handle)
+      const locks = operations(yield* backendOn(all))
+      const first = yield* locks.acquire("a")
+      yield* locks.release("a", first.handle)
       const far = Number(first.handle) + 3_600_000_000
       for (const { client } of all) yield* Effect.promise(() => client.set("effect-lock:redlock::f:{k}", far))
-      const reply = yield* tryAcquire(backend, "k", "b")
-      assert.strictEqual(Number(grantOf(reply).handle), far + 1)
-      assert.strictEqual(Duration.toMillis(ttl), Duration.toMillis(grantOf(reply).grantedTtl))
+      const reply = yield* locks.tryAcquire("b")
+      assert.strictEqual(Number(granted(reply).handle), far + 1)
+      assert.strictEqual(Duration.toMillis(ttl), Duration.toMillis(granted(reply).grantedTtl))
     }))
 })

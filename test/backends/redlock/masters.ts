@@ -1,10 +1,9 @@
 /** Real masters for the tests of Redlock, and backends on them. */
-import { assert } from "@effect/vitest"
-import { Duration, Effect, Option } from "effect"
+import { Duration, Effect } from "effect"
 import type { LockBackend, LockBackendError } from "effect-lock"
 import * as Redlock from "effect-lock/layers/Redlock"
 import { Redis } from "ioredis"
-import type { Acquired, Held } from "../../../src/LockBackend.ts"
+import { type Operations, operationsWith } from "../../support/backends/operations.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
 import { redisServerIn } from "../../support/servers/RedisServer.ts"
 import { until } from "../../support/until.ts"
@@ -55,40 +54,22 @@ export const backendOn = (of: ReadonlyArray<Master>, options: Omit<Redlock.Optio
 
 /** Longer than `until` waits, so `allFree` never succeeds because a lease has expired. */
 export const ttl = Duration.minutes(4)
-const budget = Duration.seconds(30)
-
-export const tryAcquire = (backend: Service, key: string, ownerId: string, lives = ttl) =>
-  backend.tryAcquire({ key, ownerId, ttl: lives, metadata: {}, willWait: true, budget })
 
 /** Retries a call that must succeed, because a busy machine may stall a master for longer than `perNodeTimeout`. */
 export const asOftenAsItTakes = <A, R>(self: Effect.Effect<A, LockBackendError, R>) =>
   Effect.retry(self, { times: 9, while: ({ isRetryable }) => isRetryable })
 
-export const grantOf = (reply: Acquired | Held): Acquired => {
-  assert(reply._tag === "Acquired", reply._tag === "Held" ? `held by ${reply.holders[0]?.ownerId}` : "")
-  return reply
+const plainOperations = operationsWith({ ttl, budget: "30 seconds", willWait: true })
+
+/** The operations of a backend. Its `acquire` and `holders` must succeed, so they are retried. */
+export const operations = (backend: Service): Operations => {
+  const plain = plainOperations(backend)
+  return {
+    ...plain,
+    acquire: (ownerId, changes) => asOftenAsItTakes(plain.acquire(ownerId, changes)),
+    holders: asOftenAsItTakes(plain.holders)
+  }
 }
-
-export const grant = (backend: Service, key: string, ownerId: string, lives = ttl) =>
-  Effect.map(asOftenAsItTakes(tryAcquire(backend, key, ownerId, lives)), grantOf)
-
-export const renew = (backend: Service, key: string, ownerId: string, handle: string, lives = ttl) =>
-  Effect.map(
-    backend.renew({ key, ownerId, handle, ttl: lives, budget }),
-    (reply) => reply._tag === "Lost" ? reply.reason : reply._tag
-  )
-
-export const release = (backend: Service, key: string, ownerId: string, handle?: string) =>
-  backend.release({ key, ownerId, handle: Option.fromUndefinedOr(handle), unanswered: handle === undefined, budget })
-
-export const holderOf = (backend: Service, key: string) =>
-  Effect.map(
-    asOftenAsItTakes(backend.inspect({ key, budget })),
-    (holders) => holders.map(({ ownerId }) => ownerId).join()
-  )
-
-export const reasonOf = <A>(self: Effect.Effect<A, LockBackendError>) =>
-  Effect.map(Effect.flip(self), ({ reason }) => reason)
 
 const locksOn = (of: ReadonlyArray<Master>) => Effect.forEach(of, ({ locks }) => locks)
 
@@ -104,11 +85,11 @@ export const allHold = <E>(of: ReadonlyArray<Master>, ownerId: string, renewal: 
   )
 
 /** A grant on all these masters, so the backend has a connection to each. */
-export const grantOnAll = (of: ReadonlyArray<Master>, backend: Service, key: string, ownerId: string) =>
+export const grantOnAll = (of: ReadonlyArray<Master>, locks: Operations, ownerId: string, key = "k") =>
   Effect.gen(function*() {
-    const granted = yield* grant(backend, key, ownerId)
-    yield* allHold(of, ownerId, asOftenAsItTakes(renew(backend, key, ownerId, granted.handle)))
+    const granted = yield* locks.acquire(ownerId, { key })
+    yield* allHold(of, ownerId, asOftenAsItTakes(locks.renew(ownerId, granted.handle, { key })))
     // An inspection waits for every master: first for the renewals in flight, then for the requests that they caused.
-    yield* Effect.repeat(holderOf(backend, key), { times: 1 })
+    yield* Effect.repeat(asOftenAsItTakes(locks.inspect({ key })), { times: 1 })
     return granted
   })

@@ -2,10 +2,11 @@
  * The cost of a lock on PostgreSQL: statements, disk writes, and attempts for each change of holder.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Option } from "effect"
+import { Duration, Effect, Fiber } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { CurrentTransformer } from "effect/sql/Statement"
-import { refused, verbs } from "../../support/backends/redisLocks.ts"
+import { refused } from "../../support/backends/operations.ts"
+import { operations } from "../../support/backends/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../../support/backends/sqlClients.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
@@ -22,7 +23,7 @@ const setUp = (namespace: string) =>
     const { port } = yield* server
     const root = yield* postgresClient(port)
     yield* on(root)(Sql.migrate())
-    return { port, root, locks: verbs(yield* locksOn(yield* postgresClient(port), { namespace })) }
+    return { port, root, locks: operations(yield* locksOn(yield* postgresClient(port), { namespace })) }
   })
 
 /** How many statements it sends. */
@@ -47,7 +48,7 @@ describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
         assert.strictEqual(yield* statementsOf(take), 1, `the grant ${round}`)
         assert.strictEqual(yield* statementsOf(locks.tryAcquire("b")), 1, `the refusal ${round}`)
         assert.strictEqual(yield* statementsOf(Effect.suspend(() => locks.renew("a", handle))), 1, `a renewal ${round}`)
-        const release = Effect.suspend(() => locks.release("a", { handle: Option.some(handle) }))
+        const release = Effect.suspend(() => locks.release("a", handle))
         assert.strictEqual(yield* statementsOf(release), 1, `the release ${round}`)
       }
     }))
@@ -55,11 +56,11 @@ describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
   it.live("joining an existing queue is one statement, and so is the grant to the first waiter", () =>
     Effect.gen(function*() {
       const { locks, port } = yield* setUp("line")
-      const waiter = verbs(yield* locksOn(yield* postgresClient(port), { namespace: "line", wakeUp: "listen" }))
+      const waiter = operations(yield* locksOn(yield* postgresClient(port), { namespace: "line", wakeUp: "listen" }))
       const { handle } = yield* locks.acquire("a", { ttl: Duration.hours(1) })
       yield* waiter.queue("b", { budget: longBudget })
       assert.strictEqual(yield* statementsOf(waiter.queue("c")), 1)
-      yield* locks.release("a", { handle: Option.some(handle) })
+      yield* locks.release("a", handle)
       assert.strictEqual(yield* statementsOf(waiter.acquire("b", { willWait: true })), 1)
     }))
 
@@ -95,7 +96,7 @@ describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
       const owners = Array.from({ length: count }, (_, index) => `waiter ${index}`)
       const waiting = yield* Effect.forEach(owners, (ownerId) =>
         Effect.gen(function*() {
-          const waiter = verbs(yield* locksOn(client, { namespace: "tries", wakeUp: "listen" }))
+          const waiter = operations(yield* locksOn(client, { namespace: "tries", wakeUp: "listen" }))
           yield* waiter.queue(ownerId, { budget: longBudget })
           return yield* Effect.forkChild(Effect.gen(function*() {
             while (true) {
@@ -104,11 +105,11 @@ describe.skipIf(!hasPostgres)("the cost of a lock on PostgreSQL", () => {
               const reply = yield* waiter.tryAcquire(ownerId, { willWait: true })
               if (reply._tag === "Held") continue
               served.push(ownerId)
-              return yield* waiter.release(ownerId, { handle: Option.some(reply.handle) })
+              return yield* waiter.release(ownerId, reply.handle)
             }
           }))
         }))
-      yield* holder.release("holder", { handle: Option.some(handle) })
+      yield* holder.release("holder", handle)
       yield* Effect.forEach(waiting, Fiber.join)
       assert.deepStrictEqual(served, owners)
       assert.isAtMost(tries / count, 1.5)

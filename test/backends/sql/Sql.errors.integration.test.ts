@@ -13,9 +13,11 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { reasonOf } from "../../../src/backends/sql/errors.ts"
-import { failureOf, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf } from "../../support/backends/operations.ts"
+import { operations } from "../../support/backends/redisLocks.ts"
 import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "../../support/backends/sqlClients.ts"
 import { mysqls, postgresDatabase } from "../../support/backends/sqlDatabases.ts"
+import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
@@ -35,7 +37,7 @@ interface Case {
 
 const reportedErrorOf = (client: Effect.Effect<SqlClient, SqlError, Scope.Scope>) =>
   Effect.gen(function*() {
-    const locks = verbs(yield* locksOn(yield* client))
+    const locks = operations(yield* locksOn(yield* client))
     const { message, outcome, reason } = yield* failureOf(locks.tryAcquire("a"))
     assert.notMatch(message, /SELECT .* FROM|INSERT INTO|secret/)
     return { reason: reason._tag, message, outcome }
@@ -254,21 +256,21 @@ describe.skipIf(!hasPostgres)("a user with the minimal rights, on a client that 
         transformResultNames: (name) => name.toUpperCase(),
         transformQueryNames: (name) => name.toLowerCase()
       })
-      const locks = verbs(yield* locksOn(client, { wakeUp: "listen" }))
+      const locks = operations(yield* locksOn(client, { wakeUp: "listen" }))
       const { fencingToken, handle } = yield* locks.acquire("a")
       yield* locks.queue("b")
       assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
       yield* on(client)(Sql.fenced({ key: "k", ownerId: "a", fencingToken })(Effect.void))
       assert.strictEqual(yield* locks.holder, "a")
-      assert.strictEqual(yield* locks.break("a", false), "Draining")
-      assert.strictEqual(yield* locks.release("a", { unanswered: true }), "Released")
+      assert.strictEqual(yield* locks.breakLock("a", false), "Draining")
+      assert.strictEqual(yield* locks.release("a", undefined, { unanswered: true }), "Released")
       yield* locks.awaitTurn("b")
       yield* locks.acquire("b", { willWait: true })
       assert.deepStrictEqual(
         (yield* Stream.runCollect(locks.backend.list!(""))).map(({ key }) => key),
         ["k"]
       )
-      assert.strictEqual(yield* locks.break("b", true), "Broken")
+      assert.strictEqual(yield* locks.breakLock("b", true), "Broken")
     }))
 })
 
@@ -350,7 +352,7 @@ for (const one of mysqls) {
         const running = yield* server
         const client = yield* mysqlClient(running.port)
         yield* on(client)(Sql.migrate())
-        const locks = verbs(yield* locksOn(client))
+        const locks = operations(yield* locksOn(client))
         yield* locks.acquire("a")
         yield* running.kill
         yield* until(
@@ -445,14 +447,14 @@ describe("the errors of SQLite", () => {
       const writer = yield* sqliteClient(filename)
       yield* on(writer)(Sql.migrate())
       const client = yield* sqliteClient(filename, { busyTimeout: "5 seconds" })
-      const locks = verbs(yield* locksOn(client))
+      const locks = operations(yield* locksOn(client))
       yield* locks.acquire("dead")
       const waiting = yield* writer.withTransaction(Effect.gen(function*() {
         yield* writer`CREATE TABLE other (n INTEGER)`
         const pending = yield* Effect.forEach([
           Effect.provideService(Effect.scoped(withLock("other")), LockBackend, locks.backend),
-          locks.break("dead", true)
-        ], (operation) => Effect.forkDetach(operation, { startImmediately: true }))
+          locks.breakLock("dead", true)
+        ], (operation) => Effect.forkDetach(operation, immediately))
         // If they blocked the thread, they would have given up before this line.
         for (const fiber of pending) assert.isUndefined(fiber.pollUnsafe())
         return pending

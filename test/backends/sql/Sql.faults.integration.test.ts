@@ -5,8 +5,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
-import { failureOf, refused, tokenOf, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf } from "../../support/backends/operations.ts"
+import { operations } from "../../support/backends/redisLocks.ts"
 import { locksOn, on, postgresClient } from "../../support/backends/sqlClients.ts"
+import { immediately } from "../../support/immediately.ts"
 import { hasPostgres, postgresServer, postgresServerIn } from "../../support/servers/PostgresServer.ts"
 import { serverClock } from "../../support/servers/ServerClock.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -15,7 +17,7 @@ import { inTime, until } from "../../support/until.ts"
 const hour = 3_600_000
 
 const process = (port: number, options?: Sql.Options) =>
-  Effect.map(Effect.flatMap(postgresClient(port), (client) => locksOn(client, options)), verbs)
+  Effect.map(Effect.flatMap(postgresClient(port), (client) => locksOn(client, options)), operations)
 
 const migrated = (port: number) => Effect.tap(postgresClient(port), (root) => on(root)(Sql.migrate()))
 
@@ -37,7 +39,7 @@ describe.skipIf(!hasPostgres)("restarts and failovers of PostgreSQL", () => {
         const waiting = yield* withLock("k", { outageBudget: "5 minutes" }).pipe(
           Effect.scoped,
           Effect.provideService(LockBackend, two.backend),
-          Effect.forkDetach({ startImmediately: true })
+          Effect.forkDetach(immediately)
         )
         for (const end of [server.kill, server.stop]) {
           yield* end
@@ -116,7 +118,7 @@ describe.skipIf(!hasPostgres || !isInstalled("cc"))("jumps of PostgreSQL's clock
       yield* step(-hour)
       const { retryAfter } = refused(yield* two.tryAcquire("b"))
       assert.isAbove(Duration.toMillis(Option.getOrThrow(retryAfter)), hour)
-      assert.strictEqual(yield* two.break("dead", true), "Broken")
+      assert.strictEqual(yield* two.breakLock("dead", true), "Broken")
       const second = yield* two.acquire("b")
       assert.isTrue(tokenOf(second) > tokenOf(first))
       yield* guards(port, "b", second.fencingToken)

@@ -2,11 +2,12 @@
  * Faults that only MySQL and MariaDB have.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Logger, Option } from "effect"
+import { Duration, Effect, Logger } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { budget, failureOf, refused, tokenOf, verbs } from "../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf } from "../../support/backends/operations.ts"
+import { budget, operations } from "../../support/backends/redisLocks.ts"
 import { locksOn, on, onEveryConnection, rewriting } from "../../support/backends/sqlClients.ts"
 import { mysqlDatabase, mysqls } from "../../support/backends/sqlDatabases.ts"
 import { until } from "../../support/until.ts"
@@ -30,8 +31,8 @@ for (const server of mysqls) {
         const open = yield* database
         const root = yield* open
         yield* on(root)(Sql.migrate())
-        const others = verbs(yield* locksOn(yield* open))
-        const locks = verbs(yield* locksOn(readingFrom("stale", yield* open)))
+        const others = operations(yield* locksOn(yield* open))
+        const locks = operations(yield* locksOn(readingFrom("stale", yield* open)))
         yield* others.acquire("warm")
         yield* others.release("warm")
         // The replica shows the lock as free, and later as held by this layer.
@@ -57,9 +58,9 @@ for (const server of mysqls) {
         const client = yield* yield* database
         yield* on(client)(Sql.migrate())
         const saying = (word: string) => locksOn(rewriting(client, (text) => text.replace("@@read_only", `'${word}'`)))
-        yield* verbs(yield* saying("OFF")).acquire("a", { key: "OFF" })
+        yield* operations(yield* saying("OFF")).acquire("a", { key: "OFF" })
         for (const word of ["ON", "NO_LOCK", "NO_LOCK_NO_ADMIN"]) {
-          const { message, reason } = yield* failureOf(verbs(yield* saying(word)).tryAcquire("a", { key: word }))
+          const { message, reason } = yield* failureOf(operations(yield* saying(word)).tryAcquire("a", { key: word }))
           assert.strictEqual(reason._tag, "Unreachable")
           assert.match(message, /read-only server/)
         }
@@ -88,7 +89,7 @@ for (const server of mysqls) {
       Effect.gen(function*() {
         const client = yield* yield* database
         yield* on(client)(Sql.migrate())
-        const locks = verbs(yield* locksOn(client))
+        const locks = operations(yield* locksOn(client))
         const { handle } = yield* locks.acquire("a", { ttl: Duration.minutes(10) })
         for (let round = 0; round < 3; round++) {
           assert.strictEqual((yield* locks.renew("a", handle))._tag, "Renewed")
@@ -102,7 +103,7 @@ for (const server of mysqls) {
         yield* on(client)(Sql.migrate())
         const locks = yield* locksOn(client)
         for (const [key, part] of [["whole", undefined], ["permit", { permits: 1, limit: 2 }]] as const) {
-          yield* verbs(locks).acquire("a", { key, part })
+          yield* operations(locks).acquire("a", { key, part })
           const drain = locks.break!({ key, ownerId: "a", now: false, budget })
           assert.deepStrictEqual([yield* drain, yield* drain], ["Draining", "Draining"], key)
         }
@@ -115,7 +116,7 @@ for (const server of mysqls) {
         yield* on(client)(Sql.migrate())
         yield* client`CREATE DATABASE IF NOT EXISTS other`
         yield* on(client)(Sql.migrate({ table: "other.effect_lock" }))
-        const locks = verbs(yield* locksOn(client))
+        const locks = operations(yield* locksOn(client))
         yield* locks.acquire("first")
         yield* onEveryConnection(client, "USE other")
         const tries = yield* Effect.all(
@@ -140,7 +141,7 @@ for (const server of mysqls) {
           DO SLEEP(0.02);
           UPDATE noise SET n = n + 1 WHERE id = 2 - CRC32(NEW.name) % 2;
         END IF; END`).unprepared
-        const locks = verbs(yield* locksOn(yield* open))
+        const locks = operations(yield* locksOn(yield* open))
         const keys = Array.from({ length: 20 }, (_, index) => `k${index}`)
         const grants = yield* Effect.forEach(
           keys,
@@ -148,7 +149,7 @@ for (const server of mysqls) {
         )
         const release = ({ handle, key }: { key: string; handle: string }) =>
           // The core retries after Throttled.
-          Effect.retry(locks.release("a", { key, handle: Option.some(handle) }), { times: 20 })
+          Effect.retry(locks.release("a", handle, { key }), { times: 20 })
         assert.deepStrictEqual(
           yield* Effect.forEach(grants, release, { concurrency: "unbounded" }),
           keys.map(() => "Released" as const)

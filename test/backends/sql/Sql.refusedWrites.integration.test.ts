@@ -1,7 +1,7 @@
 /** Databases that drop a lock's write without an error, or with the error of a lost race. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { failureOf } from "../../support/backends/redisLocks.ts"
+import { failureOf } from "../../support/backends/operations.ts"
 import { postgresClient } from "../../support/backends/sqlClients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../support/servers/PostgresServer.ts"

@@ -26,7 +26,7 @@ const listens = Effect.fnUntraced(function*({ backend, queue, release, tryAcquir
   const at = { key: "other", budget }
   yield* Effect.andThen(tryAcquire("holder", at), queue("waiter", at))
   const { waiting } = yield* backend.status!(at)
-  yield* Effect.andThen(release("waiter", at), release("holder", at))
+  yield* Effect.andThen(release("waiter", undefined, at), release("holder", undefined, at))
   return waiting === 1
 })
 

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Option, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import { maxStatusRequests, withStatus } from "../../../src/cli/commands/statuses.ts"
-import { isInstalled, start, verbsWithin } from "../../support/backends/redisLocks.ts"
+import { isInstalled, operations, start } from "../../support/backends/redisLocks.ts"
 import { run } from "../../support/commandLine.ts"
 import { backend, hold, unreachable } from "../../support/stubBackend.ts"
 
@@ -16,10 +16,10 @@ describe("the status on the command line", () => {
     () =>
       Effect.gen(function*() {
         const { open, server, visitor: { call, driver } } = yield* start()
-        const locks = verbsWithin(budget, (yield* open()).backend)
+        const locks = operations((yield* open()).backend, { budget })
         yield* locks.acquire("holder", { ttl, part: { permits: 3, limit: 5 } })
         yield* locks.acquire("plain", { key: "other", ttl })
-        yield* locks.break("holder", false)
+        yield* locks.breakLock("holder", false)
         // The queue entries of a version that need not confirm them.
         const metadata = { host: "a\u001b[2J\nb" }
         for (let n = 0; n < 12; n++) {

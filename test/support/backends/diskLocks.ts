@@ -2,15 +2,16 @@
  * File backends on a directory of this machine's disk, and file systems that fail where a test wants them to.
  */
 import { NodeServices } from "@effect/platform-node"
-import { assert } from "@effect/vitest"
-import { Clock, Duration, Effect, FileSystem, Option, PlatformError } from "effect"
+import { Clock, Duration, Effect, FileSystem, PlatformError } from "effect"
 import { TestClock } from "effect/testing"
 import * as File from "../../../src/layers/File.ts"
-import type { Acquired, Held, LockBackend } from "../../../src/LockBackend.ts"
 import type { LockOptions } from "../../../src/LockOptions.ts"
 import { until } from "../until.ts"
+import { operationsWith } from "./operations.ts"
 
 export const budget = Duration.minutes(2)
+
+export const operations = operationsWith({ ttl: "1 second", budget, willWait: true })
 
 /** Virtual time starts at the present: the layer refuses a clock that differs from the file system's. */
 export const present = Effect.suspend(() => TestClock.setTime(Date.now()))
@@ -23,7 +24,7 @@ export interface Options {
   readonly defaults?: LockOptions
 }
 
-/** A backend on `directory`, with shorthands for its operations. */
+/** The operations of a backend on `directory`. */
 export const open = (
   directory: string,
   { blocking, defaults, durable, fs = (real) => real, namespace }: Options = {}
@@ -35,7 +36,7 @@ export const open = (
       FileSystem.FileSystem,
       fs(withUptime(real))
     )
-    return { service, ...verbs(service) }
+    return operations(service)
   }).pipe(Effect.provide(NodeServices.layer))
 
 // The machine's uptime is virtual too.
@@ -47,30 +48,6 @@ const withUptime = (real: FileSystem.FileSystem): FileSystem.FileSystem => ({
       : real.readFileString(path, encoding)
 })
 
-export const verbs = (service: LockBackend["Service"]) => ({
-  tryAcquire: (
-    ownerId: string,
-    { key = "k", metadata = {}, ttl = 1000 }: {
-      readonly key?: string
-      readonly ttl?: number
-      readonly metadata?: Readonly<Record<string, string>>
-    } = {}
-  ) => service.tryAcquire({ key, ownerId, ttl: Duration.millis(ttl), metadata, willWait: true, budget }),
-  renew: (ownerId: string, handle: string, ttl = 1000) =>
-    service.renew({ key: "k", ownerId, handle, ttl: Duration.millis(ttl), budget }),
-  release: (ownerId: string, handle?: string, key = "k") =>
-    service.release({
-      key,
-      ownerId,
-      handle: Option.fromUndefinedOr(handle),
-      unanswered: handle === undefined,
-      budget
-    }),
-  inspect: (key = "k") => service.inspect({ key, budget }),
-  breakLock: (ownerId: string, now: boolean) => service.break!({ key: "k", ownerId, now, budget }),
-  awaitTurn: (ownerId: string, key = "k") => service.awaitTurn!({ key, ownerId })
-})
-
 /** A fresh directory's path, not made yet; it and its parent are removed when the test ends. */
 export const freshDirectory = Effect.gen(function*() {
   const fs = yield* FileSystem.FileSystem
@@ -79,18 +56,6 @@ export const freshDirectory = Effect.gen(function*() {
 
 /** Sets the test clock to the present, and returns a fresh directory. */
 export const start = Effect.andThen(present, freshDirectory)
-
-export const grantOf = (reply: Acquired | Held): Acquired => {
-  assert(reply._tag === "Acquired", reply._tag === "Held" ? `held by ${reply.holders[0]?.ownerId}` : "")
-  return reply
-}
-
-export const tokenOf = (reply: Acquired | Held): bigint => Option.getOrThrow(grantOf(reply).fencingToken)
-
-export const holderOf = (reply: Acquired | Held): string | undefined => {
-  assert(reply._tag === "Held", "it was acquired")
-  return reply.holders[0]?.ownerId
-}
 
 /** The real file system. */
 export const disk = Effect.provide(FileSystem.FileSystem, NodeServices.layer)

@@ -1,12 +1,9 @@
 /** Etcd backends whose requests a test can see and change, and helpers that query etcd directly. */
 import { NodeHttpClient } from "@effect/platform-node"
-import { assert } from "@effect/vitest"
-import { Context, Duration, Effect, Layer, Option } from "effect"
-import type { LockBackend } from "effect-lock"
+import { Context, Duration, Effect, Layer } from "effect"
 import * as Etcd from "effect-lock/layers/Etcd"
 import { HttpClient, type HttpClientError, HttpClientRequest, HttpClientResponse } from "effect/http"
-
-export type Service = LockBackend["Service"]
+import { operationsWith } from "./operations.ts"
 
 /** An answer of etcd, as far as tests read it; 64-bit numbers are text. */
 export interface Json {
@@ -56,66 +53,13 @@ export const backend = (
     const service = yield* Etcd.make({ namespace: "test", ...options }).pipe(
       Effect.provideService(HttpClient.HttpClient, seeing)
     )
-    return { service, paths, sent: () => paths.splice(0), ...verbsOf(service) }
+    return { ...operations(service), paths, sent: () => paths.splice(0) }
   })
 
-/** The milliseconds after which a step counts as hanging. */
-const stepTimeout = 120_000
+/** After this time a step counts as hanging. */
+export const budget = Duration.minutes(2)
 
-export const budget = Duration.millis(stepTimeout)
-
-const verbsOf = (service: Service) => ({
-  tryAcquire: (ownerId: string, options: CallOptions = {}) =>
-    service.tryAcquire({
-      key: options.key ?? "k",
-      ownerId,
-      ttl: Duration.millis(options.ttl ?? 600_000),
-      metadata: {},
-      willWait: options.willWait ?? false,
-      budget: Duration.millis(options.budget ?? stepTimeout)
-    }),
-  renew: (ownerId: string, handle: string, options: CallOptions = {}) =>
-    service.renew({
-      key: options.key ?? "k",
-      ownerId,
-      handle,
-      ttl: Duration.millis(options.ttl ?? 600_000),
-      budget: Duration.millis(options.budget ?? stepTimeout)
-    }),
-  release: (
-    ownerId: string,
-    handle?: string,
-    options: CallOptions & { readonly unanswered?: boolean; readonly closedFor?: number } = {}
-  ) =>
-    service.release({
-      key: options.key ?? "k",
-      ownerId,
-      handle: Option.fromUndefinedOr(handle),
-      unanswered: options.unanswered ?? false,
-      closedFor: options.closedFor === undefined ? undefined : Duration.millis(options.closedFor),
-      budget: Duration.millis(options.budget ?? stepTimeout)
-    }),
-  inspect: (key = "k") => service.inspect({ key, budget })
-})
-
-export interface CallOptions {
-  readonly key?: string
-  readonly ttl?: number
-  readonly willWait?: boolean
-  readonly budget?: number
-}
-
-type Reply = Effect.Success<ReturnType<Service["tryAcquire"]>>
-
-export const grantOf = (reply: Reply): Extract<Reply, { _tag: "Acquired" }> => {
-  assert(reply._tag === "Acquired", reply._tag === "Held" ? `held by ${reply.holders[0]?.ownerId}` : "")
-  return reply
-}
-
-export const holderOf = (reply: Reply): string | undefined => {
-  assert(reply._tag === "Held", "it was acquired")
-  return reply.holders[0]?.ownerId
-}
+const operations = operationsWith({ ttl: "10 minutes", budget, unanswered: false })
 
 export const base64 = (text: string): string => Buffer.from(text).toString("base64")
 

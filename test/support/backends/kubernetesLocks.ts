@@ -1,23 +1,26 @@
 /** Kubernetes locks on the API server's double and the test clock, and helpers that change the objects directly. */
 import { assert } from "@effect/vitest"
-import { Duration, Effect, Option, type Scope } from "effect"
-import type { LockBackend, LockBackendError } from "effect-lock"
+import { Duration, Effect, type Scope } from "effect"
+import type { LockBackendError } from "effect-lock"
 import { HttpClient } from "effect/http"
 import { createHash } from "node:crypto"
 import { beforeAll, vi } from "vitest"
 import * as Kubernetes from "../../../src/layers/Kubernetes.ts"
-import type { Acquired, Held } from "../../../src/LockBackend.ts"
 import { type ApiOptions, FakeApi } from "../servers/kubernetesApi.ts"
 import { type FakeClient, makeClient } from "../servers/kubernetesClient.ts"
-
-export type Service = LockBackend["Service"]
+import { type Operations, operationsWith } from "./operations.ts"
 
 export const endpoint = "http://127.0.0.1:8001"
 export const ttl = Duration.seconds(10)
 export const budget = Duration.seconds(3)
 
-export interface Process extends FakeClient {
-  readonly backend: Service
+/** The ttl and the budget are for the test clock. */
+export const operations = operationsWith({ ttl, budget })
+
+/** For a real API server on the real clock. */
+export const patiently = operationsWith({ ttl: "10 minutes", budget: "2 minutes" })
+
+export interface Process extends FakeClient, Operations {
   /** The methods of the requests since the last call. */
   readonly methods: () => ReadonlyArray<string>
 }
@@ -51,7 +54,8 @@ export const processOn = (
         HttpClient.HttpClient,
         fake.client
       ),
-      (backend) => Object.assign(fake, { backend, methods: () => fake.sent.splice(0).map(({ method }) => method) })
+      (backend) =>
+        Object.assign(fake, operations(backend), { methods: () => fake.sent.splice(0).map(({ method }) => method) })
     )
   })
 
@@ -59,72 +63,6 @@ export const twoProcesses = Effect.gen(function*() {
   const api = yield* fakeApi()
   return { api, one: yield* processOn(api), two: yield* processOn(api) }
 })
-
-export const tryAcquire = (
-  { backend }: { readonly backend: Service },
-  ownerId: string,
-  overrides: {
-    key?: string
-    ttl?: Duration.Duration
-    willWait?: boolean
-    metadata?: Record<string, string>
-    budget?: Duration.Duration
-  } = {}
-) => backend.tryAcquire({ key: "k", ownerId, ttl, metadata: {}, willWait: false, budget, ...overrides })
-
-export const grant = (
-  process: { readonly backend: Service },
-  ownerId: string,
-  overrides: Parameters<typeof tryAcquire>[2] = {}
-) => Effect.map(tryAcquire(process, ownerId, overrides), granted)
-
-export const granted = (reply: Acquired | Held): Acquired => {
-  assert(reply._tag === "Acquired", `held by ${reply._tag === "Held" ? reply.holders[0]?.ownerId : ""}`)
-  return reply
-}
-
-export const refused = (
-  process: { readonly backend: Service },
-  ownerId: string,
-  overrides: Parameters<typeof tryAcquire>[2] = {}
-) =>
-  Effect.map(tryAcquire(process, ownerId, overrides), (reply): Held => {
-    assert(reply._tag === "Held", "it was acquired")
-    return reply
-  })
-
-export const renew = ({ backend }: { readonly backend: Service }, ownerId: string, handle: string) =>
-  Effect.map(
-    backend.renew({ key: "k", ownerId, ttl, handle, budget }),
-    (reply) => reply._tag === "Lost" ? `Lost ${reply.reason}` : reply._tag
-  )
-
-export const release = (
-  { backend }: { readonly backend: Service },
-  ownerId: string,
-  handle?: string,
-  unanswered = handle === undefined,
-  closedFor?: Duration.Duration
-) => backend.release({ key: "k", ownerId, handle: Option.fromNullishOr(handle), unanswered, closedFor, budget })
-
-export const breakLock = ({ backend }: { readonly backend: Service }, ownerId: string, now: boolean) =>
-  backend.break!({ key: "k", ownerId, now, budget })
-
-export const inspect = ({ backend }: { readonly backend: Service }, key = "k") => backend.inspect({ key, budget })
-
-const longLimits = { budget: Duration.minutes(2), ttl: Duration.minutes(10) }
-
-/** The shorthands have a budget of seconds, for the test clock. This gives their calls minutes. */
-export const patiently = (backend: Service): Service => ({
-  ...backend,
-  tryAcquire: (request) => backend.tryAcquire({ ...request, ...longLimits }),
-  renew: (request) => backend.renew({ ...request, ...longLimits }),
-  release: (request) => backend.release({ ...request, ...longLimits }),
-  inspect: (request) => backend.inspect({ ...request, ...longLimits }),
-  break: (request) => backend.break!({ ...request, ...longLimits })
-})
-
-export const tokenOf = (reply: Acquired): bigint => Option.getOrThrow(reply.fencingToken)
 
 // oxlint-disable-next-line typescript/no-explicit-any -- as the server has it
 type Json = any

@@ -1,11 +1,9 @@
-/** A backend on a real server, short forms of its operations, and a direct client of the server. */
-import { assert } from "@effect/vitest"
-import { type Cause, Duration, Effect, Exit, Option, type Scope } from "effect"
-import type { LockBackend } from "effect-lock"
+/** A backend on a real server, the defaults of its operations, and a direct client of the server. */
+import { Duration, Effect, type Scope } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
-import type { Acquired, Held } from "../../../src/LockBackend.ts"
 import { redisServer } from "../servers/RedisServer.ts"
+import { type Operations, operationsWith } from "./operations.ts"
 
 export { isInstalled } from "../servers/ServerProcess.ts"
 
@@ -61,56 +59,10 @@ export const start = (...args: ReadonlyArray<string>) =>
     return {
       server,
       visitor: yield* visitor(server.port),
-      open: (options?: Partial<Redis.Options>): Effect.Effect<Verbs, never, Scope.Scope> =>
-        Effect.map(Effect.orDie(Redis.make({ url: server.url, ...options } as Redis.Options)), verbs)
+      open: (options?: Partial<Redis.Options>): Effect.Effect<Operations, never, Scope.Scope> =>
+        Effect.map(Effect.orDie(Redis.make({ url: server.url, ...options } as Redis.Options)), operations)
     }
   })
 
-export type Verbs = ReturnType<typeof verbs>
-
-/** The operations of a backend, on the key `k` unless another is named. */
-export const verbs = (backend: LockBackend["Service"]) => verbsWithin(budget, backend)
-
-/** The same with another budget. */
-export const verbsWithin = (budget: Duration.Duration, backend: LockBackend["Service"]) => {
-  const tryAcquire = (ownerId: string, options?: Partial<Parameters<typeof backend.tryAcquire>[0]>) =>
-    backend.tryAcquire({ key: "k", ownerId, ttl, metadata: {}, willWait: false, budget, ...options })
-  const release = (ownerId: string, options?: Partial<Parameters<typeof backend.release>[0]>) =>
-    backend.release({ key: "k", ownerId, handle: Option.none(), unanswered: false, budget, ...options })
-  return {
-    backend,
-    tryAcquire,
-    acquire: (ownerId: string, options?: Partial<Parameters<typeof backend.tryAcquire>[0]>) =>
-      Effect.map(tryAcquire(ownerId, options), granted),
-    queue: (ownerId: string, options?: Partial<Parameters<typeof backend.tryAcquire>[0]>) =>
-      Effect.map(tryAcquire(ownerId, { willWait: true, ...options }), refused),
-    renew: (ownerId: string, handle: string, options?: Partial<Parameters<typeof backend.renew>[0]>) =>
-      backend.renew({ key: "k", ownerId, ttl, handle, budget, ...options }),
-    release,
-    awaitTurn: (ownerId: string) => {
-      assert(backend.awaitTurn !== undefined)
-      return backend.awaitTurn({ key: "k", ownerId })
-    },
-    holder: Effect.map(backend.inspect({ key: "k", budget }), (holders) => holders[0]?.ownerId),
-    break: (ownerId: string, now: boolean) => {
-      assert(backend.break !== undefined)
-      return backend.break({ key: "k", ownerId, now, budget })
-    }
-  }
-}
-
-export const granted = (reply: Acquired | Held): Acquired => {
-  assert(reply._tag === "Acquired", reply._tag === "Held" ? `held by ${reply.holders[0]?.ownerId}` : "")
-  return reply
-}
-export const refused = (reply: Acquired | Held): Held => {
-  assert(reply._tag === "Held", "it was acquired")
-  return reply
-}
-export const tokenOf = (reply: Acquired): bigint => Option.getOrThrow(reply.fencingToken)
-
-export const failureOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
-  Effect.map(Effect.exit(self), (exit): E => {
-    assert(Exit.isFailure(exit), "it succeeded")
-    return Option.getOrThrow(Exit.findErrorOption(exit as Exit.Exit<A, E> & { readonly cause: Cause.Cause<E> }))
-  })
+/** The operations of a backend on Redis or SQL. A release is not for an unanswered attempt unless the test says so. */
+export const operations = operationsWith({ ttl, budget, unanswered: false })

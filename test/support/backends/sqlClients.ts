@@ -2,11 +2,12 @@
 import { MysqlClient } from "@effect/sql-mysql2"
 import { PgClient } from "@effect/sql-pg"
 import { SqliteClient } from "@effect/sql-sqlite-node"
-import { Duration, Effect, Option, type Scope } from "effect"
+import { Duration, Effect, type Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Reactivity from "effect/reactivity/Reactivity"
 import { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
+import { operationsWith } from "./operations.ts"
 
 const maxConnections = 4
 // On a busy machine the default is too short.
@@ -60,13 +61,12 @@ export const locksOn = (client: SqlClient, options?: Sql.Options) => on(client)(
  */
 export const warmLocksOn = (client: SqlClient, options?: Sql.Options) =>
   Effect.tap(locksOn(client, options), (locks) => {
-    const budget = Duration.seconds(30)
-    const own = { key: "warm", ownerId: globalThis.crypto.randomUUID(), budget }
-    return Effect.andThen(
-      locks.tryAcquire({ ...own, ttl: Duration.seconds(30), metadata: {}, willWait: false }),
-      locks.release({ ...own, handle: Option.none(), unanswered: false })
-    )
+    const { release, tryAcquire } = warmingUp(locks)
+    const ownerId = globalThis.crypto.randomUUID()
+    return Effect.andThen(tryAcquire(ownerId), release(ownerId))
   })
+
+const warmingUp = operationsWith({ key: "warm", ttl: "30 seconds", budget: "30 seconds", unanswered: false })
 
 /** Runs `statement` on each connection of the pool, as other code might. */
 export const onEveryConnection = (client: SqlClient, statement: string) =>

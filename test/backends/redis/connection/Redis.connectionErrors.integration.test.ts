@@ -7,7 +7,8 @@ import { Duration, Effect, Fiber, Logger, type Scope } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Redis from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
-import { failureOf, isInstalled, start, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf } from "../../../support/backends/operations.ts"
+import { isInstalled, operations, start } from "../../../support/backends/redisLocks.ts"
 import { immediately } from "../../../support/immediately.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
@@ -194,7 +195,7 @@ describe.skipIf(!installed).concurrent("calls that can't reach the lock", () => 
         const url = yield* stage
         for (const [way, optionsOf] of Object.entries(ways)) {
           if (way !== "by url" && hiddenByDriver.includes(what)) continue
-          const { backend, tryAcquire } = verbs(yield* Effect.orDie(Redis.make(yield* optionsOf(url))))
+          const { backend, tryAcquire } = operations(yield* Effect.orDie(Redis.make(yield* optionsOf(url))))
           const logged: Array<string> = []
           const errors = [
             yield* inTime(`the call fails ${way}`, failureOf(tryAcquire("a", { budget: Duration.hours(1) })))
@@ -253,7 +254,7 @@ describe.skipIf(!installed)("a connection that fails during a call", () => {
   it.live("if the server accepts the connection and never answers, the outcome is none", () =>
     Effect.gen(function*() {
       const { port } = yield* tcpServer(() => 0)
-      const locks = verbs(yield* Effect.orDie(Redis.make({ url: urlOf({ port }) })))
+      const locks = operations(yield* Effect.orDie(Redis.make({ url: urlOf({ port }) })))
       const error = yield* failureOf(locks.tryAcquire("a", { budget: Duration.millis(300) }))
       assert.match(error.reason.detail, /no connection.*nothing was sent/)
       assert.deepStrictEqual([error.reason._tag, error.outcome], ["Unreachable", "none"])

@@ -1,7 +1,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
-import { isInstalled, tokenOf, verbs, visitor } from "../../../support/backends/redisLocks.ts"
+import { tokenOf } from "../../../support/backends/operations.ts"
+import { isInstalled, operations, visitor } from "../../../support/backends/redisLocks.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { sentinel, untilConnected } from "../../../support/servers/Sentinel.ts"
@@ -26,7 +27,7 @@ describe.skipIf(!isInstalled("redis-server"))("a failover by Sentinel", { concur
     Effect.gen(function*() {
       const { master, options, visitor } = yield* startPair
       const backend = yield* Redis.make({ options })
-      const locks = verbs(backend)
+      const locks = operations(backend)
       const { handle } = yield* locks.acquire("a")
       assert.match(backend.capabilities.fencing.grade, /conditional/)
       yield* until("it is replicated", Effect.map(visitor.keys, (keys) => keys.includes("lock::{k}")))
@@ -42,7 +43,7 @@ describe.skipIf(!isInstalled("redis-server"))("a failover by Sentinel", { concur
   it.live("a lock that was not replicated is lost at its next renewal, and the next token is larger", () =>
     Effect.gen(function*() {
       const { master, options, replication, visitor } = yield* startPair
-      const locks = verbs(yield* Redis.make({ options }))
+      const locks = operations(yield* Redis.make({ options }))
       // The last writes are lost with the master.
       yield* replication.set({ loseReplies: true })
       const first = yield* locks.acquire("a")

@@ -8,7 +8,8 @@ import { Redis as Driver6, type RedisOptions } from "ioredis"
 import { Redis as Driver5 } from "ioredis5"
 import * as path from "node:path"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
-import { budget, isInstalled, start, type Verbs, verbs } from "../../../support/backends/redisLocks.ts"
+import { type Operations } from "../../../support/backends/operations.ts"
+import { budget, isInstalled, operations, start } from "../../../support/backends/redisLocks.ts"
 import { run } from "../../../support/command.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { redisServer, sendCommand } from "../../../support/servers/RedisServer.ts"
@@ -58,13 +59,15 @@ describe.skipIf(!isInstalled("redis-server"))("a planned switch by Sentinel", ()
     Effect.gen(function*() {
       const { next, plannedSwitch, port } = yield* pair()
       const [url, options] = [`redis+sentinel://${host}:${port}/main`, { sentinels: [{ host, port }], name: "main" }]
-      const on = (yield* Effect.all([byUrl(url), Redis.make({ url }), Redis.make({ options })])).map(verbs)
+      const on = (yield* Effect.all([byUrl(url), Redis.make({ url }), Redis.make({ options })])).map((backend) =>
+        operations(backend)
+      )
       const off = (yield* Effect.all([
         byUrl(`${url}?failoverDetector=false`),
         Redis.make({ url: `${url}?failoverDetector=false` }),
         Redis.make({ options: { ...options, failoverDetector: false } })
-      ])).map(verbs)
-      const [holder, waiter] = on as [Verbs, Verbs]
+      ])).map((backend) => operations(backend))
+      const [holder, waiter] = on as [Operations, Operations]
       for (const locks of [...on, ...off]) yield* locks.holder
       yield* holder.acquire("a")
       yield* waiter.queue("b")
@@ -104,7 +107,7 @@ describe.skipIf(!isInstalled("redis-server"))("a planned switch by Sentinel", ()
       door.refuse()
       const sentinels = [first, door].map(({ port }) => ({ host, port }))
       const options = { sentinels, name: "main", updateSentinels: false }
-      yield* verbs(yield* Redis.make({ options })).holder
+      yield* operations(yield* Redis.make({ options })).holder
       door.accept()
       yield* askers(second.port, 1)
       yield* second.kill

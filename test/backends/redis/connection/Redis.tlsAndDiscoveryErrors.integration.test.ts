@@ -4,7 +4,8 @@ import { Duration, Effect, type Scope } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
 import { Cluster, Redis as Driver } from "ioredis"
 import { readFileSync } from "node:fs"
-import { failureOf, isInstalled, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf } from "../../../support/backends/operations.ts"
+import { isInstalled, operations } from "../../../support/backends/redisLocks.ts"
 import { certificate, certificateFor } from "../../../support/servers/certificate.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { redisServer, redisServerWithTls, speaksTls } from "../../../support/servers/RedisServer.ts"
@@ -23,7 +24,7 @@ const closing = <Client extends { disconnect(): void }>(make: () => Client) =>
 /** The reason and the detail of the error that an attempt fails with. */
 const errorOf = (options: Redis.Options) =>
   Effect.gen(function*() {
-    const locks = verbs(yield* Effect.orDie(Redis.make(options)))
+    const locks = operations(yield* Effect.orDie(Redis.make(options)))
     const { outcome, reason } = yield* inTime(
       "the call fails",
       failureOf(locks.tryAcquire("a", { budget: Duration.minutes(1) }))
@@ -152,7 +153,7 @@ describe.skipIf(!installed)("a Cluster or Sentinel that can't name the server", 
     Effect.gen(function*() {
       const master = yield* tcpServer(() => 0)
       const { port } = yield* sentinel(master.port)
-      const locks = verbs(yield* Effect.orDie(Redis.make({ options: sentinelOptions(port, {}) })))
+      const locks = operations(yield* Effect.orDie(Redis.make({ options: sentinelOptions(port, {}) })))
       const attempt = failureOf(locks.tryAcquire("a", { budget: Duration.millis(300) }))
       const named = `no connection to the master "main" of Sentinel at ${host}:${master.port} within`
       yield* until("the address is named", Effect.map(attempt, ({ reason }) => reason.detail.includes(named)))
@@ -218,7 +219,7 @@ describe.skipIf(!withTls)("TLS errors", () => {
   it.live("a caller that times out before the TLS handshake does also gets the hint about TLS", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServerWithTls(yield* certificate)
-      const locks = verbs(yield* Effect.orDie(Redis.make({ url: `rediss://${host}:${port}` })))
+      const locks = operations(yield* Effect.orDie(Redis.make({ url: `rediss://${host}:${port}` })))
       const { reason } = yield* failureOf(locks.tryAcquire("a", { budget: Duration.millis(300) }))
       assert.match(reason.detail, /nothing was sent. Does the port use TLS/)
     }))

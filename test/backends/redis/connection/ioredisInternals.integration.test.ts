@@ -8,7 +8,8 @@ import * as path from "node:path"
 import { script } from "../../../../src/backends/redis/connection/client.ts"
 import { make } from "../../../../src/backends/redis/connection/driver.ts"
 import { connect } from "../../../../src/backends/redis/connection/ioredis.ts"
-import { failureOf, isInstalled, start, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf } from "../../../support/backends/operations.ts"
+import { isInstalled, operations, start } from "../../../support/backends/redisLocks.ts"
 import { until } from "../../../support/until.ts"
 
 const timeout = Duration.seconds(20)
@@ -56,7 +57,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis without its
       Effect.gen(function*() {
         const { visitor } = yield* start()
         yield* visitor.call("PING")
-        const locks = verbs(yield* Redis.make({ client: without([field], visitor.driver) }))
+        const locks = operations(yield* Redis.make({ client: without([field], visitor.driver) }))
         const { outcome, reason } = yield* failureOf(locks.tryAcquire("a"))
         assert.deepStrictEqual([reason._tag, outcome], ["Misconfigured", "none"])
         assert.match(reason.detail, /does not tell its database and its socket.*Pass \{ url \}/)
@@ -67,7 +68,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("an ioredis without its
   it.live("without commandQueue, a timeout does not name the user's blocking command", () =>
     Effect.gen(function*() {
       const { visitor } = yield* start()
-      const locks = verbs(yield* Redis.make({ client: without(["commandQueue"], visitor.driver) }))
+      const locks = operations(yield* Redis.make({ client: without(["commandQueue"], visitor.driver) }))
       yield* locks.acquire("a")
       visitor.driver.blpop("list", 0).catch(() => {})
       const { reason } = yield* failureOf(locks.tryAcquire("b", { budget: Duration.millis(100) }))

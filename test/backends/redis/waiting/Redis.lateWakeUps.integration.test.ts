@@ -2,23 +2,28 @@
  * Wake-ups that come late, twice, from a replica or never, on real servers. A wake-up only makes a waiter try again.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Logger, Option } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { Redis as Driver } from "ioredis"
 import { execFileSync } from "node:child_process"
-import { isInstalled, recordWakeUps, start, verbs, visitor as visit } from "../../../support/backends/redisLocks.ts"
+import {
+  isInstalled,
+  operations,
+  recordWakeUps,
+  start,
+  visitor as visit
+} from "../../../support/backends/redisLocks.ts"
 import { immediately } from "../../../support/immediately.ts"
 import { redisBalancer } from "../../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../../support/servers/RedisPair.ts"
 import { inTime, until } from "../../../support/until.ts"
 
-const some = Option.some
 /** A request that timed out would make the layer reconnect, and these tests route and count connections. */
 const unhurried = { wait: "5 minutes", ttl: "1 hour", operationTimeout: "5 minutes" } as const
 
 const open = (url: string, acceptEviction = true) =>
-  Effect.map(Effect.orDie(RedisLock.make({ url, acceptEviction })), verbs)
+  Effect.map(Effect.orDie(RedisLock.make({ url, acceptEviction })), operations)
 
 /** Programs that increment a counter which only the lock protects. Each stops `rounds` grants after `isCounting`. */
 const contest = (
@@ -106,7 +111,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
       const asked = Effect.andThen(Effect.andThen(two.awaitTurn("b"), two.queue("b")), isQueued)
       yield* until("the waiter is queued", asked)
       assert.isAbove(balancer.connections(), 4)
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
@@ -132,7 +137,7 @@ describe.skipIf(!isInstalled("redis-server"))("a subscription that lands on a re
           const before = balancer.scripts()
           yield* Effect.sleep("7 seconds")
           yield* until("the waiter has polled", () => balancer.scripts() >= before + 4)
-          yield* one.release("a", { handle: some(handle) })
+          yield* one.release("a", handle)
           yield* inTime("the caller gets the lock", Fiber.join(waiting))
         })
         yield* round
@@ -190,7 +195,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
         )
         yield* until("the waiter is queued", isQueued)
         const before = balancer.messages()
-        yield* one.release("a", { handle: some(handle) })
+        yield* one.release("a", handle)
         yield* inTime("the caller gets the lock", Fiber.join(waiting))
         return balancer.messages() - before
       })
@@ -211,7 +216,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       const first = yield* one.acquire("a")
       yield* two.queue("b", { ttl: Duration.millis(300) })
       yield* balancer.hold
-      yield* one.release("a", { handle: some(first.handle) })
+      yield* one.release("a", first.handle)
       yield* until("the reservation has expired", Effect.map(one.holder, (holder) => holder === undefined))
       const second = yield* one.acquire("c")
       yield* two.queue("b", { ttl: Duration.millis(300) })
@@ -220,7 +225,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       yield* inTime("the message comes", Fiber.join(called))
       const reply = yield* two.tryAcquire("b", { willWait: true })
       assert.strictEqual(reply._tag, "Held")
-      yield* one.release("c", { handle: some(second.handle) })
+      yield* one.release("c", second.handle)
       yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
@@ -235,7 +240,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
       const called = yield* Effect.forkChild(two.awaitTurn("b"), immediately)
       yield* visitor.call("CLIENT", "KILL", "TYPE", "pubsub")
       yield* inTime("the waiter is woken after the reconnect", Fiber.join(called))
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       yield* until("the message came", () => balancer.messages() > 0)
       yield* two.acquire("b", { willWait: true })
     }))
@@ -252,7 +257,7 @@ describe.skipIf(!isInstalled("redis-server"))("the subscriber connection", { con
         }),
         (client) => Effect.sync(() => client.disconnect())
       )
-      const locks = verbs(yield* RedisLock.make({ client }))
+      const locks = operations(yield* RedisLock.make({ client }))
       yield* locks.acquire("a")
       yield* locks.queue("b")
       const listening = Effect.map(visitor.call("CLIENT", "LIST", "TYPE", "pubsub"), (list) => String(list).length > 0)
@@ -278,7 +283,7 @@ describe.skipIf(!isInstalled("redis-server"))("dead waiters", { concurrent: true
       yield* until("their subscriptions are gone", Effect.map(channels, (count) => count === 0))
       const two = yield* direct()
       yield* two.queue("b")
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       assert.deepStrictEqual(yield* woken, ["b"])
     }))
 
@@ -291,8 +296,8 @@ describe.skipIf(!isInstalled("redis-server"))("dead waiters", { concurrent: true
         const dead = Array.from({ length: 3000 }, (_, index) => [index, `gone|20000|dead-${index}|{}`]).flat()
         yield* visitor.call("ZADD", "lock::{k}:q", ...dead)
         yield* two.queue(`b-${free}`)
-        if (free === "release") yield* one.release(`a-${free}`, { handle: some(handle) })
-        else yield* one.break(`a-${free}`, true)
+        if (free === "release") yield* one.release(`a-${free}`, handle)
+        else yield* one.breakLock(`a-${free}`, true)
         yield* inTime("the waiter is woken", two.awaitTurn(`b-${free}`))
         yield* two.release(`b-${free}`)
         assert.strictEqual(yield* visitor.call("ZCARD", "lock::{k}:q"), 0)
@@ -333,7 +338,7 @@ describe.skipIf(!isInstalled("redis-server"))("a lock that passes between proces
         { ttl: "10 minutes" }
       ).pipe(Effect.provideService(LockBackend, two.backend), Effect.forkChild(immediately))
       yield* until("the waiter is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       const exit = yield* inTime("it ends", Fiber.await(waiting))
       if (Exit.isSuccess(exit)) assert.isAbove(exit.value, 20_000)
       else yield* until("it is released", Effect.map(one.holder, (holder) => holder === undefined))
@@ -394,9 +399,9 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
     const balancer = yield* redisBalancer(() => server.port)
     const client = yield* usersClient(balancer.port)
     // acceptEviction keeps the layer from sending anything before an attempt, also after a reconnect.
-    const locks = verbs(yield* RedisLock.make({ client, acceptEviction: true }))
+    const locks = operations(yield* RedisLock.make({ client, acceptEviction: true }))
     const warm = yield* locks.acquire("warm", { key: "warm" })
-    yield* locks.release("warm", { key: "warm", handle: some(warm.handle) })
+    yield* locks.release("warm", warm.handle, { key: "warm" })
     return { balancer, locks, visitor, other: yield* direct() }
   })
 
@@ -406,7 +411,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
       yield* balancer.holdUpOne
       const { handle, unanswered = false } = yield* locks.acquire("a")
       assert.strictEqual(balancer.heldUp(), 1)
-      yield* locks.release("a", { handle: some(handle), unanswered })
+      yield* locks.release("a", handle, { unanswered })
       assert.isAtLeast(Number(yield* visitor.call("PTTL", "lock::{k}:d:a")), 60_000)
       const before = yield* visitor.scripts
       yield* balancer.arrive
@@ -424,10 +429,10 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
         const willWait = ownerId === "waiter"
         const { _tag, unanswered = false } = yield* locks.tryAcquire(ownerId, { willWait })
         assert.strictEqual(_tag, "Held")
-        yield* locks.release(ownerId, { unanswered })
+        yield* locks.release(ownerId, undefined, { unanswered })
         assert.isAtLeast(Number(yield* visitor.call("PTTL", `lock::{k}:d:${ownerId}`)), 60_000, ownerId)
       }
-      yield* other.release("holder", { handle: some(holder.handle) })
+      yield* other.release("holder", holder.handle)
       const before = yield* visitor.scripts
       yield* balancer.arrive
       yield* until("the late copies arrive", Effect.map(visitor.scripts, (count) => count >= before + 2))
@@ -439,7 +444,7 @@ describe.skipIf(!isInstalled("redis-server"))("an attempt that the user's client
     Effect.gen(function*() {
       const { locks, visitor } = yield* resent
       const { handle, unanswered = false } = yield* locks.acquire("a")
-      yield* locks.release("a", { handle: some(handle), unanswered })
+      yield* locks.release("a", handle, { unanswered })
       assert.deepStrictEqual((yield* visitor.keys).filter((key) => key.includes(":d:")), [])
     }))
 })

@@ -7,8 +7,6 @@ import { immediately } from "../../../support/immediately.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { inTime, until } from "../../../support/until.ts"
 
-const some = Option.some
-
 const inLine = ({ call }: Effect.Success<ReturnType<typeof visitorOf>>, count: number) =>
   Effect.map(call("ZCARD", "lock::{k}:q"), (length) => length === count)
 
@@ -37,7 +35,9 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       // The subscriptions are made at the first refusal.
       yield* first.acquire("warm", { key: "warm" })
       for (const [index, process] of others.entries()) yield* process.queue(`warm-${index}`, { key: "warm" })
-      for (const [index, process] of others.entries()) yield* process.release(`warm-${index}`, { key: "warm" })
+      for (const [index, process] of others.entries()) {
+        yield* process.release(`warm-${index}`, undefined, { key: "warm" })
+      }
 
       let { handle } = yield* first.acquire("owner-0")
       const before = yield* visitor.scripts
@@ -45,12 +45,12 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       for (const { ownerId, process } of waiters) yield* process.queue(ownerId)
       let holder = { process: first, ownerId: "owner-0" }
       for (const next of waiters) {
-        yield* holder.process.release(holder.ownerId, { handle: some(handle) })
+        yield* holder.process.release(holder.ownerId, handle)
         yield* inTime(`${next.ownerId} is woken`, next.process.awaitTurn(next.ownerId))
         handle = (yield* next.process.acquire(next.ownerId)).handle
         holder = next
       }
-      yield* holder.process.release(holder.ownerId, { handle: some(handle) })
+      yield* holder.process.release(holder.ownerId, handle)
       // One to queue, one to claim, one to release; the first holder's release is counted, its acquisition is not.
       assert.strictEqual((yield* visitor.scripts) - before, 3 * waiters.length + 1)
       assert.deepStrictEqual((yield* visitor.keys).filter((key) => key.endsWith(":q")), [])
@@ -141,7 +141,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const [one, two] = [yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b", { ttl: Duration.millis(500) })
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       assert.isAtMost(Number(yield* visitor.call("PTTL", "lock::{k}")), 500)
     }))
 
@@ -166,7 +166,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const [one, two] = [yield* open(), yield* open()]
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b", { ttl: Duration.millis(300) })
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* until("it has ended", Effect.map(one.holder, (holder) => holder === undefined))
       yield* one.acquire("c")
@@ -214,7 +214,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* last.queue("b")
       const channels = Effect.map(visitor.call("PUBSUB", "CHANNELS", "*"), (list) => (list as Array<string>).length)
       yield* until("the server has seen their sockets close", Effect.map(channels, (count) => count === 1))
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       assert.deepStrictEqual(yield* woken, ["b"])
     }))
 
@@ -233,7 +233,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       )
       yield* until("it is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 4))
       const before = BigInt(handle)
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       yield* inTime("the live waiter is served", Fiber.join(waiting))
       // Each silent waiter was woken once, and none is left in the queue.
       assert.isTrue(BigInt(String(yield* visitor.call("GET", "lock::{k}:f"))) > before)
@@ -251,7 +251,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const [member] = (yield* visitor.call("ZRANGE", "lock::{k}:q", 0, -1)) as Array<string>
       yield* two.release("b")
       yield* visitor.call("ZADD", "lock::{k}:q", 1, String(member))
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       yield* until("it is given back", Effect.map(one.holder, (holder) => holder === undefined))
       const remainingKeys = yield* visitor.keys
       assert.notInclude(remainingKeys, "lock::{k}")
@@ -264,7 +264,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const { handle } = yield* one.acquire("a")
       yield* two.queue("b")
       const [channel] = (yield* visitor.call("PUBSUB", "CHANNELS", "*")) as Array<string>
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       const claim = yield* two.acquire("b", { willWait: true })
       const before = yield* visitor.scripts
       yield* visitor.call("PUBLISH", String(channel), `b|${claim.handle}|lock::{k}`)
@@ -295,7 +295,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* two.queue("b")
       yield* three.queue("c")
       yield* two.queue("b")
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       assert.deepStrictEqual(yield* woken, ["b"])
     }))
 
@@ -307,7 +307,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const two = yield* open({ url: `redis://127.0.0.1:${proxy.port}` })
       yield* one.acquire("a", { key: "warm" })
       yield* two.queue("b", { key: "warm" })
-      yield* two.release("b", { key: "warm" })
+      yield* two.release("b", undefined, { key: "warm" })
       const { handle } = yield* one.acquire("a")
       const waiting = yield* withLock("k", { wait: "5 minutes" }).pipe(
         Effect.scoped,
@@ -316,7 +316,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       )
       yield* until("it is queued", Effect.map(visitor.call("ZCARD", "lock::{k}:q"), (count) => count === 1))
       yield* proxy.set({ loseReplies: true })
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       yield* proxy.heal
       yield* inTime("the waiter is served", Fiber.join(waiting))
     }))
@@ -332,7 +332,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       yield* inTime("awaitTurn ends", Fiber.join(wakeUp))
       yield* two.queue("b")
       const { handle } = yield* one.acquire("a")
-      yield* one.release("a", { handle: some(handle) })
+      yield* one.release("a", handle)
       yield* inTime("the waiter is woken over the new connection", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
@@ -343,7 +343,7 @@ describe.skipIf(!isInstalled("redis-server"))("the queue", () => {
       const [one, two] = [yield* open(), yield* open()]
       yield* one.acquire("a")
       yield* two.queue("b")
-      assert.strictEqual(yield* one.break("a", true), "Broken")
+      assert.strictEqual(yield* one.breakLock("a", true), "Broken")
       yield* inTime("the waiter is woken", two.awaitTurn("b"))
       yield* two.acquire("b")
     }))
@@ -395,10 +395,10 @@ describe.skipIf(!isInstalled("redis-server"))("an interrupted waiter", () => {
           )
         }).pipe(Effect.forkChild(immediately))
         // Some are interrupted while they are being woken.
-        if (position % 3 === 0) yield* one.release("a", { key, handle: some(holder.handle) })
+        if (position % 3 === 0) yield* one.release("a", holder.handle, { key })
         if (position % 2 === 0) yield* Effect.sleep(position % 7)
         yield* inTime("the interrupted waiter ends", Fiber.interrupt(waiting))
-        yield* one.release("a", { key, handle: some(holder.handle) })
+        yield* one.release("a", holder.handle, { key })
       }
       const remainingKeys = Effect.map(visitor.keys, (keys) => keys.filter((key) => !key.endsWith(":f")))
       yield* until("nothing is left", Effect.map(remainingKeys, (keys) => keys.length === 0))

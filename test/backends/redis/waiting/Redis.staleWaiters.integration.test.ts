@@ -9,13 +9,8 @@ import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { confirmationTtl, maxUnconfirmedMillis } from "../../../../src/backends/redis/lua/queueExpiry.ts"
 import { reader } from "../../../../src/internal/contract/parts.ts"
-import {
-  isInstalled,
-  refused,
-  type Verbs,
-  verbsWithin,
-  visitor as visit
-} from "../../../support/backends/redisLocks.ts"
+import { type Operations, refused } from "../../../support/backends/operations.ts"
+import { isInstalled, operations, visitor as visit } from "../../../support/backends/redisLocks.ts"
 import { redisBalancer } from "../../../support/servers/RedisBalancer.ts"
 import { redisPair } from "../../../support/servers/RedisPair.ts"
 import { redisServerIn } from "../../../support/servers/RedisServer.ts"
@@ -38,12 +33,12 @@ const rule: ReadonlyArray<string> = JSON.parse(rights).redis.split(" ").slice(1)
 const urlOf = (port: number) => `redis://locks:secret@127.0.0.1:${port}`
 
 // Many servers start at once here.
-const verbs = (backend: LockBackend["Service"]) => verbsWithin(Duration.minutes(1), backend)
 
 /** A backend whose user has the rights that 6233748 asked for. */
-const open = (port: number) => Effect.map(Effect.orDie(RedisLock.make({ url: urlOf(port), namespace: "app" })), verbs)
+const open = (port: number) =>
+  Effect.map(Effect.orDie(RedisLock.make({ url: urlOf(port), namespace: "app" })), operations)
 
-const on = ({ backend }: Verbs) => <A, E, R>(self: Effect.Effect<A, E, R>) =>
+const on = ({ backend }: Operations) => <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.provide(Effect.provideService(self, LockBackend, backend), Logger.layer([]))
 
 const observeQueue = Effect.fnUntraced(function*(port: number) {
@@ -54,7 +49,7 @@ const observeQueue = Effect.fnUntraced(function*(port: number) {
     (members) => (members as Array<string>).map((member) => member.split("|")[2]!)
   )
   /** Starts a caller, and returns when it is in the queue. */
-  const waiting = Effect.fnUntraced(function*<A, E>(backend: Verbs, call: Effect.Effect<A, E, LockBackend>) {
+  const waiting = Effect.fnUntraced(function*<A, E>(backend: Operations, call: Effect.Effect<A, E, LockBackend>) {
     const before = yield* waiters
     const newcomer = Effect.map(waiters, (all) => all.find((owner) => !before.includes(owner)))
     const fiber = yield* Effect.forkScoped(on(backend)(call))
@@ -133,11 +128,11 @@ describe.skipIf(!isInstalled("redis-server"))("queue entries on Redis", { concur
         )
         const far = layer === "Redis"
           ? yield* open(way.port)
-          : verbs(Context.get(yield* Layer.build(overEffect), LockBackend))
+          : operations(Context.get(yield* Layer.build(overEffect), LockBackend))
         yield* one.acquire("backup", reading)
         const { fiber, owner } = yield* waiting(far, Lock.guard(Effect.void, "k", threeTries))
         yield* confirmed(owner, 4, Effect.map(two.tryAcquire("reader", reading), refused))
-        yield* one.release("backup", reading)
+        yield* one.release("backup", undefined, reading)
         yield* inTime("the writer gets the lock", Fiber.join(fiber))
       }))
   }
@@ -157,7 +152,7 @@ describe.skipIf(!isInstalled("redis-server"))("queue entries on Redis", { concur
       way.heal("arrives")
       const order = [first.owner, second.owner]
       yield* until("it is first again", Effect.map(waiters, (owners) => owners.join() === order.join()))
-      yield* one.release("holder", all)
+      yield* one.release("holder", undefined, all)
       const holders = one.backend.inspect({ key: "k", budget: ttl })
       const isClaimed = ({ remaining }: Holder.Holder) =>
         Option.exists(remaining, Duration.isGreaterThan(Duration.minutes(1)))
@@ -253,7 +248,7 @@ describe.skipIf(!isInstalled("redis-server"))("queue entries on Redis", { concur
         assert.deepStrictEqual((yield* Stream.runCollect(one.backend.list!(""))).map(({ key }) => key), ["k"])
         yield* step(confirmationTtl + 1)
         yield* two.acquire("reader", reading)
-        yield* two.release("reader", reading)
+        yield* two.release("reader", undefined, reading)
         assert.deepStrictEqual(yield* keys, before)
       })
   )
@@ -268,7 +263,7 @@ describe.skipIf(!isInstalled("redis-server"))("queue entries on Redis", { concur
         const { owner } = yield* waiting(two, Lock.guard(Effect.void, "k", threeTries))
         yield* call("CONFIG", "SET", "maxmemory", 1)
         yield* step(maxUnconfirmedMillis)
-        assert.strictEqual(yield* one.release("nobody", reading), "NotHeld")
+        assert.strictEqual(yield* one.release("nobody", undefined, reading), "NotHeld")
         yield* confirmed(owner, 2)
       })
   )

@@ -15,7 +15,8 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import { inspect } from "node:util"
-import { refused, tokenOf, verbs } from "../../../support/backends/redisLocks.ts"
+import { refused, tokenOf } from "../../../support/backends/operations.ts"
+import { operations } from "../../../support/backends/redisLocks.ts"
 import {
   locksOn,
   mysqlClient,
@@ -32,6 +33,7 @@ import {
   postgresDatabase,
   sqliteDatabase
 } from "../../../support/backends/sqlDatabases.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { released } from "../../../support/released/versions.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
@@ -73,7 +75,7 @@ const setUp = (database: Database, version = Sql) =>
     const [ann, bob] = [yield* open, yield* open]
     yield* on(ann)(version.migrate())
     yield* ann`CREATE TABLE ledger AS SELECT 0 AS balance`
-    const holder = verbs(yield* on(yield* open)(version.make()))
+    const holder = operations(yield* on(yield* open)(version.make()))
     const grant = yield* holder.acquire("a", { ttl, metadata })
     return {
       ...{ open, ann, bob, holder, grant },
@@ -98,7 +100,7 @@ const handOver = (locks: LockBackend["Service"], key: string) =>
     // A grant is not handed over if one of its attempts has timed out, which a stall of the server can cause.
     for (let round = 1;; round++) {
       const first = yield* withLock(key, options)
-      const next = yield* Effect.forkChild(withLock(key, options), { startImmediately: true })
+      const next = yield* Effect.forkChild(withLock(key, options), immediately)
       yield* first.release
       const later = yield* Fiber.join(next)
       if (later.ownerId === first.ownerId) return { earlier: fieldsOf(first), later }
@@ -153,7 +155,7 @@ const passOn = <A, E>(
   Effect.gen(function*() {
     const options = { ttl, handOver: "2 minutes", operationTimeout: "1 minute" } as const
     const first = yield* withLock(key, options)
-    const next = yield* Effect.forkChild(withLock(key, options), { startImmediately: true })
+    const next = yield* Effect.forkChild(withLock(key, options), immediately)
     const used = yield* use(first)
     yield* first.release
     const later = yield* Fiber.join(next)
@@ -247,7 +249,7 @@ const onEveryDatabase = (database: Database) => {
       assert.deepStrictEqual(ends, [ok, ok, taken, taken, ok, gone, ok, ok, taken, gone])
       const [reported] = yield* holder.backend.inspect({ key: "k", budget: ttl })
       assert.deepStrictEqual(reported?.metadata, metadata)
-      assert.strictEqual(yield* holder.release("a", { handle: Option.some(grant.handle) }), "Released")
+      assert.strictEqual(yield* holder.release("a", grant.handle), "Released")
       const next = yield* holder.acquire("b", { ttl })
       assert.isTrue(tokenOf(next) > tokenOf(grant) + 63n)
       assert.strictEqual(yield* fenced(ann, { ...next, key: "k", ownerId: "b" }), ok)
@@ -278,7 +280,7 @@ const besideReleased = (database: Database) => {
         yield* renewed
         const [reported] = refused(yield* holder.tryAcquire("b")).holders
         assert.deepStrictEqual([reported?.ownerId, reported?.metadata], ["a", metadata])
-        assert.strictEqual(yield* holder.release("a", { handle: Option.some(grant.handle) }), "Released")
+        assert.strictEqual(yield* holder.release("a", grant.handle), "Released")
 
         // Its grant removes what this version has recorded for its own lease.
         const { later } = yield* handOver(yield* locksOn(yield* open), "k")

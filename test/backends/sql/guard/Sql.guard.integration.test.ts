@@ -11,9 +11,11 @@ import * as Memory from "effect-lock/layers/Memory"
 import * as Sql from "effect-lock/layers/Sql"
 import * as SqlClient from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
-import { refused, verbs } from "../../../support/backends/redisLocks.ts"
+import { refused } from "../../../support/backends/operations.ts"
+import { operations } from "../../../support/backends/redisLocks.ts"
 import { locksOn, on, onEveryConnection, type Open, rewriting } from "../../../support/backends/sqlClients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../../../support/backends/sqlDatabases.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { sized } from "../../../support/size.ts"
 import { inTime, until } from "../../../support/until.ts"
@@ -32,14 +34,14 @@ const setUp = (database: Database) =>
     const user = yield* open
     yield* on(user)(Sql.migrate())
     yield* user`CREATE TABLE notes (note VARCHAR(100) NOT NULL)`
-    const ownLocks = verbs(yield* locksOn(yield* open))
+    const ownLocks = operations(yield* locksOn(yield* open))
     return {
       open,
       user,
       ownLocks,
-      others: verbs(yield* locksOn(yield* open)),
+      others: operations(yield* locksOn(yield* open)),
       /** A process for which the database's clock is two hours ahead, so the others' leases have expired. */
-      later: verbs(yield* locksOn(withClockAhead(yield* open))),
+      later: operations(yield* locksOn(withClockAhead(yield* open))),
       note: (text: string) => user`INSERT INTO notes (note) VALUES (${text})`,
       notes: Effect.map(user<{ note: string }>`SELECT note FROM notes`, (rows) => rows.map(({ note }) => note)),
       take: (ownerId: string, ttl = Duration.minutes(10)) =>
@@ -360,7 +362,7 @@ describeDatabase("a guard on PostgreSQL", hasPostgres, () => {
   it.live("a release and a break are done at once, but the next holder comes after the transaction", () =>
     Effect.gen(function*() {
       const { fenced, ownLocks, others, take } = yield* setUp(database)
-      for (const end of [ownLocks.release("a"), others.break("a", true)]) {
+      for (const end of [ownLocks.release("a"), others.breakLock("a", true)]) {
         const lease = yield* take("a")
         const written = yield* fenced(lease)(Effect.gen(function*() {
           assert.notStrictEqual(yield* end, "NotHeld")
@@ -389,7 +391,7 @@ describeDatabase("a guard on PostgreSQL", hasPostgres, () => {
         const open = yield* Effect.forkDetach(transaction)
         yield* isGuarded.await
         const next = Effect.andThen(withLock("k"), Effect.sync(() => order.push("next")))
-        return { open, next: yield* Effect.forkDetach(Effect.scoped(next), { startImmediately: true }) }
+        return { open, next: yield* Effect.forkDetach(Effect.scoped(next), immediately) }
       })
       const { next, open: transaction } = yield* Effect.scoped(ownLocks).pipe(Effect.provideService(LockBackend, locks))
       const isAttempting = Effect.map(locksWaitedFor(user), (count) => count > 0 || next.pollUnsafe() !== undefined)

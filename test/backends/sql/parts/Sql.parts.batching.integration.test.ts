@@ -5,7 +5,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Duration, Effect, Fiber, Logger, Option } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
 import { type Part, reader } from "../../../../src/internal/contract/parts.ts"
-import { tokenOf } from "../../../support/backends/redisLocks.ts"
+import { tokenOf } from "../../../support/backends/operations.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { sized } from "../../../support/size.ts"
 import {
   budget,
@@ -117,7 +118,7 @@ const attempts = (database: Database) => {
       const { locks } = yield* located(database)
       const gets = (parts: ReadonlyArray<Part>) => Effect.forEach(parts, (part, n) => locks.gets(`r${n}`, part), all)
       assert.deepStrictEqual(yield* gets([of(1, 2), reader, reader]), [true, true, false])
-      yield* locks.release("r0", { part: reader })
+      yield* locks.release("r0", undefined, { part: reader })
       assert.lengthOf(
         (yield* Effect.provide(gets(names(510).map(() => reader)), Logger.layer([]))).filter(Boolean),
         500
@@ -138,12 +139,12 @@ const attempts = (database: Database) => {
     Effect.gen(function*() {
       const { locks, root } = yield* setUp(database)
       const again = yield* locks.take("again", reader)
-      yield* locks.release("dead", { part: reader, unanswered: true })
+      yield* locks.release("dead", undefined, { part: reader, unanswered: true })
       const repeated = [locks.attempt("a", reader), locks.attempt("dead", reader), locks.attempt("again", reader)]
       const replies = yield* Effect.all([...repeated, locks.attempt("a", reader)], all)
       const [first, ...others] = replies.map((reply) => reply._tag === "Acquired" && reply.handle)
       assert.deepStrictEqual(others, [false, again.handle, first])
-      const late = yield* partsOn(overtaken(root, locks.release("dies", { part: reader, unanswered: true })))
+      const late = yield* partsOn(overtaken(root, locks.release("dies", undefined, { part: reader, unanswered: true })))
       yield* late.holders
       const gets = yield* Effect.forEach(["b", "dies", "c"], (id) => late.gets(id, reader), all)
       assert.deepStrictEqual([gets, yield* locks.holders], [[true, false, true], ["again", "a", "b", "c"]])
@@ -167,7 +168,7 @@ const attempts = (database: Database) => {
         if (arrives === "before") yield* writes[0]!
         // The tombstone of any member stops the write.
         const leaving = arrives === "before" ? ids : ids.slice(1)
-        const release = (id: string) => locks.release(id, { part: reader, unanswered: true, budget })
+        const release = (id: string) => locks.release(id, undefined, { part: reader, unanswered: true, budget })
         const [, statements] = yield* count(Effect.forEach(leaving, release, all))
         assert.strictEqual(statements, arrives === "before" ? 2 : 4)
         yield* writes[0]!
@@ -187,7 +188,7 @@ const attempts = (database: Database) => {
       const [first, ...others] = yield* Effect.forEach(names(3), (id) => Effect.forkChild(slow.gets(id, reader)))
       yield* Deferred.await(begun)
       yield* Fiber.interrupt(first!)
-      yield* locks.release("r0", { part: reader, unanswered: true })
+      yield* locks.release("r0", undefined, { part: reader, unanswered: true })
       yield* Deferred.succeed(goesOn, undefined)
       assert.deepStrictEqual([yield* Fiber.joinAll(others), yield* locks.holders], [[true, true], ["r1", "r2"]])
     }))
@@ -199,7 +200,7 @@ const changes = (database: Database) => {
       const { locks, root } = yield* setUp(database)
       const ids = ["long", "broken", "drained", "over", "stale", "short"]
       const grants = yield* Effect.forEach(ids, (id) => locks.take(id, reader, hours(id === "over" ? 1 : 3)))
-      yield* Effect.all([locks.break("broken", true), locks.break("drained", false)])
+      yield* Effect.all([locks.breakLock("broken", true), locks.breakLock("drained", false)])
       const later = yield* partsOn(withClockAhead(root))
       yield* later.holders
       const kept = yield* Effect.forEach(
@@ -264,7 +265,7 @@ const changes = (database: Database) => {
     Effect.gen(function*() {
       const { locks } = yield* setUp(database)
       const [a, stays] = yield* Effect.forEach(["a", "stays", "b"], (id) => locks.take(id, reader))
-      const byName = (id: string) => locks.release(id, { part: reader, budget })
+      const byName = (id: string) => locks.release(id, undefined, { part: reader, budget })
       const leaving = [
         byName("waited"),
         locks.releaseGrant(a!),
@@ -289,7 +290,7 @@ it.live("a caller inside a transaction of the only connection fails alone", () =
       // Its own context has no transaction, so it is in the same round and then waits for the connection.
       const outside = Effect.runForkWith(yield* Effect.context<never>())
       const [failure, other] = yield* root.withTransaction(Effect.gen(function*() {
-        const inside = yield* Effect.forkChild(Effect.flip(verb), { startImmediately: true })
+        const inside = yield* Effect.forkChild(Effect.flip(verb), immediately)
         const other = outside(verb === verbs[0] ? locks.attempt("outside", reader) : verb)
         return [yield* Fiber.join(inside), other] as const
       }))

@@ -49,7 +49,7 @@ describe.skipIf(!hasPostgres)("the followers of a waiter in PostgreSQL's queue",
       assert.deepStrictEqual(yield* served(a, permit, "a1", "newcomer", "a2", "a3", "a"), ["a1", "a2", "a"])
       const [row] = yield* root<{ queue: string }>`SELECT queue FROM effect_lock`
       assert.deepStrictEqual(parseQueue(row!.queue).map(({ owner }) => owner), ["b"])
-      for (const ownerId of ["a1", "a2"]) yield* a.release(ownerId, { part: permit })
+      for (const ownerId of ["a1", "a2"]) yield* a.release(ownerId, undefined, { part: permit })
       assert.deepStrictEqual(yield* served(a, permit, "c", "c1"), [])
       assert.deepStrictEqual(yield* served(b, permit, "b", "b1", "b2"), ["b", "b1"])
     }))

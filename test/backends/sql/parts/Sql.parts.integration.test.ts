@@ -9,7 +9,7 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { maxHolders } from "../../../../src/backends/sql/parts/columnFormat.ts"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import { reader } from "../../../../src/internal/contract/parts.ts"
-import { failureOf, refused, tokenOf } from "../../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf } from "../../../support/backends/operations.ts"
 import { mysqlClient, on, onEveryConnection, postgresClient } from "../../../support/backends/sqlClients.ts"
 import { logged } from "../../../support/logged.ts"
 import { releases } from "../../../support/released/tables.ts"
@@ -58,7 +58,7 @@ const older = (database: Database) => {
         assert.isTrue(yield* locks.tryRenew(alone))
         assert.deepStrictEqual(yield* locks.holders, ["a"])
         assert.lengthOf(yield* Stream.runCollect(locks.backend.list!("")), 1)
-        assert.strictEqual(yield* locks.break("b", true), "NotHeld")
+        assert.strictEqual(yield* locks.breakLock("b", true), "NotHeld")
         assert.strictEqual(yield* locks.releaseGrant(alone), "Released")
         if (isEarly(version)) {
           const { message, outcome, reason } = yield* failureOf(locks.attempt("c", one))
@@ -171,7 +171,7 @@ const trust = (database: Database) => {
     Effect.gen(function*() {
       const { locks, root } = yield* setUp(database)
       for (const ownerId of ["of a free lock", "of a shared lock"]) {
-        const late = yield* partsOn(overtaken(root, locks.release(ownerId, { part: one, unanswered: true })))
+        const late = yield* partsOn(overtaken(root, locks.release(ownerId, undefined, { part: one, unanswered: true })))
         assert.isFalse(yield* late.gets(ownerId, one), ownerId)
         yield* locks.take(`after ${ownerId}`, one)
       }
@@ -405,7 +405,7 @@ const inLine = (postgres: Database) => {
         assert.lengthOf(yield* isPromised, 0, "the second keeps the turn of the first alive")
         yield* locks.waits("first", part)
         assert.lengthOf(yield* isPromised, 1)
-        for (const ownerId of ["first", "second"]) yield* locks.release(ownerId, { part })
+        for (const ownerId of ["first", "second"]) yield* locks.release(ownerId, undefined, { part })
       }
     }))
 

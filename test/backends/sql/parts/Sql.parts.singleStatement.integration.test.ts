@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
-import { tokenOf } from "../../../support/backends/redisLocks.ts"
+import { tokenOf } from "../../../support/backends/operations.ts"
 import { postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { until } from "../../../support/until.ts"
@@ -89,7 +89,7 @@ describe.skipIf(!hasPostgres)("a free permit in PostgreSQL", { concurrent: true 
         const take = takes.pop()!
         yield* Effect.andThen(take, take)
         assert.deepStrictEqual(yield* locks.holders, [ownerId])
-        yield* locks.release(ownerId, { part: third, unanswered: true, budget })
+        yield* locks.release(ownerId, undefined, { part: third, unanswered: true, budget })
         yield* take
         assert.deepStrictEqual(yield* locks.holders, [])
       }

@@ -11,7 +11,7 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import { reservedFor } from "../../../../src/backends/support/permitFairness.ts"
 import { type Part, reader } from "../../../../src/internal/contract/parts.ts"
-import { refused } from "../../../support/backends/redisLocks.ts"
+import { refused } from "../../../support/backends/operations.ts"
 import { on } from "../../../support/backends/sqlClients.ts"
 import { databaseOf } from "../../../support/released/stores.ts"
 import { releases } from "../../../support/released/tables.ts"
@@ -111,7 +111,7 @@ const leftovers = (database: Database) => {
       assert.lengthOf(sent, 3)
       yield* starves("standby")
       const closedFor = Duration.seconds(1)
-      yield* busy.release(grant().ownerId, { handle: Option.some(grant().handle), closedFor, budget })
+      yield* busy.release(grant().ownerId, grant().handle, { closedFor, budget })
       yield* Effect.all([others.waits("standby"), after(1000)])
       yield* busy.take("the next tick", undefined, Duration.seconds(1))
       yield* Effect.all([others.waits("standby"), after(1000)])

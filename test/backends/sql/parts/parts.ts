@@ -1,12 +1,13 @@
 /** Parts of a lock in a database: short forms of the operations, and clients that delay, double or lose statements. */
-import { Duration, Effect, Option, type Scope } from "effect"
+import { Duration, Effect, type Scope } from "effect"
 import type { LockBackend } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Part } from "../../../../src/internal/contract/parts.ts"
 import type { Acquired } from "../../../../src/LockBackend.ts"
-import { granted, verbs } from "../../../support/backends/redisLocks.ts"
+import { granted } from "../../../support/backends/operations.ts"
+import { operations } from "../../../support/backends/redisLocks.ts"
 import { locksOn, on, type Open } from "../../../support/backends/sqlClients.ts"
 import { mysqlDatabase, mysqls, postgresDatabase, sqliteDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
@@ -31,11 +32,11 @@ export const instant = Duration.millis(1)
 
 export const of = (permits: number, limit: number): Part => ({ permits, limit })
 
-/** The operations on the key `k`. Without a part they are those of a plain lock. */
+/** The operations, and forms of them that take a part or a grant. Without a part they are those of a plain lock. */
 export const partsOf = (backend: LockBackend["Service"]) => {
-  const plain = verbs(backend)
+  const plain = operations(backend, { budget })
   const attempt = (ownerId: string, part?: Part, ttl = hours(1), willWait = false) =>
-    plain.tryAcquire(ownerId, { part, ttl, willWait, budget })
+    plain.tryAcquire(ownerId, { part, ttl, willWait })
   return {
     ...plain,
     attempt,
@@ -43,13 +44,11 @@ export const partsOf = (backend: LockBackend["Service"]) => {
       Effect.map(attempt(ownerId, part, ttl), (reply): Grant => ({ ...granted(reply), ownerId, part })),
     /** Whether it was granted. */
     gets: (ownerId: string, part?: Part) => Effect.map(attempt(ownerId, part), ({ _tag }) => _tag === "Acquired"),
-    waits: (ownerId: string, part?: Part) => plain.queue(ownerId, { part, budget }),
+    waits: (ownerId: string, part?: Part) => plain.queue(ownerId, { part }),
     /** Whether it was renewed. */
     tryRenew: ({ handle, ownerId, part }: Grant, ttl = hours(1)) =>
-      Effect.map(backend.renew({ key: "k", ownerId, handle, part, ttl, budget }), ({ _tag }) => _tag === "Renewed"),
-    releaseGrant: ({ handle, ownerId, part }: Grant) =>
-      plain.release(ownerId, { handle: Option.some(handle), part, budget }),
-    holders: Effect.map(backend.inspect({ key: "k", budget }), (holders) => holders.map(({ ownerId }) => ownerId))
+      Effect.map(plain.renew(ownerId, handle, { part, ttl }), ({ _tag }) => _tag === "Renewed"),
+    releaseGrant: ({ handle, ownerId, part }: Grant) => plain.release(ownerId, handle, { part })
   }
 }
 

@@ -10,7 +10,8 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { writeFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { join } from "node:path"
-import { failureOf, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf } from "../../../support/backends/operations.ts"
+import { operations } from "../../../support/backends/redisLocks.ts"
 import {
   locksOn,
   mysqlClient,
@@ -117,7 +118,7 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         const host = yield* hostName(replica)
         const client = yield* open(host.port)
         const before = yield* sessionsOf(client)
-        const locks = verbs(yield* locksOn(client))
+        const locks = operations(yield* locksOn(client))
         const { message } = yield* failureOf(locks.tryAcquire("a"))
         assert.match(message, /read-only server/)
         assert.notMatch(message, /make the client again/)
@@ -141,7 +142,7 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         const before = yield* sessionsOf(client)
         host.target = primary
         // The attempt's own retry may already reach the primary.
-        yield* Effect.ignore(verbs(yield* locksOn(client)).tryAcquire("behind a proxy"))
+        yield* Effect.ignore(operations(yield* locksOn(client)).tryAcquire("behind a proxy"))
         yield* until("the pool's connections have ended", () => host.ended >= before.length)
       }))
 
@@ -155,7 +156,7 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
           locksOn(rewriting(client, (text) => text))
         ]
         for (const locks of all) {
-          const { message, reason } = yield* failureOf(verbs(yield* locks).tryAcquire("a"))
+          const { message, reason } = yield* failureOf(operations(yield* locks).tryAcquire("a"))
           assert.strictEqual(reason._tag, "Unreachable")
           assert.match(message, /read-only server.*after a failover, make the client again/)
         }
@@ -170,7 +171,7 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         )
         const scope = yield* Scope.make()
         const locks = yield* Scope.provide(locksOn(client, { spare: () => Layer.effectContext(hangs) }), scope)
-        yield* Effect.replicateEffect(failureOf(verbs(locks).tryAcquire("a")), 3)
+        yield* Effect.replicateEffect(failureOf(operations(locks).tryAcquire("a")), 3)
         yield* until("the spare is being made", () => events.length > 0)
         yield* Scope.close(scope, Exit.void)
         assert.deepStrictEqual(events, ["asked", "stopped"])

@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
-import { granted } from "../../../support/backends/redisLocks.ts"
+import { granted } from "../../../support/backends/operations.ts"
 import { postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { until } from "../../../support/until.ts"

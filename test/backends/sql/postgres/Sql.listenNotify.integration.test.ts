@@ -6,9 +6,11 @@ import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
-import { failureOf, refused, type Verbs, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, type Operations, refused } from "../../../support/backends/operations.ts"
+import { operations } from "../../../support/backends/redisLocks.ts"
 import { locksOn, on, type Open, postgresClient } from "../../../support/backends/sqlClients.ts"
 import { pgbouncerDatabase, postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
@@ -17,11 +19,10 @@ import { inTime, until } from "../../../support/until.ts"
 
 const size = sized({ whole: { waiters: 100, cuts: 20 }, sample: { waiters: 20, cuts: 3 } })
 
-const some = Option.some
 const listen = { wakeUp: "listen" } as const
 
 const migrated = (open: Open) => Effect.tap(open, (root) => on(root)(Sql.migrate()))
-const process = (open: Open) => Effect.map(Effect.flatMap(open, (client) => locksOn(client, listen)), verbs)
+const process = (open: Open) => Effect.map(Effect.flatMap(open, (client) => locksOn(client, listen)), operations)
 
 /** Collects what is logged. */
 const listener = (logged: Array<string>) =>
@@ -35,15 +36,15 @@ const listeners = (root: SqlClient) =>
   )
 
 /** Whether a release wakes `waiter`. It does not poll, because the test makes each attempt. */
-const isWoken = (holder: Verbs, waiter: Verbs, timeout: Duration.Input = "2 seconds") =>
+const isWoken = (holder: Operations, waiter: Operations, timeout: Duration.Input = "2 seconds") =>
   Effect.gen(function*() {
     const { handle } = yield* holder.acquire("holder")
     yield* waiter.queue("waiter")
-    const awaitingTurn = yield* Effect.forkChild(Effect.option(waiter.awaitTurn("waiter")), { startImmediately: true })
-    yield* holder.release("holder", { handle: some(handle) })
+    const awaitingTurn = yield* Effect.forkChild(Effect.option(waiter.awaitTurn("waiter")), immediately)
+    yield* holder.release("holder", handle)
     const wakeUp = Option.flatten(yield* Effect.timeoutOption(Fiber.join(awaitingTurn), timeout))
     const taken = yield* waiter.acquire("waiter", { willWait: true })
-    yield* waiter.release("waiter", { handle: some(taken.handle) })
+    yield* waiter.release("waiter", taken.handle)
     return Option.isSome(wakeUp)
   })
 
@@ -71,7 +72,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
       }
       let holder = { ownerId: "first", verbs: first }
       for (const next of others) {
-        yield* holder.verbs.release(holder.ownerId, { handle: some(handle) })
+        yield* holder.verbs.release(holder.ownerId, handle)
         yield* inTime(`${next.ownerId} is woken`, next.verbs.awaitTurn(next.ownerId))
         for (const other of others) {
           if (other !== next && other !== holder) {
@@ -97,7 +98,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
       yield* dead.queue("dead")
       yield* leaving.queue("leaving")
       yield* last.queue("last")
-      yield* holder.release("holder", { handle: some(handle) })
+      yield* holder.release("holder", handle)
       const { holders, retryAfter } = refused(yield* last.tryAcquire("last", { willWait: true }))
       assert.deepStrictEqual(holders, [])
       assert.isAtMost(Duration.toMillis(Option.getOrThrow(retryAfter)), 2000)
@@ -133,7 +134,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
     Effect.gen(function*() {
       const open = yield* database
       const root = yield* migrated(open)
-      const holder = verbs(yield* Effect.flatMap(open, locksOn))
+      const holder = operations(yield* Effect.flatMap(open, locksOn))
       const scope = yield* Scope.fork(yield* Effect.scope)
       const locks = yield* Scope.provide(Effect.flatMap(open, (client) => locksOn(client, listen)), scope)
       const keys = Array.from({ length: size.waiters }, (_, index) => `k${index}`)
@@ -142,7 +143,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
         withLock(key, { outageBudget: "5 minutes" }).pipe(
           Effect.scoped,
           Effect.provideService(LockBackend, locks),
-          Effect.forkDetach({ startImmediately: true })
+          Effect.forkDetach(immediately)
         ))
       const oneListens = until(
         "one connection listens",
@@ -158,7 +159,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
       }
       yield* oneListens
       for (const [index, { handle }] of held.entries()) {
-        yield* holder.release("holder", { key: keys[index]!, handle: some(handle) })
+        yield* holder.release("holder", handle, { key: keys[index]! })
       }
       yield* inTime("all are served", Effect.forEach(waiting, Fiber.join))
       yield* Scope.close(scope, yield* Effect.exit(Effect.void))
@@ -177,7 +178,7 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
           withLock("k").pipe(
             Effect.scoped,
             Effect.provideService(LockBackend, backend),
-            Effect.forkDetach({ startImmediately: true })
+            Effect.forkDetach(immediately)
           ))
         const inQueue = Effect.map(
           root<{ queue: string }>`SELECT queue FROM effect_lock`,
@@ -212,11 +213,11 @@ describe.skipIf(!hasPostgres)("waiters on PostgreSQL", { concurrent: true }, () 
         const { handle } = yield* holder.acquire("a")
         yield* waiter.queue("b")
         yield* root`INSERT INTO own.messages DEFAULT VALUES`
-        assert.strictEqual(yield* holder.release("a", { handle: some(handle) }), "Released")
+        assert.strictEqual(yield* holder.release("a", handle), "Released")
         yield* waiter.acquire("b", { willWait: true })
         yield* late.queue("c")
         assert.isFalse(yield* Effect.isSuccess(late.awaitTurn("c")))
-        assert.strictEqual(yield* holder.break("b", true), "Broken")
+        assert.strictEqual(yield* holder.breakLock("b", true), "Broken")
         yield* late.acquire("c", { willWait: true })
       }).pipe(Effect.provide(listener(logged)))
       assert.lengthOf(new Set(logged), 2)
@@ -260,7 +261,7 @@ describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
           yield* two.queue("b")
           yield* until("it gives up listening", () => logged.length > 0)
           assert.isTrue(Exit.isFailure(yield* Effect.exit(two.awaitTurn("b"))))
-          yield* one.release("a", { handle: some(handle) })
+          yield* one.release("a", handle)
           yield* two.acquire("b", { willWait: true })
         }).pipe(Effect.provide(listener(logged)))
         assert.lengthOf(logged, 1)

@@ -8,7 +8,7 @@ import { Duration, Effect, Fiber, Latch, Option } from "effect"
 import type { LockBackend } from "effect-lock"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { Part } from "../../../../src/internal/contract/parts.ts"
-import { failureOf, granted } from "../../../support/backends/redisLocks.ts"
+import { failureOf, granted } from "../../../support/backends/operations.ts"
 import { inTime, until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 import {

@@ -2,7 +2,7 @@
  * The lock table on every database: creating it concurrently, migrating, finding, pruning and damaging it.
  */
 import { assert, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Logger, Option, Scope } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger, Scope } from "effect"
 import { type Lease, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Migrator from "effect/sql/Migrator"
@@ -10,7 +10,8 @@ import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import * as Schema from "../../../../src/backends/sql/table/schema.ts"
-import { failureOf, refused, tokenOf, verbs } from "../../../support/backends/redisLocks.ts"
+import { failureOf, refused, tokenOf } from "../../../support/backends/operations.ts"
+import { operations } from "../../../support/backends/redisLocks.ts"
 import { locksOn, on, onEveryConnection, type Open } from "../../../support/backends/sqlClients.ts"
 import {
   mysqlDatabase,
@@ -19,6 +20,7 @@ import {
   postgresDatabase,
   sqliteDatabase
 } from "../../../support/backends/sqlDatabases.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { later, releases } from "../../../support/released/tables.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
@@ -30,7 +32,7 @@ import { describeDatabase } from "../describeDatabase.ts"
 type Database = Effect.Effect<Open, SqlError, Scope.Scope>
 
 const process = (open: Open, options?: Sql.Options) =>
-  Effect.map(Effect.flatMap(open, (client) => locksOn(client, options)), verbs)
+  Effect.map(Effect.flatMap(open, (client) => locksOn(client, options)), operations)
 
 /** As if everything had happened a day earlier. */
 const age = (root: SqlClient) =>
@@ -67,7 +69,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       const migrate = on(root)(Migrator.make({})({ loader }))
       assert.lengthOf(yield* migrate, 1)
       assert.lengthOf(yield* migrate, 0)
-      yield* verbs(yield* locksOn(root)).acquire("a")
+      yield* operations(yield* locksOn(root)).acquire("a")
     }))
 
   for (const [version, { locks: tables }] of releases) {
@@ -93,7 +95,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
           yield* processes.awaitProgress("while a migration waits for somebody's guarded transaction")
           return migrating
         })
-        const locks = verbs(yield* locksOn(root))
+        const locks = operations(yield* locksOn(root))
         const { fencingToken } = yield* locks.acquire("a")
         // On SQLite a writing transaction blocks all others.
         const migrating = dialect === "sqlite"
@@ -106,8 +108,8 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
         assert.include(all, later.name, "the column is missing after migrate")
         yield* on(root)(Sql.migrate())
         assert.deepStrictEqual(yield* columns, all, "migrate of an earlier version changes the table of a later one")
-        assert.strictEqual(yield* locks.release("a", { unanswered: true }), "Released")
-        yield* locks.release("b", { key: "never taken", unanswered: true })
+        assert.strictEqual(yield* locks.release("a", undefined, { unanswered: true }), "Released")
+        yield* locks.release("b", undefined, { key: "never taken", unanswered: true })
         yield* prune(root)
       }))
   }
@@ -130,12 +132,12 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       yield* on(root)(Sql.migrate())
       const locks = yield* process(open)
       const old = yield* locks.acquire("a", { key: "free" })
-      yield* locks.release("a", { key: "free", handle: Option.some(old.handle) })
-      yield* locks.release("b", { key: "has a tombstone", unanswered: true })
+      yield* locks.release("a", old.handle, { key: "free" })
+      yield* locks.release("b", undefined, { key: "has a tombstone", unanswered: true })
       yield* age(root)
       yield* locks.acquire("c", { key: "held" })
       const lease = yield* locks.acquire("d", { key: "guarded" })
-      yield* locks.release("d", { key: "guarded", handle: Option.some(lease.handle) })
+      yield* locks.release("d", lease.handle, { key: "guarded" })
       assert.strictEqual(yield* prune(root), 1)
       assert.strictEqual(yield* prune(root), 0)
       assert.isTrue(tokenOf(yield* locks.acquire("e", { key: "free" })) > tokenOf(old))
@@ -156,7 +158,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       yield* root`DELETE FROM effect_lock`
       assert.deepStrictEqual(yield* locks.renew("a", first.handle), { _tag: "Lost", reason: "Gone" })
       assert.isTrue(tokenOf(yield* locks.acquire("b")) > tokenOf(first))
-      assert.strictEqual(yield* locks.release("a", { handle: Option.some(first.handle) }), "NotHeld")
+      assert.strictEqual(yield* locks.release("a", first.handle), "NotHeld")
     }))
 }
 
@@ -216,7 +218,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       yield* root`CREATE SCHEMA other`
       yield* on(root)(Sql.migrate({ table: "other.effect_lock" }))
       const client = yield* open
-      const locks = verbs(yield* locksOn(client))
+      const locks = operations(yield* locksOn(client))
       yield* locks.acquire("first")
       yield* onEveryConnection(client, "SET search_path = other")
       const tries = yield* Effect.all(
@@ -257,7 +259,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       const { fencingToken, handle } = yield* locks.acquire("a")
       yield* user.withTransaction(Effect.gen(function*() {
         yield* on(user)(Sql.assertHeld({ key: "k", ownerId: "a", fencingToken }))
-        yield* locks.release("a", { handle: Option.some(handle) })
+        yield* locks.release("a", handle)
         yield* age(root)
         assert.strictEqual(yield* inTime("the table is pruned", prune(root)), 0)
       }))
@@ -287,7 +289,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
             yield* reader`SELECT * FROM effect_lock`
             for (let round = 0; round < 20_000; round++) {
               const { handle } = yield* inTime("a grant", locks.acquire("a"))
-              yield* inTime("a release", locks.release("a", { handle: Option.some(handle) }))
+              yield* inTime("a release", locks.release("a", handle))
             }
             return yield* pages
           })).pipe(Effect.provideService(BeginTransaction, "BEGIN ISOLATION LEVEL REPEATABLE READ"))
@@ -310,7 +312,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
         withLock("k").pipe(
           Effect.scoped,
           Effect.provideService(LockBackend, backend),
-          Effect.forkChild({ startImmediately: true })
+          Effect.forkChild(immediately)
         ))
       const queue = Effect.map(root<{ queue: string }>`SELECT queue FROM effect_lock`, ([row]) => row?.queue ?? "")
       yield* until("all are queued", Effect.map(queue, (queue) => queue.split("||").length === 3))
@@ -325,7 +327,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       yield* on(client)(Sql.migrate())
       yield* client`CREATE TABLE notes (note TEXT)`
       const locks = yield* locksOn(client)
-      const other = verbs(yield* locksOn(yield* open))
+      const other = operations(yield* locksOn(yield* open))
       yield* Effect.scoped(Effect.gen(function*() {
         const scope = yield* Effect.scope
         const taken = Effect.provideService(withLock("k", { wait: 0 }), Scope.Scope, scope)
@@ -354,7 +356,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       const locks = yield* locksOn(client)
       const logged: Array<string> = []
       const logger = Logger.make(({ message }) => void logged.push(String(message)))
-      const others = verbs(yield* locksOn(yield* open))
+      const others = operations(yield* locksOn(yield* open))
       const row = (client: SqlClient) => client`UPDATE accounts SET id = 1`
       yield* Effect.gen(function*() {
         yield* Effect.scoped(withLock("outside", { wait: "2 minutes" }))
