@@ -26,7 +26,7 @@ export const crew = Effect.fn(function*(kind: string, location: string, ttl: num
   const counter = yield* counterOf(kind, location)
   const children = yield* Effect.forEach(
     Array.from({ length: processes }),
-    () => start(path.join(import.meta.dirname, "worker.ts"), [kind, location, directory, String(ttl)]),
+    () => start(import.meta.resolve("./worker.ts"), [kind, location, directory, String(ttl)]),
     { concurrency: "unbounded" }
   )
   yield* Effect.forEach(children, (child) => child.expect("ready"))

@@ -116,7 +116,7 @@ describe("a scrape by Prometheus", () => {
     Effect.scoped(Effect.gen(function*() {
       const fs = yield* FileSystem.FileSystem
       const directory = yield* fs.makeTempDirectoryScoped()
-      const frozen = yield* start(`${import.meta.dirname}/frozenWorker.ts`, [directory])
+      const frozen = yield* start(import.meta.resolve("./frozenWorker.ts"), [directory])
       const [address = ""] = yield* frozen.expect("serves")
       yield* frozen.expect("holds")
       const read = Effect.map(scrape(address), (value) => ({

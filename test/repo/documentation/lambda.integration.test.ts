@@ -10,6 +10,7 @@ import { build } from "esbuild"
 import { Redis } from "ioredis"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
+import { pathToFileURL } from "node:url"
 import { start } from "../../support/children.ts"
 import { blocksOf } from "../../support/pages/CodeBlock.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
@@ -60,7 +61,7 @@ describe.skipIf(!isInstalled("redis-server"))("the Lambda handler of the page ab
         )
         yield* fs.writeFileString(path.join(folder, "lambda.cjs"), lambda)
         const { url } = yield* redisServer()
-        const child = yield* start(path.join(folder, "lambda.cjs"), [url])
+        const child = yield* start(pathToFileURL(path.join(folder, "lambda.cjs")).href, [url])
         const call = Effect.gen(function*() {
           yield* child.say(JSON.stringify({ month: "2026-11" }))
           yield* child.signal("SIGCONT")
