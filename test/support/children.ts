@@ -26,13 +26,13 @@ export interface Child {
 /** Only there can a process prove that another is dead. */
 export const deathIsProvable = process.platform === "linux"
 
-/** Starts a script, given by its absolute path or its `file:` URL. `flags` are Node's own. */
+/** Starts a script, whose URL comes from `import.meta.resolve`. `flags` are Node's own. */
 export const start = Effect.fn(function*(
   script: string,
   args: ReadonlyArray<string>,
   flags: ReadonlyArray<string> = []
 ) {
-  const file = script.startsWith("file:") ? fileURLToPath(script) : script
+  const file = fileURLToPath(script)
   const received = yield* Queue.unbounded<string, Cause.Done>()
   const handle = yield* startWorker([process.execPath, "--conditions=effect-lock-source", ...flags, file, ...args], {
     detached: true,

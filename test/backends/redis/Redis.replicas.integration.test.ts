@@ -179,6 +179,8 @@ describe.skipIf(!isInstalled("redis-server"))("renewals and replicas", () => {
       const { held, untilBoth } = yield* holdBoth(backend, longLease)
       yield* leadTo(pair.replica().port)
       yield* untilBoth("early READONLY")
+      yield* leadTo(pair.master().port)
+      yield* untilBoth("early Renewed")
       assert.deepStrictEqual(yield* held, [true, true])
     }))
 
