@@ -1,0 +1,338 @@
+/** What a machine does at a tick, for each thing that other machines may have left on the job's lock and record. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, Fiber, Option } from "effect"
+import { Job } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { recordId, recordKeyOf, runPrefix, type TickRecord } from "../../src/internal/job/format.ts"
+import { logged } from "../support/logged.ts"
+import { backend, type Service, start } from "../support/stubBackend.ts"
+
+const [second, minute] = [1000, 60_000]
+/** The job runs every ten minutes. So its cooldown is five minutes, and it can start a tick 150 seconds late. */
+const [previous, due, next] = [10 * minute, 20 * minute, 30 * minute]
+
+/** What another machine has left. A `cooldown` or a `ttl` is counted from the tick. */
+interface Left {
+  readonly lock?: { readonly owner: string; readonly cooldown: number } | {
+    readonly owner: string
+    readonly ttl: number
+  }
+  readonly record?: Pick<TickRecord, "state" | "tick"> & Partial<TickRecord>
+}
+
+interface Case extends Left {
+  readonly options?: Partial<Job.JobOptions>
+  readonly replace?: (real: Service) => Partial<Service>
+  /** By default the machine already waits for the tick. Otherwise it starts this long after the tick. */
+  readonly startsAfter?: number
+  /** Each run's kind, and its start in whole seconds after the tick. */
+  readonly runs: ReadonlyArray<string>
+  readonly logs?: ReadonlyArray<RegExp>
+}
+
+const leave = (real: Service, { lock, record }: Left) =>
+  Effect.gen(function*() {
+    const untilDue = due - (yield* Clock.currentTimeMillis)
+    const budget = Duration.seconds(1)
+    const put = (key: string, ownerId: string, ttl: number, cooldown?: number) =>
+      Effect.gen(function*() {
+        const request = { key, ownerId, budget }
+        const reply = yield* real.tryAcquire({ ...request, ttl: Duration.millis(ttl), metadata: {}, willWait: false })
+        if (reply._tag !== "Acquired") return assert.fail(`${key} is held`)
+        if (cooldown === undefined) return
+        const closedFor = Duration.millis(cooldown)
+        yield* real.release({ ...request, handle: Option.some(reply.handle), unanswered: false, closedFor })
+      })
+    const key = recordKeyOf("k")
+    for (const { ownerId } of yield* real.inspect({ key, budget })) {
+      yield* real.break!({ key, ownerId, now: true, budget })
+    }
+    if (record) {
+      yield* put(key, recordId({ upTo: record.tick, at: record.tick, starts: 1, ...record }, "x"), minute, 1e9)
+    }
+    if (lock && "ttl" in lock) yield* put("k", lock.owner, untilDue + lock.ttl)
+    else if (lock) yield* put("k", lock.owner, minute, untilDue + lock.cooldown)
+  })
+
+const check = (title: string, { logs = [], options, replace, runs, startsAfter, ...left }: Case) =>
+  it.effect(title, () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend(replace)
+      const begun: Array<string> = []
+      const work = Effect.gen(function*() {
+        const { kind } = yield* Job.tick
+        begun.push(`${kind} ${Math.floor(((yield* Clock.currentTimeMillis) - due) / second)}`)
+      })
+      const job = provide(Job.schedule(work, "k", Job.every("10 minutes"), { atMostFor: "1 hour", ...options }))
+      const { lines } = yield* logged(Effect.gen(function*() {
+        yield* TestClock.setTime(due - 100)
+        const early = startsAfter === undefined ? yield* Effect.forkChild(job, start) : undefined
+        yield* TestClock.setTime(due + (startsAfter ?? -1))
+        yield* Effect.orDie(leave(real, left))
+        const fiber = early ?? (yield* Effect.forkChild(job, start))
+        yield* TestClock.setTime(next - 1)
+        yield* Fiber.interrupt(fiber)
+      }))
+      assert.deepStrictEqual(begun, runs, lines.join("\n"))
+      assert.lengthOf(lines, logs.length, lines.join("\n"))
+      logs.forEach((pattern, index) => assert.match(lines[index]!, pattern))
+    }))
+
+const runOf = (tick: number, kind?: "soft" | "firm") => `${runPrefix(tick, kind)}other`
+const previousDone = { state: "done", tick: previous } as const
+const withoutBreak = () => ({ break: undefined })
+
+describe("a free lock", () => {
+  check("the tick runs, and nothing is logged", { record: previousDone, runs: ["scheduled 0"] })
+
+  for (const state of ["done", "failed", "gaveup", "over"] as const) {
+    check(`the tick is skipped in silence if its record says ${state}`, { record: { state, tick: due }, runs: [] })
+  }
+
+  check("a run that has begun and must not be repeated is reported if it never ends", {
+    record: { state: "once", tick: due },
+    runs: [],
+    logs: [/its run has begun, but no machine is running it/]
+  })
+
+  check("the tick is skipped in silence if the previous run has lasted past it", {
+    record: { ...previousDone, upTo: due + second },
+    runs: []
+  })
+
+  check("the tick is reported if a machine whose clock is ahead has begun the next", {
+    record: { state: "done", tick: next },
+    runs: [],
+    logs: [/may have missed its tick .* clock is at least 10m ahead/]
+  })
+
+  check("the tick is reported if a job with another schedule has begun a later one", {
+    record: { state: "done", tick: due + minute },
+    runs: [],
+    logs: [/a later tick has begun, and no run of this one is known/]
+  })
+
+  check("a tick that has crashed twice is started again", {
+    record: { state: "open", tick: due, starts: 2 },
+    runs: ["restart 0"],
+    logs: [/runs its tick of .* again, /]
+  })
+
+  check("a tick that has crashed three times is given up", {
+    record: { state: "open", tick: due, starts: 3 },
+    runs: [],
+    logs: [/gives up its tick of .*: 3 runs ended in a crash/]
+  })
+})
+
+describe("a machine that starts after the tick", () => {
+  const crashed = { state: "open", tick: due } as const
+
+  check("restarts a run that has crashed within a quarter of the cooldown", {
+    record: crashed,
+    startsAfter: 75 * second,
+    runs: ["restart 75"],
+    logs: [/again, 1m 15s late/]
+  })
+
+  check("reports a run that has crashed before that, once no standby has taken it over", {
+    record: crashed,
+    startsAfter: 76 * second,
+    runs: [],
+    logs: [/misses its tick .* can't tell whether the last run finished/]
+  })
+
+  check("restarts that run too within catchUp", {
+    record: crashed,
+    options: { catchUp: "4 minutes" },
+    startsAfter: 4 * minute,
+    runs: ["restart 240"],
+    logs: [/again, 4m late/]
+  })
+
+  check("does not restart it after catchUp", {
+    record: crashed,
+    options: { catchUp: "4 minutes" },
+    startsAfter: 4 * minute + second,
+    runs: [],
+    logs: [/can't tell whether the last run finished/]
+  })
+
+  check("catches up a tick that nobody has begun", {
+    record: previousDone,
+    options: { catchUp: "4 minutes" },
+    startsAfter: 30 * second,
+    runs: ["catchUp 30"],
+    logs: [/runs its tick of [^ ]*, 30s late/]
+  })
+
+  check("does not catch up so near the next tick that a run would leave no cooldown", {
+    record: previousDone,
+    options: { catchUp: "1 hour" },
+    startsAfter: 595 * second,
+    runs: [],
+    logs: [/it could not be caught up in time/]
+  })
+})
+
+describe("a lock that a run holds", () => {
+  const running = {
+    lock: { owner: runOf(due, "soft"), ttl: 9 * second },
+    record: { state: "open", tick: due }
+  } as const
+
+  check("a standby takes the tick over within 2 seconds of the lease's end", {
+    ...running,
+    runs: ["restart 10"],
+    logs: [/is taken over/]
+  })
+
+  check("a standby polls every 5 seconds on a backend without wake-ups", {
+    ...running,
+    lock: { ...running.lock, ttl: 11 * second },
+    replace: () => ({ awaitTurn: undefined }),
+    runs: ["restart 15"],
+    logs: [/is taken over/]
+  })
+
+  check("the tick waits for the previous tick's run, and is logged as late after a minute", {
+    lock: { owner: runOf(previous, "soft"), ttl: 61 * second },
+    runs: ["scheduled 62"],
+    logs: [/runs its tick of [^ ]*, 1m 2s late/]
+  })
+
+  check("with ifCrashed: skip, the previous tick's run makes the machine miss the tick", {
+    lock: { owner: runOf(previous, "soft"), ttl: 9 * second },
+    options: { ifCrashed: "skip" },
+    runs: [],
+    logs: [/the previous run was still going/]
+  })
+
+  check("with ifCrashed: skip, the tick is left to a machine that runs it without a record", {
+    lock: { owner: runOf(due), ttl: 9 * second },
+    options: { ifCrashed: "skip" },
+    runs: []
+  })
+
+  check("the tick is reported if the run is that of the next tick", {
+    lock: { owner: runOf(next), ttl: 20 * minute },
+    options: { ifCrashed: "skip" },
+    runs: [],
+    logs: [/clock is at least 10m ahead/]
+  })
+
+  check("the tick is reported if the run is that of a later tick of another schedule", {
+    lock: { owner: runOf(due + minute), ttl: 20 * minute },
+    runs: [],
+    logs: [/a later tick has begun/]
+  })
+})
+
+describe("a lock in a cooldown", () => {
+  const after = (kind: "soft" | "firm" | undefined, seconds: number) => ({
+    lock: { owner: runOf(previous, kind), cooldown: seconds * second }
+  })
+  const closed = /misses its tick .* the lock is closed after an earlier run/
+
+  for (const kind of ["soft", undefined] as const) {
+    check(`the tick's own cooldown shows that it has run, ${kind ? "with" : "without"} a record`, {
+      lock: { owner: runOf(due, kind), cooldown: 5 * second },
+      options: { catchUp: "1 hour" },
+      record: previousDone,
+      runs: []
+    })
+  }
+
+  check("the tick waits up to 40 seconds for the previous tick's default cooldown", {
+    ...after("soft", 40),
+    record: previousDone,
+    runs: ["scheduled 40"]
+  })
+
+  check("the tick breaks a longer one", { ...after("soft", 41), record: previousDone, runs: ["scheduled 0"] })
+
+  check("without a record of the previous tick's end, it waits for half the time in which it may start", {
+    ...after("soft", 75),
+    runs: ["scheduled 75"],
+    logs: [/1m 15s late/]
+  })
+
+  check("and misses the tick if that is not enough", { ...after("soft", 76), runs: [], logs: [closed] })
+
+  check("the tick never breaks the cooldown of a machine that keeps no record", {
+    ...after(undefined, 200),
+    record: previousDone,
+    runs: [],
+    logs: [closed]
+  })
+
+  check("a machine that keeps no record waits for a short cooldown too", {
+    ...after(undefined, 5),
+    replace: withoutBreak,
+    runs: ["scheduled 5"]
+  })
+
+  check("the tick does not even wait for a short cooldown that atLeastFor has set", {
+    ...after("firm", 5),
+    record: previousDone,
+    runs: [],
+    logs: [closed]
+  })
+})
+
+describe("a lock that another caller holds", () => {
+  const manual = (seconds: number) => ({ lock: { owner: "manual", ttl: seconds * second }, record: previousDone })
+  const held = /misses its tick .* the lock is held by another caller/
+
+  check("the tick is missed, however soon the lock is free", { ...manual(1), runs: [], logs: [held] })
+
+  check("with catchUp, the tick waits", { ...manual(9), options: { catchUp: "1 minute" }, runs: ["scheduled 10"] })
+
+  check("with catchUp and ifCrashed: skip, the tick is missed", {
+    ...manual(900),
+    options: { catchUp: "1 minute", ifCrashed: "skip" },
+    runs: [],
+    logs: [held]
+  })
+
+  check("a tick that has crashed waits without catchUp", {
+    ...manual(9),
+    record: { state: "open", tick: due },
+    runs: ["restart 10"],
+    logs: [/again, 10s late/]
+  })
+
+  check("a tick stops waiting when the next is near", {
+    ...manual(900),
+    options: { catchUp: "1 hour" },
+    startsAfter: minute,
+    runs: [],
+    logs: [held]
+  })
+
+  check("on a backend without cooldowns, the holder is taken for the tick's run", {
+    lock: manual(9).lock,
+    options: { ifCrashed: "skip" },
+    replace: (real) => ({ capabilities: { ...real.capabilities, closes: false } }),
+    runs: []
+  })
+})
+
+describe("a lock that is refused without a holder", () => {
+  const refusedUntil = (end: number) => (real: Service): Partial<Service> => ({
+    tryAcquire: (request) =>
+      Effect.flatMap(Clock.currentTimeMillis, (now) =>
+        request.key === "k" && now < end
+          ? Effect.succeed({ _tag: "Held", holders: [], retryAfter: Option.none() })
+          : real.tryAcquire(request))
+  })
+
+  check("the machine asks again after one to two seconds", { replace: refusedUntil(due + 1), runs: ["scheduled 1"] })
+
+  check("with ifCrashed: skip, the tick is reported", {
+    replace: refusedUntil(due + 1),
+    options: { ifCrashed: "skip" },
+    runs: [],
+    logs: [/the lock was refused, but has no holder/]
+  })
+})
