@@ -1,0 +1,195 @@
+/** What the core does with a backend's replies, and with what a backend declares about itself. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Fiber, Option, Schedule } from "effect"
+import { Lock, LockBackend, type LockOptions, withLock, withLockIfAvailable } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { inspect } from "node:util"
+import { logged } from "../support/logged.ts"
+import { backend, hold, type Sent, start, unreachable } from "../support/stubBackend.ts"
+import { many } from "./pool.ts"
+
+const held = { _tag: "Held", holders: [], retryAfter: Option.none() } as const
+const acquired = { _tag: "Acquired", handle: "h", grantedTtl: Duration.seconds(30), fencingToken: Option.none() }
+const holder = {
+  ownerId: "o",
+  since: Option.none(),
+  remaining: Option.none(),
+  fencingToken: Option.none(),
+  metadata: {}
+}
+
+const attemptTimes = (sent: ReadonlyArray<Sent>) => sent.filter(({ verb }) => verb === "acquire").map(({ at }) => at)
+
+describe("an invalid reply", () => {
+  it.effect("to an attempt fails the call with Protocol, and the lock is released in case it was taken", () =>
+    Effect.gen(function*() {
+      const replies = [
+        ...[undefined, null, "Acquired", {}, { ...acquired, _tag: "Renewed" }, { ...held, _tag: "Lost" }],
+        ...["handle", "grantedTtl", "fencingToken"].map((field) => ({ ...acquired, [field]: 1 })),
+        ...["retryAfter", "pollWithin"].map((field) => ({ ...held, [field]: 1 })),
+        ...["rests", "draining", "part"].map((field) => ({ ...held, holders: [holder, { ...holder, [field]: 1 }] }))
+      ]
+      for (const reply of replies) {
+        const { count, provide } = yield* backend(() => ({ tryAcquire: () => Effect.succeed(reply as never) }))
+        const error = yield* Effect.flip(provide(withLock("k", { wait: 0 })))
+        assert.strictEqual(error._tag === "LockBackendError" && error.reason._tag, "Protocol", inspect(reply))
+        assert.include(error.message, "the backend returned an invalid reply")
+        if (inspect(reply).includes("Acquired")) assert.strictEqual(count("release"), 1)
+      }
+    }))
+
+  it.effect("to a renewal neither ends the lease nor counts as a renewal", () =>
+    Effect.gen(function*() {
+      for (const reply of [null, acquired, { _tag: "Lost", reason: "Other" }, { _tag: "Held", reason: "Taken" }]) {
+        const { provide } = yield* backend(() => ({ renew: () => Effect.succeed(reply as never) }))
+        const lease = yield* provide(withLock("k"))
+        const error = yield* Effect.flip(lease.renew)
+        assert.deepStrictEqual([error._tag, yield* lease.state], ["LockBackendError", "Held"], inspect(reply))
+      }
+    }))
+
+  it.effect("is not reported for a refusal whose holder has the optional fields", () =>
+    Effect.gen(function*() {
+      const holders = [{ ...holder, rests: true, draining: false, part: { permits: 1, limit: 2 } }]
+      const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.succeed({ ...held, holders }) }))
+      const error = yield* Effect.flip(provide(withLock("k", { wait: 0 })))
+      assert.deepStrictEqual(error._tag === "LockContended" && error.holders, holders)
+    }))
+})
+
+describe("a refusal with pollWithin", () => {
+  const attemptsWith = (options: LockOptions) =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend(() => ({
+        defaults: { schedule: Schedule.spaced("1 second") },
+        awaitTurn: undefined,
+        tryAcquire: () => Effect.succeed({ ...held, pollWithin: Duration.millis(400) })
+      }))
+      yield* Effect.forkChild(provide(withLock("k", options)), start)
+      yield* TestClock.adjust("1 second")
+      return attemptTimes(sent)
+    })
+
+  it.effect("shortens the pause of the layer's schedule", () =>
+    Effect.map(attemptsWith({}), (times) => assert.deepStrictEqual(times, [0, 400, 800])))
+
+  it.effect("leaves the caller's own schedule alone", () =>
+    Effect.map(attemptsWith({ schedule: Schedule.spaced(900) }), (times) => assert.deepStrictEqual(times, [0, 900])))
+})
+
+describe("a reply that says that a copy of the attempt may still arrive", () => {
+  for (const isFree of [true, false]) {
+    it.effect(`makes the release ask for a tombstone, after a ${isFree ? "grant" : "refusal"}`, () =>
+      Effect.gen(function*() {
+        const releases: Array<unknown> = []
+        const { provide, real } = yield* backend((real) => ({
+          tryAcquire: (request) => Effect.map(real.tryAcquire(request), (reply) => ({ ...reply, unanswered: true })),
+          release: ({ handle, unanswered }) => Effect.sync(() => void releases.push({ handle, unanswered }))
+        }))
+        if (!isFree) yield* hold(real, "k", "other")
+        yield* Effect.scoped(provide(withLockIfAvailable("k")))
+        assert.deepStrictEqual(releases, [{ handle: Option.none(), unanswered: true }])
+      }))
+  }
+})
+
+describe("a degraded grant", () => {
+  it.effect("is logged when its reason is new", () =>
+    Effect.gen(function*() {
+      const reasons = ["a is down", "a is down", "b is down", undefined, "b is down"]
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.map(real.tryAcquire(request), (r) => ({ ...r, degraded: reasons.shift() }))
+      }))
+      const { lines } = yield* logged(Effect.replicateEffect(provide(Lock.guard(Effect.void, "k")), 5))
+      assert.deepStrictEqual(lines, ["a", "b", "b"].map((m) => `lock "k" was granted, but degraded: ${m} is down`))
+    }))
+})
+
+describe("a backend that accepts a fencing token until the release", () => {
+  for (const [readsToken, releases] of [[true, 2], [false, 1]] as const) {
+    it.effect(`sees ${releases} releases for two callers if the first ${readsToken ? "reads" : "ignores"} its token`, () =>
+      Effect.gen(function*() {
+        const { count, provide } = yield* backend((real) => ({
+          defaults: { handOver: "1 second" },
+          capabilities: { ...real.capabilities, guardsByToken: true }
+        }))
+        const caller = Effect.scoped(Effect.flatMap(withLock("k"), (lease) => {
+          if (readsToken) assert.isTrue(Option.isSome({ ...lease }.fencingToken))
+          return Effect.sleep(10)
+        }))
+        const both = yield* Effect.forkChild(provide(many(2, () => caller)), start)
+        yield* TestClock.adjust("1 second")
+        yield* Fiber.join(both)
+        assert.strictEqual(count("release"), releases)
+      }))
+  }
+})
+
+describe("an operation that enforces its own timeout", () => {
+  for (
+    const [what, end] of [["Unreachable", Effect.fail(unreachable("renew"))], ["Protocol", Effect.die("x")]] as const
+  ) {
+    it.effect(`is not cut short by the core, and can fail with ${what}`, () =>
+      Effect.gen(function*() {
+        const { real } = yield* backend()
+        const service = yield* LockBackend.make({ ...real, renew: LockBackend.bounded(() => Effect.delay(end, 6000)) })
+        const lease = yield* Effect.provideService(withLock("k"), LockBackend, service)
+        const renewal = yield* Effect.forkChild(Effect.flip(lease.renew), start)
+        yield* TestClock.adjust("6 seconds")
+        const error = yield* Fiber.join(renewal)
+        assert.strictEqual(error._tag === "LockBackendError" && error.reason._tag, what)
+      }))
+  }
+})
+
+describe("the limit of connections", () => {
+  it.effect("applies to each shard, so a silent shard does not hold back the others", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend((real) => ({
+        connections: 1,
+        shardOf: (key) => key === "unknown" ? undefined : key[0],
+        tryAcquire: (request) => request.key.startsWith("a") ? Effect.never : real.tryAcquire(request)
+      }))
+      for (const key of ["a1", "a2"]) {
+        yield* Effect.forkDetach(provide(Lock.guard(Effect.void, key, { wait: 0 })), start)
+      }
+      for (const key of ["b1", "unknown"]) yield* provide(withLock(key))
+      assert.deepStrictEqual(attemptTimes(sent), [0, 0, 0])
+    }))
+
+  for (const [separately, times] of [[false, [0, 10, 10, 10]], [true, [0, 10, 20, 30]]] as const) {
+    it.effect(`counts the queued readers of a key ${separately ? "one by one" : "as one"}, as they are sent`, () =>
+      Effect.gen(function*() {
+        const { provide, sent } = yield* backend((real) => ({
+          connections: 1,
+          sendsPartsSeparately: separately,
+          tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 10)
+        }))
+        const readers = yield* Effect.forkChild(provide(many(4, () => Lock.withReadLock("k"))), start)
+        yield* TestClock.adjust("1 second")
+        yield* Fiber.join(readers)
+        assert.deepStrictEqual(attemptTimes(sent), [...times])
+      }))
+  }
+})
+
+describe("a backend that serves several waiters with one request", () => {
+  for (const [servesFollowers, together] of [[true, 4], [false, 1]] as const) {
+    it.effect(`servesFollowers: ${servesFollowers} sends ${together} of four readers' attempts at a wake-up`, () =>
+      Effect.gen(function*() {
+        const { provide, real, sent } = yield* backend((real) => ({
+          connections: 1,
+          defaults: { schedule: Schedule.spaced("1 minute") },
+          capabilities: { ...real.capabilities, servesFollowers },
+          tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 10)
+        }))
+        const writer = yield* hold(real, "k", "writer")
+        const readers = yield* Effect.forkChild(provide(many(4, () => Lock.withReadLock("k"))), start)
+        yield* TestClock.adjust(500)
+        yield* writer.release
+        yield* TestClock.adjust(500)
+        yield* Fiber.join(readers)
+        assert.lengthOf(attemptTimes(sent).filter((at) => at === 500), together)
+      }))
+  }
+})

@@ -1,0 +1,133 @@
+/** The pauses between the requests of a caller in an outage, and the log lines about that outage. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, Fiber, Option, Random } from "effect"
+import { Lock, LockBackendError, type LockOptions, Throttled, Unreachable } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { logged } from "../support/logged.ts"
+import { backend, start, type Verb } from "../support/stubBackend.ts"
+
+const errorOf = (reason: LockBackendError["reason"]) =>
+  new LockBackendError({ backend: "test", operation: "acquire", key: "k", reason })
+const down = errorOf(new Unreachable({ detail: "refused", outcome: "none" }))
+const busy = (retryAfter?: number) =>
+  errorOf(
+    new Throttled({
+      detail: "busy",
+      outcome: "none",
+      retryAfter: Option.map(Option.fromUndefinedOr(retryAfter), Duration.millis)
+    })
+  )
+
+/** Makes every pause as long as its jitter allows. */
+const longestPauses = Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 1, nextIntUnsafe: () => 0 })
+
+/** A backend on which one verb fails with `error` at the times for which `isDown` is true. */
+const failing = (
+  verb: Exclude<Verb, "renew">,
+  error: LockBackendError,
+  isDown: (now: number) => boolean = () => true
+) =>
+  Effect.gen(function*() {
+    const unlessDown = <A>(send: Effect.Effect<A, LockBackendError>) =>
+      Effect.flatMap(Clock.currentTimeMillis, (now) => isDown(now) ? Effect.fail(error) : send)
+    const { provide, sent } = yield* backend((real) =>
+      verb === "acquire"
+        ? { tryAcquire: (request) => unlessDown(real.tryAcquire(request)) }
+        : { release: (request) => unlessDown(real.release(request)) }
+    )
+    return {
+      times: () => sent.filter((each) => each.verb === verb).map(({ at }) => at),
+      /** Calls `Lock.guard` and lets `millis` pass. Returns the time at which the call has ended. */
+      call: (millis: number, options?: LockOptions) =>
+        Effect.gen(function*() {
+          const guard = Effect.ignore(Lock.guard(Effect.void, "k", options).pipe(provide, longestPauses))
+          const fiber = yield* Effect.forkChild(Effect.andThen(guard, Clock.currentTimeMillis), start)
+          yield* TestClock.adjust(millis)
+          return yield* Fiber.join(fiber)
+        })
+    }
+  })
+
+describe("the pauses in an outage", () => {
+  it.effect("between attempts double from 50 ms to 2 seconds, and the last ends with the outage budget", () =>
+    Effect.gen(function*() {
+      const { call, times } = yield* failing("acquire", down)
+      assert.strictEqual(yield* call(9000, { outageBudget: "8 seconds" }), 8000)
+      assert.deepStrictEqual(times(), [0, 50, 150, 350, 750, 1550, 3150, 5150, 7150, 8000])
+    }))
+
+  it.effect("a caller that does not wait retries a busy server for one operation timeout", () =>
+    Effect.gen(function*() {
+      const { call, times } = yield* failing("acquire", busy())
+      assert.strictEqual(yield* call(2000, { wait: 0, operationTimeout: 750 }), 350)
+      assert.deepStrictEqual(times(), [0, 50, 150, 350])
+    }))
+
+  it.effect("a release is retried for two operation timeouts, and then in the background about once a second", () =>
+    Effect.gen(function*() {
+      const { call, times } = yield* failing("release", down)
+      assert.strictEqual(yield* call(6000, { operationTimeout: 200 }), 350)
+      assert.deepStrictEqual(times(), [0, 50, 150, 350, 650, 1000, 1450, 2100, 3150, 4400, 5650])
+    }))
+})
+
+describe("the log lines of an outage", () => {
+  it.effect("a single failure is not logged", () =>
+    Effect.gen(function*() {
+      const { call } = yield* failing("acquire", down, (now) => now === 0)
+      assert.deepStrictEqual((yield* logged(call(1000))).lines, [])
+    }))
+
+  for (
+    const [error, options, begins, ends] of [
+      [down, { wait: "5050 millis" }, /is unreachable \(.*refused.*\); retrying for 5s$/, "is reachable again"],
+      [down, { outageBudget: Infinity }, /; retrying until it answers$/, "is reachable again"],
+      [
+        busy(),
+        { outageBudget: 9050 },
+        /refuses requests for now \(.*busy.*\); retrying for 9s$/,
+        "accepts requests again"
+      ]
+    ] as const
+  ) {
+    it.effect(`say for how long a caller with ${Object.keys(options)} retries after ${error.reason._tag}`, () =>
+      Effect.gen(function*() {
+        const { call } = yield* failing("acquire", error, (now) => now < 10_700)
+        yield* TestClock.adjust("10 seconds")
+        const { lines } = yield* logged(call(1000, options))
+        assert.lengthOf(lines, 2)
+        assert.match(lines[0]!, begins)
+        assert.match(lines[1]!, new RegExp(`${ends}, after it failed for 750ms$`))
+      }))
+  }
+
+  it.effect("give only a least length if no request was sent for a while", () =>
+    Effect.gen(function*() {
+      const { call } = yield* failing("acquire", down, (now) => now < 1000)
+      const { lines } = yield* logged(Effect.andThen(call(5000, { wait: 200 }), call(0)))
+      assert.match(lines[1]!, /after it failed for at least 150ms$/)
+    }))
+
+  it.effect("give the whole length if the server itself has asked for the long pause", () =>
+    Effect.gen(function*() {
+      const { call } = yield* failing("acquire", busy(10_000), (now) => now < 15_000)
+      assert.match((yield* logged(call(20_000))).lines[1]!, /after it failed for 20s$/)
+    }))
+
+  it.effect("a server that flaps is logged once a minute", () =>
+    Effect.gen(function*() {
+      const { call } = yield* failing("acquire", down, (now) => now % 20_000 < 100)
+      const counts = yield* Effect.replicateEffect(Effect.map(logged(call(20_000)), ({ lines }) => lines.length), 5)
+      assert.deepStrictEqual(counts, [2, 0, 0, 2, 0])
+    }))
+
+  it.effect("a failed release says whether it is still retried", () =>
+    Effect.gen(function*() {
+      const { call } = yield* failing("release", down)
+      const { lines } = yield* logged(call(1000, { operationTimeout: 200 }))
+      assert.match(
+        lines.join(),
+        /^could not release lock "k"; it expires after its ttl, unless a retry in the .*refused/
+      )
+    }))
+})

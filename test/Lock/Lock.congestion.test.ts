@@ -1,0 +1,143 @@
+/** How many attempts of a burst the core sends at once, and in which order it sends what waits for a connection. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Effect, Fiber, Schedule } from "effect"
+import { Lock, type LockOptions, withLock } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { logged } from "../support/logged.ts"
+import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
+import { many, timed } from "./pool.ts"
+
+describe("the attempts of a burst", () => {
+  /**
+   * How many attempts are sent in each of the first round trips of a burst of callers. `latencyOf` gives the
+   * milliseconds of each round trip. The operation timeout is 4 seconds.
+   */
+  const roundsOf = (count: number, latencyOf: (round: number) => number, connections = 1000) =>
+    Effect.gen(function*() {
+      const rounds = new Map<number, number>()
+      const { provide } = yield* backend((real) => ({
+        connections,
+        tryAcquire: (request) =>
+          Effect.flatMap(Clock.currentTimeMillis, (now) => {
+            rounds.set(now, (rounds.get(now) ?? 0) + 1)
+            return Effect.delay(real.tryAcquire(request), latencyOf(rounds.size - 1))
+          })
+      }))
+      const options = { ttl: "1 hour", operationTimeout: "4 seconds" } as const
+      const burst = yield* Effect.forkChild(logged(provide(many(300, (i) => withLock(`k${i}`, options)))), start)
+      yield* TestClock.adjust("2 minutes")
+      yield* Fiber.join(burst)
+      return [...rounds.values()].slice(0, count)
+    })
+
+  const cases: ReadonlyArray<[string, (round: number) => number, Array<number>, number?]> = [
+    ["begin with 8, and double with each quick round trip", () => 10, [8, 8, 16, 32, 64]],
+    ["never exceed the connections", () => 10, [8, 8, 16, 20, 20], 20],
+    ["still grow while the latency is at most a twentieth of the timeout", (n) => n < 2 ? 10 : 200, [8, 8, 16, 32]],
+    ["become fewer when it is more", (n) => n < 3 ? 10 : 201, [8, 8, 16, 32, 15]],
+    ["still grow while a distant server's latency at most triples", (n) => n < 2 ? 100 : 300, [8, 8, 16, 32]],
+    ["become fewer when it more than triples", (n) => n < 3 ? 100 : 301, [8, 8, 16, 32, 15]],
+    ["grow again once a higher latency proves to be the new normal", (n) => n < 2 ? 10 : 500, [8, 8, 16, 15, 30]],
+    ["grow by half if a steady latency is above a quarter of the timeout", () => 1100, [8, 12, 18, 27]],
+    ["fall back to 8 when that latency rises by more than a fifth", (n) => n < 2 ? 1010 : 1250, [8, 12, 18, 8]],
+    ["stay at 8 if the latency is above a third of the timeout", () => 1400, [8, 8, 8, 8]]
+  ]
+  for (const [title, latencyOf, rounds, connections] of cases) {
+    it.effect(
+      title,
+      () => Effect.map(roundsOf(rounds.length, latencyOf, connections), (sent) => assert.deepStrictEqual(sent, rounds))
+    )
+  }
+})
+
+describe("requests that wait for the only connection", () => {
+  /** A backend with one connection, on which each request takes 100 ms. `order` lists them as they are sent. */
+  const narrow = Effect.gen(function*() {
+    const order: Array<string> = []
+    const slowly = <A, E>(what: string, send: Effect.Effect<A, E>) =>
+      Effect.andThen(Effect.sync(() => order.push(what)), Effect.delay(send, 100))
+    const made = yield* backend((real) => ({
+      connections: 1,
+      tryAcquire: (request) => slowly(`acquire ${request.key}`, real.tryAcquire(request)),
+      renew: (request) => slowly(`renew ${request.key}`, real.renew(request)),
+      release: (request) => slowly(`release ${request.key}`, real.release(request))
+    }))
+    const take = (key: string, options?: LockOptions) =>
+      Effect.forkChild(made.provide(withLock(key, { awaitRelease: false, ...options })), start)
+    return { ...made, order, take }
+  })
+
+  it.effect("renewals go first, the most urgent before the others, then releases, and then attempts", () =>
+    Effect.gen(function*() {
+      const { order, take } = yield* narrow
+      const taken = yield* Effect.forEach([90, 90, 60, 30, 90], (seconds, i) => take(`k${i}`, { ttl: seconds * 1000 }))
+      yield* TestClock.adjust("1 second")
+      const leases = yield* Fiber.joinAll(taken)
+      yield* Effect.forkChild(leases[0]!.renew, start)
+      yield* take("new")
+      yield* leases[4]!.release
+      for (const lease of leases.slice(1, 4)) yield* Effect.forkChild(lease.renew, start)
+      yield* TestClock.adjust("1 second")
+      assert.deepStrictEqual(order.slice(5), [
+        "renew k0",
+        "renew k3",
+        "renew k2",
+        "renew k1",
+        "release k4",
+        "acquire new"
+      ])
+    }))
+
+  it.effect("polls take turns with first attempts", () =>
+    Effect.gen(function*() {
+      const { order, real, take } = yield* narrow
+      for (const key of ["a", "b"]) yield* hold(real, key, "other")
+      for (const key of ["a", "b"]) yield* take(key, { schedule: Schedule.spaced(350), wait: 1000 })
+      for (const key of ["1", "2", "3", "4", "5", "6"]) yield* take(key)
+      yield* TestClock.adjust("2 seconds")
+      assert.strictEqual(order.slice(0, 10).join("").replaceAll("acquire ", ""), "ab123a4b56")
+    }))
+})
+
+describe("a caller that does not wait, behind the first attempt of another", () => {
+  it.effect("makes its own attempt if that caller leaves before it was sent", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({
+        connections: 1,
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 100)
+      }))
+      yield* Effect.forkChild(provide(withLock("other")), start)
+      const first = yield* Effect.forkChild(provide(withLock("k")), start)
+      const second = yield* Effect.forkChild(provide(Lock.guard(Effect.succeed("ran"), "k", { wait: 0 })), start)
+      yield* Fiber.interrupt(first)
+      yield* TestClock.adjust("1 second")
+      assert.strictEqual(yield* Fiber.join(second), "ran")
+    }))
+
+  it.effect("fails with the error of that attempt", () =>
+    Effect.gen(function*() {
+      const error = unreachable("acquire")
+      const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.delay(Effect.fail(error), 100) }))
+      yield* Effect.forkChild(provide(withLock("k", { wait: 500 })), start)
+      const second = yield* Effect.forkChild(timed(provide(withLock("k", { wait: 0 }))), start)
+      yield* TestClock.adjust("1 second")
+      assert.deepInclude(yield* Fiber.join(second), { error, took: 100 })
+    }))
+
+  for (const [connections, text] of [[undefined, "no answer within 200ms"], [1, "not sent within 200ms"]] as const) {
+    it.effect(`fails with "${text}" if that attempt takes two of its own timeouts`, () =>
+      Effect.gen(function*() {
+        const { provide } = yield* backend((real) => ({
+          connections,
+          tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 400)
+        }))
+        for (const key of ["other", "k"]) yield* Effect.forkChild(provide(withLock(key)), start)
+        const call = provide(withLock("k", { wait: 0, operationTimeout: 100 }))
+        const second = yield* Effect.forkChild(timed(call), start)
+        yield* TestClock.adjust("1 second")
+        const { error, took } = yield* Fiber.join(second)
+        assert.include(error?.message, text)
+        assert.strictEqual(took, 200)
+      }))
+  }
+})

@@ -1,0 +1,110 @@
+/** The order in which failed releases are sent again, and what these requests tell the backend. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Random } from "effect"
+import { Lock, type LockBackendError, type LockOptions, withLock } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { logged } from "../support/logged.ts"
+import { backend, type Service, start, unreachable } from "../support/stubBackend.ts"
+
+type Request = Parameters<Service["release"]>[0]
+
+const fails = () => Effect.fail(unreachable("release"))
+
+/**
+ * A backend on which releases end as `server.outage` does, while that is set. An attempt on a key that begins with
+ * "unanswered" fails too. `retries` has the releases that were sent in the background.
+ */
+const outage = (outage: (request: Request) => Effect.Effect<void, LockBackendError> | undefined = fails) =>
+  Effect.gen(function*() {
+    const server = { outage: outage as typeof outage | undefined }
+    const retries: Array<Request> = []
+    const { provide } = yield* backend((real) => ({
+      tryAcquire: (r) => r.key.startsWith("unanswered") ? Effect.fail(unreachable("acquire")) : real.tryAcquire(r),
+      release: (request) =>
+        Effect.suspend(() => {
+          if (request.inBackground === true) retries.push(request)
+          return server.outage?.(request) ?? real.release(request)
+        })
+    }))
+    /** Leaves a pending release for each key in turn, within 100 ms. Without jitter, probes come every 250 ms. */
+    const leave = (keys: ReadonlyArray<string>, options?: LockOptions) =>
+      Effect.gen(function*() {
+        const callers = yield* Effect.forEach(
+          keys,
+          (key, index) =>
+            Lock.guard(Effect.sleep(1 + 25 * index), key, { wait: 0, operationTimeout: 10, ...options }).pipe(
+              provide,
+              Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0, nextIntUnsafe: () => 0 }),
+              logged,
+              Effect.forkChild(start)
+            )
+        )
+        yield* TestClock.adjust(100)
+        yield* Fiber.joinAll(callers)
+      })
+    return { keys: () => retries.map(({ key }) => key), leave, provide, retries, server }
+  })
+
+describe("pending releases", () => {
+  it.effect("the lock that was held last goes first, and unanswered attempts go last", () =>
+    Effect.gen(function*() {
+      const { keys, leave, server } = yield* outage()
+      yield* leave(["unanswered", "a", "b"])
+      server.outage = undefined
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(keys(), ["b", "a", "unanswered"])
+    }))
+
+  it.effect("in an outage, every second probe is the release of a lock that was held", () =>
+    Effect.gen(function*() {
+      const { keys, leave } = yield* outage()
+      yield* leave(["held", "unanswered 1", "unanswered 2", "unanswered 3"])
+      yield* TestClock.adjust("2 seconds")
+      assert.deepStrictEqual(keys().slice(0, 6), ["held", "held", "unanswered 1", "held", "unanswered 2", "held"])
+    }))
+
+  it.effect("a release whose retry has failed is sent as soon as a probe succeeds", () =>
+    Effect.gen(function*() {
+      const { keys, leave, server } = yield* outage()
+      yield* leave(["a", "b", "c"])
+      yield* TestClock.adjust(800)
+      server.outage = undefined
+      yield* TestClock.adjust(250)
+      assert.sameMembers(keys().slice(3), ["a", "b", "c"])
+    }))
+
+  it.effect("a release is dropped if its lease has expired by the time the server answers", () =>
+    Effect.gen(function*() {
+      const { keys, leave, provide, server } = yield* outage()
+      yield* leave(["a"], { ttl: 150 })
+      server.outage = undefined
+      yield* TestClock.adjust(100)
+      yield* provide(withLock("other"))
+      yield* TestClock.adjust("1 second")
+      assert.deepStrictEqual(keys(), [])
+    }))
+
+  for (const [how, afterSilence] of [["timed out", true], ["was refused", false]] as const) {
+    it.effect(`a retry says afterSilence: ${afterSilence} after a release that ${how}, until there is an answer`, () =>
+      Effect.gen(function*() {
+        const { leave, retries, server } = yield* outage(afterSilence ? () => Effect.never : fails)
+        yield* leave(["a", "b"])
+        server.outage = fails
+        yield* TestClock.adjust(200)
+        server.outage = undefined
+        yield* TestClock.adjust("1 minute")
+        assert.deepStrictEqual(retries.map((request) => request.afterSilence), [afterSilence, afterSilence, false])
+      }))
+  }
+
+  it.effect("a release on which the backend throws is still retried", () =>
+    Effect.gen(function*() {
+      const { keys, leave, server } = yield* outage()
+      yield* leave(["a"])
+      server.outage = () => Effect.die("a bug")
+      yield* TestClock.adjust(200)
+      server.outage = undefined
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(keys(), ["a", "a"])
+    }))
+})

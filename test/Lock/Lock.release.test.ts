@@ -1,0 +1,158 @@
+/** The end of a grant: whose release counts, how long it may take, and what the next caller learns meanwhile. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, Exit, Fiber, Option, Scope, Stream } from "effect"
+import { Lock, LockBackend, withLock, withLockIfAvailable } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { inspect } from "node:util"
+import { logged } from "../support/logged.ts"
+import { backend, type Service, start, steal, unreachable } from "../support/stubBackend.ts"
+
+/** A backend whose layer the test can close. */
+const closable = (replace?: (real: Service) => Partial<Service>) =>
+  Effect.gen(function*() {
+    const made = yield* backend(replace)
+    const scope = yield* Scope.make()
+    const service = yield* Scope.provide(LockBackend.make({ ...made.service }), scope)
+    return { ...made, provide: Effect.provideService(LockBackend, service), close: Scope.close(scope, Exit.void) }
+  })
+
+const withoutCooldowns = (real: Service) => ({ capabilities: { ...real.capabilities, closes: false } })
+
+describe("a cooldown that the process keeps", () => {
+  for (const options of [{ renewEvery: false }, { maxHold: "2 seconds" }] as const) {
+    it.effect(`is renewed to its end, although its holder had ${JSON.stringify(options)}`, () =>
+      Effect.gen(function*() {
+        const { count, holder, provide } = yield* backend(withoutCooldowns)
+        yield* logged(provide(Lock.guard(Effect.void, "k", { ...options, ttl: "30 seconds", restFor: "85 seconds" })))
+        yield* TestClock.adjust("84 seconds")
+        assert.isDefined(yield* holder("k"))
+        assert.closeTo(count("renew"), 8.5, 0.5)
+        yield* TestClock.adjust("1 second")
+        assert.isUndefined(yield* holder("k"))
+      }))
+  }
+
+  it.effect("is named in the error of a local caller, with the time that is left", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(withoutCooldowns)
+      yield* logged(provide(Lock.guard(Effect.void, "k", { restFor: "20 seconds", metadata: { who: "first" } })))
+      yield* TestClock.adjust("5 seconds")
+      const error = yield* Effect.flip(provide(withLock("k", { wait: 0 })))
+      const [{ metadata, remaining, rests } = assert.fail(error.message)] = error._tag === "LockContended"
+        ? error.holders
+        : []
+      assert.deepStrictEqual(
+        [metadata["who"], Option.map(remaining, Duration.toSeconds), rests],
+        ["first", Option.some(15), true]
+      )
+    }))
+
+  for (const [end, millis] of [["its time is over", 30_000], ["the layer closes", 1000]] as const) {
+    it.effect(`is not logged as lost when ${end}`, () =>
+      Effect.gen(function*() {
+        const { close, holder, provide } = yield* closable(withoutCooldowns)
+        const guard = provide(Lock.guard(Effect.void, "k", { restFor: "20 seconds" }))
+        const { lines } = yield* logged(Effect.all([guard, TestClock.adjust(millis), close]))
+        assert.lengthOf(lines, 1)
+        assert.include(lines[0]!, "stays closed for 20s only while this process is running")
+        assert.isUndefined(yield* holder("k"))
+      }))
+  }
+})
+
+describe("a lease that has ended", () => {
+  it.effect("keeps its reason when the layer closes while its work is still stopping", () =>
+    Effect.gen(function*() {
+      const { close, provide, real } = yield* closable()
+      const { lines } = yield* logged(Effect.gen(function*() {
+        const lease = yield* provide(withLock("k"))
+        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep("1 second"))), start)
+        yield* steal(real, "k")
+        yield* Effect.flip(lease.renew)
+        yield* Effect.all([close, TestClock.adjust("1 second")], { concurrency: 2 })
+        assert.strictEqual((yield* Effect.flip(lease.check)).reason, "Taken")
+      }))
+      assert.lengthOf(lines, 1)
+    }))
+
+  for (const how of ["succeeds", "fails"]) {
+    it.effect(`is not renewed again if a renewal ${how} while its work is still stopping`, () =>
+      Effect.gen(function*() {
+        const { count, provide } = yield* backend((real) => ({
+          renew: (r) => Effect.delay(how === "fails" ? Effect.fail(unreachable("renew")) : real.renew(r), "3 seconds")
+        }))
+        const lease = yield* provide(withLock("k", { maxHold: "2 seconds" }))
+        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep("20 seconds"))), start)
+        const renewal = yield* Effect.forkChild(Effect.flip(lease.renew), start)
+        yield* TestClock.adjust("20 seconds")
+        assert.deepStrictEqual([(yield* Fiber.join(renewal))._tag, count("renew")], ["LockLost", 1])
+      }))
+  }
+
+  it.effect("has only its last state in changes, and shows it when it is printed", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const lease = yield* provide(withLock("k"))
+      yield* lease.release
+      assert.deepStrictEqual(yield* Stream.runCollect(lease.changes), ["Released"])
+      const shown = { _id: "effect-lock/Lease", key: "k", ownerId: lease.ownerId, state: "Released" }
+      assert.deepStrictEqual([JSON.stringify(lease), inspect(lease)], [JSON.stringify(shown), inspect(shown)])
+    }))
+
+  it.effect("does not send a renewal that was asked of it", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      const lease = yield* provide(withLock("k"))
+      yield* lease.release
+      assert.deepStrictEqual([(yield* Effect.flip(lease.renew))._tag, count("renew")], ["LockLost", 0])
+    }))
+})
+
+describe("a caller that does not wait, behind a release of its own process", () => {
+  it.effect("fails with Misconfigured if the layer closes meanwhile", () =>
+    Effect.gen(function*() {
+      const { close, provide } = yield* closable((real) => ({ release: (r) => Effect.delay(real.release(r), 1000) }))
+      yield* provide(Lock.guard(Effect.void, "k", { awaitRelease: false }))
+      const caller = yield* Effect.forkChild(Effect.flip(provide(withLockIfAvailable("k"))), start)
+      yield* Effect.all([close, TestClock.adjust("1 second")], { concurrency: 2 })
+      const error = yield* Fiber.join(caller)
+      assert.strictEqual(error._tag === "LockBackendError" && error.reason._tag, "Misconfigured")
+    }))
+
+  it.effect("gives up after two of its own operation timeouts", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({ release: (r) => Effect.delay(real.release(r), 1000) }))
+      yield* provide(Lock.guard(Effect.void, "k", { awaitRelease: false }))
+      const call = provide(withLockIfAvailable("k", { operationTimeout: 100 }))
+      const caller = yield* Effect.forkChild(Effect.all([call, Clock.currentTimeMillis]), start)
+      yield* TestClock.adjust("1 second")
+      assert.deepStrictEqual(yield* Fiber.join(caller), [Option.none(), 200])
+    }))
+})
+
+describe("a grant that is renewed first, because it came late", () => {
+  const late = (renew: Service["renew"]) =>
+    backend((real) => ({
+      tryAcquire: (r) => Effect.map(real.tryAcquire(r), (reply) => ({ ...reply, grantedTtl: Duration.seconds(5) })),
+      renew
+    }))
+
+  it.effect("is released at once if its caller is interrupted during that renewal", () =>
+    Effect.gen(function*() {
+      let isCancelled = false
+      const { count, holder, provide } = yield* late(() =>
+        Effect.onInterrupt(Effect.never, () => Effect.sync(() => isCancelled = true))
+      )
+      yield* Fiber.interrupt(yield* Effect.forkChild(provide(withLock("k")), start))
+      assert.deepStrictEqual([isCancelled, yield* holder("k")], [true, undefined])
+      yield* TestClock.adjust("1 minute")
+      assert.strictEqual(count("renew"), 1)
+    }))
+
+  it.effect("is a timeout, not contention, if the renewal finds the lock gone", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* late(() => Effect.succeed({ _tag: "Lost", reason: "Gone" }))
+      const error = yield* Effect.flip(provide(withLock("k", { wait: 0 })))
+      assert.strictEqual(error._tag === "LockBackendError" && error.reason._tag, "TimedOut")
+    }))
+})

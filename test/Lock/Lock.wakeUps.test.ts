@@ -1,0 +1,71 @@
+/** A waiter's subscription to the backend's wake-ups, and the line that it logs after a long wait. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Option, Schedule } from "effect"
+import { withLock } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { logged } from "../support/logged.ts"
+import { backend, hold, type Service, start } from "../support/stubBackend.ts"
+
+describe("wake-ups", () => {
+  /** The times at which a waiter that polls each second tries a held lock. */
+  const attemptsWith = (awaitTurn: Service["awaitTurn"], millis: number) =>
+    Effect.gen(function*() {
+      const { provide, real, sent } = yield* backend(() => ({ awaitTurn }))
+      yield* hold(real, "k", "other")
+      const waiter = yield* Effect.forkChild(provide(withLock("k", { schedule: Schedule.spaced(1000) })), start)
+      yield* TestClock.adjust(millis)
+      yield* Fiber.interrupt(waiter)
+      return sent.filter(({ verb }) => verb === "acquire").map(({ at }) => at)
+    })
+
+  it.effect("that don't lead to the lock are spaced further and further, up to 50 ms", () =>
+    Effect.gen(function*() {
+      assert.deepStrictEqual(yield* attemptsWith(() => Effect.void, 160), [0, 0, 1, 4, 11, 26, 57, 107, 157])
+    }))
+
+  it.effect("are followed at once again after a pause without one", () =>
+    Effect.gen(function*() {
+      const delays = [0, 0, 0, 1500, 0, 9000]
+      const times = yield* attemptsWith(() => Effect.sleep(delays.shift()!), 1600)
+      assert.deepStrictEqual(times, [0, 0, 1, 4, 1004, 1511, 1512])
+    }))
+
+  it.effect("come from one subscription, which outlasts the polls and ends with the wait", () =>
+    Effect.gen(function*() {
+      const events: Array<string> = []
+      const note = (event: string) => Effect.sync(() => events.push(event))
+      yield* attemptsWith(() => Effect.ensuring(Effect.andThen(note("begins"), Effect.never), note("ends")), 5000)
+      assert.deepStrictEqual(events, ["begins", "ends"])
+    }))
+})
+
+describe("a long wait", () => {
+  const linesOf = (waiters: number, replace?: Parameters<typeof backend>[0]) =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend(replace)
+      yield* hold(real, "k", "other")
+      const { lines } = yield* logged(Effect.gen(function*() {
+        for (let i = 0; i < waiters; i++) {
+          yield* Effect.forkChild(provide(withLock("k", { wait: "41 seconds" })), start)
+          yield* TestClock.adjust("22 seconds")
+        }
+        yield* TestClock.adjust("2 minutes")
+      }))
+      return lines.map((line) => line.replace(/owner other.*/, "other"))
+    })
+
+  it.effect("is logged once for each caller that has waited for 30 seconds, with those behind it", () =>
+    Effect.gen(function*() {
+      assert.deepStrictEqual(yield* linesOf(2), [
+        `still waiting for lock "k" after 30s, with 1 more in this process: it is held by other`,
+        `still waiting for lock "k" after 30s: it is held by other`
+      ])
+    }))
+
+  it.effect("is logged although the backend names no holder", () =>
+    Effect.gen(function*() {
+      const tryAcquire = () => Effect.succeed({ _tag: "Held", holders: [], retryAfter: Option.none() } as const)
+      const lines = yield* linesOf(1, () => ({ tryAcquire }))
+      assert.deepStrictEqual(lines, [`still waiting for lock "k" after 30s: it is held by another caller`])
+    }))
+})
