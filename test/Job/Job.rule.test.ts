@@ -321,10 +321,13 @@ describe("a lock that another caller holds", () => {
 describe("a lock that is refused without a holder", () => {
   const refusedUntil = (end: number) => (real: Service): Partial<Service> => ({
     tryAcquire: (request) =>
-      Effect.flatMap(Clock.currentTimeMillis, (now) =>
-        request.key === "k" && now < end
-          ? Effect.succeed({ _tag: "Held", holders: [], retryAfter: Option.none() })
-          : real.tryAcquire(request))
+      Effect.flatMap(
+        Clock.currentTimeMillis,
+        (now): ReturnType<Service["tryAcquire"]> =>
+          request.key === "k" && now < end
+            ? Effect.succeed({ _tag: "Held", holders: [], retryAfter: Option.none() })
+            : real.tryAcquire(request)
+      )
   })
 
   check("the machine asks again after one to two seconds", { replace: refusedUntil(due + 1), runs: ["scheduled 1"] })

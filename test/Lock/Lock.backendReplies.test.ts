@@ -84,7 +84,8 @@ describe("a reply that says that a copy of the attempt may still arrive", () => 
         const releases: Array<unknown> = []
         const { provide, real } = yield* backend((real) => ({
           tryAcquire: (request) => Effect.map(real.tryAcquire(request), (reply) => ({ ...reply, unanswered: true })),
-          release: ({ handle, unanswered }) => Effect.sync(() => void releases.push({ handle, unanswered }))
+          release: ({ handle, unanswered }) =>
+            Effect.as(Effect.sync(() => releases.push({ handle, unanswered })), "Released")
         }))
         if (!isFree) yield* hold(real, "k", "other")
         yield* Effect.scoped(provide(withLockIfAvailable("k")))

@@ -141,3 +141,37 @@ describe("a caller that does not wait, behind the first attempt of another", () 
       }))
   }
 })
+
+describe("readers that wait for the only connection", () => {
+  const narrow = (sendsPartsSeparately: boolean) =>
+    backend((real) => ({
+      connections: 1,
+      sendsPartsSeparately,
+      tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 10)
+    }))
+
+  it.effect("send no attempt once the first has been refused, because they would pass it", () =>
+    Effect.gen(function*() {
+      const { count, provide, real } = yield* narrow(true)
+      const writer = yield* hold(real, "k", "writer")
+      const reader = Lock.withReadLock("k", { schedule: Schedule.spaced("1 second") })
+      const readers = yield* Effect.forkChild(provide(many(3, () => reader)), start)
+      yield* TestClock.adjust(500)
+      assert.strictEqual(count("acquire"), 1)
+      yield* Effect.andThen(writer.release, TestClock.adjust("1 second"))
+      assert.lengthOf(yield* Fiber.join(readers), 3)
+    }))
+
+  it.effect("join those that still wait after a full request has left", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* narrow(false)
+      const reader = provide(Lock.withReadLockIfAvailable("k"))
+      const readers = yield* Effect.forkChild(
+        many(131, (index) => index < 130 ? reader : Effect.delay(reader, 15)),
+        start
+      )
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(readers)
+      assert.deepStrictEqual([0, 10, 20].map((time) => sent.filter(({ at }) => at === time).length), [1, 128, 2])
+    }))
+})

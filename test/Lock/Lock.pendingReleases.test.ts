@@ -14,7 +14,7 @@ const fails = () => Effect.fail(unreachable("release"))
  * A backend on which releases end as `server.outage` does, while that is set. An attempt on a key that begins with
  * "unanswered" fails too. `retries` has the releases that were sent in the background.
  */
-const outage = (outage: (request: Request) => Effect.Effect<void, LockBackendError> | undefined = fails) =>
+const outage = (outage: (request: Request) => Effect.Effect<never, LockBackendError> = fails) =>
   Effect.gen(function*() {
     const server = { outage: outage as typeof outage | undefined }
     const retries: Array<Request> = []

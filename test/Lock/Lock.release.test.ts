@@ -156,3 +156,59 @@ describe("a grant that is renewed first, because it came late", () => {
       assert.strictEqual(error._tag === "LockBackendError" && error.reason._tag, "TimedOut")
     }))
 })
+
+describe("a release that waits for a connection", () => {
+  /** Two leases on a backend with one connection. The release of the first takes that connection for `millis`. */
+  const behindRelease = (millis: number, { isAnswered }: { readonly isAnswered: boolean }) =>
+    Effect.gen(function*() {
+      const budgets: Array<string> = []
+      const { holder, provide } = yield* backend((real) => ({
+        connections: 1,
+        release: (request) =>
+          Effect.flatMap(Clock.currentTimeMillis, (now) => {
+            if (request.key === "k") budgets.push(`${Duration.toMillis(request.budget)} at ${now}`)
+            if (request.key === "k" || now > 0) return real.release(request)
+            return Effect.delay(isAnswered ? real.release(request) : Effect.fail(unreachable("release")), millis)
+          })
+      }))
+      yield* logged(Effect.gen(function*() {
+        const first = yield* provide(withLock("first", { awaitRelease: false }))
+        const second = yield* provide(withLock("k", { awaitRelease: false, operationTimeout: 1000 }))
+        yield* Effect.all([first.release, second.release, TestClock.adjust("10 seconds")])
+      }))
+      assert.isUndefined(yield* holder("k"))
+      return budgets
+    })
+
+  it.effect("gets its whole timeout if the server has answered meanwhile", () =>
+    Effect.map(behindRelease(1500, { isAnswered: true }), (sent) => assert.deepStrictEqual(sent, ["1000 at 1500"])))
+
+  it.effect("gets only what is left of its two timeouts if the server has not", () =>
+    Effect.map(behindRelease(1500, { isAnswered: false }), (sent) => assert.deepStrictEqual(sent, ["500 at 1500"])))
+
+  it.effect("is sent in the background if nothing is left", () =>
+    Effect.map(behindRelease(3000, { isAnswered: false }), (sent) => assert.match(sent.join(), /^1000 at 3[\d.]+$/)))
+})
+
+describe("a layer that closes", () => {
+  it.effect("releases every lease that is left after others were released in any order", () =>
+    Effect.gen(function*() {
+      const { close, count, holder, provide } = yield* closable()
+      const keys = ["a", "b", "c", "d", "e"]
+      yield* logged(Effect.gen(function*() {
+        const leases = yield* Effect.forEach(keys, (key) => provide(withLock(key)))
+        for (const index of [0, 4, 3]) yield* leases[index]!.release
+        yield* close
+      }))
+      assert.deepStrictEqual([count("release"), yield* Effect.forEach(keys, holder)], [5, keys.map(() => undefined)])
+    }))
+
+  it.effect("does not wait out the pause that lets other processes in after a hand-over", () =>
+    Effect.gen(function*() {
+      const { close, provide } = yield* closable((real) => ({ capabilities: { ...real.capabilities, fair: false } }))
+      const first = yield* provide(withLock("k", { handOver: "1 second" }))
+      const waiter = yield* Effect.forkChild(Effect.flip(provide(withLock("k"))), start)
+      yield* Effect.andThen(first.release, close)
+      assert.strictEqual((yield* Fiber.join(waiter))._tag, "LockBackendError")
+    }))
+})

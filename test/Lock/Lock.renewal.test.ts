@@ -18,7 +18,7 @@ const renewalTimes = (sent: ReadonlyArray<Sent>) => sent.filter(({ verb }) => ve
 const pausesOf = (times: ReadonlyArray<number>) => times.slice(1).map((at, index) => at - times[index]!)
 
 /** The lease's states from now on, each with its time in seconds. */
-const statesOf = (lease: Lease.Lease) =>
+const statesOf = (lease: Lease) =>
   Effect.gen(function*() {
     const states: Array<string> = []
     const note = (state: string) => Effect.map(Clock.currentTimeMillis, (at) => states.push(`${state} ${at / 1000}`))
@@ -98,7 +98,7 @@ describe("the reply to a renewal", () => {
         tryAcquire: (request) => Effect.map(real.tryAcquire(request), (reply) => ({ ...reply, handle: "0" })),
         renew: ({ handle, ttl }) =>
           Effect.sync(() => ({ _tag: "Renewed", handle: String(handles.push(handle)), grantedTtl: ttl })),
-        release: ({ handle }) => Effect.sync(() => void handles.push(...handle._tag === "Some" ? [handle.value] : []))
+        release: ({ handle }) => Effect.as(Effect.sync(() => handles.push(Option.getOrNull(handle))), "Released")
       }))
       const lease = yield* provide(withLock("k", usual))
       yield* TestClock.adjust("25 seconds")

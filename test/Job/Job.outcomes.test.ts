@@ -1,0 +1,167 @@
+/** What a machine records and logs for each way in which a run ends, or in which an outage keeps it from starting. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Duration, Effect, Fiber, Option } from "effect"
+import { Job, Lock, type LockBackendError } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { logged } from "../support/logged.ts"
+import { backend, type Service, start, unreachable } from "../support/stubBackend.ts"
+
+const second = 1000
+/** The first tick of a job that runs every ten minutes. Its cooldown is five minutes. */
+const due = 600 * second
+
+interface Case {
+  readonly work?: (real: Service) => Effect.Effect<unknown, unknown>
+  readonly options?: Partial<Job.JobOptions>
+  readonly replace?: (real: Service) => Partial<Service>
+  /** The machine shuts down this many seconds after the tick. */
+  readonly stopsAfter?: number
+}
+
+/** Runs the job over its first tick. `starts` has the runs' starts, in whole seconds after the tick. */
+const overTick = ({ options, replace, stopsAfter = 590, work = () => Effect.void }: Case) =>
+  Effect.gen(function*() {
+    const { provide, real } = yield* backend(replace)
+    const starts: Array<number> = []
+    const noteStart = Effect.map(Clock.currentTimeMillis, (now) => starts.push(Math.floor((now - due) / second)))
+    const run = Effect.andThen(noteStart, work(real))
+    const job = Job.schedule(run, "k", Job.every("10 minutes"), { atMostFor: "1 hour", ...options })
+    yield* TestClock.setTime(due - 100)
+    const { lines } = yield* logged(Effect.gen(function*() {
+      const fiber = yield* Effect.forkChild(provide(job), start)
+      yield* TestClock.setTime(due + stopsAfter * second)
+      yield* Fiber.interrupt(fiber)
+    }))
+    const { lastTick } = yield* provide(Job.status("k"))
+    const status = Option.match(lastTick, { onNone: () => "none", onSome: (tick) => `${tick.state} ${tick.starts}` })
+    const [holder] = yield* provide(Lock.inspect("k"))
+    const closedFor = holder === undefined ? 0 : Duration.toSeconds(Option.getOrThrow(holder.remaining))
+    return { closedFor, log: lines.join("\n"), starts, status }
+  })
+
+const check = (title: string, given: Case, { log, ...wanted }: Partial<Record<string, unknown>> & { log: RegExp }) =>
+  it.effect(title, () =>
+    Effect.map(overTick(given), (result) => {
+      assert.deepInclude(result, wanted)
+      assert.match(result.log, log)
+    }))
+
+const silence = /^$/
+const breakLock = (real: Service) =>
+  Effect.gen(function*() {
+    const request = { key: "k", budget: Duration.seconds(1) }
+    for (const { ownerId } of yield* real.inspect(request)) yield* real.break!({ ...request, ownerId, now: true })
+  })
+const loseLock = (real: Service) => Effect.andThen(breakLock(real), Effect.never)
+
+describe("the end of a run", () => {
+  check(
+    "a success closes the lock until half the interval is over",
+    { stopsAfter: 20 },
+    { status: "succeeded 1", closedFor: 280, log: silence }
+  )
+
+  check(
+    "after a long run, the lock stays closed until standbys have seen that",
+    { work: () => Effect.sleep(400 * second), stopsAfter: 400 },
+    { status: "succeeded 1", closedFor: 150, log: silence }
+  )
+
+  check(
+    "a failure is logged, and not repeated",
+    { work: () => Effect.fail("no") },
+    { starts: [0], status: "failed 1", log: /^job "k" failed at its tick of [^ ]*; the next tick runs as planned/ }
+  )
+
+  check(
+    "a run that interrupts itself has failed after 10 seconds",
+    { work: () => Effect.interrupt, stopsAfter: 10 },
+    { status: "failed 1", log: /its run was interrupted from inside/ }
+  )
+
+  check(
+    "before that, a shutdown is taken for its cause",
+    { work: () => Effect.interrupt, stopsAfter: 9 },
+    { status: "cutShort 0", closedFor: 0, log: silence }
+  )
+
+  check(
+    "with ifCrashed: skip, a shutdown ends the tick, and reports it",
+    { work: () => Effect.never, options: { ifCrashed: "skip" }, stopsAfter: 20 },
+    {
+      status: "cutShort 1",
+      closedFor: 280,
+      log: /^job "k" misses .*: its run was cut short, and is not started again$/
+    }
+  )
+
+  check(
+    "a run that keeps losing its lock is given up after three starts",
+    { work: loseLock },
+    { status: "givenUp 3", log: /its lock was broken[^]*gives up its tick of .*: 3 runs/ }
+  )
+
+  check(
+    "a run that loses its lock while it waits for a shutdown is started again",
+    { work: (real) => Effect.andThen(breakLock(real), Effect.interrupt), options: { ttl: "9 seconds" } },
+    { status: "givenUp 3", log: /is taken over/ }
+  )
+
+  check(
+    "with ifCrashed: skip, a run that loses its lock is reported, and not started again",
+    { work: loseLock, options: { ifCrashed: "skip" } },
+    { starts: [0], log: /job "k" failed, and may have missed its tick/ }
+  )
+
+  check(
+    "a run of a backend without records is given up after three starts too",
+    { work: loseLock, replace: () => ({ break: undefined }), options: { ttl: "9 seconds" } },
+    { status: "none", log: /gives up its tick of .*: 3 runs/ }
+  )
+
+  check(
+    "a warning is logged if neither a record nor the release shows the end",
+    { replace: () => ({ break: undefined, release: () => Effect.fail(unreachable("release")) }), stopsAfter: 20 },
+    { starts: [0], log: /could not record the end of a run/ }
+  )
+})
+
+describe("an outage over a tick", () => {
+  const downFor = (seconds: number) => (real: Service): Partial<Service> => {
+    const unlessDown = <A>(send: Effect.Effect<A, LockBackendError>) =>
+      Effect.flatMap(
+        Clock.currentTimeMillis,
+        (now) => now >= due && now < due + seconds * second ? Effect.fail(unreachable("inspect")) : send
+      )
+    return {
+      tryAcquire: (request) => unlessDown(real.tryAcquire(request)),
+      inspect: (request) => unlessDown(real.inspect(request))
+    }
+  }
+  const cases = [
+    [25, { outageBudget: "30 seconds" }, true],
+    [45, { outageBudget: "30 seconds" }, false],
+    [140, { outageBudget: "1 hour" }, true],
+    [170, { outageBudget: "1 hour" }, false],
+    [230, { outageBudget: "30 seconds", catchUp: "4 minutes" }, true],
+    [260, { outageBudget: "30 seconds", catchUp: "4 minutes" }, false]
+  ] as const
+  for (const [seconds, options, runs] of cases) {
+    it.effect(`of ${seconds} seconds ${runs ? "delays" : "costs"} the run, with ${JSON.stringify(options)}`, () =>
+      Effect.gen(function*() {
+        const { log, starts } = yield* overTick({ options, replace: downFor(seconds) })
+        assert.lengthOf(starts, runs ? 1 : 0)
+        if (runs) assert.closeTo(starts[0]!, seconds + 1, 1)
+        assert.strictEqual(/failed, and may have missed its tick .*ECONNRESET/.test(log), !runs, log)
+      }))
+  }
+
+  check(
+    "a tick is reported if the answer comes too late to tell that nobody has run it",
+    {
+      options: { atLeastFor: "4 seconds" },
+      replace: (real) => ({ tryAcquire: (r) => Effect.delay(real.tryAcquire(r), r.key === "k" ? 3 * second : 0) })
+    },
+    { starts: [], log: /this one got an answer only 3s after the tick/ }
+  )
+})
