@@ -228,6 +228,27 @@ describe("a lock that a run holds", () => {
   })
 })
 
+describe("a tick that an operator wants again", () => {
+  const again = { state: "again", tick: due } as const
+
+  for (const kind of ["soft", "firm"] as const) {
+    check(`breaks its own ${kind} cooldown`, {
+      lock: { owner: runOf(due, kind), cooldown: 5 * minute },
+      record: again,
+      startsAfter: minute,
+      runs: ["rerun 60"],
+      logs: [/again, 1m late/]
+    })
+  }
+
+  check("runs however near the next tick is", {
+    record: again,
+    startsAfter: 595 * second,
+    runs: ["rerun 595"],
+    logs: [/again, 9m 55s late/]
+  })
+})
+
 describe("a lock in a cooldown", () => {
   const after = (kind: "soft" | "firm" | undefined, seconds: number) => ({
     lock: { owner: runOf(previous, kind), cooldown: seconds * second }

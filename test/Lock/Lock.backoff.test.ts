@@ -131,3 +131,24 @@ describe("the log lines of an outage", () => {
       )
     }))
 })
+
+describe("withLockOfAny in an outage", () => {
+  for (const slice of [300, 60_000]) {
+    it.effect(`fails when the outage budget is spent, with slices of ${slice} ms`, () =>
+      Effect.gen(function*() {
+        const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(down) }))
+        const call = Effect.flip(provide(Lock.withLockOfAny(["a", "b"], { slice, outageBudget: "3 seconds" })))
+        const fiber = yield* Effect.forkChild(logged(Effect.all([longestPauses(call), Clock.currentTimeMillis])), start)
+        yield* TestClock.adjust("10 seconds")
+        const [error, endedAt] = yield* Effect.fromResult((yield* Fiber.join(fiber)).result)
+        assert.deepStrictEqual([error, endedAt], [down, 3000])
+      }))
+  }
+
+  it.effect("fails at once with an error that is not retryable", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend(() => ({ tryAcquire: () => Effect.die("a bug") }))
+      const error = yield* Effect.flip(provide(Lock.withLockOfAny(["a", "b"])))
+      assert.deepStrictEqual([error._tag, count("acquire")], ["LockBackendError", 1])
+    }))
+})

@@ -108,3 +108,22 @@ describe("pending releases", () => {
       assert.deepStrictEqual(keys(), ["a", "a"])
     }))
 })
+
+describe("the tombstone that follows a cooldown", () => {
+  it.effect("is sent in the background if the cooldown has used up the caller's time", () =>
+    Effect.gen(function*() {
+      const releases: Array<Request> = []
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.map(real.tryAcquire(request), (reply) => ({ ...reply, unanswered: true })),
+        release: (request) => Effect.delay(real.release(request), releases.push(request) === 1 ? 1000 : 0)
+      }))
+      const options = { restFor: "1 minute", operationTimeout: "1 second", maxHold: "1 second" } as const
+      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.sleep(500), "k", options)), start)
+      yield* TestClock.adjust("5 seconds")
+      yield* Fiber.join(caller)
+      assert.deepStrictEqual(
+        releases.map(({ closedFor, inBackground, unanswered }) => [closedFor !== undefined, unanswered, inBackground]),
+        [[true, false, undefined], [false, true, true]]
+      )
+    }))
+})

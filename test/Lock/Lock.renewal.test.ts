@@ -130,6 +130,18 @@ describe("the reply to a renewal", () => {
       assert.strictEqual(Duration.toSeconds(yield* lease.remaining), 24)
     }))
 
+  it.effect("a reply that throws when it is read fails the renewal, which is then retried", () =>
+    Effect.gen(function*() {
+      const broken = new Proxy({}, { has: () => assert.fail("a bug") })
+      const { count, provide } = yield* backend((real, sent) => ({
+        renew: (request) => sent.length === 1 ? Effect.succeed(broken as never) : real.renew(request)
+      }))
+      const lease = yield* provide(withLock("k", usual))
+      assert.include((yield* Effect.flip(lease.renew)).message, "an exception ended the renewal")
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual([yield* lease.state, count("renew") > 1], ["Held", true])
+    }))
+
   it.effect("lease.renew fails with LockLost if the reply says that the lock is taken", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ renew: () => Effect.succeed({ _tag: "Lost", reason: "Taken" }) }))
