@@ -12,11 +12,11 @@ export const chosenFile = "mutants.json"
 
 export const outcomes = ["killed", "timed out", "crashed", "survived", "not covered"] as const
 
-/** `undefined` for a mutant that was not chosen. A crash is an error outside of any test, which also fails a run. */
+/** `undefined` for a mutant that was not chosen. A crash is an endless loop, or an error outside of any test. */
 export const outcomeOf = (result: MutantResult): (typeof outcomes)[number] | undefined => {
   if (find(result, 1) === undefined) return undefined
   const { status, statusReason } = result
-  if (status === "Killed") return statusReason?.includes("The test hangs") ? "timed out" : "killed"
+  if (status === "Killed") return isHang(statusReason) ? "timed out" : "killed"
   if (status === "Timeout") return "timed out"
   if (status === "RuntimeError") return "crashed"
   if (status === "Survived") return "survived"
@@ -33,7 +33,9 @@ const chosenRunner = Object.assign((injector: unknown): TestRunner => {
     const mutant = find(options.activeMutant, 0)
     if (mutant === undefined) return { status: MutantRunStatus.Error, errorMessage: "not chosen" }
     process.env["EFFECT_LOCK_MUTATED_FILE"] = mutant.file
-    return mutantRun(options)
+    const result = await mutantRun(options)
+    // A test that waits for a very slow disk looks like one that hangs, so only a second hang counts.
+    return result.status === MutantRunStatus.Killed && isHang(result.failureMessage) ? mutantRun(options) : result
   }
   return runner
 }, { inject: tokens(commonTokens.injector) })
@@ -48,6 +50,9 @@ export const strykerPlugins = [
     }
   })
 ]
+
+/** Whether a test's failure comes from `hangs.ts`. */
+const isHang = (message = ""): boolean => message.includes("The test hangs")
 
 let chosen: ReadonlyArray<Mutant> | undefined
 
