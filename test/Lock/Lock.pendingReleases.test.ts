@@ -73,6 +73,18 @@ describe("pending releases", () => {
       assert.sameMembers(keys().slice(3), ["a", "b", "c"])
     }))
 
+  for (const request of ["renew", "release"] as const) {
+    it.effect(`an answer to another lease's ${request} sends them without waiting for the next probe`, () =>
+      Effect.gen(function*() {
+        const { keys, leave, provide, server } = yield* outage()
+        const lease = yield* provide(withLock("other"))
+        yield* leave(["a"])
+        server.outage = undefined
+        yield* Effect.andThen(lease[request], TestClock.adjust(1))
+        assert.deepStrictEqual(keys(), ["a"])
+      }))
+  }
+
   it.effect("a release is dropped if its lease has expired by the time the server answers", () =>
     Effect.gen(function*() {
       const { keys, leave, provide, server } = yield* outage()

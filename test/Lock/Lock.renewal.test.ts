@@ -1,10 +1,10 @@
 /** When a lease is renewed, what a renewal sends, and what its reply changes. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Exit, Fiber, Option, Random, Stream } from "effect"
+import { Clock, Duration, Effect, Exit, Fiber, Metric, Option, Random, Stream } from "effect"
 import { type Lease, Lock, LockBackendError, type LockOptions, Throttled, TimedOut, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { logged } from "../support/logged.ts"
-import { backend, type Sent, start, unreachable } from "../support/stubBackend.ts"
+import { backend, type Sent, type Service, start, unreachable } from "../support/stubBackend.ts"
 
 /** A lease that is trusted for 29 seconds, and renewed every 10 seconds less the jitter. */
 const usual = { ttl: "30 seconds", safetyMargin: "1 second" } as const
@@ -40,9 +40,9 @@ describe("the time of a renewal", () => {
   it.effect("a slow reply does not put off the next renewal", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend((real) => ({ renew: (r) => Effect.delay(real.renew(r), "3 seconds") }))
-      yield* withLock("k", usual).pipe(provide, withJitter(0))
-      yield* TestClock.adjust("35 seconds")
-      assert.deepStrictEqual(renewalTimes(sent), [10_000, 20_000, 30_000])
+      yield* withLock("k", { ...usual, renewEvery: "5 seconds" }).pipe(provide, withJitter(0))
+      yield* TestClock.adjust("18 seconds")
+      assert.deepStrictEqual(renewalTimes(sent), [5000, 10_000, 15_000])
     }))
 
   it.effect("a lease that lasts until its maxHold gets no last renewal, and is not in jeopardy for that", () =>
@@ -142,6 +142,26 @@ describe("the reply to a renewal", () => {
       assert.deepStrictEqual([yield* lease.state, count("renew") > 1], ["Held", true])
     }))
 
+  it.effect("the renewals go on after such a reply that has taken a while", () =>
+    Effect.gen(function*() {
+      const broken = Effect.delay(Effect.succeed(new Proxy({}, { has: () => assert.fail("a bug") }) as never), 10)
+      const { provide } = yield* backend((real, sent) => ({ renew: (r) => sent.length === 1 ? broken : real.renew(r) }))
+      const lease = yield* provide(withLock("k", usual))
+      yield* TestClock.adjust("1 minute")
+      assert.strictEqual(yield* lease.state, "Held")
+    }))
+
+  it.effect("a reply that is too slow for ensure is a timeout, which says how fast it had to be", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({ renew: (r) => Effect.delay(real.renew(r), "3 seconds") }))
+      const lease = yield* provide(withLock("k", usual))
+      yield* TestClock.adjust("5 seconds")
+      const ensured = yield* Effect.forkChild(Effect.flip(lease.ensure("27 seconds")), start)
+      yield* TestClock.adjust("3 seconds")
+      const error = yield* Fiber.join(ensured)
+      assert.deepInclude(error._tag === "LockBackendError" && error.reason, { after: Duration.seconds(2) })
+    }))
+
   it.effect("lease.renew fails with LockLost if the reply says that the lock is taken", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ renew: () => Effect.succeed({ _tag: "Lost", reason: "Taken" }) }))
@@ -235,5 +255,87 @@ describe("a renewal that fails", () => {
       assert.lengthOf(lines, 2)
       assert.match(lines[0]!, /is unreachable \(.*ECONNRESET.*\); retrying for (19|20)/)
       assert.match(lines[1]!, /is reachable again, after it failed for 3/)
+    }))
+})
+
+describe("a renewal that hangs", () => {
+  it.effect("puts the lease in jeopardy on time, not only when it times out", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({ renew: () => Effect.never }))
+      const options = { ...usual, operationTimeout: "7 seconds" } as const
+      const states = yield* statesOf(yield* withLock("k", options).pipe(provide, withJitter(0)))
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(states, ["Held 0", "InJeopardy 20", "Lost 29"])
+    }))
+
+  it.effect("is never overdue with renewEvery: false", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({ renew: () => Effect.never }))
+      const lease = yield* provide(withLock("k", { ...usual, renewEvery: false }))
+      const states = yield* statesOf(lease)
+      for (const at of ["12 seconds", "18 seconds"] as const) {
+        yield* Effect.forkChild(Effect.delay(lease.renew, at), start)
+      }
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(states, ["Held 0", "Lost 29"])
+    }))
+})
+
+describe("a slow renewal", () => {
+  it.effect("that fails is not retried with renewEvery: false", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend(() => ({
+        renew: () => Effect.delay(Effect.fail(unreachable("renew")), 10)
+      }))
+      const lease = yield* provide(withLock("k", { renewEvery: false }))
+      yield* Effect.forkChild(lease.renew, start)
+      yield* TestClock.adjust("20 seconds")
+      assert.strictEqual(count("renew"), 1)
+    }))
+
+  it.effect("adds its own time to the metrics however it ends, as do the wait and the hold", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => {
+        const replies: Array<Service["renew"]> = [
+          real.renew,
+          () => Effect.fail(unreachable("renew")),
+          () => Effect.succeed({ _tag: "Lost", reason: "Taken" })
+        ]
+        return {
+          tryAcquire: (request) => Effect.delay(real.tryAcquire(request), "1 second"),
+          renew: (request) => Effect.delay(replies.shift()!(request), "4 seconds")
+        }
+      })
+      yield* TestClock.adjust("1 minute")
+      yield* Effect.forkChild(Lock.guard(Effect.never, "k", usual).pipe(provide, withJitter(0), logged), start)
+      yield* TestClock.adjust("1 minute")
+      const metrics = yield* Metric.snapshot
+      const sumsOf = (name: string) =>
+        metrics.flatMap((metric) =>
+          metric.id === `effect_lock.${name}` && metric.type === "Histogram" && metric.state.count > 0
+            ? [Math.round(metric.state.sum * 100) / 100]
+            : []
+        )
+      const names = ["renew.duration", "renew.margin", "wait.duration", "hold.duration"]
+      assert.deepStrictEqual(names.map(sumsOf), [[4, 4, 4], [0.5], [1], [27]])
+    }).pipe(Effect.provideService(Metric.MetricRegistry, new Map())))
+})
+
+describe("the trust of a lease", () => {
+  it.effect("shrinks by the whole of a step forward, although the wall clock was set back a little before", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const real = yield* Clock.Clock
+      let step = 0
+      const clock = Object.assign(Object.create(real), {
+        currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + step
+      })
+      const options = { ...usual, renewEvery: false } as const
+      const lease = yield* withLock("k", options).pipe(provide, Effect.provideService(Clock.Clock, clock))
+      yield* TestClock.adjust("10 seconds")
+      step -= 5000
+      assert.strictEqual(Duration.toSeconds(yield* lease.remaining), 19)
+      step += 8000
+      assert.strictEqual(Duration.toSeconds(yield* lease.remaining), 11)
     }))
 })
