@@ -195,6 +195,22 @@ describe("a lock that a run holds", () => {
     logs: [/is taken over/]
   })
 
+  check("just before the next tick, a standby takes over if the record shows that the run has not ended", {
+    ...running,
+    lock: { ...running.lock, ttl: 595 * second },
+    runs: ["restart 596"],
+    logs: [/is taken over/]
+  })
+
+  for (const [why, kind, record] of [["has no record", "soft", {}], ["keeps none", undefined, running]] as const) {
+    check(`just before the next tick, a standby does not take over from a run that ${why}`, {
+      ...record,
+      lock: { owner: runOf(due, kind), ttl: 591 * second },
+      runs: [],
+      logs: [/can't tell whether the last run finished/]
+    })
+  }
+
   check("the tick waits for the previous tick's run, and is logged as late after a minute", {
     lock: { owner: runOf(previous, "soft"), ttl: 61 * second },
     runs: ["scheduled 62"],
@@ -323,7 +339,14 @@ describe("a lock that another caller holds", () => {
     logs: [/again, 10s late/]
   })
 
-  check("a tick stops waiting when the next is near", {
+  check("a tick that has waited from the start still runs just before the next", {
+    ...manual(595),
+    options: { catchUp: "1 hour" },
+    runs: ["scheduled 596"],
+    logs: [/9m 56s late/]
+  })
+
+  check("a tick that is caught up stops waiting when the next is near", {
     ...manual(900),
     options: { catchUp: "1 hour" },
     startsAfter: minute,

@@ -34,6 +34,19 @@ describe("a run that stops its own job", () => {
       assert.deepStrictEqual(begun(), ["a begins 60", "b begins 61"])
       assert.lengthOf(linesWith(`Warn: job "k" was stopped by its own run during ${tick}`), 1)
     }))
+
+  it.effect("has failed, and is not repeated, if it then fails in its grace period", () =>
+    Effect.gen(function*() {
+      const { begin, begun, linesWith } = yield* machines
+      const sent = yield* Deferred.make<void>()
+      const work = Effect.andThen(Deferred.succeed(sent, undefined), Effect.delay(Effect.fail("no"), "1 second"))
+      const { fiber } = yield* begin("a", Effect.delay(work, "1 minute"), { gracePeriod: "1 minute" })
+      yield* Effect.forkChild(Effect.andThen(Deferred.await(sent), Fiber.interrupt(fiber)), start)
+      yield* begin("b", Effect.void)
+      yield* pass(70)
+      assert.deepStrictEqual(begun(), ["a begins 60"])
+      assert.lengthOf(linesWith(`Error: job "k" failed at ${tick}`), 1)
+    }))
 })
 
 describe("a run that is cut short", () => {

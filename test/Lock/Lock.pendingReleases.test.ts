@@ -1,6 +1,6 @@
 /** The order in which failed releases are sent again, and what these requests tell the backend. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Random } from "effect"
+import { Effect, Fiber, Metric, Random } from "effect"
 import { Lock, type LockBackendError, type LockOptions, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { logged } from "../support/logged.ts"
@@ -108,6 +108,21 @@ describe("pending releases", () => {
         assert.deepStrictEqual(retries.map((request) => request.afterSilence), [afterSilence, afterSilence, false])
       }))
   }
+
+  it.effect("each retry that fails counts in the metric of backend errors", () =>
+    Effect.gen(function*() {
+      const errors = Effect.map(Metric.snapshot, (metrics) =>
+        metrics.reduce(
+          (sum, { id, state }) =>
+            id === "effect_lock.backend.errors" && state && "count" in state ? sum + Number(state.count) : sum,
+          0
+        ))
+      const { leave, retries } = yield* outage()
+      yield* leave(["a"])
+      const before = yield* errors
+      yield* TestClock.adjust("1 second")
+      assert.deepStrictEqual([retries.length, yield* errors], [4, before + 4])
+    }).pipe(Effect.provideService(Metric.MetricRegistry, new Map())))
 
   it.effect("a release on which the backend throws is still retried", () =>
     Effect.gen(function*() {

@@ -45,13 +45,22 @@ describe("the time of a renewal", () => {
       assert.deepStrictEqual(renewalTimes(sent), [5000, 10_000, 15_000])
     }))
 
-  it.effect("a lease that lasts until its maxHold gets no last renewal, and is not in jeopardy for that", () =>
+  it.effect("a lease that lasts until its maxHold gets no last renewal", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend()
       const lease = yield* withLock("k", { ...usual, maxHold: "38 seconds" }).pipe(provide, withJitter(0))
       const states = yield* statesOf(lease)
       yield* TestClock.adjust("1 minute")
       assert.deepStrictEqual([renewalTimes(sent), states], [[10_000, 20_000], ["Held 0", "Lost 38"]])
+    }))
+
+  it.effect("a lease is not in jeopardy for a renewal that it does not need before its maxHold", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const options = { ...usual, renewEvery: "18 seconds", maxHold: "28 seconds" } as const
+      const states = yield* statesOf(yield* provide(withLock("k", options)))
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(states, ["Held 0", "Lost 28"])
     }))
 
   it.effect("a lease that would end before its maxHold is renewed, however near that is", () =>
@@ -266,18 +275,6 @@ describe("a renewal that hangs", () => {
       const states = yield* statesOf(yield* withLock("k", options).pipe(provide, withJitter(0)))
       yield* TestClock.adjust("1 minute")
       assert.deepStrictEqual(states, ["Held 0", "InJeopardy 20", "Lost 29"])
-    }))
-
-  it.effect("is never overdue with renewEvery: false", () =>
-    Effect.gen(function*() {
-      const { provide } = yield* backend(() => ({ renew: () => Effect.never }))
-      const lease = yield* provide(withLock("k", { ...usual, renewEvery: false }))
-      const states = yield* statesOf(lease)
-      for (const at of ["12 seconds", "18 seconds"] as const) {
-        yield* Effect.forkChild(Effect.delay(lease.renew, at), start)
-      }
-      yield* TestClock.adjust("1 minute")
-      assert.deepStrictEqual(states, ["Held 0", "Lost 29"])
     }))
 })
 

@@ -126,3 +126,19 @@ describe("the warning of a caller that waits for itself", () => {
       for (const program of others) assert.deepStrictEqual(yield* after(120, program), { end: "waits", warnings: 0 })
     }))
 })
+
+describe("detached code in Lock.scoped", () => {
+  it.effect("waits for a lease of its own that a worker releases", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      const twice = Effect.gen(function*() {
+        const lease = yield* Lock.withLock("k")
+        yield* Effect.forkChild(Effect.delay(lease.release, "1 second"), start)
+        yield* Lock.withLock("k")
+      })
+      const fiber = yield* Effect.forkChild(provide(Lock.scoped(Lock.detached(twice))), start)
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(fiber)
+      assert.strictEqual(count("acquire"), 2)
+    }))
+})
