@@ -2,7 +2,7 @@
  * Contention, outage and loss cause different errors, at whatever moment a call ends.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Duration, Effect, Exit, Fiber, Option } from "effect"
+import { Cause, Clock, Duration, Effect, Exit, Fiber, Option } from "effect"
 import { Lock, LockBackendError, LockContended, LockLost, type LockOptions, Throttled, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
@@ -112,6 +112,24 @@ describe("a caller that does not wait", () => {
       }
       assert.strictEqual(count("acquire"), tries)
       yield* Fiber.interrupt(patient)
+    }))
+
+  it.effect("the caller gets a lock whose lease has expired while this process stalled", () =>
+    Effect.gen(function*() {
+      let now = 0n
+      // No timer fires, so only the second caller can notice that the lease has expired.
+      const stalled: Clock.Clock = {
+        ...yield* Clock.Clock,
+        monotonicTimeNanosUnsafe: () => now,
+        sleep: () => Effect.never
+      }
+      const { provide } = yield* backend()
+      const onStalledClock = Effect.provideService(Clock.Clock, stalled)
+      yield* withLock("k", { ttl: "1 second" }).pipe(provide, onStalledClock)
+      now = 2_000_000_000n
+      const second = yield* Lock.guardIfAvailable(Effect.void, "k").pipe(provide, onStalledClock, Effect.forkChild)
+      yield* TestClock.adjust(0)
+      assert.deepStrictEqual(second.pollUnsafe(), Exit.succeed(Option.some(undefined)))
     }))
 
   it.effect("the caller waits for a release that is under way, and for nothing else", () =>

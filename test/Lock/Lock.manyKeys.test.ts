@@ -5,7 +5,7 @@ import { type Lease, Lock, LockBackend, LockContended, type LockOptions, withLoc
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
-import { backend, steal } from "../support/stubBackend.ts"
+import { backend, steal, unreachable } from "../support/stubBackend.ts"
 
 /** Programs that share a store, as processes share a server. */
 const programs = (count: number) =>
@@ -216,6 +216,22 @@ describe("the locks of all keys", () => {
 })
 
 describe("the lock of any key", () => {
+  it.effect("an outage ends the call after its outageBudget, and not after a second one", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
+      const callers = yield* Effect.forEach(
+        Array.from({ length: 20 }),
+        (_, nth) =>
+          Lock.withLockOfAny([`a${nth}`, `b${nth}`], { outageBudget: "3 seconds", slice: "1 minute" }).pipe(
+            provide,
+            Effect.flip,
+            Effect.forkChild(immediately)
+          )
+      )
+      yield* TestClock.adjust("4 seconds")
+      assert.deepStrictEqual(callers.filter((caller) => caller.pollUnsafe() === undefined).length, 0)
+    }))
+
   it.effect("a wait ends if only a microsecond of it is left", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)

@@ -1,6 +1,6 @@
 /**
- * Says why Cloud Storage has refused a request (403 or 412), and what to do. Several causes share the reason `forbidden`
- * or `conditionNotMet`, so they can be told apart only by Google's message.
+ * Says why Cloud Storage has refused a request (403 or 412), and what to do. Several causes share the reason
+ * `forbidden` or `conditionNotMet`, so they can be told apart only by Google's message.
  */
 import type { ErrorBody } from "./errorBody.ts"
 
@@ -27,8 +27,8 @@ export const unknownPolicyAdvice = (bucket: string): string =>
 // internal
 // -----------------------------------------------------------------------------
 
-// A cause is recognized by one of its reasons, or by its message. Messages also quote the names of accounts and objects,
-// so a pattern must not be a word that could be part of such a name.
+// A cause is recognized by one of its reasons, or by its message. Messages also quote the names of accounts and
+// objects, so a pattern must not be a word that could be part of such a name.
 interface Cause {
   readonly reasons: ReadonlyArray<string>
   readonly message: RegExp
@@ -71,8 +71,8 @@ const policyCauses: ReadonlyArray<Cause> = [
     reasons: [],
     message: /uniform bucket.level access/i,
     advice: (bucket) =>
-      `these credentials, such as those of a federated identity, work only with uniform bucket-level access: turn it on `
-      + `for bucket ${bucket}`
+      "these credentials, such as those of a federated identity, work only with uniform bucket-level access: "
+      + `turn it on for bucket ${bucket}`
   },
   {
     reasons: ["orgPolicyConstraintFailed", "ORG_POLICY_CONSTRAINT_FAILED"],

@@ -1,6 +1,6 @@
 /**
  * Test writes that show whether the server's answers to conditional writes can be believed. A server that ignores
- * conditions would grant a lock to every caller. One that answers every write with 412 would make a free lock look held.
+ * conditions would grant a lock to every caller. One that forbids writes with 412 would make a free lock look held.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -60,7 +60,7 @@ const writeTestObject = (
     return answer._tag === "Found" ? name : undefined
   })
 
-// Deletes in the background, but makes a closing layer wait: nobody else would ever delete an object with a random name.
+// Deletes in the background, but makes a closing layer wait, because nobody else knows the object's random name.
 const removeTestObject = ({ scope, service }: GcsStore, name: string): Effect.Effect<void> =>
   Api.remove(service, { timeout: 2000, deadline: Infinity, mayHaveChanged: false }, name).pipe(
     // The first try may exceed the object's limit of one change per second.

@@ -143,7 +143,7 @@ export const takeAny = <R>(
 
       // Give up if almost no time remains. A tiny wait would not advance a test clock, so the loop would never end.
       const isWaitOver = deadline - sliceEnd <= 2 * roundOff
-      const isOutageBudgetSpent = sliceEnd - outageSince >= outageBudget
+      const isOutageBudgetSpent = sliceEnd - outageSince >= outageBudget - roundOff
       if (isWaitOver || isOutageBudgetSpent) return yield* failWholeCall(calledAt, failure, refusals)
       if (failure._tag === "LockContended") refusals += failure.attempts
     }

@@ -18,6 +18,8 @@ export const arrive = (caller: Caller): Step => {
   if (caller.waitState !== "waiting") {
     if (entry.part !== undefined && !queue.holdsBackParts) return attemptOutsideQueue(caller, calledAt)
     const isOnlyReleaseAhead = queue.parked === 0 && queue.grant?.isInUse === false
+    // Reading `isInUse` ends a lease that has just expired, and its release can empty the queue at once.
+    if (caller.moveTo(caller.backendState.queues).isEmpty) return attemptAsHead(caller)
     if (!isOnlyReleaseAhead) return endBehindOthers(caller)
     queue.enter(entry)
     return { _tag: "AwaitRelease" }
