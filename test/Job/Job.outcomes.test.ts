@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Option } from "effect"
 import { Job, Lock, type LockBackendError } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, type Service, start, unreachable } from "../support/stubBackend.ts"
+import { backend, type Service, unreachable } from "../support/stubBackend.ts"
 
 const second = 1000
 /** The first tick of a job that runs every ten minutes. Its cooldown is five minutes. */
@@ -28,7 +29,7 @@ const overTick = ({ options, replace, stopsAfter = 590, work = () => Effect.void
     const job = Job.schedule(run, "k", Job.every("10 minutes"), { atMostFor: "1 hour", ...options })
     yield* TestClock.setTime(due - 100)
     const { lines } = yield* logged(Effect.gen(function*() {
-      const fiber = yield* Effect.forkChild(provide(job), start)
+      const fiber = yield* Effect.forkChild(provide(job), immediately)
       yield* TestClock.setTime(due + stopsAfter * second)
       yield* Fiber.interrupt(fiber)
     }))

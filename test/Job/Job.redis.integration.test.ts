@@ -7,6 +7,7 @@ import { Clock, Effect, Logger, Schedule } from "effect"
 import { Job, Lock, LockBackend } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { isInstalled, start, visitor } from "../support/backends/redisLocks.ts"
+import { immediately } from "../support/immediately.ts"
 import { redisPair } from "../support/servers/RedisPair.ts"
 import { relay } from "../support/servers/relay.ts"
 import { until } from "../support/until.ts"
@@ -31,7 +32,7 @@ const machine = Effect.fn(
       Effect.provideService(LockBackend, service),
       Effect.provideService(Clock.Clock, clock),
       Effect.provide(Logger.layer([Logger.make(({ message }) => void observed.lines.push(String(message)))])),
-      Effect.forkScoped({ startImmediately: true })
+      Effect.forkScoped(immediately)
     )
     return observed
   }

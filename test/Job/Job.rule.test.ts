@@ -4,8 +4,9 @@ import { Clock, Duration, Effect, Fiber, Option } from "effect"
 import { Job } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { recordId, recordKeyOf, runPrefix, type TickRecord } from "../../src/internal/job/format.ts"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, type Service, start } from "../support/stubBackend.ts"
+import { backend, type Service } from "../support/stubBackend.ts"
 
 const [second, minute] = [1000, 60_000]
 /** The job runs every ten minutes. So its cooldown is five minutes, and it can start a tick 150 seconds late. */
@@ -66,10 +67,10 @@ const check = (title: string, { logs = [], options, replace, runs, startsAfter, 
       const job = provide(Job.schedule(work, "k", Job.every("10 minutes"), { atMostFor: "1 hour", ...options }))
       const { lines } = yield* logged(Effect.gen(function*() {
         yield* TestClock.setTime(due - 100)
-        const early = startsAfter === undefined ? yield* Effect.forkChild(job, start) : undefined
+        const early = startsAfter === undefined ? yield* Effect.forkChild(job, immediately) : undefined
         yield* TestClock.setTime(due + (startsAfter ?? -1))
         yield* Effect.orDie(leave(real, left))
-        const fiber = early ?? (yield* Effect.forkChild(job, start))
+        const fiber = early ?? (yield* Effect.forkChild(job, immediately))
         yield* TestClock.setTime(next - 1)
         yield* Fiber.interrupt(fiber)
       }))

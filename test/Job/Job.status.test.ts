@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { DateTime, Effect, Fiber, Metric, Option, References, Tracer } from "effect"
 import { Job } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { backend } from "../support/stubBackend.ts"
 import { machines, pass } from "./machines.ts"
 
@@ -112,7 +113,7 @@ describe("Job.status", () => {
       }))
       yield* pass(119)
       yield* TestClock.adjust(minute + 100)
-      const query = yield* Effect.forkChild(a.on(Job.status("k")), { startImmediately: true })
+      const query = yield* Effect.forkChild(a.on(Job.status("k")), immediately)
       yield* pass(1)
       assert.isTrue(Option.isSome((yield* Fiber.join(query)).lastSuccess))
     }))

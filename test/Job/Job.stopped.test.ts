@@ -41,7 +41,7 @@ describe("a run that stops its own job", () => {
       const sent = yield* Deferred.make<void>()
       const work = Effect.andThen(Deferred.succeed(sent, undefined), Effect.delay(Effect.fail("no"), "1 second"))
       const { fiber } = yield* begin("a", Effect.delay(work, "1 minute"), { gracePeriod: "1 minute" })
-      yield* Effect.forkChild(Effect.andThen(Deferred.await(sent), Fiber.interrupt(fiber)), start)
+      yield* Effect.forkChild(Effect.andThen(Deferred.await(sent), Fiber.interrupt(fiber)), immediately)
       yield* begin("b", Effect.void)
       yield* pass(70)
       assert.deepStrictEqual(begun(), ["a begins 60"])

@@ -4,9 +4,10 @@ import { Duration, Effect, Fiber, Option, Schedule } from "effect"
 import { Lock, LockBackend, type LockOptions, withLock, withLockIfAvailable } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { inspect } from "node:util"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, hold, type Sent, start, unreachable } from "../support/stubBackend.ts"
-import { many } from "./pool.ts"
+import { many } from "../support/pooledBackend.ts"
+import { backend, hold, type Sent, unreachable } from "../support/stubBackend.ts"
 
 const held = { _tag: "Held", holders: [], retryAfter: Option.none() } as const
 const acquired = { _tag: "Acquired", handle: "h", grantedTtl: Duration.seconds(30), fencingToken: Option.none() }
@@ -65,7 +66,7 @@ describe("a refusal with pollWithin", () => {
         awaitTurn: undefined,
         tryAcquire: () => Effect.succeed({ ...held, pollWithin: Duration.millis(400) })
       }))
-      yield* Effect.forkChild(provide(withLock("k", options)), start)
+      yield* Effect.forkChild(provide(withLock("k", options)), immediately)
       yield* TestClock.adjust("1 second")
       return attemptTimes(sent)
     })
@@ -118,7 +119,7 @@ describe("a backend that accepts a fencing token until the release", () => {
           if (readsToken) assert.isTrue(Option.isSome({ ...lease }.fencingToken))
           return Effect.sleep(10)
         }))
-        const both = yield* Effect.forkChild(provide(many(2, () => caller)), start)
+        const both = yield* Effect.forkChild(provide(many(2, () => caller)), immediately)
         yield* TestClock.adjust("1 second")
         yield* Fiber.join(both)
         assert.strictEqual(count("release"), releases)
@@ -135,7 +136,7 @@ describe("an operation that enforces its own timeout", () => {
         const { real } = yield* backend()
         const service = yield* LockBackend.make({ ...real, renew: LockBackend.bounded(() => Effect.delay(end, 6000)) })
         const lease = yield* Effect.provideService(withLock("k"), LockBackend, service)
-        const renewal = yield* Effect.forkChild(Effect.flip(lease.renew), start)
+        const renewal = yield* Effect.forkChild(Effect.flip(lease.renew), immediately)
         yield* TestClock.adjust("6 seconds")
         const error = yield* Fiber.join(renewal)
         assert.strictEqual(error._tag === "LockBackendError" && error.reason._tag, what)
@@ -152,7 +153,7 @@ describe("the limit of connections", () => {
         tryAcquire: (request) => request.key.startsWith("a") ? Effect.never : real.tryAcquire(request)
       }))
       for (const key of ["a1", "a2"]) {
-        yield* Effect.forkDetach(provide(Lock.guard(Effect.void, key, { wait: 0 })), start)
+        yield* Effect.forkDetach(provide(Lock.guard(Effect.void, key, { wait: 0 })), immediately)
       }
       for (const key of ["b1", "unknown"]) yield* provide(withLock(key))
       assert.deepStrictEqual(attemptTimes(sent), [0, 0, 0])
@@ -166,7 +167,7 @@ describe("the limit of connections", () => {
           sendsPartsSeparately: separately,
           tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 10)
         }))
-        const readers = yield* Effect.forkChild(provide(many(4, () => Lock.withReadLock("k"))), start)
+        const readers = yield* Effect.forkChild(provide(many(4, () => Lock.withReadLock("k"))), immediately)
         yield* TestClock.adjust("1 second")
         yield* Fiber.join(readers)
         assert.deepStrictEqual(attemptTimes(sent), [...times])
@@ -185,7 +186,7 @@ describe("a backend that serves several waiters with one request", () => {
           tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 10)
         }))
         const writer = yield* hold(real, "k", "writer")
-        const readers = yield* Effect.forkChild(provide(many(4, () => Lock.withReadLock("k"))), start)
+        const readers = yield* Effect.forkChild(provide(many(4, () => Lock.withReadLock("k"))), immediately)
         yield* TestClock.adjust(500)
         yield* writer.release
         yield* TestClock.adjust(500)

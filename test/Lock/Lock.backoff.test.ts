@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Option, Random } from "effect"
 import { Lock, LockBackendError, type LockOptions, Throttled, Unreachable } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, start, type Verb } from "../support/stubBackend.ts"
+import { backend, type Verb } from "../support/stubBackend.ts"
 
 const errorOf = (reason: LockBackendError["reason"]) =>
   new LockBackendError({ backend: "test", operation: "acquire", key: "k", reason })
@@ -41,7 +42,7 @@ const failing = (
       call: (millis: number, options?: LockOptions) =>
         Effect.gen(function*() {
           const guard = Effect.ignore(Lock.guard(Effect.void, "k", options).pipe(provide, longestPauses))
-          const fiber = yield* Effect.forkChild(Effect.andThen(guard, Clock.currentTimeMillis), start)
+          const fiber = yield* Effect.forkChild(Effect.andThen(guard, Clock.currentTimeMillis), immediately)
           yield* TestClock.adjust(millis)
           return yield* Fiber.join(fiber)
         })
@@ -138,7 +139,10 @@ describe("withLockOfAny in an outage", () => {
       Effect.gen(function*() {
         const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(down) }))
         const call = Effect.flip(provide(Lock.withLockOfAny(["a", "b"], { slice, outageBudget: "3 seconds" })))
-        const fiber = yield* Effect.forkChild(logged(Effect.all([longestPauses(call), Clock.currentTimeMillis])), start)
+        const fiber = yield* Effect.forkChild(
+          logged(Effect.all([longestPauses(call), Clock.currentTimeMillis])),
+          immediately
+        )
         yield* TestClock.adjust("10 seconds")
         const [error, endedAt] = yield* Effect.fromResult((yield* Fiber.join(fiber)).result)
         assert.deepStrictEqual([error, endedAt], [down, 3000])

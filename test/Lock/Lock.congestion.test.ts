@@ -3,9 +3,10 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Schedule } from "effect"
 import { Lock, type LockOptions, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, hold, start, unreachable } from "../support/stubBackend.ts"
-import { many, timed } from "./pool.ts"
+import { many, timed } from "../support/pooledBackend.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
 
 describe("the attempts of a burst", () => {
   /**
@@ -24,7 +25,7 @@ describe("the attempts of a burst", () => {
           })
       }))
       const options = { ttl: "1 hour", operationTimeout: "4 seconds" } as const
-      const burst = yield* Effect.forkChild(logged(provide(many(300, (i) => withLock(`k${i}`, options)))), start)
+      const burst = yield* Effect.forkChild(logged(provide(many(300, (i) => withLock(`k${i}`, options)))), immediately)
       yield* TestClock.adjust("2 minutes")
       yield* Fiber.join(burst)
       return [...rounds.values()].slice(0, count)
@@ -63,7 +64,7 @@ describe("requests that wait for the only connection", () => {
       release: (request) => slowly(`release ${request.key}`, real.release(request))
     }))
     const take = (key: string, options?: LockOptions) =>
-      Effect.forkChild(made.provide(withLock(key, { awaitRelease: false, ...options })), start)
+      Effect.forkChild(made.provide(withLock(key, { awaitRelease: false, ...options })), immediately)
     return { ...made, order, take }
   })
 
@@ -73,10 +74,10 @@ describe("requests that wait for the only connection", () => {
       const taken = yield* Effect.forEach([90, 90, 60, 30, 90], (seconds, i) => take(`k${i}`, { ttl: seconds * 1000 }))
       yield* TestClock.adjust("1 second")
       const leases = yield* Fiber.joinAll(taken)
-      yield* Effect.forkChild(leases[0]!.renew, start)
+      yield* Effect.forkChild(leases[0]!.renew, immediately)
       yield* take("new")
       yield* leases[4]!.release
-      for (const lease of leases.slice(1, 4)) yield* Effect.forkChild(lease.renew, start)
+      for (const lease of leases.slice(1, 4)) yield* Effect.forkChild(lease.renew, immediately)
       yield* TestClock.adjust("1 second")
       assert.deepStrictEqual(order.slice(5), [
         "renew k0",
@@ -106,9 +107,9 @@ describe("a caller that does not wait, behind the first attempt of another", () 
         connections: 1,
         tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 100)
       }))
-      yield* Effect.forkChild(provide(withLock("other")), start)
-      const first = yield* Effect.forkChild(provide(withLock("k")), start)
-      const second = yield* Effect.forkChild(provide(Lock.guard(Effect.succeed("ran"), "k", { wait: 0 })), start)
+      yield* Effect.forkChild(provide(withLock("other")), immediately)
+      const first = yield* Effect.forkChild(provide(withLock("k")), immediately)
+      const second = yield* Effect.forkChild(provide(Lock.guard(Effect.succeed("ran"), "k", { wait: 0 })), immediately)
       yield* Fiber.interrupt(first)
       yield* TestClock.adjust("1 second")
       assert.strictEqual(yield* Fiber.join(second), "ran")
@@ -118,8 +119,8 @@ describe("a caller that does not wait, behind the first attempt of another", () 
     Effect.gen(function*() {
       const error = unreachable("acquire")
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.delay(Effect.fail(error), 100) }))
-      yield* Effect.forkChild(provide(withLock("k", { wait: 500 })), start)
-      const second = yield* Effect.forkChild(timed(provide(withLock("k", { wait: 0 }))), start)
+      yield* Effect.forkChild(provide(withLock("k", { wait: 500 })), immediately)
+      const second = yield* Effect.forkChild(timed(provide(withLock("k", { wait: 0 }))), immediately)
       yield* TestClock.adjust("1 second")
       assert.deepInclude(yield* Fiber.join(second), { error, took: 100 })
     }))
@@ -131,9 +132,9 @@ describe("a caller that does not wait, behind the first attempt of another", () 
           connections,
           tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 400)
         }))
-        for (const key of ["other", "k"]) yield* Effect.forkChild(provide(withLock(key)), start)
+        for (const key of ["other", "k"]) yield* Effect.forkChild(provide(withLock(key)), immediately)
         const call = provide(withLock("k", { wait: 0, operationTimeout: 100 }))
-        const second = yield* Effect.forkChild(timed(call), start)
+        const second = yield* Effect.forkChild(timed(call), immediately)
         yield* TestClock.adjust("1 second")
         const { error, took } = yield* Fiber.join(second)
         assert.include(error?.message, text)
@@ -155,7 +156,7 @@ describe("readers that wait for the only connection", () => {
       const { count, provide, real } = yield* narrow(true)
       const writer = yield* hold(real, "k", "writer")
       const reader = Lock.withReadLock("k", { schedule: Schedule.spaced("1 second") })
-      const readers = yield* Effect.forkChild(provide(many(3, () => reader)), start)
+      const readers = yield* Effect.forkChild(provide(many(3, () => reader)), immediately)
       yield* TestClock.adjust(500)
       assert.strictEqual(count("acquire"), 1)
       yield* Effect.andThen(writer.release, TestClock.adjust("1 second"))
@@ -168,7 +169,7 @@ describe("readers that wait for the only connection", () => {
       const reader = provide(Lock.withReadLockIfAvailable("k"))
       const readers = yield* Effect.forkChild(
         many(131, (index) => index < 130 ? reader : Effect.delay(reader, 15)),
-        start
+        immediately
       )
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(readers)

@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Option } from "effect"
 import { Lock, type LockBackend, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, start } from "../support/stubBackend.ts"
+import { backend } from "../support/stubBackend.ts"
 
 const heldAmong = (keys: ReadonlyArray<string>) =>
   Effect.filter(keys, (key) => Effect.map(Lock.current(key), Option.isSome))
@@ -41,7 +42,7 @@ describe("Lock.current", () => {
     Effect.gen(function*() {
       const { provide } = yield* backend()
       const lease = yield* provide(withLock("k"))
-      const fiber = yield* provide(lease.guard(Effect.forkDetach(Effect.delay(heldAmong(["k"]), 10), start)))
+      const fiber = yield* provide(lease.guard(Effect.forkDetach(Effect.delay(heldAmong(["k"]), 10), immediately)))
       yield* TestClock.adjust(10)
       assert.deepStrictEqual(yield* Fiber.join(fiber), [])
     }))

@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Logger, Option, Stream } from "effect"
 import { type Lease, LockBackend, withLock } from "effect-lock"
 import { backendsAndStores, isMissing } from "../support/everyBackend.ts"
+import { immediately } from "../support/immediately.ts"
 
 const callers = 16
 const patient = { ttl: "5 minutes", operationTimeout: "1 minute" } as const
@@ -39,7 +40,7 @@ describe("hand-over on every backend", () => {
             const first = yield* lease
             const others = []
             for (let i = 1; i < callers; i++) {
-              others.push(yield* Effect.forkDetach(Effect.scoped(lease), { startImmediately: true }))
+              others.push(yield* Effect.forkDetach(Effect.scoped(lease), immediately))
             }
             yield* first.release
             yield* Effect.forEach(others, Fiber.join)

@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Metric, Random } from "effect"
 import { Lock, type LockBackendError, type LockOptions, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, type Service, start, unreachable } from "../support/stubBackend.ts"
+import { backend, type Service, unreachable } from "../support/stubBackend.ts"
 
 type Request = Parameters<Service["release"]>[0]
 
@@ -36,7 +37,7 @@ const outage = (outage: (request: Request) => Effect.Effect<never, LockBackendEr
               provide,
               Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0, nextIntUnsafe: () => 0 }),
               logged,
-              Effect.forkChild(start)
+              Effect.forkChild(immediately)
             )
         )
         yield* TestClock.adjust(100)
@@ -145,7 +146,7 @@ describe("the tombstone that follows a cooldown", () => {
         release: (request) => Effect.delay(real.release(request), releases.push(request) === 1 ? 1000 : 0)
       }))
       const options = { restFor: "1 minute", operationTimeout: "1 second", maxHold: "1 second" } as const
-      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.sleep(500), "k", options)), start)
+      const caller = yield* Effect.forkChild(provide(Lock.guard(Effect.sleep(500), "k", options)), immediately)
       yield* TestClock.adjust("5 seconds")
       yield* Fiber.join(caller)
       assert.deepStrictEqual(

@@ -4,8 +4,9 @@ import { Clock, Duration, Effect, Exit, Fiber, Option, Scope, Stream } from "eff
 import { Lock, LockBackend, withLock, withLockIfAvailable } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { inspect } from "node:util"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, type Service, start, steal, unreachable } from "../support/stubBackend.ts"
+import { backend, type Service, steal, unreachable } from "../support/stubBackend.ts"
 
 /** A backend whose layer the test can close. */
 const closable = (replace?: (real: Service) => Partial<Service>) =>
@@ -66,7 +67,7 @@ describe("a lease that has ended", () => {
       const { close, provide, real } = yield* closable()
       const { lines } = yield* logged(Effect.gen(function*() {
         const lease = yield* provide(withLock("k"))
-        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep("1 second"))), start)
+        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep("1 second"))), immediately)
         yield* steal(real, "k")
         yield* Effect.flip(lease.renew)
         yield* Effect.all([close, TestClock.adjust("1 second")], { concurrency: 2 })
@@ -82,8 +83,8 @@ describe("a lease that has ended", () => {
           renew: (r) => Effect.delay(how === "fails" ? Effect.fail(unreachable("renew")) : real.renew(r), "3 seconds")
         }))
         const lease = yield* provide(withLock("k", { maxHold: "2 seconds" }))
-        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep("20 seconds"))), start)
-        const renewal = yield* Effect.forkChild(Effect.flip(lease.renew), start)
+        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep("20 seconds"))), immediately)
+        const renewal = yield* Effect.forkChild(Effect.flip(lease.renew), immediately)
         yield* TestClock.adjust("20 seconds")
         assert.deepStrictEqual([(yield* Fiber.join(renewal))._tag, count("renew")], ["LockLost", 1])
       }))
@@ -113,7 +114,7 @@ describe("a caller that does not wait, behind a release of its own process", () 
     Effect.gen(function*() {
       const { close, provide } = yield* closable((real) => ({ release: (r) => Effect.delay(real.release(r), 1000) }))
       yield* provide(Lock.guard(Effect.void, "k", { awaitRelease: false }))
-      const caller = yield* Effect.forkChild(Effect.flip(provide(withLockIfAvailable("k"))), start)
+      const caller = yield* Effect.forkChild(Effect.flip(provide(withLockIfAvailable("k"))), immediately)
       yield* Effect.all([close, TestClock.adjust("1 second")], { concurrency: 2 })
       const error = yield* Fiber.join(caller)
       assert.strictEqual(error._tag === "LockBackendError" && error.reason._tag, "Misconfigured")
@@ -124,7 +125,7 @@ describe("a caller that does not wait, behind a release of its own process", () 
       const { provide } = yield* backend((real) => ({ release: (r) => Effect.delay(real.release(r), 1000) }))
       yield* provide(Lock.guard(Effect.void, "k", { awaitRelease: false }))
       const call = provide(withLockIfAvailable("k", { operationTimeout: 100 }))
-      const caller = yield* Effect.forkChild(Effect.all([call, Clock.currentTimeMillis]), start)
+      const caller = yield* Effect.forkChild(Effect.all([call, Clock.currentTimeMillis]), immediately)
       yield* TestClock.adjust("1 second")
       assert.deepStrictEqual(yield* Fiber.join(caller), [Option.none(), 200])
     }))
@@ -143,7 +144,7 @@ describe("a grant that is renewed first, because it came late", () => {
       const { count, holder, provide } = yield* late(() =>
         Effect.onInterrupt(Effect.never, () => Effect.sync(() => isCancelled = true))
       )
-      yield* Fiber.interrupt(yield* Effect.forkChild(provide(withLock("k")), start))
+      yield* Fiber.interrupt(yield* Effect.forkChild(provide(withLock("k")), immediately))
       assert.deepStrictEqual([isCancelled, yield* holder("k")], [true, undefined])
       yield* TestClock.adjust("1 minute")
       assert.strictEqual(count("renew"), 1)
@@ -207,7 +208,7 @@ describe("a layer that closes", () => {
     Effect.gen(function*() {
       const { close, provide } = yield* closable((real) => ({ capabilities: { ...real.capabilities, fair: false } }))
       const first = yield* provide(withLock("k", { handOver: "1 second" }))
-      const waiter = yield* Effect.forkChild(Effect.flip(provide(withLock("k"))), start)
+      const waiter = yield* Effect.forkChild(Effect.flip(provide(withLock("k"))), immediately)
       yield* Effect.andThen(first.release, close)
       assert.strictEqual((yield* Fiber.join(waiter))._tag, "LockBackendError")
     }))

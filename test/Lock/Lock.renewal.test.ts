@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Exit, Fiber, Metric, Option, Random, Stream } from "effect"
 import { type Lease, Lock, LockBackendError, type LockOptions, Throttled, TimedOut, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, type Sent, type Service, start, unreachable } from "../support/stubBackend.ts"
+import { backend, type Sent, type Service, unreachable } from "../support/stubBackend.ts"
 
 /** A lease that is trusted for 29 seconds, and renewed every 10 seconds less the jitter. */
 const usual = { ttl: "30 seconds", safetyMargin: "1 second" } as const
@@ -22,7 +23,7 @@ const statesOf = (lease: Lease) =>
   Effect.gen(function*() {
     const states: Array<string> = []
     const note = (state: string) => Effect.map(Clock.currentTimeMillis, (at) => states.push(`${state} ${at / 1000}`))
-    yield* Effect.forkChild(Stream.runForEach(lease.changes, note), start)
+    yield* Effect.forkChild(Stream.runForEach(lease.changes, note), immediately)
     return states
   })
 
@@ -79,7 +80,11 @@ describe("renewals after a hand-over", () => {
     Effect.gen(function*() {
       const { count, provide, sent } = yield* backend(() => ({ defaults: { ...usual, handOver: "1 second" } }))
       const callers = [Lock.guard(Effect.sleep(100), "k", first), Lock.guard(Effect.sleep("45 seconds"), "k", second)]
-      const both = yield* Effect.all(callers, { concurrency: 2 }).pipe(provide, withJitter(0), Effect.forkChild(start))
+      const both = yield* Effect.all(callers, { concurrency: 2 }).pipe(
+        provide,
+        withJitter(0),
+        Effect.forkChild(immediately)
+      )
       yield* TestClock.adjust("1 minute")
       assert.strictEqual(count("acquire"), 1)
       return { times: renewalTimes(sent), isKept: Exit.isSuccess(yield* Fiber.await(both)) }
@@ -165,7 +170,7 @@ describe("the reply to a renewal", () => {
       const { provide } = yield* backend((real) => ({ renew: (r) => Effect.delay(real.renew(r), "3 seconds") }))
       const lease = yield* provide(withLock("k", usual))
       yield* TestClock.adjust("5 seconds")
-      const ensured = yield* Effect.forkChild(Effect.flip(lease.ensure("27 seconds")), start)
+      const ensured = yield* Effect.forkChild(Effect.flip(lease.ensure("27 seconds")), immediately)
       yield* TestClock.adjust("3 seconds")
       const error = yield* Fiber.join(ensured)
       assert.deepInclude(error._tag === "LockBackendError" && error.reason, { after: Duration.seconds(2) })
@@ -285,7 +290,7 @@ describe("a slow renewal", () => {
         renew: () => Effect.delay(Effect.fail(unreachable("renew")), 10)
       }))
       const lease = yield* provide(withLock("k", { renewEvery: false }))
-      yield* Effect.forkChild(lease.renew, start)
+      yield* Effect.forkChild(lease.renew, immediately)
       yield* TestClock.adjust("20 seconds")
       assert.strictEqual(count("renew"), 1)
     }))
@@ -304,7 +309,7 @@ describe("a slow renewal", () => {
         }
       })
       yield* TestClock.adjust("1 minute")
-      yield* Effect.forkChild(Lock.guard(Effect.never, "k", usual).pipe(provide, withJitter(0), logged), start)
+      yield* Effect.forkChild(Lock.guard(Effect.never, "k", usual).pipe(provide, withJitter(0), logged), immediately)
       yield* TestClock.adjust("1 minute")
       const metrics = yield* Metric.snapshot
       const sumsOf = (name: string) =>

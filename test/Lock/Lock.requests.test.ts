@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Option, type Scope } from "effect"
 import { Lock, type LockBackend, Permits, withLock, withLockIfAvailable } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { backend, hold, type Service, start } from "../support/stubBackend.ts"
-import { many } from "./pool.ts"
+import { immediately } from "../support/immediately.ts"
+import { many } from "../support/pooledBackend.ts"
+import { backend, hold, type Service } from "../support/stubBackend.ts"
 
 /** A backend that keeps its requests. An attempt takes 10 ms. */
 const recording = Effect.gen(function*() {
@@ -21,7 +22,7 @@ const recording = Effect.gen(function*() {
   }))
   const run = <A, E>(self: Effect.Effect<A, E, LockBackend | Scope.Scope>) =>
     Effect.gen(function*() {
-      const fiber = yield* Effect.forkChild(Effect.exit(provide(Effect.scoped(self))), start)
+      const fiber = yield* Effect.forkChild(Effect.exit(provide(Effect.scoped(self))), immediately)
       yield* TestClock.adjust("1 second")
       return yield* Fiber.join(fiber)
     })
@@ -70,7 +71,7 @@ describe("the requests of a call", () => {
   it.effect("at most 128 readers follow the first at once", () =>
     Effect.gen(function*() {
       const { provide, sent } = yield* backend((real) => ({ tryAcquire: (r) => Effect.delay(real.tryAcquire(r), 10) }))
-      const readers = yield* Effect.forkChild(provide(many(140, () => Lock.withReadLock("k"))), start)
+      const readers = yield* Effect.forkChild(provide(many(140, () => Lock.withReadLock("k"))), immediately)
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(readers)
       assert.lengthOf(sent.filter(({ at }) => at === 0), 129)

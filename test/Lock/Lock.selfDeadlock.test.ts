@@ -133,10 +133,10 @@ describe("detached code in Lock.scoped", () => {
       const { count, provide } = yield* backend()
       const twice = Effect.gen(function*() {
         const lease = yield* Lock.withLock("k")
-        yield* Effect.forkChild(Effect.delay(lease.release, "1 second"), start)
+        yield* Effect.forkChild(Effect.delay(lease.release, "1 second"), immediately)
         yield* Lock.withLock("k")
       })
-      const fiber = yield* Effect.forkChild(provide(Lock.scoped(Lock.detached(twice))), start)
+      const fiber = yield* Effect.forkChild(provide(Lock.scoped(Lock.detached(twice))), immediately)
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(fiber)
       assert.strictEqual(count("acquire"), 2)

@@ -3,8 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option, Schedule } from "effect"
 import { withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, hold, type Service, start } from "../support/stubBackend.ts"
+import { backend, hold, type Service } from "../support/stubBackend.ts"
 
 describe("wake-ups", () => {
   /** The times at which a waiter that polls each second tries a held lock. */
@@ -12,7 +13,7 @@ describe("wake-ups", () => {
     Effect.gen(function*() {
       const { provide, real, sent } = yield* backend(() => ({ awaitTurn }))
       yield* hold(real, "k", "other")
-      const waiter = yield* Effect.forkChild(provide(withLock("k", { schedule: Schedule.spaced(1000) })), start)
+      const waiter = yield* Effect.forkChild(provide(withLock("k", { schedule: Schedule.spaced(1000) })), immediately)
       yield* TestClock.adjust(millis)
       yield* Fiber.interrupt(waiter)
       return sent.filter(({ verb }) => verb === "acquire").map(({ at }) => at)
@@ -46,7 +47,7 @@ describe("a long wait", () => {
       yield* hold(real, "k", "other")
       const { lines } = yield* logged(Effect.gen(function*() {
         for (let i = 0; i < waiters; i++) {
-          yield* Effect.forkChild(provide(withLock("k", { wait: "41 seconds" })), start)
+          yield* Effect.forkChild(provide(withLock("k", { wait: "41 seconds" })), immediately)
           yield* TestClock.adjust("22 seconds")
         }
         yield* TestClock.adjust("2 minutes")

@@ -4,7 +4,6 @@ import { LockBackend, LockBackendError, Unreachable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { operationsWith } from "./backends/operations.ts"
-import { immediately } from "./immediately.ts"
 
 export type Service = LockBackend["Service"]
 export type Verb = "acquire" | "renew" | "release"
@@ -72,6 +71,3 @@ export const hold = (real: Service, key: string, ownerId: string, ttl = day) =>
     const { handle } = yield* acquire(ownerId, { metadata: { who: ownerId } })
     return { release: release(ownerId, handle) }
   })
-
-/** The former name of `immediately`. It can go once no branch imports it. */
-export const start = immediately

@@ -4,6 +4,7 @@ import { Lock, Permits, withLock, withLockIfAvailable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { Doubles, FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 
 describe("Doubles", () => {
   it.effect("alwaysContended refuses every lock and names the given holder", () =>
@@ -21,7 +22,7 @@ describe("Doubles", () => {
       Effect.gen(function*() {
         const work = yield* Effect.forkChild(
           Effect.flip(Effect.never.pipe(Lock.guard("key", { ttl: "30 seconds", renewEvery: "10 seconds" }))),
-          { startImmediately: true }
+          immediately
         )
         yield* TestClock.adjust("24 seconds")
         assert.isUndefined(work.pollUnsafe())

@@ -4,6 +4,7 @@ import { LockBackend, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
+import { immediately } from "../support/immediately.ts"
 
 const key = "key"
 const ownerId = "owner"
@@ -18,7 +19,7 @@ const faultyMemory = Effect.gen(function*() {
   return { ...faulty, inner, holder }
 })
 
-const start = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.forkChild(self, { startImmediately: true })
+const start = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.forkChild(self, immediately)
 
 const outcome = (fiber: Fiber.Fiber<unknown, unknown>): string => {
   const exit = fiber.pollUnsafe()
@@ -144,7 +145,7 @@ describe("FaultyBackend", () => {
       const call = yield* Effect.scoped(Effect.gen(function*() {
         const { service, inject } = yield* faultyMemory
         yield* inject({ _tag: "HangUninterruptible" })
-        return yield* Effect.forkDetach(service.tryAcquire(acquireRequest), { startImmediately: true })
+        return yield* Effect.forkDetach(service.tryAcquire(acquireRequest), immediately)
       }))
       yield* TestClock.adjust(0)
       assert.strictEqual(outcome(call), "Unreachable")

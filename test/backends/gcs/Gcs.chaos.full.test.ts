@@ -4,6 +4,7 @@ import { LockBackend, withLock } from "effect-lock"
 import { HttpClient } from "effect/http"
 import { TestClock } from "effect/testing"
 import * as Gcs from "../../../src/layers/Gcs.ts"
+import { immediately } from "../../support/immediately.ts"
 import { type Fault, GcsServer, problem } from "../../support/servers/GcsServer.ts"
 
 const workers = 8
@@ -107,7 +108,7 @@ const chaos = (seed: number, options: Partial<Gcs.Options>) =>
 
     const all = yield* Effect.forEach(
       Array.from({ length: workers }),
-      () => Effect.forkDetach(worker, { startImmediately: true })
+      () => Effect.forkDetach(worker, immediately)
     )
     for (let step = 0; step < minutes * 600; step++) {
       yield* TestClock.adjust(100)

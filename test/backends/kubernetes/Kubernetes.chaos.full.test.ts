@@ -3,6 +3,7 @@ import { Effect, Fiber, Option } from "effect"
 import { LockBackend, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { edit, fakeApi, only, processOn } from "../../support/backends/kubernetesLocks.ts"
+import { immediately } from "../../support/immediately.ts"
 import type { Fault } from "../../support/servers/kubernetesClient.ts"
 
 /** Numbers from 0 to 1 that are the same for the same seed (mulberry32). */
@@ -77,7 +78,7 @@ const runChaos = (seed: number, expiry: "observed" | "serverDate") =>
     const editing = yield* Effect.forkChild(editor)
     const callers = yield* Effect.forkChild(
       Effect.forEach([0, 1, 2, 0, 1], caller, { concurrency: "unbounded", discard: true }),
-      { startImmediately: true }
+      immediately
     )
     for (let step = 0; callers.pollUnsafe() === undefined; step++) {
       if (step > 20_000) assert.fail(`seed ${seed}: the callers never end`)

@@ -7,6 +7,7 @@ import * as Keys from "../../../src/backends/redis/keys.ts"
 import { AcquireReply, Flag } from "../../../src/backends/redis/lua/protocol.ts"
 import * as Operations from "../../../src/backends/redis/operations.ts"
 import { type BackendReason, TimedOut, Unauthorized, Unreachable } from "../../../src/LockError.ts"
+import { immediately } from "../../support/immediately.ts"
 import { fakeClient } from "./fakeClient.ts"
 
 type Reply = (timeout: Duration.Duration) => Effect.Effect<unknown, BackendReason>
@@ -30,7 +31,7 @@ const attempt = Effect.fnUntraced(function*(...replies: ReadonlyArray<Reply>) {
   const locks = Operations.make(client, Keys.make("", ""), new EvictionCheck(client, true), context)
   const [ttl, budget] = [Duration.seconds(20), Duration.seconds(3)]
   const acquiring = Operations.tryAcquire(locks, { key: "k", ownerId: "o", metadata: {}, willWait: false, ttl, budget })
-  const fiber = yield* Effect.forkChild(Effect.result(acquiring), { startImmediately: true })
+  const fiber = yield* Effect.forkChild(Effect.result(acquiring), immediately)
   yield* TestClock.adjust(budget)
   return { sent, outcome: Result.merge(yield* Fiber.join(fiber)) }
 })

@@ -16,6 +16,7 @@ import {
   Unauthorized,
   Unreachable
 } from "../../../src/LockError.ts"
+import { immediately } from "../../support/immediately.ts"
 
 const clock = 1_700_000_000_000_000
 
@@ -95,7 +96,7 @@ const release = (quorum: Quorum.Quorum, unanswered = false, ownerId = "me") =>
 /** Advances the clock past the nodes' timeouts until `self` ends. */
 const settled = <A, E>(self: Effect.Effect<A, E>) =>
   Effect.gen(function*() {
-    const fiber = yield* Effect.forkChild(Effect.exit(self), { startImmediately: true })
+    const fiber = yield* Effect.forkChild(Effect.exit(self), immediately)
     for (let i = 0; i < 10 && fiber.pollUnsafe() === undefined; i++) yield* TestClock.adjust(50)
     return yield* yield* Fiber.join(fiber)
   })
@@ -151,7 +152,7 @@ describe("the decision of a quorum", () => {
         ]
       ) {
         const { quorum } = yield* quorumOf(answers as ReadonlyArray<Answer>)
-        const fiber = yield* Effect.forkChild(tryAcquire(quorum), { startImmediately: true })
+        const fiber = yield* Effect.forkChild(tryAcquire(quorum), immediately)
         yield* TestClock.adjust(0)
         assert.isDefined(fiber.pollUnsafe(), answers.join())
       }
@@ -234,7 +235,7 @@ describe("the requests of a quorum", () => {
           willWait: true,
           budget: Duration.minutes(1)
         })),
-        { startImmediately: true }
+        immediately
       )
       yield* TestClock.adjust(5001)
       yield* Deferred.succeed(slow, undefined)
@@ -288,7 +289,7 @@ describe("the requests of a quorum", () => {
         take: (take, timeout) => Effect.andThen(Deferred.await(gate), node.take(take, timeout))
       }
       const quorum = yield* Quorum.make([slow], settings)
-      const fiber = yield* Effect.forkChild(Effect.exit(tryAcquire(quorum)), { startImmediately: true })
+      const fiber = yield* Effect.forkChild(Effect.exit(tryAcquire(quorum)), immediately)
       yield* release(quorum)
       yield* Deferred.succeed(gate, undefined)
       const exit = yield* Fiber.join(fiber)
@@ -299,7 +300,7 @@ describe("the requests of a quorum", () => {
   it.effect("an interrupted attempt is released on every node", () =>
     Effect.gen(function*() {
       const { nodes, quorum } = yield* fallenSilent
-      const fiber = yield* Effect.forkChild(tryAcquire(quorum), { startImmediately: true })
+      const fiber = yield* Effect.forkChild(tryAcquire(quorum), immediately)
       yield* Fiber.interrupt(fiber)
       assert.deepStrictEqual(nodes.map(({ releases }) => releases.map(({ tombstone }) => tombstone)), [
         [false],
@@ -327,7 +328,7 @@ describe("the requests of a quorum", () => {
       assert.isTrue(quorum.members[2]!.isSuspect)
       const takesBefore = nodes[2]!.takes.length
       for (let i = 0; i < 20; i++) {
-        const fiber = yield* Effect.forkChild(tryAcquire(quorum, `other-${i}`), { startImmediately: true })
+        const fiber = yield* Effect.forkChild(tryAcquire(quorum, `other-${i}`), immediately)
         yield* TestClock.adjust(0)
         assert.isDefined(fiber.pollUnsafe())
       }
@@ -371,7 +372,7 @@ describe("a process that was paused", () => {
       }
       yield* Effect.gen(function*() {
         const quorum = yield* Quorum.make([slow], settings)
-        const fiber = yield* Effect.forkChild(tryAcquire(quorum), { startImmediately: true })
+        const fiber = yield* Effect.forkChild(tryAcquire(quorum), immediately)
         assert.deepStrictEqual(naps, [settings.nodeTimeout])
         yield* Fiber.interrupt(fiber)
       }).pipe(Effect.provideService(Clock.Clock, clock))

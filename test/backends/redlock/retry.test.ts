@@ -6,6 +6,7 @@ import type { QuorumNode } from "../../../src/backends/redlock/node.ts"
 import * as Quorum from "../../../src/backends/redlock/quorum.ts"
 import { withRetry } from "../../../src/backends/redlock/retry.ts"
 import { Unreachable } from "../../../src/LockError.ts"
+import { immediately } from "../../support/immediately.ts"
 
 const budget = 5000
 const silent = new Unreachable({ detail: "n1 and n2 are silent" })
@@ -32,7 +33,7 @@ const callWith = Effect.fnUntraced(function*(backAt: number) {
     withRetry(quorum, Duration.millis(budget), clock, operation),
     (e) => Effect.succeed(e.detail)
   )
-  const fiber = yield* Effect.forkChild(call, { startImmediately: true })
+  const fiber = yield* Effect.forkChild(call, immediately)
   yield* TestClock.adjust(budget - 1)
   return fiber.pollUnsafe() === undefined ? "still waits" : yield* Fiber.join(fiber)
 })

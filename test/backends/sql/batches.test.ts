@@ -7,6 +7,7 @@ import { TestClock } from "effect/testing"
 import { Batches, type Member, replies } from "../../../src/backends/sql/batches.ts"
 import type { Failure } from "../../../src/backends/sql/errors.ts"
 import { malformedRow } from "../../../src/backends/sql/table/row.ts"
+import { immediately } from "../../support/immediately.ts"
 
 interface Batch {
   readonly members: string
@@ -30,7 +31,7 @@ const setUp = (maxSize = 10) => {
     )
   })
   const join = (ownerId: string, key: string, budget: Duration.Duration) =>
-    Effect.forkChild(batches.join({ key, ownerId, budget }), { startImmediately: true })
+    Effect.forkChild(batches.join({ key, ownerId, budget }), immediately)
   return {
     sent,
     members: () => sent.map(({ members }) => members),

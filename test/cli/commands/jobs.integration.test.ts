@@ -4,6 +4,7 @@ import { Clock, Effect, Layer, Logger, Schedule } from "effect"
 import { Job } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { files, run } from "../../support/commandLine.ts"
+import { immediately } from "../../support/immediately.ts"
 import { until } from "../../support/until.ts"
 import { clockFrom } from "../../support/wrongClocks.ts"
 
@@ -26,7 +27,7 @@ describe("a job on the command line", () => {
           Effect.provideContext(locks),
           Effect.provideService(Clock.Clock, clock),
           Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])),
-          Effect.forkScoped({ startImmediately: true })
+          Effect.forkScoped(immediately)
         )
       })
       const tick = `job "a job": its tick of ${due.toISOString()}`

@@ -22,6 +22,7 @@ import {
   type Running,
   runsUntil
 } from "../../support/commandLine.ts"
+import { immediately } from "../../support/immediately.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { relayedUrl } from "../../support/servers/relay.ts"
@@ -250,7 +251,7 @@ describe("the file lock of a killed command line", () => {
                 NodeServices.layer
               )
             ),
-            Effect.forkScoped({ startImmediately: true })
+            Effect.forkScoped(immediately)
           )
           yield* Effect.sleep("300 millis")
           first.signal("SIGKILL")

@@ -52,7 +52,7 @@ const manyWaiters = (count: number) =>
           yield* Effect.sync(() => served.push(i)).pipe(
             Lock.guard("k"),
             Lock.detached,
-            Effect.forkDetach({ startImmediately: true })
+            Effect.forkDetach(immediately)
           )
         )
       }

@@ -7,6 +7,7 @@ import { Lock, LockBackend, withLock } from "effect-lock"
 import * as MemoryLock from "effect-lock/layers/Memory"
 import { FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
+import { immediately } from "../../support/immediately.ts"
 import { backend } from "../../support/stubBackend.ts"
 
 const faulty = FaultyBackend.layer(MemoryLock.layer())
@@ -18,7 +19,7 @@ describe("bugs that the simulation has found", () => {
     Effect.gen(function*() {
       const network = yield* FaultyBackend.FaultyBackend
       yield* network.inject({ _tag: "Outage" }, { operation: "release", times: 1 })
-      const fiber = yield* Effect.forkChild(Lock.scoped(withLock("lock")), { startImmediately: true })
+      const fiber = yield* Effect.forkChild(Lock.scoped(withLock("lock")), immediately)
       yield* TestClock.adjust("1 second")
       assert.isDefined(fiber.pollUnsafe())
       const calls = yield* network.calls
@@ -33,7 +34,7 @@ describe("bugs that the simulation has found", () => {
     return Effect.gen(function*() {
       const network = yield* FaultyBackend.FaultyBackend
       yield* network.inject({ _tag: "Outage" }, { operation: "release" })
-      const fiber = yield* Effect.forkChild(Lock.scoped(withLock("lock")), { startImmediately: true })
+      const fiber = yield* Effect.forkChild(Lock.scoped(withLock("lock")), immediately)
       yield* TestClock.adjust("1 minute")
       assert.isDefined(fiber.pollUnsafe())
       assert.include(JSON.stringify(logged), "could not release lock")
@@ -48,7 +49,7 @@ describe("bugs that the simulation has found", () => {
       const caller = yield* Effect.forkChild(Effect.exit(Lock.guard(Effect.never, "lock").pipe(on(backend))), {
         startImmediately: true
       })
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), { startImmediately: true })
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("1 second")
       assert.isDefined(closing.pollUnsafe())
       assert.isDefined(caller.pollUnsafe())
@@ -84,7 +85,7 @@ describe("bugs that the simulation has found", () => {
         provide,
         Effect.provideService(Clock.Clock, clock),
         Effect.flip,
-        Effect.forkChild({ startImmediately: true })
+        Effect.forkChild(immediately)
       )
       yield* TestClock.adjust("1 minute")
       assert.strictEqual((yield* Fiber.join(caller))._tag, "LockBackendError")
@@ -98,7 +99,7 @@ describe("bugs that the simulation has found", () => {
         startImmediately: true
       })
       yield* network.inject({ _tag: "Outage" }, { operation: "release", times: 1 })
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), { startImmediately: true })
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("1 second")
       assert.isDefined(closing.pollUnsafe())
       const calls = yield* network.calls
@@ -115,7 +116,7 @@ describe("bugs that the simulation has found", () => {
         startImmediately: true
       })
       yield* network.inject({ _tag: "Delay", by: "100 millis" }, { operation: "release", times: 1 })
-      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), { startImmediately: true })
+      const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), immediately)
       yield* TestClock.adjust("1 second")
       assert.isDefined(waiting.pollUnsafe())
       assert.isDefined(closing.pollUnsafe())

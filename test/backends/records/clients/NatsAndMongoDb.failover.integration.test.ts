@@ -12,6 +12,7 @@ import type { Socket } from "node:net"
 import { addressesIn } from "../../../../src/backends/nats/connection.ts"
 import { backendAt, type Made, tried } from "../../../support/backends/storeLocks.ts"
 import { folder } from "../../../support/commandLine.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { certificateFor } from "../../../support/servers/certificate.ts"
 import { server as stage } from "../../../support/servers/connectionFailures.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
@@ -51,7 +52,7 @@ const survives = Effect.fnUntraced(
     const lease = yield* withLock("k", options).pipe(Effect.provideService(LockBackend, holder), Scope.provide(held))
     const waiting = yield* withLock("k", { ...options, outageBudget: "5 minutes" }).pipe(
       Effect.provideService(LockBackend, waiter),
-      Effect.forkChild({ startImmediately: true })
+      Effect.forkChild(immediately)
     )
     yield* fault(holder, waiter)
     yield* Effect.retry(lease.renew, { schedule: again, while: ({ _tag }) => _tag === "LockBackendError" })

@@ -12,6 +12,7 @@ import * as S3 from "effect-lock/layers/S3"
 import { reasonOf as mongoReasonOf } from "../../../../src/backends/mongodb/errors.ts"
 import { noAnswer, onDemand } from "../../../../src/backends/records/clients/requests.ts"
 import { answering, backendAt, tried } from "../../../support/backends/storeLocks.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { closedPort } from "../../../support/servers/closedPort.ts"
 import { server } from "../../../support/servers/connectionFailures.ts"
 import { awsOptions, azureAdmin, azurite, minio, mongodb, nats, natsAdmin } from "../../../support/servers/stores.ts"
@@ -72,8 +73,8 @@ describe("the stores", () => {
         Effect.suspend(() => ++attempts === 1 ? Effect.fail(noAnswer) : Effect.as(Deferred.await(gate), attempts))
       )
       yield* Effect.flip(connected)
-      yield* Fiber.interrupt(yield* Effect.forkChild(connected, { startImmediately: true }))
-      const waiting = yield* Effect.forkChild(connected, { startImmediately: true })
+      yield* Fiber.interrupt(yield* Effect.forkChild(connected, immediately))
+      const waiting = yield* Effect.forkChild(connected, immediately)
       yield* Deferred.succeed(gate, undefined)
       assert.deepStrictEqual([yield* Fiber.join(waiting), yield* connected], [2, 2])
     }))

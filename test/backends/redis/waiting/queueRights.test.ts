@@ -5,6 +5,7 @@ import { perform } from "../../../../src/backends/redis/call.ts"
 import * as Keys from "../../../../src/backends/redis/keys.ts"
 import { QueueRights } from "../../../../src/backends/redis/waiting/queueRights.ts"
 import { type BackendReason, Unauthorized, Unreachable } from "../../../../src/LockError.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { fakeClient } from "../fakeClient.ts"
 
 const refused = new Unauthorized({ detail: "the user lacks a permission" })
@@ -30,7 +31,7 @@ const start = (answer: Effect.Effect<unknown, BackendReason>, clock: Clock.Clock
     return Effect.delay(channels === "" ? Effect.succeed("done") : Effect.fail(refused), "300 millis")
   })
   const exit = Effect.gen(function*() {
-    const fiber = yield* Effect.forkChild(Effect.result(run()), { startImmediately: true })
+    const fiber = yield* Effect.forkChild(Effect.result(run()), immediately)
     yield* TestClock.adjust("1 second")
     return yield* Fiber.join(fiber)
   })

@@ -5,6 +5,7 @@ import type { LockBackend } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { type Failure, rowLockedError } from "../../../../src/backends/sql/errors.ts"
 import { withSpareFallback } from "../../../../src/backends/sql/pool/spareRenewals.ts"
+import { immediately } from "../../../support/immediately.ts"
 
 const second = Duration.seconds(1)
 const renewed = { _tag: "Renewed", handle: "1", grantedTtl: second } as const
@@ -30,7 +31,7 @@ const setUp = (onSpare: Effect.Effect<typeof renewed, Failure> = Effect.succeed(
   }
   const silentFor = (millis: number) =>
     Effect.flatMap(
-      Effect.forkChild(send("silent"), { startImmediately: true }),
+      Effect.forkChild(send("silent"), immediately),
       (fiber) => Effect.andThen(TestClock.adjust(millis), Fiber.interrupt(fiber))
     )
   return { send, silentFor, ways }
@@ -49,7 +50,7 @@ it.effect("a renewal that is interrupted before its timeout has not timed out, b
     const { send, silentFor, ways } = setUp()
     yield* silentFor(500)
     yield* Effect.andThen(TestClock.adjust(1000), send("k"))
-    yield* Effect.forkChild(Effect.delay(send("silent"), 100), { startImmediately: true })
+    yield* Effect.forkChild(Effect.delay(send("silent"), 100), immediately)
     yield* silentFor(500)
     yield* Effect.andThen(TestClock.adjust(1000), send("k"))
     assert.deepStrictEqual(ways, ["pool", "spare"])
@@ -58,7 +59,7 @@ it.effect("a renewal that is interrupted before its timeout has not timed out, b
 it.effect("renewals stay on a pool that answers a later one", () =>
   Effect.gen(function*() {
     const { send, silentFor, ways } = setUp()
-    yield* Effect.forkChild(Effect.delay(send("k"), 500), { startImmediately: true })
+    yield* Effect.forkChild(Effect.delay(send("k"), 500), immediately)
     yield* Effect.andThen(silentFor(1000), send("k"))
     assert.deepStrictEqual(ways, ["pool", "pool"])
   }))
@@ -75,6 +76,6 @@ it.effect("renewals go back to the pool if the spare is as silent", () =>
   Effect.gen(function*() {
     const { send, silentFor, ways } = setUp(Effect.never)
     yield* Effect.andThen(silentFor(1000), silentFor(1000))
-    yield* Effect.forkChild(send("k"), { startImmediately: true })
+    yield* Effect.forkChild(send("k"), immediately)
     assert.deepStrictEqual(ways, ["spare", "pool"])
   }))

@@ -6,6 +6,7 @@ import { TestClock } from "effect/testing"
 import { Pool } from "../../../../src/backends/support/connection/evictDeadConnections.ts"
 import { reportingUnanswered } from "../../../../src/backends/support/connection/retryOnDeadConnection.ts"
 import { type BackendReason, Throttled, TimedOut, Unreachable } from "../../../../src/LockError.ts"
+import { immediately } from "../../../support/immediately.ts"
 import { backend, hold } from "../../../support/stubBackend.ts"
 
 const request = { key: "k", budget: Duration.seconds(5) }
@@ -76,8 +77,8 @@ describe("a pool's retries", () => {
         () => Effect.sync(() => reading--)
       )
       const pool = new Pool(4, () => read, Effect.succeed(3))
-      const first = yield* Effect.forkChild(pool.sendWithRetries(request, () => reset), { startImmediately: true })
-      const other = yield* Effect.forkChild(pool.send(request, () => Effect.void), { startImmediately: true })
+      const first = yield* Effect.forkChild(pool.sendWithRetries(request, () => reset), immediately)
+      const other = yield* Effect.forkChild(pool.send(request, () => Effect.void), immediately)
       assert.deepStrictEqual([reading, other.pollUnsafe()], [4, undefined])
       yield* Fiber.interrupt(first)
       yield* Fiber.join(other)
