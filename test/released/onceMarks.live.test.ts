@@ -8,7 +8,8 @@ import { oncePerFile } from "../support/servers/oncePerFile.ts"
 const started = (folder: string) => oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 const here = started(present)
 
-for (const [commit, folder] of live) {
+// The first version has no `Once`.
+for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) {
   describe(`the marks of ${commit} and of this version`, () => {
     const there = started(folder)
 
