@@ -131,24 +131,30 @@ describe("after a possible failover", () => {
       assert.strictEqual(count("renew"), 80)
     }))
 
-  it.effect("callers get connections while the leases that a failover has lost are released", () =>
+  it.effect("a silent shard delays neither the early renewals on another shard nor their retries", () =>
     Effect.gen(function*() {
-      const { count, failOver, hold, provide, real } = yield* setUp((real) => ({
-        ...slowReplies(real),
-        release: (request) => Effect.tap(real.release(request), Effect.sleep(200)),
-        connections: 8
+      let isRestarting = true
+      const { failOver, hold, real } = yield* setUp((real) => ({
+        connections: 4,
+        shardOf: (key) => key.split("/")[0],
+        renew: (request) => {
+          if (request.key.startsWith("silent/")) return Effect.never
+          return isRestarting ? Effect.fail(unreachable("renew")) : real.renew(request)
+        }
       }))
-      for (let nth = 0; nth < 100; nth++) yield* Effect.andThen(hold(`k${nth}`), steal(real, `k${nth}`))
-      yield* failOver(550)
-      let hasRun = false
-      yield* Effect.forkChild(provide(Lock.guard(Effect.sync(() => hasRun = true), "free")), immediately)
-      yield* TestClock.adjust(300)
-      assert.isTrue(hasRun)
-      yield* TestClock.adjust("20 seconds")
-      assert.strictEqual(count("release"), 101)
+      const holdOnSilent = (nth: number) => hold(`silent/${nth}`, { ttl: "1 hour" })
+      for (let nth = 0; nth < 10; nth++) yield* holdOnSilent(nth)
+      const lost = yield* hold("restarted/k", { ttl: "1 hour" })
+      for (let nth = 10; nth < 20; nth++) yield* holdOnSilent(nth)
+      yield* steal(real, "restarted/k")
+      yield* failOver(500)
+      isRestarting = false
+      yield* TestClock.adjust(600)
+      assert.isDefined(lost.pollUnsafe())
+      assert.include(yield* Fiber.join(lost), { _tag: "LockLost", reason: "Taken" })
     }))
 
-  it.effect("the release of a lease that an operator has drained still goes before callers", () =>
+  it.effect("the release of a lease that an operator has drained goes before callers", () =>
     Effect.gen(function*() {
       const { hold, holder, real } = yield* setUp((real) => ({
         tryAcquire: (request) => Effect.tap(real.tryAcquire(request), Effect.sleep(100)),

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
-import { type BackendReason, Misconfigured, Throttled } from "../../LockError.ts"
+import { type BackendReason, Misconfigured, Throttled, Unauthorized } from "../../LockError.ts"
 import type { Budget } from "../support/budget.ts"
 import { randomId } from "../support/randomId.ts"
 import * as Api from "./api.ts"
@@ -19,7 +19,7 @@ import type { GcsStore } from "./state.ts"
  */
 export const checkConditions = (store: GcsStore, budget: Budget, key: string): Effect.Effect<void, BackendReason> =>
   store.isConditional ? Effect.void : Effect.gen(function*() {
-    const created = yield* writeTestObject(store, budget, key, { generation: 1n })
+    const created = yield* Effect.mapError(writeTestObject(store, budget, key, { generation: 1n }), explainRefusal)
     if (created !== undefined) {
       yield* Effect.ignore(Api.remove(store.service, { ...budget, mayHaveChanged: false }, created))
       return yield* conditionsIgnored
@@ -54,7 +54,8 @@ const writeTestObject = (
   condition: Api.Condition
 ): Effect.Effect<string | undefined, BackendReason> =>
   Effect.gen(function*() {
-    const { name } = yield* objectOf(location, `${key}-check-${randomId()}`)
+    // The suffix has 19 characters, which is all that Cloud Storage's limit leaves after the longest name of a lock.
+    const name = `${(yield* objectOf(location, key)).name}-check-${randomId(6)}`
     const checkBudget: Budget = { ...budget, mayHaveChanged: false }
     const answer = yield* Api.insert(service, checkBudget, name, condition, { "effect-lock-check": "1" }, () => true)
     return answer._tag === "Found" ? name : undefined
@@ -69,6 +70,14 @@ const removeTestObject = ({ scope, service }: GcsStore, name: string): Effect.Ef
     Effect.forkIn(scope, { startImmediately: true, uninterruptible: true }),
     Effect.asVoid
   )
+
+const explainRefusal = (reason: BackendReason): BackendReason =>
+  reason._tag === "Unauthorized" && !reason.isRetryable
+    ? new Unauthorized({
+      detail: `${reason.detail}. This was a test write, to a name that starts with the lock's`,
+      outcome: "none"
+    })
+    : reason
 
 const conditionsIgnored = new Misconfigured({
   detail:

@@ -168,6 +168,16 @@ describe("a server that ignores conditions", () => {
       assert.strictEqual(new Set(names).size, 2)
       for (const name of names) assert.match(decodeURIComponent(name), /^n-\/l-k/)
     }))
+
+  it.effect("that also holds for the longest name of a lock", () =>
+    Effect.gen(function*() {
+      const server = new GcsServer()
+      const [objectPrefix, namespace, key] = ["p".repeat(600), "n".repeat(200), "k".repeat(200)]
+      const locks = yield* open(server, { expiry: "serverDate", objectPrefix, namespace })
+      yield* locks.acquire("a", { key })
+      const [check] = server.requests.filter(isCheck)
+      assert.include(check!.request.path, `name=${encodeURIComponent(server.object.name)}-check-`)
+    }))
 })
 
 describe("a 403", () => {

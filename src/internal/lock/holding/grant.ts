@@ -343,9 +343,6 @@ export class Grant implements LeaseGrant, TimerEntry {
     // True if this process was holding the lock to enforce a cooldown that is not over yet. A failed release is then
     // not retried in the background, because leaving the lock held preserves more of the cooldown.
     const isCooldownCutShort = closedFor === undefined && closedUntil !== undefined
-    // A failover can lose thousands of leases at once. Their releases rarely free anything, and must not keep callers
-    // from the connections. Any other lost lease may be draining, and then its release is what frees the lock.
-    const hasLowPriority = this.renewal.wasLostEarly && client.sendQueue !== undefined
     const send = sendRelease({
       client,
       key,
@@ -359,15 +356,13 @@ export class Grant implements LeaseGrant, TimerEntry {
       mayFreeUntil: isCooldownCutShort ? -Infinity : this.holder?.mayFreeUntil ?? Infinity,
       operationTimeout,
       retryUntil,
-      hasLowPriority,
       timer,
       context,
       onEnded: () => this.onReleased()
     })
     // If the backend keeps requests in order, wake the next local waiter without waiting for the release's reply. That
-    // waiter resumes in a later task, so its attempt is sent after this release, unless that has a low priority.
-    const keepsOrder = client.backend.capabilities.ordered === true && !hasLowPriority
-    if (inFlight === undefined && keepsOrder) this.successors.advanceQueue()
+    // waiter resumes in a later task, so its attempt is sent after this release.
+    if (inFlight === undefined && client.backend.capabilities.ordered === true) this.successors.advanceQueue()
     // Cancel a renewal in flight first, so that it does not arrive after the release.
     return inFlight === undefined ? send : Effect.andThen(Fiber.interrupt(inFlight), send)
   }

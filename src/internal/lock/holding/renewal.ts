@@ -55,8 +55,6 @@ export class Renewal {
   nextAt = Infinity
   lastSentAt: number
   inFlight: Fiber.Fiber<RenewalFailure> | undefined
-  /** Whether an early renewal has found the lease lost, probably in a failover. */
-  wasLostEarly = false
   private readonly grant: Renewable
   /** How many regular renewals in a row have failed. */
   private failures = 0
@@ -243,7 +241,6 @@ export class Renewal {
           telemetry.onNotRenewed(context, now.monotonic - sentAt.monotonic, reply.reason)
           // If the lease's time has run out, report "Expired", not "Gone". Our expiry timer may simply be late.
           const reason = reply.reason === "Gone" && this.remaining(now) <= Lease.roundOff ? "Expired" : reply.reason
-          this.wasLostEarly = this.isEarly
           grant.lose(reason, now)
           return new LockLost({ key, ownerId, reason })
         },

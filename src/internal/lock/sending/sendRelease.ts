@@ -43,8 +43,6 @@ export interface Release extends ReleaseTarget, Leftover {
   /** Must be called once the release has ended or moved to the background, or the next local waiter would hang. */
   readonly onEnded: () => void
   readonly failures?: number
-  /** Whether the release waits for a connection in turn with callers' attempts, instead of going before them. */
-  readonly hasLowPriority?: boolean
   /**
    * Whether this is the second request of a release with a cooldown (see `releaseRequest.ts`). Its failure is not
    * logged, because the first request has already released the lock.
@@ -70,7 +68,7 @@ export const sendRelease = (release: Release, remainingMillis = Infinity): Effec
 
 const sendQueued = (sendQueue: SendQueue, release: Release, call: Call): Effect.Effect<void> => {
   const { client, operationTimeout, part, retryUntil, timer } = release
-  const ticket = sendQueue.enter(call, { part, timer, retry: release.hasLowPriority === true ? "poll" : undefined })
+  const ticket = sendQueue.enter(call, { part, timer })
   const leave = (isAnswered: boolean) => sendQueue.leave(ticket, isAnswered)
   if (ticket.batch.isAdmitted) return send(release, call, leave)
   const since = timer.now().monotonic
