@@ -413,6 +413,23 @@ describe("a pool that is full of renewals", () => {
       assert.strictEqual((yield* Fiber.join(second))._tag, "LockContended")
     }))
 
+  for (const [wait, reported] of [[0, "overload"], [500, "contention"]] as const) {
+    it.effect(`an unsent caller with a wait of ${wait} ms reports ${reported} after another's refusal`, () =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* pooled({ connections: 1, roundTrip: 200 })
+        yield* hold(real, "k", "other")
+        const permit = timed(Permits.make("k", 2, { wait, operationTimeout: "1 second" }).withPermit(Effect.void))
+        const run = <A, E>(self: Effect.Effect<A, E, LockBackend>) => fork(self.pipe(provide, log().logged))
+        yield* run(Permits.make("k", 2, { wait: 0 }).withPermit(Effect.void))
+        yield* run(many(30, (n) => Lock.guard(Effect.void, `burst-${n}`)))
+        const unsent = yield* run(permit)
+        yield* TestClock.adjust("1 minute")
+        const { error } = yield* Fiber.join(unsent)
+        if (reported === "overload") assertOverload(error)
+        else assert.strictEqual(error?._tag, "LockContended")
+      }))
+  }
+
   it.effect("inspect and break wait like an attempt", () =>
     Effect.gen(function*() {
       const { holders, run } = yield* fullOfRenewals

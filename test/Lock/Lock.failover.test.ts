@@ -80,6 +80,17 @@ describe("after a possible failover", () => {
       assert.isDefined(holder.pollUnsafe())
     }))
 
+  it.effect("only the lease whose renewal has failed is renewed again", () =>
+    Effect.gen(function*() {
+      const keys: Array<string> = []
+      const { failOver, hold } = yield* setUp((real) => ({
+        renew: (request) => keys.push(request.key) === 1 ? Effect.fail(unreachable("renew")) : real.renew(request)
+      }))
+      yield* Effect.all([hold("failed"), hold("renewed")])
+      yield* failOver(5000)
+      assert.deepStrictEqual(keys, ["failed", "renewed", "failed"])
+    }))
+
   it.effect("no lease is prolonged against its renewEvery or its maxHold", () =>
     Effect.gen(function*() {
       const { count, failOver, hold } = yield* setUp()

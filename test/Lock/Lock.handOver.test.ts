@@ -5,8 +5,9 @@ import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-l
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
-import { many } from "../support/pooledBackend.ts"
+import { many, timed } from "../support/pooledBackend.ts"
 import { backend as plainBackend, hold, unreachable } from "../support/stubBackend.ts"
+import { withClockAhead } from "../support/wrongClocks.ts"
 
 /** A backend whose leases are handed over, unless a call says otherwise. */
 const backend: typeof plainBackend = (replace = () => ({})) =>
@@ -209,6 +210,8 @@ describe("hand-over", () => {
     ],
     ["the callers have different margins", {}, { safetyMargin: "3 seconds" }],
     ["the callers have different metadata", { metadata: { job: "a" } }, { metadata: { job: "b" } }],
+    ["only one of two metadata differs", { metadata: { job: "a", day: "1" } }, { metadata: { job: "a", day: "2" } }],
+    ["the waiter has more metadata", { metadata: { job: "a" } }, { metadata: { job: "a", day: "1" } }],
     ["the holder has handOver: false", { handOver: false }, {}],
     ["the waiter has handOver: false", {}, { handOver: false }]
   ]
@@ -481,5 +484,88 @@ describe("hand-over", () => {
       yield* Fiber.join(first)
       assert.isTrue(Exit.isFailure(yield* Fiber.join(late)))
       assert.strictEqual(verbsOf(sent), "acquire release")
+    }))
+})
+
+describe("a hand-over still takes place", () => {
+  it.effect("between callers with equal metadata, in any order", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      for (const metadata of [{ job: "a", day: "1" }, { day: "1", job: "a" }]) {
+        yield* Effect.forkChild(provide(caller([], 10, { metadata })), immediately)
+      }
+      yield* TestClock.adjust("1 second")
+      assert.strictEqual(verbsOf(sent), "acquire release")
+    }))
+
+  it.effect("after a caller with another clock has used another key", () =>
+    Effect.gen(function*() {
+      // The memory backend refuses a second clock, so it must not see the other key.
+      const held = Effect.succeed({ _tag: "Held", holders: [], retryAfter: Option.none() } as const)
+      const { provide, sent } = yield* backend((real) => ({
+        tryAcquire: (request) => request.key === "k" ? real.tryAcquire(request) : held
+      }))
+      yield* Effect.forkChild(provide(caller([], 10)), immediately)
+      yield* Lock.guardIfAvailable(Effect.void, "other").pipe(provide, withClockAhead(0))
+      yield* Effect.forkChild(provide(caller([], 10)), immediately)
+      yield* TestClock.adjust("1 second")
+      assert.strictEqual(verbsOf(sent), "acquire acquire release")
+    }))
+
+  it.effect("for a permit, although the backend reserves no range of tokens", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend((real) => ({
+        capabilities: { ...real.capabilities, tokensPerGrant: 1 }
+      }))
+      const permit = Permits.make("k", 1).withPermit(Effect.sleep(10))
+      const callers = yield* Effect.forkChild(provide(many(3, () => permit)), immediately)
+      yield* TestClock.adjust("1 second")
+      yield* Fiber.join(callers)
+      assert.isBelow(count("release"), 3)
+    }))
+})
+
+describe("the pause before the next caller's attempt, which gives other processes a turn", () => {
+  /** A backend whose attempts take `roundTrip` milliseconds. */
+  const distant = (roundTrip: number, fair = false) =>
+    backend((real) => ({
+      capabilities: { ...real.capabilities, fair },
+      tryAcquire: (request) => Effect.delay(real.tryAcquire(request), roundTrip)
+    }))
+
+  const rows = [
+    { name: "lasts two round trips", roundTrip: 20, pause: 40 },
+    { name: "lasts at least 5 ms", roundTrip: 1, pause: 5 },
+    { name: "is left out if the backend is fair", roundTrip: 20, fair: true, pause: 0 },
+    { name: "is left out with handOver: false", roundTrip: 20, options: { handOver: false } as const, pause: 0 }
+  ]
+  for (const { fair, name, options, pause, roundTrip } of rows) {
+    it.effect(name, () =>
+      Effect.gen(function*() {
+        const { provide, sent } = yield* distant(roundTrip, fair)
+        yield* Effect.forkChild(provide(many(2, () => caller([], "1 second", options))), immediately)
+        yield* TestClock.adjust("5 seconds")
+        assert.strictEqual(verbsOf(sent), "acquire release acquire release")
+        assert.strictEqual(sent[2]!.at - sent[1]!.at, pause)
+      }))
+  }
+
+  it.effect("is left out for a caller that comes after the release", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* distant(20)
+      const twice = Effect.replicateEffect(timed(caller([], "1 second")), 2)
+      const calls = yield* Effect.forkChild(provide(twice), immediately)
+      yield* TestClock.adjust("5 seconds")
+      assert.deepStrictEqual((yield* Fiber.join(calls)).map(({ took }) => took), [1020, 1020])
+    }))
+
+  it.effect("is left out after the grant of a permit", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* distant(20)
+      const permit = Permits.make("k", 2).withPermit(Effect.sleep("1 second"))
+      yield* Effect.forkChild(provide(permit), immediately)
+      yield* Effect.forkChild(provide(caller([], 1)), immediately)
+      yield* TestClock.adjust("5 seconds")
+      assert.include(sent[1], { verb: "acquire", at: 20 })
     }))
 })

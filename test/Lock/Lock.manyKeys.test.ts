@@ -5,7 +5,9 @@ import { type Lease, Lock, LockBackend, LockContended, type LockOptions, withLoc
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
-import { backend, steal, unreachable } from "../support/stubBackend.ts"
+import { logged } from "../support/logged.ts"
+import { many, pooled, timed } from "../support/pooledBackend.ts"
+import { backend, hold, steal, unreachable } from "../support/stubBackend.ts"
 
 /** Programs that share a store, as processes share a server. */
 const programs = (count: number) =>
@@ -92,6 +94,31 @@ describe("the locks of all keys", () => {
       yield* TestClock.adjust("1 minute")
       yield* Fiber.join(all)
       assert.deepStrictEqual(taken, new Map([["x", 30], ["y", 30], ["z", 30]]))
+    }))
+
+  it.effect("the order is that of the keys' code units, so that it is the same in every locale", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const leases = yield* provide(Lock.withLocks(["a", "ä", "10", "z", "B", "9"]))
+      assert.deepStrictEqual(leases.map(({ key }) => key), ["10", "9", "B", "a", "z", "ä"])
+    }))
+
+  it.effect("no order is warned of for a key that is held again, was released, or is one of any", () =>
+    Effect.gen(function*() {
+      const earlier = Lock.guardAll(Effect.void, ["a", "c"])
+      const calls: ReadonlyArray<Effect.Effect<unknown, unknown, LockBackend | Scope.Scope>> = [
+        Lock.guard(Lock.guardAll(Effect.void, ["b", "c"]), "b"),
+        Lock.scoped(Effect.andThen(Effect.flatMap(withLock("b"), ({ release }) => release), earlier)),
+        Effect.flatMap(
+          withLock("b"),
+          ({ guard, release }) => guard(Effect.uninterruptible(Effect.andThen(release, earlier)))
+        ),
+        Lock.guard(Lock.withLockOfAny(["a", "c"]), "b")
+      ]
+      for (const call of calls) {
+        const { provide } = yield* backend()
+        assert.deepStrictEqual((yield* logged(provide(call))).lines, [])
+      }
     }))
 
   it.effect("a caller that takes locks out of order inside another lock gets one warning", () =>
@@ -230,6 +257,40 @@ describe("the lock of any key", () => {
       )
       yield* TestClock.adjust("4 seconds")
       assert.deepStrictEqual(callers.filter((caller) => caller.pollUnsafe() === undefined).length, 0)
+    }))
+
+  it.effect("after a backend error the caller does not try the other keys, which would each fail too", () =>
+    Effect.gen(function*() {
+      const keys = new Set<string>()
+      const { provide } = yield* backend(() => ({
+        tryAcquire: ({ key }) => Effect.suspend(() => (keys.add(key), Effect.fail(unreachable("acquire"))))
+      }))
+      const any = Lock.withLockOfAny(["a", "b", "c"], { outageBudget: "3 seconds", slice: "1 minute" })
+      const caller = yield* Effect.forkChild(logged(provide(any)), immediately)
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(caller)
+      assert.strictEqual(keys.size, 1)
+    }))
+
+  it.effect("a caller whose wait has passed without a connection does not wait for one again", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({ connections: 1, roundTrip: 200 })
+      yield* Effect.forkChild(logged(provide(many(50, (n) => Lock.guard(Effect.void, `burst-${n}`)))), immediately)
+      const any = Lock.withLockOfAny(["a", "b"], { wait: "1 second", operationTimeout: "1 second" })
+      const caller = yield* Effect.forkChild(provide(timed(any)), immediately)
+      yield* TestClock.adjust("1 minute")
+      const { error, took } = yield* Fiber.join(caller)
+      assert.deepStrictEqual([error?._tag, took], ["LockBackendError", 2000])
+    }))
+
+  it.effect("the error counts the attempts for all keys, in all rounds", () =>
+    Effect.gen(function*() {
+      const { count, provide, real } = yield* backend()
+      for (const key of ["a", "b"]) yield* hold(real, key, "other")
+      const any = Lock.withLockOfAny(["a", "b"], { wait: "2500 millis" })
+      const caller = yield* Effect.forkChild(Effect.flip(provide(any)), immediately)
+      yield* TestClock.adjust("3 seconds")
+      assert.propertyVal(yield* Fiber.join(caller), "attempts", count("acquire"))
     }))
 
   it.effect("a wait ends if only a microsecond of it is left", () =>

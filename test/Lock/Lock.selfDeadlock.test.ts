@@ -2,7 +2,7 @@
  * A caller that waits for a lease of its own, and is not refused: another fiber releases the lease, or the log warns.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, type Scope } from "effect"
+import { Effect, Fiber, Option, type Scope } from "effect"
 import { Flight, type Lease, Lock, type LockBackend, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
@@ -109,6 +109,26 @@ describe("the warning of a caller that waits for itself", () => {
       }))
   }
 
+  it.effect("each caller waits 5 seconds before it is warned of, although others have waited longer", () =>
+    Effect.gen(function*() {
+      const program = Effect.all([
+        withLock("k"),
+        Effect.forkScoped(Lock.detached(Lock.guard(Effect.void, "k", { wait: "1 hour" })), immediately),
+        Effect.sleep("3 seconds"),
+        Effect.scoped(withLock("k"))
+      ])
+      assert.deepStrictEqual([(yield* after(7, program)).warnings, (yield* after(13, program)).warnings], [0, 1])
+    }))
+
+  it.effect("a caller for any of its own keys is not warned of in its first 5 seconds, nor if it has a limit", () =>
+    Effect.gen(function*() {
+      const any = (options?: Lock.AnyOptions) =>
+        Effect.andThen(Lock.withLocks(["j", "k"]), Effect.scoped(Lock.withLockOfAny(["j", "k"], options)))
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(yield* after(4, any()), { end: "waits", warnings: 0 })
+      assert.deepStrictEqual(yield* after(60, any({ wait: "1 hour" })), { end: "waits", warnings: 0 })
+    }))
+
   it.effect("no warning is given of a caller with a limit, or one that waits for others", () =>
     Effect.gen(function*() {
       const others: ReadonlyArray<Program> = [
@@ -124,6 +144,14 @@ describe("the warning of a caller that waits for itself", () => {
         Effect.replicateEffect(Lock.guard(Effect.sleep("5 seconds"), "k"), 100, { concurrency: 100 })
       ]
       for (const program of others) assert.deepStrictEqual(yield* after(120, program), { end: "waits", warnings: 0 })
+    }))
+})
+
+describe("a call under the guard of its own lock", () => {
+  it.effect("is skipped, and does not fail, if it would not wait", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      assert.deepStrictEqual(yield* provide(Lock.guard(Lock.guardIfAvailable(Effect.void, "k"), "k")), Option.none())
     }))
 })
 

@@ -74,6 +74,19 @@ describe("Lock.tryPromise", () => {
       }))
   }
 
+  it.effect("does not abort cleanup that begins after the loss of the lock", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      const aborted: Array<boolean> = []
+      const cleanup = Effect.orDie(Lock.tryPromise(async (signal) => aborted.push(signal.aborted)))
+      const work = Effect.onInterrupt(Effect.never, () => cleanup)
+      const fiber = yield* Effect.forkChild(logged(provide(Lock.guard(work, "k"))), immediately)
+      yield* steal(real, "k")
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(fiber)
+      assert.deepStrictEqual(aborted, [false])
+    }))
+
   it.effect("logs an error of aborted work, unless it only reports the abort", () =>
     Effect.gen(function*() {
       const linesAfter = (errorOf: (reason: unknown) => unknown) =>

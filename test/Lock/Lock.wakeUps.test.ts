@@ -5,7 +5,7 @@ import { withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, hold, type Service } from "../support/stubBackend.ts"
+import { backend, hold, type Service, unreachable } from "../support/stubBackend.ts"
 
 describe("wake-ups", () => {
   /** The times at which a waiter that polls each second tries a held lock. */
@@ -61,6 +61,26 @@ describe("a long wait", () => {
         `still waiting for lock "k" after 30s, with 1 more in this process: it is held by other`,
         `still waiting for lock "k" after 30s: it is held by other`
       ])
+    }))
+
+  it.effect("is not logged if an outage is its cause", () =>
+    Effect.gen(function*() {
+      const tryAcquire = () => Effect.fail(unreachable("acquire"))
+      const lines = yield* linesOf(1, () => ({ tryAcquire, defaults: { outageBudget: "1 hour" } }))
+      assert.lengthOf(lines, 1)
+      assert.include(lines[0], "is unreachable")
+    }))
+
+  it.effect("is logged to the logger of the caller that has waited, also after the first waiter has left", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      yield* hold(real, "k", "other")
+      const waiters = yield* Effect.forEach(
+        ["12 seconds", "40 seconds"] as const,
+        (wait) => Effect.forkChild(logged(provide(withLock("k", { wait }))), immediately)
+      )
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual((yield* Fiber.joinAll(waiters)).map(({ lines }) => lines.length), [0, 1])
     }))
 
   it.effect("is logged although the backend names no holder", () =>

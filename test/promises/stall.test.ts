@@ -76,6 +76,18 @@ describe.each(Object.entries(holders))("after a stall in %s", (_, hold) => {
   })
 })
 
+it("uninterruptible work in Lock.tryPromise is not aborted after a stall, and its guard still fails", async () => {
+  const { layer, stall } = stalling()
+  const aborted: Array<boolean> = []
+  const work = Lock.tryPromise(async (signal) => {
+    stall()
+    aborted.push(signal.aborted)
+  })
+  const call = work.pipe(Effect.uninterruptible, Lock.guard("k"), Effect.provide(layer), Effect.runPromise)
+  assert.strictEqual(nameOf(await failure(call)), "LockLost(Expired)")
+  assert.deepStrictEqual(aborted, [false])
+})
+
 it("a signal no longer reads the given signal after its call, so calls that pass theirs on form no chain", async () => {
   const { locks } = stalling()
   const given = new AbortController().signal
