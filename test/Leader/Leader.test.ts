@@ -370,6 +370,18 @@ describe("Leader.watch", () => {
       assert.match(lines.join("\n"), /is unreachable .*retrying until it answers\n.*is reachable again/)
     }))
 
+  it.effect("the polls of watch do not end an outage in the log while the server refuses every attempt", () =>
+    Effect.gen(function*() {
+      const [a] = yield* processes(1, () => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))
+      const { lines } = yield* logged(Effect.gen(function*() {
+        yield* Effect.forkChild(a!(Leader.run("k", () => Effect.never)), immediately)
+        yield* Effect.forkChild(a!(Stream.runDrain(Leader.watch("k"))), immediately)
+        yield* pass(20)
+      }))
+      assert.lengthOf(lines, 1)
+      assert.include(lines[0], "is unreachable")
+    }))
+
   it.effect("Leader.inspect does not mistake a reader for the leader", () =>
     Effect.gen(function*() {
       const [a] = yield* processes(1)

@@ -247,6 +247,22 @@ describe("a burst of callers", () => {
       assert.deepStrictEqual(errors, [...Array(50).fill(undefined), ...Array(50).fill("LockContended")])
     }))
 
+  for (const [wait, reported] of [[0, "overload"], [1000, "contention"]] as const) {
+    it.effect(`an unsent caller with a wait of ${wait} ms reports ${reported} if it came during a release`, () =>
+      Effect.gen(function*() {
+        const { provide } = yield* pooled({ connections: 1, roundTrip: 200 })
+        const run = <A, E>(self: Effect.Effect<A, E, LockBackend>) => fork(self.pipe(provide, log().logged))
+        yield* run(Lock.guard(Effect.sleep(100), "k"))
+        yield* run(many(30, (n) => Lock.guard(Effect.void, `burst-${n}`)))
+        yield* TestClock.adjust(350)
+        const unsent = yield* run(timed(Lock.guard(Effect.void, "k", { wait, operationTimeout: "1 second" })))
+        yield* TestClock.adjust("1 minute")
+        const { error } = yield* Fiber.join(unsent)
+        if (reported === "overload") assertOverload(error)
+        else assert.strictEqual(error?._tag, "LockContended")
+      }))
+  }
+
   it.effect("every job of a burst runs, though its attempt waits for a connection", () =>
     Effect.gen(function*() {
       const { provide } = yield* pooled({ connections: 1, roundTrip: 50 })
@@ -412,23 +428,6 @@ describe("a pool that is full of renewals", () => {
       yield* TestClock.adjust("10 seconds")
       assert.strictEqual((yield* Fiber.join(second))._tag, "LockContended")
     }))
-
-  for (const [wait, reported] of [[0, "overload"], [500, "contention"]] as const) {
-    it.effect(`an unsent caller with a wait of ${wait} ms reports ${reported} after another's refusal`, () =>
-      Effect.gen(function*() {
-        const { provide, real } = yield* pooled({ connections: 1, roundTrip: 200 })
-        yield* hold(real, "k", "other")
-        const permit = timed(Permits.make("k", 2, { wait, operationTimeout: "1 second" }).withPermit(Effect.void))
-        const run = <A, E>(self: Effect.Effect<A, E, LockBackend>) => fork(self.pipe(provide, log().logged))
-        yield* run(Permits.make("k", 2, { wait: 0 }).withPermit(Effect.void))
-        yield* run(many(30, (n) => Lock.guard(Effect.void, `burst-${n}`)))
-        const unsent = yield* run(permit)
-        yield* TestClock.adjust("1 minute")
-        const { error } = yield* Fiber.join(unsent)
-        if (reported === "overload") assertOverload(error)
-        else assert.strictEqual(error?._tag, "LockContended")
-      }))
-  }
 
   it.effect("inspect and break wait like an attempt", () =>
     Effect.gen(function*() {

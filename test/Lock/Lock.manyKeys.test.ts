@@ -348,6 +348,20 @@ describe("the lock of any key", () => {
       assert.isAtLeast(error.attempts, 6)
     }))
 
+  it.effect("the error counts only the refusals if the wait began with an outage", () =>
+    Effect.gen(function*() {
+      let [isDown, refusals] = [true, 0]
+      const { provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) => isDown ? Effect.fail(unreachable("acquire")) : (refusals++, real.tryAcquire(request))
+      }))
+      yield* hold(real, "a", "other")
+      const caller = yield* Effect.forkChild(logged(provide(Lock.withLockOfAny(["a"], { wait: 5000 }))), immediately)
+      yield* TestClock.adjust(1500)
+      isDown = false
+      yield* TestClock.adjust("5 seconds")
+      assert.nestedPropertyVal((yield* Fiber.join(caller)).result, "failure.attempts", refusals)
+    }))
+
   it.effect("a caller that holds all the keys fails with Self at once", () =>
     Effect.gen(function*() {
       const [a, b] = yield* programs(2)

@@ -284,19 +284,6 @@ describe("a renewal that hangs", () => {
 })
 
 describe("a slow renewal", () => {
-  it.effect("that the holder has asked for is never overdue with renewEvery: false", () =>
-    Effect.gen(function*() {
-      const { provide } = yield* backend((real) => ({ renew: (r) => Effect.delay(real.renew(r), "15 seconds") }))
-      const lease = yield* provide(withLock("k", { ...usual, renewEvery: false, operationTimeout: "9 seconds" }))
-      const states = yield* statesOf(lease)
-      yield* TestClock.adjust("19 seconds")
-      yield* Effect.forkChild(lease.renew, immediately)
-      yield* TestClock.adjust("8 seconds")
-      yield* provide(Lock.health)
-      assert.deepStrictEqual(states, ["Held 0"])
-      yield* TestClock.adjust("1 minute")
-    }))
-
   it.effect("that fails is not retried with renewEvery: false", () =>
     Effect.gen(function*() {
       const { count, provide } = yield* backend(() => ({

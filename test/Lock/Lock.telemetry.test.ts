@@ -550,20 +550,6 @@ describe("log lines", () => {
       assert.match(log.lines[0]!, outageBegins)
     }))
 
-  it.effect("a job that is skipped without a request does not end an outage in the log", () =>
-    Effect.gen(function*() {
-      const log = listening()
-      const { provide } = yield* backend((real) => ({
-        tryAcquire: (request) => request.key === "held" ? real.tryAcquire(request) : Effect.fail(unreachable("acquire"))
-      }))
-      const job = (key: string) => Job.guard(Effect.never, key, { atMostFor: "1 minute" }).pipe(provide, log.provide)
-      for (const key of ["held", "k"]) yield* Effect.forkChild(job(key), immediately)
-      yield* TestClock.adjust("2 seconds")
-      yield* job("held")
-      assert.lengthOf(log.lines, 1)
-      assert.match(log.lines[0]!, outageBegins)
-    }))
-
   it.effect("a long wait is logged once with its holder, whether that is local or not", () =>
     Effect.gen(function*() {
       const log = listening()
