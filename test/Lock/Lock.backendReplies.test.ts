@@ -6,7 +6,7 @@ import { TestClock } from "effect/testing"
 import { inspect } from "node:util"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { many } from "../support/pooledBackend.ts"
+import { many, pooled } from "../support/pooledBackend.ts"
 import { backend, hold, type Sent, unreachable } from "../support/stubBackend.ts"
 
 const held = { _tag: "Held", holders: [], retryAfter: Option.none() } as const
@@ -73,6 +73,33 @@ describe("a refusal with pollWithin", () => {
 
   it.effect("shortens the pause of the layer's schedule", () =>
     Effect.map(attemptsWith({}), (times) => assert.deepStrictEqual(times, [0, 400, 800])))
+
+  it.effect("lets the next attempt pass the polls of other callers, so that it does not miss its turn", () =>
+    Effect.gen(function*() {
+      const keys: Array<string> = []
+      const { real } = yield* backend()
+      const { provide } = yield* pooled(
+        { connections: 1, wakesUp: false },
+        {
+          ...real,
+          tryAcquire: ({ key }) =>
+            Effect.sync(() => {
+              keys.push(key)
+              return key === "k" ? { ...held, pollWithin: Duration.millis(1) } : held
+            })
+        }
+      )
+      const options = { schedule: Schedule.spaced(100) }
+      const polls = many(20, (n) => Lock.guard(Effect.void, `polled-${n}`, options))
+      const others = yield* Effect.forkChild(logged(provide(polls)), immediately)
+      yield* TestClock.adjust("1 second")
+      const waiter = yield* Effect.forkChild(logged(provide(Lock.guard(Effect.void, "k"))), immediately)
+      yield* TestClock.adjust("1 second")
+      const first = keys.indexOf("k")
+      assert.include(keys.slice(first + 1, first + 5), "k")
+      yield* Effect.forkChild(Fiber.interruptAll([others, waiter]), immediately)
+      yield* TestClock.adjust("1 minute")
+    }))
 
   it.effect("leaves the caller's own schedule alone", () =>
     Effect.map(attemptsWith({ schedule: Schedule.spaced(900) }), (times) => assert.deepStrictEqual(times, [0, 900])))

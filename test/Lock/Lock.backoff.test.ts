@@ -1,7 +1,7 @@
 /** The pauses between the requests of a caller in an outage, and the log lines about that outage. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Option, Random } from "effect"
-import { Lock, LockBackendError, type LockOptions, Throttled, Unreachable } from "effect-lock"
+import { Lock, LockBackendError, type LockOptions, Permits, Throttled, Unreachable } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
@@ -55,6 +55,21 @@ describe("the pauses in an outage", () => {
       const { call, times } = yield* failing("acquire", down)
       assert.strictEqual(yield* call(9000, { outageBudget: "8 seconds" }), 8000)
       assert.deepStrictEqual(times(), [0, 50, 150, 350, 750, 1550, 3150, 5150, 7150, 8000])
+    }))
+
+  it.effect("a pause that the server has asked for is not cut short by a wake-up or by a released permit", () =>
+    Effect.gen(function*() {
+      let attempts = 0
+      const { provide, sent } = yield* backend((real) => ({
+        awaitTurn: () => Effect.void,
+        tryAcquire: (request) => ++attempts === 2 ? Effect.fail(busy(3000)) : real.tryAcquire(request)
+      }))
+      const permit = Permits.make("k", 2).withPermit(Effect.sleep("1 second"))
+      for (let i = 0; i < 2; i++) yield* Effect.forkChild(provide(permit), immediately)
+      yield* TestClock.adjust("10 seconds")
+      const times = sent.filter(({ verb }) => verb === "acquire").map(({ at }) => at)
+      assert.lengthOf(times, 3)
+      assert.isAtLeast(times[2]!, 3000)
     }))
 
   it.effect("a caller that does not wait retries a busy server for one operation timeout", () =>

@@ -452,6 +452,20 @@ describe("hand-over", () => {
       }
     }))
 
+  it.effect("a second after a refusal, a grant is handed over for the whole of handOver again", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      const other = yield* hold(real, "k", "other")
+      const got: Array<{ ownerId: string; token: bigint }> = []
+      const callers = yield* Effect.forkChild(provide(many(60, () => caller(got, "30 millis"))), immediately)
+      yield* TestClock.adjust("10 millis")
+      yield* other.release
+      yield* TestClock.adjust("5 seconds")
+      yield* Fiber.join(callers)
+      const holdersBeside = (nth: number) => got.filter(({ ownerId }) => ownerId === got[nth]!.ownerId).length
+      assert.deepStrictEqual([0, 20, 40].map(holdersBeside), [2, 2, 9])
+    }))
+
   it.effect("after a refusal, a grant of one of several permits is handed over for longer", () =>
     Effect.gen(function*() {
       const cases = [

@@ -276,6 +276,20 @@ describe("outage", () => {
       assert.isAtMost(count("acquire"), 10)
     }))
 
+  it.effect("an outage that a grant has ended does not count against the outageBudget of the next waiter", () =>
+    Effect.gen(function*() {
+      let attempts = 0
+      // The first attempt of each caller fails.
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => ++attempts % 2 === 1 ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
+      }))
+      const caller = Lock.guard(Effect.sleep("1 minute"), "k", { outageBudget: "10 seconds" })
+      const both = yield* Effect.forkChild(provide(Effect.replicateEffect(caller, 2, { concurrency: 2 })), immediately)
+      yield* TestClock.adjust("3 minutes")
+      yield* Fiber.join(both)
+      assert.strictEqual(attempts, 4)
+    }))
+
   it.effect("a waiter gets the lock within one poll after the outage ends", () =>
     Effect.gen(function*() {
       let down = true
