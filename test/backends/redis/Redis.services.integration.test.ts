@@ -59,7 +59,8 @@ const part = { permits: 1, limit: 2 }
 describe.skipIf(!isInstalled("redis-server")).concurrent("a server that hides its memory limit", () => {
   const hiding = Effect.fnUntraced(function*(policy: string) {
     const { port } = yield* redisServer("--maxmemory", "50mb", "--maxmemory-policy", policy)
-    return yield* behind(port, { reply: (text) => text.replace("\nmaxmemory:", "\nundefined:") })
+    // Several replies to INFO can arrive in one piece.
+    return yield* behind(port, { reply: (text) => text.replaceAll("\nmaxmemory:", "\nundefined:") })
   })
 
   /** The warnings of two builds of the layer, each of which must grant a lock. */
