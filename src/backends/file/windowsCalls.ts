@@ -32,7 +32,8 @@ export const make = (calls: Calls): Calls => ({
 
 const isDenied = (error: PlatformError.PlatformError): boolean => errorCode(error) === "EPERM"
 
-// The pauses add up to about a quarter of a second. To the protocol, a retried call is only a slow call.
+// Retries a call that fails with `EPERM`, for about a quarter of a second. That is safe, because locks already allow
+// for any file call being slow.
 const retryWhileDenied = <A, R>(
   call: Effect.Effect<A, PlatformError.PlatformError, R>
 ): Effect.Effect<A, PlatformError.PlatformError, R> =>

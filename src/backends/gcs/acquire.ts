@@ -10,6 +10,7 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { warning } from "../../internal/contract/optionWarnings.ts"
 import type * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { type Budget, withBudget } from "../support/budget.ts"
@@ -207,19 +208,18 @@ const confirmExpiry = (
       // A waiter needs no helper object: it can watch the lease for a whole ttl. A caller that tries once can't, and
       // must not skip its work for a holder that is dead by the trusted clock.
       if (store.trustsDate && !request.willWait) return Effect.fail(reason)
-      return Effect.as(warnOfHelpers(store, request.key, reason), byObservation)
+      return Effect.as(warnOfHelpers(store, reason), byObservation)
     }),
     Effect.map((remainingMillis) => Math.min(remainingMillis, byObservation))
   )
 
-const warnOfHelpers = (store: GcsStore, key: string, { detail }: BackendReason): Effect.Effect<void> => {
-  if (store.hasWarnedOfHelpers) return Effect.void
-  store.hasWarnedOfHelpers = true
-  return Effect.logWarning(
-    `waiters get the expired lock ${JSON.stringify(key)} only after a whole ttl, because this process can't write `
-      + `the helper objects ${JSON.stringify(`${store.location.folder}s-*`)}: ${detail}`
+const warnOfHelpers = ({ location }: GcsStore, { detail }: BackendReason): Effect.Effect<void> =>
+  warning((warn) =>
+    warn(
+      "waiters get an expired lock only after a whole ttl, because this process can't write the helper objects "
+        + `${JSON.stringify(`${location.folder}s-*`)}: ${detail}`
+    )
   )
-}
 
 // An earlier attempt of this owner already took the lock. The age of that lease is unknown, so renew it.
 const renewOwnGrant = ({ budget, object: { name }, request, store }: Attempt, { object }: ObjectSnapshot): Step => {

@@ -100,7 +100,7 @@ export const isRefusal = (method: Method, { body, status }: Exchange): boolean =
   (status === 403 && !ErrorBody.parse(body).reasons.some((reason) => rateLimitReasons.includes(reason))) ||
   (status === 412 && namesPolicy(ErrorBody.parse(body)))
 
-/** The error for a server that refuses writes although their conditions are met. */
+/** The error for a write that got a 412 although its condition was met, so that a policy must have forbidden it. */
 export const writesRefused = (bucket: string): Misconfigured =>
   new Misconfigured({ detail: `a write was refused although its condition was met: ${unknownPolicyAdvice(bucket)}` })
 

@@ -37,8 +37,6 @@ export interface GcsStore {
   readonly tried: BoundedSet
   /** Whether this backend has used helper objects to detect expiry. If so, acquiring a lock deletes its helper. */
   storesObservations: boolean
-  /** Whether this backend has logged that it may not write helper objects. */
-  hasWarnedOfHelpers: boolean
   /** Whether the server is known to enforce conditional writes. */
   isConditional: boolean
   /** Whether the bucket is known to exist. */

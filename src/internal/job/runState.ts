@@ -65,7 +65,10 @@ export class RunState {
     else if (this.stoppedBy === "outside" && fibers.some(isOnStack)) this.stoppedBy = "side effect"
   }
 
-  /** Whether the run has stopped its own job, and may have done all its work. A restart could do the same again. */
+  /**
+   * Whether the run itself has caused its job to stop. If so, a restart of the tick could repeat the run's work and
+   * stop the job again, without end.
+   */
   get hasStoppedItself(): boolean {
     return this.stoppedBy === "work" || (this.stoppedBy === "side effect" && this.mayHaveFinished)
   }

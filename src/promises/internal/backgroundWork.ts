@@ -36,7 +36,7 @@ export class BackgroundWork implements EnclosingWork {
   /** Whether the signal is aborted. Unlike reading `signal.aborted`, reading this never aborts it. */
   isAborted = false
   private readonly owner: Owner
-  /** The state through which the job learns how this run was stopped and has ended; `undefined` for a leader. */
+  /** Tells the job who has stopped this run, and how it has ended. `undefined` if the work is a leader's. */
   private readonly run: RunState | undefined
   private readonly controller = new AbortController()
   private readonly endedOrAborted = Promise.withResolvers<void>()
@@ -81,7 +81,10 @@ export class BackgroundWork implements EnclosingWork {
     }
   }
 
-  /** Call this first when `close()` is called in that context. In a callback, it is the shutdown of the process. */
+  /**
+   * Call this before `onStoppedFromInside` when `Locks.close()` is called in the function's async context. A `close()`
+   * from a timer or a signal handler is taken for the process's shutdown, so the run counts as stopped from outside.
+   */
   onClosedFromInside(): void {
     const { run } = this
     if (run !== undefined && run.stoppedBy !== "work") ifInCallback(() => run.stoppedBy = "outside")

@@ -19,7 +19,7 @@ export interface EnclosingWork {
    * release of a lock, or the start of the job that replaces this one.
    */
   allowAfterStop(step: Promise<unknown>): void
-  /** Called when code that the work has started throws an uncaught exception. */
+  /** Reports an uncaught exception in the work's async context, such as one from a timer that the work has set. */
   onUncaughtException(): void
   /** Returns what a call needs during the grace period; `undefined` unless this is a job's run on `runner`. */
   graceOn(runner: Runner): Grace | undefined

@@ -4,7 +4,10 @@
  */
 import { enclosingWork } from "./enclosingWork.ts"
 
-/** Watches for uncaught exceptions until the returned function is called. That does not change how they are handled. */
+/**
+ * Watches for uncaught exceptions until the returned function is called. It only observes them: the process still
+ * crashes, or calls its own handlers, as it would otherwise.
+ */
 export const watchUncaughtExceptions = (): () => void => {
   if (watchers++ === 0) globalThis.process?.on?.("uncaughtExceptionMonitor", tellWork)
   return () => {
