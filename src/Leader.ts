@@ -28,7 +28,8 @@ import {
   leadForever,
   leadUntilDone,
   logLeaving,
-  retryThroughOutages
+  retryThroughOutages,
+  showingFailure
 } from "./internal/leader/election.ts"
 import { noteFailure } from "./internal/lock/guarding/leaseContext.ts"
 import { loggerFor } from "./internal/lock/support/telemetry.ts"
@@ -239,13 +240,16 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): LeadersOn<I>
           const log = loggerFor(tag, key)
           const logEnd = endLoggerFor(tag, key)
           const work = (term: Lease) =>
-            Effect.matchCauseEffect(Effect.timed(Effect.tapCause(body(term), () => noteFailure)), {
-              onSuccess: ([elapsed]) => Effect.as(logEnd(elapsed), resigned),
-              onFailure: (cause) =>
-                isEndOf(term, cause)
-                  ? Effect.failCause(cause)
-                  : Effect.as(log("Error", `the work of leader ${JSON.stringify(key)} failed`, cause), failed)
-            })
+            Effect.matchCauseEffect(
+              Effect.timed(Effect.tapCause(showingFailure(term, body(term)), () => noteFailure)),
+              {
+                onSuccess: ([elapsed]) => Effect.as(logEnd(elapsed), resigned),
+                onFailure: (cause) =>
+                  isEndOf(term, cause)
+                    ? Effect.failCause(cause)
+                    : Effect.as(log("Error", `the work of leader ${JSON.stringify(key)} failed`, cause), failed)
+              }
+            )
           return Effect.forkScoped(Effect.orDie(leadForever({ ...election, retriesAllErrors: true }, work)))
         })
       ),

@@ -14,7 +14,8 @@ import * as Runtime from "effect/Runtime"
 import { splitArguments } from "./arguments.ts"
 import { drill } from "./commands/drill.ts"
 import { breakLock, inspect, list } from "./commands/inspectListBreak.ts"
-import { rerun } from "./commands/jobs.ts"
+import { pause, rerun, resume, stop } from "./commands/jobRequests.ts"
+import { jobs } from "./commands/jobs.ts"
 import { migrate, prune } from "./commands/migrateAndPrune.ts"
 import { run } from "./commands/run.ts"
 import { verify } from "./commands/verify.ts"
@@ -26,7 +27,21 @@ const { ownArgs, ...command } = splitArguments(process.argv.slice(2))
 
 const root = Cli.make("effect-lock").pipe(
   Cli.withDescription("Distributed locks for shell scripts, cron jobs, CI and operators."),
-  Cli.withSubcommands([run(command), inspect, list, breakLock, rerun, migrate, prune, verify, drill])
+  Cli.withSubcommands([
+    run(command),
+    inspect,
+    list,
+    breakLock,
+    jobs,
+    pause,
+    resume,
+    stop,
+    rerun,
+    migrate,
+    prune,
+    verify,
+    drill
+  ])
 )
 
 /** Defined by the bundler. */

@@ -169,7 +169,8 @@ export const make = (
     ...implementation(quorum, defaults),
     namespace,
     connections: options.connections,
-    moreConnections
+    moreConnections,
+    cooldownRisk: (millis) => millis > quorum.settings.maxTtl ? lostInRestarts : undefined
   }))
 
 // -----------------------------------------------------------------------------
@@ -183,6 +184,10 @@ const backend: Backend<BackendReason> = {
     "Each node gets the perNodeTimeout, up to a third of the operationTimeout. If the nodes are only slow, "
     + "raise these options"
 }
+
+const lostInRestarts =
+  "it is longer than maxTtl, and nothing copies it to a master that has restarted without its data. "
+  + "After such a restart of most masters, even one at a time, pause the job again"
 
 const minTtl = 1000
 const defaultTtl = 30_000

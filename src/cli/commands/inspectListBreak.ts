@@ -4,19 +4,19 @@ import * as Cli from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { type Holder, toJson } from "../../Holder.ts"
-import { runOf } from "../../internal/job/format.ts"
+import { isActiveRun, isPause, isRecordedRun, runOf } from "../../internal/job/format.ts"
 import * as Lock from "../../Lock.ts"
 import { LockBackend } from "../../LockBackend.ts"
 import { hidesWaiters, type Status } from "../../Status.ts"
 import { flags, selectBackend, type Selection, withBackend } from "../backendFlags.ts"
 import { asJson, quiet, toggle } from "../flags.ts"
 import { Ended } from "../output/exitCodes.ts"
-import { lines, partsSummary, statusLines, table } from "../output/format.ts"
+import { lines, partsSummary, pausedUntilOf, statusLines, table } from "../output/format.ts"
 import { reportNamespace } from "../output/otherNamespaces.ts"
 import { printError, printLine } from "../output/print.ts"
-import { breakCommand, drainCommand } from "../output/shellCommands.ts"
+import { breakCommand, drainCommand, jobCommand } from "../output/shellCommands.ts"
 import { isDrawn, type Snapshot, watch } from "../output/watchMode.ts"
-import { hasRecord, lastTickLines, lastTickOf } from "./jobs.ts"
+import { hasRecord, lastTickLines, lastTickOf } from "./lastTick.ts"
 import { type Listing, maxStatusRequests, statusOfOne, toFields, withStatus } from "./statuses.ts"
 
 const watchFlag = toggle("watch", "Check every second. Redraws on a terminal; otherwise prints a JSON line per change")
@@ -57,6 +57,23 @@ const lockLines = (
       `If one of them is known to be dead: ${breakCommand(backendArgs, key, "OWNER-ID")}`
     ]
   }
+  const pausedUntil = pausedUntilOf(status)
+  if (pausedUntil !== undefined) {
+    return [
+      `job ${name} is paused until ${pausedUntil}`,
+      ...lines(first),
+      `To resume it: ${jobCommand("resume", backendArgs, key)}`
+    ]
+  }
+  if (isRecordedRun(first)) {
+    return [
+      `lock ${name} is held`,
+      ...lines(first),
+      ...statusLines(status),
+      ...first.draining === true ? [] : [`To stop that run for good: ${jobCommand("stop", backendArgs, key)}`],
+      `If that holder is known to be dead: ${breakCommand(backendArgs, key, first.ownerId)}`
+    ]
+  }
   const rests = first.rests === true
   return [
     `lock ${name} ${rests ? "stays closed after its last run" : "is held"}`,
@@ -95,7 +112,7 @@ export const inspect = Cli.make(
         const status = yield* statusOfOne(key, showsStatus(given))
         const { holders } = status
         const { drain } = (yield* LockBackend).capabilities
-        const isJob = isRecorded || runOf(holders[0]) !== undefined
+        const isJob = isRecorded || runOf(holders[0]) !== undefined || isPause(holders[0])
         const job = isJob && !given.quiet ? yield* lastTickOf(key) : undefined
         return {
           isHeld: holders.length > 0,
@@ -204,6 +221,16 @@ const breakMessagesForParts = {
     "has that holder's part free again. That holder may keep working until it notices; the other holders keep their parts"
 }
 
+/** Says what breaking `holder` means for a job; `undefined` if the holder is neither a job's run nor its pause. */
+const jobNoteOf = (key: string, holder: Pick<Holder, "ownerId">, { backendArgs }: Selection): string | undefined => {
+  const job = `job ${JSON.stringify(key)}`
+  if (isPause(holder)) return `that owner was the pause of ${job}, which runs again from its next tick on`
+  return isActiveRun(holder)
+    ? `a machine will start this run of ${job} again, unless the job's options forbid that. `
+      + `To stop it for good: ${jobCommand("stop", backendArgs, key)}`
+    : undefined
+}
+
 export const breakLock = Cli.make(
   "break",
   {
@@ -230,6 +257,8 @@ export const breakLock = Cli.make(
             (partsSummary(holders) === undefined ? breakMessages : breakMessagesForParts)[result]
           }`
         if (!given.quiet) yield* printLines([text])
+        const note = result === "NotHeld" || given.quiet ? undefined : jobNoteOf(given.key, given, selection)
+        if (note !== undefined) printError(note)
         if (result !== "NotHeld") return
         if (!given.quiet && !given.json) yield* reportNamespace(selection, given.key)
         return yield* answerIsNo

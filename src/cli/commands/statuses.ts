@@ -8,6 +8,7 @@ import * as Lock from "../../Lock.ts"
 import { type HeldKey, LockBackend } from "../../LockBackend.ts"
 import type { InvalidLockRequest, LockBackendError } from "../../LockError.ts"
 import { type Status, toJson } from "../../Status.ts"
+import { pausedUntilOf } from "../output/format.ts"
 
 /** Returns the lock's full status if `includeWaiters` is true, and otherwise only its holders. */
 export const statusOfOne = (
@@ -55,4 +56,8 @@ export const withStatus = (
   })
 
 /** Converts a status for `--json`. Omits `waitingHere`, which counts this process's waiters and so is always 0. */
-export const toFields = (status: Status): object => ({ ...toJson(status), waitingHere: undefined })
+export const toFields = (status: Status): object => ({
+  ...toJson(status),
+  waitingHere: undefined,
+  pausedUntil: pausedUntilOf(status)
+})

@@ -5,10 +5,11 @@ import * as DateTime from "effect/DateTime"
 import * as Option from "effect/Option"
 import { escaped, format, type Holder, rounded } from "../../Holder.ts"
 import { inWords, maxInspected, shared, summaryOf } from "../../internal/contract/parts.ts"
+import { pauseEndOf } from "../../internal/job/format.ts"
 import * as Status from "../../Status.ts"
 
-// Stored names and metadata are untrusted, and a control character in them could overwrite a line of the terminal.
-const printable = (text: string): string => escaped(text.replace(/\p{Cc}/gu, "�").slice(0, 200))
+/** Stored names and metadata are untrusted, and a control character in them could overwrite a line of the terminal. */
+export const printable = (text: string): string => escaped(text.replace(/\p{Cc}/gu, "�").slice(0, 200))
 
 const orDash = <A>(value: Option.Option<A>, show: (value: A) => string): string =>
   Option.match(value, { onNone: () => "-", onSome: show })
@@ -43,6 +44,20 @@ const metadataInWords = (metadata: Holder["metadata"]): string =>
 
 const isInformative = (line: string): boolean => !["held", "free"].includes(line)
 
+/** Formats a time that is given in milliseconds since 1970. */
+export const iso = (time: number): string => DateTime.formatIso(DateTime.makeUnsafe(time))
+
+/** When the pause of the job with this status ends, in ISO format; `undefined` unless the lock's holder is a pause. */
+export const pausedUntilOf = ({ holders }: Status.Status): string | undefined => {
+  const until = pauseEndOf(holders[0])
+  return until === undefined ? undefined : iso(until)
+}
+
+const statusInWords = (status: Status.Status): string => {
+  const until = pausedUntilOf(status)
+  return until === undefined ? Status.knownInWords(status) : `paused until ${until}`
+}
+
 const maxWaitersShown = 10
 
 /**
@@ -70,7 +85,7 @@ export const table = (
   keys: ReadonlyArray<{ readonly key: string; readonly status: Status.Status }>
 ): ReadonlyArray<string> => {
   const hasParts = keys.some(({ status }) => status.holders[0]?.part !== undefined)
-  const hasStatus = keys.some(({ status }) => isInformative(Status.knownInWords(status)))
+  const hasStatus = keys.some(({ status }) => isInformative(statusInWords(status)))
   const rows = keys.flatMap(({ key, status }) =>
     status.holders.map(({ metadata, ownerId, part, remaining, since }, index) => [
       printable(key),
@@ -78,12 +93,16 @@ export const table = (
       ...hasParts ? [part === undefined ? "all" : inWords(part)] : [],
       orDash(since, DateTime.formatIso),
       orDash(remaining, rounded),
-      ...hasStatus ? [index === 0 ? Status.knownInWords(status) : ""] : [],
+      ...hasStatus ? [index === 0 ? statusInWords(status) : ""] : [],
       metadataInWords(metadata)
     ])
   )
   const titles = ["KEY", "OWNER", ...hasParts ? ["PART"] : [], "SINCE", "TTL LEFT", ...hasStatus ? ["STATUS"] : []]
-  const all = [[...titles, "METADATA"], ...rows]
-  const widths = titles.map((_, column) => all.reduce((width, row) => Math.max(width, row[column]?.length ?? 0), 0))
+  return columns([[...titles, "METADATA"], ...rows])
+}
+
+/** Aligns the cells of each row below those of the first. */
+export const columns = (all: ReadonlyArray<ReadonlyArray<string>>): ReadonlyArray<string> => {
+  const widths = all[0]!.map((_, column) => all.reduce((width, row) => Math.max(width, row[column]?.length ?? 0), 0))
   return all.map((row) => row.map((cell, column) => cell.padEnd(widths[column] ?? 0)).join("  ").trimEnd())
 }

@@ -35,3 +35,10 @@ export const breakCommand = (backendArgs: ReadonlyArray<string>, key: string, ow
 /** Returns the `break` command without `--now`. It only blocks renewals, so the holder has time to stop its work. */
 export const drainCommand = (backendArgs: ReadonlyArray<string>, key: string, ownerId: string): string =>
   formatCommand("break", ...backendArgs, ...operands(key, ownerId))
+
+/** An operator's command for the job `key`. */
+export const jobCommand = (
+  name: "rerun" | "resume" | "stop",
+  backendArgs: ReadonlyArray<string>,
+  key: string
+): string => formatCommand(name, ...backendArgs, ...operands(key))

@@ -37,6 +37,9 @@ export const maxObservationAgeOf = ({ atLeastFor }: Timing): number => atLeastFo
 /** Returns the maximum time between two polls of a machine that waits to take over if the current run crashes. */
 export const checkIntervalOf = ({ atLeastFor }: Timing): number => Math.min(atLeastFor / 8, maxCheckInterval)
 
+/** A standby notices a free lock within this many milliseconds, whichever version of this package it runs. */
+export const maxTakeOverDelay = 7000
+
 /**
  * Returns when the cooldown ends for a run that ends at `now`. Normally that is `due + atLeastFor`. After a long run
  * the cooldown is extended, so that waiting machines see it and know that the run has finished. The extension never

@@ -36,7 +36,7 @@ export const acquireForGuard = <I>(
     const tryAcquire = (wait: 0 | typeof waitBehindStandby) => {
       const options = { ...job.lock, wait }
       const acquire = Effect.suspend(() => acquireOn(tag, job.key, options, { ifAvailable: false }, { fiber, restore }))
-      return acquirePastLeftovers(job, acquire, restore)
+      return Effect.withTracerEnabled(acquirePastLeftovers(job, acquire, restore), false)
     }
     const acquisition = Effect.catchTag(tryAcquire(0), "LockContended", (error) =>
       Effect.flatMap(

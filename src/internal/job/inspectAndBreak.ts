@@ -24,21 +24,33 @@ export const holderOf = (backendState: BackendState, key: string): Effect.Effect
   Effect.map(holdersOf(backendState, key), ([holder]) => holder)
 
 /** Frees `key` if the given holder still has it, and returns whether it did. The backend must support `break`. */
-export const breakNow = (
+export const breakNow = (backendState: BackendState, key: string, holder: Holder): Effect.Effect<boolean, CallError> =>
+  Effect.map(sendBreak(backendState, key, holder, { now: true }), (answer) => answer === "Broken")
+
+/** Makes the next renewal of the given holder fail. The backend must have the capability `drain`. */
+export const drain = (backendState: BackendState, key: string, holder: Holder): Effect.Effect<void, CallError> =>
+  Effect.asVoid(sendBreak(backendState, key, holder, { now: false }))
+
+/** For how many milliseconds a holder still has its lock, if that is known. */
+export const remainingMillisOf = (holder: Holder | undefined): number | undefined =>
+  holder && Option.getOrUndefined(Option.map(holder.remaining, Duration.toMillis))
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const sendBreak = (
   backendState: BackendState,
   key: string,
-  { ownerId }: Holder
-): Effect.Effect<boolean, CallError> =>
+  { ownerId }: Holder,
+  { now }: { readonly now: boolean }
+): Effect.Effect<"Draining" | "Broken" | "NotHeld", CallError> =>
   Effect.withFiber((fiber) =>
     callForOperator(
       backendState,
       fiber,
       "break",
       key,
-      (budget) => backendState.backend.break!({ key, ownerId, now: true, budget })
+      (budget) => backendState.backend.break!({ key, ownerId, now, budget })
     )
-  ).pipe(Effect.map((answer) => answer === "Broken"))
-
-/** For how many milliseconds a holder still has its lock, if that is known. */
-export const remainingMillisOf = (holder: Holder | undefined): number | undefined =>
-  holder && Option.getOrUndefined(Option.map(holder.remaining, Duration.toMillis))
+  )

@@ -5,24 +5,29 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
+import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
+import { maxTakeOverDelay } from "./cooldown.ts"
 import {
   hasState,
   isActiveRun,
   isEndedOrSuperseded,
   isUnfinished,
   type JobSnapshot,
+  type Pause,
+  pauseOf,
+  reportedUpTo,
   runOf,
   type TickRecord,
   withoutOverrun
 } from "./format.ts"
 import { type CallError, holderOf } from "./inspectAndBreak.ts"
 import * as Log from "./log.ts"
-import { MissedTicks } from "./missedTicks.ts"
+import { MissedTicks, reasonForUnfinished } from "./missedTicks.ts"
 import { atLeastForOf } from "./options.ts"
 import { Recorder } from "./record.ts"
 import { JobState } from "./state.ts"
-import { type Bookkeeping, maxTakeOverDelay, type ScheduledJob, Tick } from "./tick.ts"
+import { type Bookkeeping, type ScheduledJob, Tick } from "./tick.ts"
 import { now } from "./tickObservations.ts"
 
 /** The pause between polls starts at this many milliseconds, and doubles after each poll. */
@@ -49,6 +54,8 @@ export class JobLoop<I, O, ES, R> {
    */
   private pollInterval = 0
   private hasWarned = false
+  /** Opened when this process has asked for a rerun or has resumed the job, so that the loop polls at once. */
+  private readonly wakeUp = Latch.makeUnsafe()
 
   constructor(scheduled: ScheduledJob<I, O, ES, R>) {
     const { job, tag, times } = scheduled
@@ -56,6 +63,12 @@ export class JobLoop<I, O, ES, R> {
     const recorder = new Recorder<I, R>(tag, job, (record, tick) => misses.beforeReplacing(record, tick))
     this.scheduled = scheduled
     this.bookkeeping = { misses, recorder: job.canRecord ? recorder : undefined }
+  }
+
+  /** Runs `ticks`, which calls `advance`. Meanwhile, an operator's request in this process can wake the loop. */
+  listening<A, E, RT>(ticks: Effect.Effect<A, E, RT>): Effect.Effect<A, E, RT> {
+    const { backendState, key } = this.scheduled.job
+    return JobState.of(backendState).wakeUps.listen(key, this.wakeUp, ticks)
   }
 
   /** Handles the next tick if it is due. Otherwise sleeps for a while, then checks for a past tick that needs a run. */
@@ -116,9 +129,11 @@ export class JobLoop<I, O, ES, R> {
       // Timers stop while a machine is suspended. Sleep in short steps, so that the loop notices a due tick soon after
       // the machine resumes.
       const maxPause = Math.min(Math.max(atLeastForOf(job, untilDue) / 4, pollIntervalCap.min), pollIntervalCap.max)
-      const pause = Math.min(this.pollInterval, maxPause, untilDue)
+      const pause = Math.min(this.pollInterval, maxPause, job.pollEvery, untilDue)
       // Round up: a sleep of less than a nanosecond returns at once, so the loop could spin without time passing.
-      if (pause > 0) yield* sharedKeys.sleep(job.key, work, Duration.millis(Math.ceil(pause)))
+      const sleep = Effect.raceFirst(Effect.sleep(Duration.millis(Math.ceil(pause))), this.wakeUp.await)
+      if (pause > 0) yield* sharedKeys.sleep(job.key, work, sleep)
+      this.wakeUp.closeUnsafe()
       this.pollInterval = Math.max(2 * this.pollInterval, initialPollInterval)
       const remainingMillis = times.next - (yield* now).wall
       if (remainingMillis <= 0 || !(job.canRecord || job.canTakeOver)) return
@@ -152,6 +167,9 @@ export class JobLoop<I, O, ES, R> {
       const { wall } = yield* now
       if (wall >= times.next) return undefined
 
+      const pause = pauseOf(holder)
+      if (pause?.isStored) return yield* Effect.as(this.skipPausedTicks(pause, wall), undefined)
+
       const catchUpTick = yield* this.latestTickInCatchUpWindow(record, wall)
       this.needsCatchUpCheck = false
       const mustCatchUp = catchUpTick !== undefined && !isEndedOrSuperseded(withoutOverrun(record!), catchUpTick)
@@ -174,6 +192,22 @@ export class JobLoop<I, O, ES, R> {
 
       if (!isActiveRun(holder)) yield* this.reportMissedTicks(snapshot, wall)
       return undefined
+    })
+  }
+
+  /**
+   * Settles the ticks between the start of the pause and `wall`. Otherwise a machine that has started during the pause
+   * would later take them for missed. Ticks from before the pause are left to the polls after it.
+   */
+  private skipPausedTicks({ since, until }: Pause, wall: number): Effect.Effect<void, never, R> {
+    return Effect.gen({ self: this }, function*() {
+      const { job, times } = this.scheduled
+      if (since === undefined || since > wall) return
+      this.bookkeeping.misses.markAccounted(since, wall)
+      const latest = yield* times.latest(Math.max(since, this.lastSettledTick + 1), wall)
+      if (latest === undefined) return
+      this.lastSettledTick = latest
+      yield* Log.paused(job, latest, until)
     })
   }
 
@@ -249,12 +283,13 @@ export class JobLoop<I, O, ES, R> {
         // A standby may be about to take over, so wait and read again before reporting a miss.
         const secondSnapshot = yield* Effect.delay(this.readSnapshot, maxTakeOverDelay)
         if (isActiveRun(secondSnapshot.holder) || !Equal.equals(secondSnapshot.record, record)) return
-        yield* misses.reportTick(record!.tick, (yield* times.has(record!.tick)) ? "unended" : "otherSchedule")
+        const why = (yield* times.has(record!.tick)) ? reasonForUnfinished(record!) : "otherSchedule"
+        yield* misses.reportTick(record!.tick, why)
       }
       if (cooldownTick !== undefined) misses.markSettled(cooldownTick)
       const halfCooldown = atLeastForOf(job, times.next - (record?.upTo ?? this.lastSettledTick)) / 2
       const reportDelay = Math.min(Math.max(halfCooldown, missReportDelay.min), missReportDelay.max)
-      yield* misses.reportGap(record?.upTo, wall - reportDelay)
+      yield* misses.reportGap(reportedUpTo(record), wall - reportDelay)
     })
   }
 }

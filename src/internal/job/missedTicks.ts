@@ -3,7 +3,7 @@
  * A miss is noticed either while the tick is handled, or later, when the job's record still shows an earlier tick.
  */
 import * as Effect from "effect/Effect"
-import { isUnfinished, type TickRecord } from "./format.ts"
+import { isStopped, isUnfinished, reportedUpTo, type TickRecord } from "./format.ts"
 import * as Log from "./log.ts"
 import type { Job } from "./options.ts"
 import type { DueTimes } from "./schedule.ts"
@@ -106,8 +106,8 @@ export class MissedTicks<R> {
   beforeReplacing(record: TickRecord | undefined, tick: number): Effect.Effect<void, never, R> {
     const isCutShort = isUnfinished(record) && record!.tick < tick && !this.isSettled(record!.tick)
     return Effect.andThen(
-      isCutShort ? this.reportTick(record!.tick, "unended") : Effect.void,
-      this.reportGap(record?.upTo, tick - 1)
+      isCutShort ? this.reportTick(record!.tick, reasonForUnfinished(record!)) : Effect.void,
+      this.reportGap(reportedUpTo(record), tick - 1)
     )
   }
 
@@ -118,3 +118,6 @@ export class MissedTicks<R> {
     })
   }
 }
+
+/** Why the tick of an unfinished record is missed, if no machine is running it. */
+export const reasonForUnfinished = (record: TickRecord): Log.MissReason => isStopped(record) ? "stopped" : "unended"

@@ -2,7 +2,6 @@
  * Warns if two scheduled jobs of one process have the same key and different work, because only one of them runs a tick
  * that both have. The same work may have several schedules on one key.
  */
-import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { BackendState } from "../lock/backendState.ts"
 
@@ -17,10 +16,10 @@ export class SharedKeys {
   }
 
   /**
-   * Lets the job `key` sleep, and then warns if a job with that key and other work sleeps too. A job that is stopped
+   * Runs the `sleep` of the job `key`, and then warns if a job with that key and other work sleeps too. A stopped job
    * never sleeps again, so replacing a job causes no warning, even while the old one finishes its run.
    */
-  sleep(key: string, effect: object, duration: Duration.Duration): Effect.Effect<void> {
+  sleep(key: string, effect: object, sleep: Effect.Effect<unknown>): Effect.Effect<void> {
     const { backendState, sleepers } = this
     const work = usersWorkOf(effect)
     const enter = Effect.sync(() => {
@@ -39,7 +38,7 @@ export class SharedKeys {
         all.splice(all.indexOf(work), 1)
         if (all.length === 0) sleepers.delete(key)
       })
-    return Effect.acquireUseRelease(enter, (all) => Effect.andThen(Effect.sleep(duration), warnIfShared(all)), leave)
+    return Effect.acquireUseRelease(enter, (all) => Effect.andThen(sleep, warnIfShared(all)), leave)
   }
 }
 

@@ -152,6 +152,13 @@ const isRefusalOf = (term: Lease, reason: Cause.Reason<unknown>): boolean =>
 export const isEndOf = (term: Lease, cause: Cause.Cause<unknown>): cause is Cause.Cause<LockLost | FenceRejected> =>
   cause.reasons.some((reason) => isLossOf(term, reason) || isRefusalOf(term, reason))
 
+/** Runs a leader's `work`, and makes the span of its term fail if the work does. An interruption is no failure. */
+export const showingFailure = <A, E, R>(term: Lease, work: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.onExitPrimitive(work, (exit) => {
+    if (Exit.isFailure(exit) && !Cause.hasInterruptsOnly(exit.cause)) LeaseHandle.heldOf(term)?.failSpan(exit.cause)
+    return undefined
+  })
+
 /**
  * Waits to become the leader, and runs `body`. Returns its result, or `None` if the leadership was lost. The lock is
  * released only after `body` has fully ended.
@@ -162,7 +169,8 @@ const runTerm = <I, A, E, R>(
 ): Effect.Effect<Option.Option<A>, E | ElectionError, I | Exclude<R, Scope.Scope>> =>
   Effect.scopedWith((scope) =>
     Effect.flatMap(Scope.provide(elect(election), scope), (term) => {
-      const work = countAsLeader(election.tag, Effect.scoped(Effect.suspend(() => body(term))))
+      const scoped = Effect.scoped(Effect.suspend(() => body(term)))
+      const work = countAsLeader(election.tag, showingFailure(term, scoped))
       return Effect.catchCause(Effect.asSome(term.guard(work)), (cause) => {
         if (!isEndOf(term, cause)) return Effect.failCause(cause as Cause.Cause<E>)
         const others = cause.reasons.filter((reason) => {

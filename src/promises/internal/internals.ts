@@ -23,8 +23,11 @@ export interface BackgroundTask {
 export interface Internals {
   readonly runner: Runner
   readonly inspect: (key: string) => Promise<ReadonlyArray<Holder>>
-  /** Runs a short effect on the backend. `close()` does not wait for the effect. Rejects if the locks are closed. */
-  readonly run: <A>(effect: Effect.Effect<A, unknown, LockBackend>) => Promise<A>
+  /**
+   * Runs an effect on the backend, until it ends or `signal` is aborted. `close()` does not wait for the effect. Rejects
+   * if the locks are closed.
+   */
+  readonly run: <A>(effect: Effect.Effect<A, unknown, LockBackend>, signal?: AbortSignal) => Promise<A>
   /** Lets `close` stop the task and wait for it. Throws if the locks are closed. */
   readonly register: (task: BackgroundTask) => void
 }

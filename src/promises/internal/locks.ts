@@ -75,10 +75,16 @@ export const locksOn = (runner: Runner): Locks => {
   const internals: Internals = {
     runner,
     inspect: async (key) => (await internals.run(inspect(key))).map(plainHolder),
-    run: async (effect) => {
+    run: async (effect, signal) => {
       checkOpen()
-      const exit = await exitOf(runner.fork(effect))
+      signal?.throwIfAborted()
+      const fiber = runner.fork(effect)
+      const abort = () => fiber.interruptUnsafe()
+      signal?.addEventListener("abort", abort)
+      const exit = await exitOf(fiber)
+      signal?.removeEventListener("abort", abort)
       if (Exit.isSuccess(exit)) return exit.value
+      signal?.throwIfAborted()
       throw withCallerStack(errorOf(exit.cause))
     },
     register: (task) => {

@@ -2,14 +2,17 @@
  * One caller's lease, from getting the lock until it is released or lost. A lease belongs to a `Grant`: this process's
  * hold on the lock, which can serve several callers in turn.
  */
-import type * as Context from "effect/Context"
+import type * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
+import * as References from "effect/References"
 import * as Scope from "effect/Scope"
+import * as Tracer from "effect/Tracer"
 import type { Holder } from "../../../Holder.ts"
 import * as Lease from "../../../Lease.ts"
 import { LockLost, lossText } from "../../../LockError.ts"
@@ -67,6 +70,7 @@ export interface LeaseGrant extends Renewable {
   readonly handOvers: number
   readonly fencingToken: Option.Option<bigint>
   readonly isInUse: boolean
+  context: Context.Context<never>
   onUnusedBy(lease: HeldLease): void
   release(lease: HeldLease): Effect.Effect<void>
   startCooldown(lease: HeldLease, cooldown: number, now: Lease.Stamp): Effect.Effect<void>
@@ -97,7 +101,7 @@ export class HeldLease implements ContextLease {
   readonly callerId: number
   /** The fiber and the scope that own the lease; `undefined` if the lease was acquired only to run one effect. */
   readonly acquirer: Acquirer | undefined
-  readonly context: Context.Context<never>
+  context: Context.Context<never>
   /**
    * The child scope that holds the lease's finalizer. It is closed if the lease is released early, so that finalizers
    * don't pile up in the caller's scope.
@@ -367,6 +371,21 @@ export class HeldLease implements ContextLease {
    */
   get isUsed(): boolean {
     return this.uses > (this.isReleasedEarly ? 0 : this.guardedScopes)
+  }
+
+  // ---------------------------------------------------------------------------
+  // tracing
+  // ---------------------------------------------------------------------------
+
+  /** Puts the renewals and the warnings of a lease that was acquired without tracing under `span`. */
+  traceUnder(span: Tracer.Span): void {
+    const traced = Context.add(Context.add(this.context, Tracer.ParentSpan, span), References.TracerEnabled, true)
+    this.grant.context = this.context = traced as Context.Context<never>
+  }
+
+  /** Makes the lease's span end with the failure of its work, even if the lease is then released as usual. */
+  failSpan(cause: Cause.Cause<unknown>): void {
+    this.span?.fail(cause)
   }
 
   // ---------------------------------------------------------------------------

@@ -4,6 +4,7 @@
  *
  * If the tracer throws, the span is dropped and nothing else changes.
  */
+import type * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -123,6 +124,7 @@ export class HoldSpan {
   readonly context: Context.Context<never>
   private readonly span: Tracer.Span
   private readonly outer: Tracer.AnySpan | undefined
+  private failure: Exit.Exit<never, unknown> | undefined
 
   private constructor(span: Tracer.Span, caller: Context.Context<never>) {
     this.span = span
@@ -144,8 +146,13 @@ export class HoldSpan {
     )
   }
 
+  /** Makes the span end with `cause`, whatever `end` is given. */
+  fail(cause: Cause.Cause<unknown>): void {
+    this.failure ??= Exit.failCause(cause)
+  }
+
   end(exit: Exit.Exit<unknown, unknown>): void {
-    end(this.span, Context.get(this.context, Clock.Clock), { exit })
+    end(this.span, Context.get(this.context, Clock.Clock), { exit: this.failure ?? exit })
   }
 }
 

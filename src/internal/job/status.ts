@@ -1,18 +1,19 @@
-/**
- * An operator's requests: reading a job's status, and rerunning a tick. A rerun is only written into the job's record,
- * where the job's machines find it when they poll.
- */
-import * as Context from "effect/Context"
+/** Reads a job's record and lock for an operator, and tells from them how far its latest tick has got. */
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { closed, type Holder } from "../../Holder.ts"
 import type { LockBackend } from "../../LockBackend.ts"
-import { isActiveRun, isUnfinished, type JobSnapshot, recordKeyOf, recordOf, runOf } from "./format.ts"
+import { maxTakeOverDelay } from "./cooldown.ts"
+import { isPause, isUnfinished, type JobSnapshot, pauseEndOf, recordKeyOf, recordOf, runOf } from "./format.ts"
 import { type CallError, holderOf } from "./inspectAndBreak.ts"
-import { type Job, jobOf } from "./options.ts"
-import { readRecordDuringRun, Recorder } from "./record.ts"
+import { resolveJob } from "./operator.ts"
+import { readRecordDuringRun } from "./record.ts"
 
 /** How far a tick has got. */
 export type Progress = "running" | "succeeded" | "failed" | "cutShort" | "givenUp" | "requested" | "ended"
+
+/** A job's record is missing for a moment while it is replaced. That is usually over after this many milliseconds. */
+export const replacementTime = 250
 
 /** Reads the record and the lock of the job `key`. */
 export const readSnapshotOn = <I>(
@@ -30,9 +31,25 @@ export const readSnapshotOn = <I>(
     return { holder, record: (yield* readRecordDuringRun(holder, read)) ?? record }
   })
 
-/** The holder of the job's lock; `undefined` if the lock is free or in a cooldown. */
+/**
+ * Reads a snapshot again while the job may only be between two states: while its record is being replaced, or while its
+ * run moves to another machine. `snapshot` is the result of the first `read`.
+ */
+export const lookAgain = <E, R>(
+  snapshot: JobSnapshot,
+  read: Effect.Effect<JobSnapshot, E, R>
+): Effect.Effect<JobSnapshot, E, R> =>
+  Effect.gen(function*() {
+    let latest = snapshot
+    for (let delay = replacementTime, waited = 0; waited < patienceFor(latest); waited += delay, delay *= 2) {
+      latest = yield* Effect.delay(read, delay)
+    }
+    return latest
+  })
+
+/** The holder of the job's lock; `undefined` if the lock is free, in a cooldown, or taken only to store a pause. */
 export const runnerOf = ({ holder }: JobSnapshot): Holder | undefined =>
-  holder?.rests === true || holder?.ownerId.startsWith(closed) ? undefined : holder
+  holder?.rests === true || holder?.ownerId.startsWith(closed) || isPause(holder) ? undefined : holder
 
 /**
  * The progress of the latest tick; `undefined` if none has begun. A live run and a crashed run have the same record, so
@@ -47,23 +64,6 @@ export const progressOf = ({ holder, record }: JobSnapshot): Progress | undefine
   return record.state === "open" ? "ended" : "cutShort"
 }
 
-/** Implements `Job.rerun` for the backend that `tag` identifies. */
-export const rerunOn = <I>(
-  tag: Context.Key<I, LockBackend["Service"]>,
-  key: string
-): Effect.Effect<"Requested" | "Running" | "NoTick", CallError, I> =>
-  Effect.gen(function*() {
-    const job = yield* resolveJob(tag, key)
-    if (!job.canRecord) return "NoTick"
-    const { holder, record } = yield* readSnapshotOn(tag, key)
-    if (isActiveRun(holder)) return "Running"
-    if (record === undefined || record.state === "since") return "NoTick"
-    // The write is refused only if a later tick has begun meanwhile.
-    return (yield* new Recorder(tag, job).write({ state: "again", tick: record.tick, at: record.at }))
-      ? "Requested"
-      : "Running"
-  })
-
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
@@ -76,7 +76,11 @@ const progressByState = {
   over: "ended"
 } as const
 
-const resolveJob = <I>(tag: Context.Key<I, LockBackend["Service"]>, key: string): Effect.Effect<Job, CallError, I> =>
-  Effect.withFiber((fiber) =>
-    Effect.fromResult(jobOf(Context.getUnsafe(fiber.context, tag), fiber, key, { atMostFor: 1 }))
-  )
+/** For how many milliseconds what the snapshot shows may be only a passing state. */
+const patienceFor = (snapshot: JobSnapshot): number => {
+  const { holder, record } = snapshot
+  if (pauseEndOf(holder) !== undefined) return 0
+  if (record === undefined) return 2 * replacementTime
+  // A standby takes over within `maxTakeOverDelay`.
+  return record.state === "open" && progressOf(snapshot) === "cutShort" ? maxTakeOverDelay : 0
+}

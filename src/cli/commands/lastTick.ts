@@ -1,0 +1,79 @@
+/** The latest tick that `inspect` shows for a scheduled job. */
+import * as Effect from "effect/Effect"
+import { lastSuccessOf, recordKeyOf, runOf } from "../../internal/job/format.ts"
+import { progressOf, readSnapshotOn } from "../../internal/job/status.ts"
+import * as Lock from "../../Lock.ts"
+import { LockBackend } from "../../LockBackend.ts"
+import { iso } from "../output/format.ts"
+import { jobCommand } from "../output/shellCommands.ts"
+
+/** A job's latest scheduled run, as `inspect --json` prints it. */
+export interface LastTick {
+  /** When the latest run was due, in ISO format; `null` if no run has begun yet. */
+  readonly tick: string | null
+  readonly state: keyof typeof stateDescriptions
+  readonly starts: number
+  readonly recordedAt: string
+  /** When the job last succeeded; `null` if no success is recorded. */
+  readonly lastSuccess: string | null
+}
+
+/** Whether a job's record is stored for `key`. It is also missing for a moment while a run replaces it. */
+export const hasRecord = (key: string): Effect.Effect<boolean, never, LockBackend> =>
+  Effect.match(Lock.inspect(recordKeyOf(key)), { onFailure: () => false, onSuccess: ({ length }) => length > 0 })
+
+/**
+ * Reads the stored state of a job's latest scheduled run. Returns `undefined` if it is missing, stale or unreadable.
+ */
+export const lastTickOf = (key: string): Effect.Effect<LastTick | undefined, never, LockBackend> =>
+  Effect.map(Effect.orElseSucceed(readSnapshotOn(LockBackend, key), () => undefined), (snapshot) => {
+    if (snapshot === undefined) return
+    const { holder, record } = snapshot
+    // The job's stored record can be stale, because not every machine updates it. Ignore the record if the lock's
+    // holder belongs to a later run.
+    const run = runOf(holder)
+    if (record === undefined || (run !== undefined && (record.state === "since" || run.tick > record.tick))) return
+    const success = lastSuccessOf(record)
+    return {
+      tick: record.state === "since" ? null : iso(record.tick),
+      state: progressOf(snapshot) ?? "none",
+      starts: record.starts,
+      recordedAt: iso(record.at),
+      lastSuccess: success === undefined ? null : iso(success)
+    }
+  })
+
+/** Describes a job's latest tick for people. `backendArgs` holds the options that select the backend. */
+export const lastTickLines = (
+  key: string,
+  last: LastTick,
+  backendArgs: ReadonlyArray<string>
+): ReadonlyArray<string> => [
+  `job ${JSON.stringify(key)}: ${last.tick === null ? "" : `its tick of ${last.tick} `}${
+    stateDescriptions[last.state](last)
+  }`,
+  ...["none", "succeeded"].includes(last.state)
+    ? []
+    : [last.lastSuccess === null ? "No success is recorded" : `Its last success was at ${last.lastSuccess}`],
+  ...["none", "running", "requested"].includes(last.state)
+    ? []
+    : [`To run that tick again: ${jobCommand("rerun", backendArgs, key)}`]
+]
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+type Details = Pick<LastTick, "recordedAt" | "starts">
+
+const stateDescriptions = {
+  none: ({ recordedAt }: Details) => `no tick has begun since ${recordedAt}`,
+  running: ({ recordedAt, starts }: Details) =>
+    `is running since ${recordedAt}${starts > 1 ? ` (start ${starts})` : ""}`,
+  cutShort: () => "was cut short, and no machine is running it",
+  requested: () => "is to run again",
+  succeeded: ({ recordedAt }: Details) => `succeeded at ${recordedAt}`,
+  failed: ({ recordedAt }: Details) => `failed at ${recordedAt}`,
+  givenUp: ({ recordedAt, starts }: Details) => `was given up at ${recordedAt}, after ${starts} crashes or lost locks`,
+  ended: () => "has ended; how, is not recorded"
+}

@@ -1,0 +1,27 @@
+/** Asks for a rerun of a job's latest tick. The request is written into the job's record, where a poll finds it. */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { LockBackend } from "../../LockBackend.ts"
+import { isActiveRun } from "./format.ts"
+import type { CallError } from "./inspectAndBreak.ts"
+import { resolveJob } from "./operator.ts"
+import { Recorder } from "./record.ts"
+import { JobState } from "./state.ts"
+import { readSnapshotOn } from "./status.ts"
+
+/** Implements `Job.rerun` for the backend that `tag` identifies. */
+export const rerunOn = <I>(
+  tag: Context.Key<I, LockBackend["Service"]>,
+  key: string
+): Effect.Effect<"Requested" | "Running" | "NoTick", CallError, I> =>
+  Effect.gen(function*() {
+    const job = yield* resolveJob(tag, key)
+    if (!job.canRecord) return "NoTick"
+    const { holder, record } = yield* readSnapshotOn(tag, key)
+    if (isActiveRun(holder)) return "Running"
+    if (record === undefined || record.state === "since") return "NoTick"
+    // The write is refused only if a later tick has begun meanwhile.
+    if (!(yield* new Recorder(tag, job).write({ state: "again", tick: record.tick, at: record.at }))) return "Running"
+    yield* JobState.of(job.backendState).wakeUps.wake(key)
+    return "Requested"
+  })
