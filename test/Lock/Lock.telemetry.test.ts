@@ -14,19 +14,8 @@ import {
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
+import { recorder } from "../support/spans.ts"
 import { backend, hold, steal, unreachable } from "../support/stubBackend.ts"
-
-const recorder = () => {
-  const spans: Array<Tracer.NativeSpan> = []
-  const tracer = Tracer.make({
-    span: (options) => {
-      const span = new Tracer.NativeSpan(options)
-      spans.push(span)
-      return span
-    }
-  })
-  return { spans, provide: Effect.provideService(Tracer.Tracer, tracer) }
-}
 
 const freshMetrics = Effect.provideServiceEffect(Metric.MetricRegistry, Effect.sync(() => new Map()))
 

@@ -27,7 +27,13 @@ export const captureJobStates = ({ send }: Version): Effect.Effect<JobStates> =>
     const second = yield* record(open, 12, hangs)
     const third = yield* record(second, 14, hangs)
     const success = yield* record([], -61)
+    const canPause = (yield* send("can", { url: "memory:" })).pause
     return {
+      ...canPause && {
+        paused: yield* left([], -1, { finally: "pause" }),
+        stopped: yield* record([], -1, { ...hangs, finally: "stop" }),
+        "stopped after the next tick": yield* record([], -1, { ...hangs, until: 71, finally: "stop" })
+      },
       since,
       "open, after a success": yield* record(success, 10, hangs),
       "failed, after a success": yield* record(success, -1, { work: "fails" }),
@@ -75,6 +81,19 @@ export const complaintsAboutSuccesses = ({ send }: Version, states: JobStates): 
         const { lastSuccess } = yield* send("machine", { found: states[state]!, from: 59, until, ...failing })
         if (lastSuccess === wanted) continue
         complaints.push(`job, ${state}: at minute ${until} the last success is ${lastSuccess}, not ${wanted}`)
+      }
+    }
+    return complaints
+  })
+
+/** Lets a version list the job in the states that a version with `Job.pause` has left. Returns what went wrong. */
+export const complaintsAboutHealth = ({ send }: Version, states: JobStates): Effect.Effect<ReadonlyArray<string>> =>
+  Effect.gen(function*() {
+    const complaints: Array<string> = []
+    for (const [state, wanted] of Object.entries(healths)) {
+      const { listed } = yield* send("machine", { found: states[state]!, from: 20, until: 20, catchUp: false })
+      if (listed !== `hourly ${wanted}`) {
+        complaints.push(`job, ${state}: it is listed as ${listed}, not hourly ${wanted}`)
       }
     }
     return complaints
@@ -144,6 +163,8 @@ const lastSuccesses: Readonly<Record<string, number | undefined>> = {
   failed: undefined
 }
 
+const healths: Readonly<Record<string, string>> = { done: "ok", paused: "paused", stopped: "failed" }
+
 // Without a record a machine catches up nothing. So each state has a tick that must run.
 const isOver: Meaning = [[20, []], [65, [60]], [20, [0], { rerun: true }]]
 // It was written at minute 10. Without `catchUp`, only a fresh record is evidence.
@@ -162,6 +183,10 @@ const meanings: Readonly<Record<string, Meaning>> = {
   "failed, after a success": isOver,
   once: isOver,
   over: isOver,
+  stopped: isOver,
+  "stopped after the next tick": [[75, []], [125, [120]]],
+  // Not even a rerun ends a pause. In the last case, it ends just before the tick.
+  paused: [[59, []], [65, []], [20, [], { rerun: true }], [59, [60], { closedFor: 0.9 }]],
   again: [[20, [0], { catchUp: false }]],
   // The cooldown is still there at the next tick. A machine does not even await the end of one that was asked for.
   "soft cooldown": [[59, [60]]],

@@ -10,6 +10,7 @@ import {
   captureJob,
   captureJobStates,
   captureSuccess,
+  complaintsAboutHealth,
   complaintsAboutJob,
   complaintsAboutJobStates,
   complaintsAboutSuccess,
@@ -188,6 +189,7 @@ export const complaintsAboutNotes = (
     const can = yield* send("can", { url: "memory:" })
     if (jobStates === undefined || !can.rerun) return complaints
     if (hasLastSuccess && can.lastSuccess) complaints.push(...yield* complaintsAboutSuccesses(version, jobStates))
+    if ("paused" in jobStates && can.pause) complaints.push(...yield* complaintsAboutHealth(version, jobStates))
     return [...complaints, ...yield* complaintsAboutJobStates(version, jobStates)]
   })
 

@@ -60,3 +60,13 @@ it.live("this version reads a job's last success that it has stored, and a chang
       "job, failed, after a success: at minute 61 the last success is undefined, not -60"
     ])
   }))
+
+it.live("this version reads the pause and the job's key that it has stored, and a change to these forms is detected", () =>
+  Effect.gen(function*() {
+    const notes = JSON.stringify(yield* captureNotes(yield* version))
+    const complaints = Effect.fnUntraced(function*(form: string, changed: string) {
+      return (yield* complaintsAboutNotes(yield* version, JSON.parse(notes.replaceAll(form, changed)))).join()
+    })
+    assert.include(yield* complaints("-firm-pause-", "-firm-paused-"), "job, paused: it is listed as hourly ok")
+    assert.include(yield* complaints("{\"job\":\"hourly\"}", "{}"), "job, done: it is listed as effect-lock/tick/")
+  }))

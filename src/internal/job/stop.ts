@@ -100,5 +100,5 @@ const warnOfUnrecordedRun = ({ log, name }: Job): Effect.Effect<void> =>
   log(
     "Warning",
     `the run of job ${name} keeps no record, so its stop is not stored. With atLeastFor: 0, no machine starts it again. `
-      + "If the job's machines have version 0.3, one of them does: pause the job too"
+      + "If the job's machines have version 0.3, one of them does, unless you shut them down"
   )

@@ -148,9 +148,9 @@ describe("the Prometheus queries", () => {
     assert.include(page, `\`${written}\``)
   })
 
-  it("the three alerts use only metrics and labels that exist", () => {
+  it("the five alerts use only metrics and labels that exist", () => {
     const rules = page.split("- alert: ").slice(1)
-    assert.lengthOf(rules, 3)
+    assert.lengthOf(rules, 5)
     assert.deepStrictEqual(
       rules.flatMap((rule) => complaintsAbout(/expr:([^]*?)\n {8}(annotations|for):/.exec(rule)?.[1] ?? "")),
       []

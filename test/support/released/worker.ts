@@ -178,7 +178,8 @@ const orders: Answering<keyof Commands> = {
     // It came with the same version as `Job.every`.
     const writerTime = url.startsWith("gs:") && Job?.every !== undefined
     const [refuseLateWrites, lastSuccess] = [lateWrites === "refused", Job?.status !== undefined]
-    return { close: closes, drain, refuseLateWrites, parts, status, rerun, writerTime, lastSuccess }
+    const pause = Job?.pause !== undefined
+    return { close: closes, drain, refuseLateWrites, parts, status, rerun, writerTime, lastSuccess, pause }
   },
   awaitTurn: async ({ key, millis, ownerId, part, url }) => {
     const locks = await locksOf(url)

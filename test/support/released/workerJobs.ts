@@ -90,7 +90,7 @@ export const answeringJobs = async (
         yield* TestClock.adjust("1 minute")
         return runs
       })),
-    machine: ({ catchUp, closedFor = 24 * 60, found, from, rerun = false, until, work, ...rest }) =>
+    machine: ({ catchUp, closedFor = 24 * 60, finally: operation, found, from, rerun = false, until, work, ...rest }) =>
       inMemory(Effect.fnUntraced(function*(TestClock) {
         const [key, zero, minute] = ["hourly", Date.UTC(2027, 0, 1, 2), 60_000]
         yield* TestClock.setTime(zero + from * minute)
@@ -100,7 +100,7 @@ export const answeringJobs = async (
           const reply = yield* backend.tryAcquire({
             ...request,
             ttl: Duration.minutes(2),
-            metadata: {},
+            metadata: lock.metadata ?? {},
             willWait: false
           })
           const handle = reply._tag === "Acquired" ? Option.some(reply.handle) : Option.none()
@@ -121,12 +121,20 @@ export const answeringJobs = async (
           yield* Effect.forkChild(Job.schedule(run, key, hourly, options), { startImmediately: true })
           yield* TestClock.adjust((until - from) * minute)
         }
+        const withinAMinute = <A, E>(request: Effects.Effect.Effect<A, E, Package.LockBackend>) =>
+          Effect.map(Effect.all([request, TestClock.adjust(minute)], { concurrency: 2 }), ([answer]) => answer)
+        if (operation === "pause") yield* withinAMinute(Job.pause(key, "1 day"))
+        if (operation === "stop") yield* withinAMinute(Job.stopRun(key))
+        const jobs = until === from && Job.list !== undefined ? yield* withinAMinute(Job.list()) : undefined
+        const listed = jobs?.map(({ health, key }) => `${key} ${health}`).join()
         const left = (yield* Stream.runCollect(backend.list!(""))).flatMap(({ holders, key }) =>
-          holders.flatMap(({ ownerId }) => ownerId.startsWith("closed:") ? [{ key, ownerId: ownerId.slice(7) }] : [])
+          holders.flatMap(({ metadata, ownerId }) =>
+            ownerId.startsWith("closed:") ? [{ key, ownerId: ownerId.slice(7), metadata }] : []
+          )
         )
         const success = Job.status === undefined ? Option.none() : (yield* Job.status(key)).lastSuccess
         const lastSuccess = Option.getOrUndefined(Option.map(success, (at) => (at.epochMilliseconds - zero) / minute))
-        return { runs: [...runs], left, lastSuccess }
+        return { runs: [...runs], left, lastSuccess, listed }
       }))
   }
 }

@@ -31,6 +31,7 @@ export interface Waiter {
 export interface Closed {
   readonly key: string
   readonly ownerId: string
+  readonly metadata?: Readonly<Record<string, string>>
 }
 
 /** The commands, by name. Times are in milliseconds. */
@@ -102,6 +103,8 @@ export interface Commands {
     /** By default it succeeds at once. One that overruns takes 70 minutes. */
     readonly work?: "fails" | "hangs" | "overruns"
     readonly rerun?: boolean
+    /** What an operator does at `until`. */
+    readonly finally?: "pause" | "stop"
   }
   /** Claims a resource with a token, at the fence in a database or in Redis. */
   readonly claim: Shown & { readonly url: string; readonly resource: string }
@@ -138,6 +141,7 @@ export interface Answers {
     readonly rerun: boolean
     readonly writerTime: boolean
     readonly lastSuccess: boolean
+    readonly pause: boolean
   }
   readonly verb: {
     readonly said: string
@@ -172,6 +176,8 @@ export interface Answers {
     readonly runs: ReadonlyArray<number>
     readonly left: ReadonlyArray<Closed>
     readonly lastSuccess: number | undefined
+    /** Each job's key and health, if the version has `Job.list` and the machine has not started. */
+    readonly listed: string | undefined
   }
   /** `"accepted"`, or the tag of the error. */
   readonly claim: string

@@ -20,6 +20,7 @@ export const findUnstartedTick = (history: History): Violation | undefined => {
   const tick = Math.floor(now / interval)
   const due = tick * interval
   if (tick === 0 || isSettled(history, tick) || isOverrun(history, tick)) return undefined
+  if (isStopped(history, tick) || history.pauses.some(({ until }) => until > due - skew)) return undefined
   // A run of a frozen machine ends only when that wakes.
   if (runs.some(({ end, machine }) => end === undefined && machine.awakeSince < Infinity)) return undefined
   const idleSince = Math.max(due, outageUntil, ...runs.map(({ end, machine }) => end?.at ?? machine.hits.at(-1) ?? 0))
@@ -90,7 +91,32 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
   },
   "a tick that does not finish is warned of": (history, tick) => {
     const isSilent = !isSettled(history, tick) && !history.alarms.some((alarm) => alarm.tick === tick)
+    if (history.runsOf(tick).length === 0 && isPaused(history, tick, -skew)) return undefined
     return isSilent && (isWitnessed(history, tick) || isInRecord(history, tick)) ? "silence" : undefined
+  },
+  "no run starts while a pause is stored": (history, tick) =>
+    history.runsOf(tick).find(({ begunAt }) =>
+      history.pauses.some(({ from, until }) => from <= begunAt && begunAt < until)
+    )?.machine.name,
+  "no run goes on when pause returns": (history, tick) =>
+    history.runsOf(tick).find(({ begunAt, end, machine }) =>
+      !machine.wasFrozen &&
+      history.pausedAt.some((at) => begunAt < at && at < (end?.at ?? Infinity) && isStoredAt(history, at))
+    )?.machine.name,
+  "a paused tick is no miss": (history, tick) => {
+    if (!isPaused(history, tick, 2 * skew) || history.mix.hasOutages) return undefined
+    const alarm = history.alarms.find(({ machine, ...each }) =>
+      each.tick === tick && isPresent(machine) && !machine.wasFrozen && machine.startedAt < tick * interval + skew
+    )
+    return alarm && `${alarm.machine.name}: ${alarm.line}`
+  },
+  "a stopped tick does not begin again": (history, tick) => {
+    const stoppedAt = history.stops.find((stop) => stop.tick === tick && stop.confirmedAt !== undefined)?.confirmedAt
+    // A run whose start was recorded just before the stop begins a moment later. A torn write can lose the stop.
+    const isTorn = history.tornWrites.some((at) => at > (stoppedAt ?? 0) - second)
+    return stoppedAt === undefined || isTorn
+      ? undefined
+      : history.runsOf(tick).find(({ begunAt }) => begunAt > stoppedAt + second)?.machine.name
   },
   "a machine that can't be sure says so": (history, tick) => {
     const alarm = history.alarms.find((each) => each.tick === tick && each.isCertain && isPresent(each.machine))
@@ -113,6 +139,8 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
   "no alarm for a tick that finishes": (history, tick) => {
     const first = finishedAndRecorded(history, tick)
     if (!history.mix.isCovered || first === undefined || isOverrun(history, tick)) return undefined
+    // A run can finish after its stop, which the other machines have already reported.
+    if (isStopped(history, tick)) return undefined
     // Then a later machine can't know that the tick finished, so its alarm is correct.
     if (isOld(first.machine) && !first.isSeen) return undefined
     const alarm = history.alarms.find(({ machine, ...each }) =>
@@ -122,6 +150,17 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
     return alarm && `${alarm.machine.name}: ${alarm.line}`
   }
 }
+
+/** A pause was stored from `margin` before the tick until `margin` after it. With a negative margin, it was near. */
+const isPaused = ({ pauses }: History, tick: number, margin: number): boolean =>
+  pauses.some(({ from, until }) => from + margin <= tick * interval && tick * interval <= until - margin)
+
+const isStoredAt = ({ pauses }: History, at: number): boolean =>
+  pauses.some(({ from, until }) => from <= at && at < until)
+
+/** An operator has stopped this tick, or an earlier one when this was due by the operator's clock. */
+const isStopped = ({ stops }: History, tick: number): boolean =>
+  stops.some((stop) => stop.tick === tick || (stop.tick < tick && stop.at > tick * interval - skew))
 
 const isPresent = ({ version }: Life): boolean => version === "present"
 

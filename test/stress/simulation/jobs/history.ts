@@ -3,6 +3,7 @@
  */
 import type * as Package from "effect-lock"
 import type * as Records from "effect-lock/layers/Records"
+import type * as Effect from "effect/Effect"
 import type { World } from "../../../../src/testing/simulation/World.ts"
 
 export const second = 1000
@@ -41,6 +42,8 @@ export interface Mix {
   readonly skips?: boolean
   /** The server is down at times. */
   readonly hasOutages?: boolean
+  /** Two operators pause, resume and stop the job. Their clocks differ, and they die after any request. */
+  readonly hasOperators?: boolean
 }
 
 /** A machine, as the checker sees it. */
@@ -63,6 +66,12 @@ export interface Life {
   lastRecordWrite: number
   /** Its metric of missed ticks. */
   readonly missed: () => number
+}
+
+/** A machine or an operator, as the server sees it. */
+export interface Client extends Pick<Life, "hits" | "lastRecordWrite"> {
+  /** Runs when the server has handled one of its requests. */
+  readonly afterRequest?: (request: { readonly ownerId?: string }) => Effect.Effect<void>
 }
 
 /** Whether it is of the version that keeps no record. */
@@ -96,6 +105,20 @@ export interface Line {
   readonly text: string
 }
 
+/** The time for which the server has stored a pause. */
+export interface Pause {
+  readonly from: number
+  until: number
+}
+
+/** An operator has sent the write that stops a tick. */
+export interface Stop {
+  readonly tick: number
+  readonly at: number
+  /** When the operator got the answer `Stopping`. */
+  confirmedAt?: number
+}
+
 export class History {
   readonly world: World
   readonly mix: Mix
@@ -109,6 +132,10 @@ export class History {
   readonly keys = new Set<string>()
   readonly defects: Array<string> = []
   readonly outages: Array<{ readonly from: number; readonly until: number }> = []
+  readonly pauses: Array<Pause> = []
+  readonly stops: Array<Stop> = []
+  /** When an operator got the answer `Paused`. */
+  readonly pausedAt: Array<number> = []
 
   constructor(world: World, mix: Mix) {
     this.world = world
@@ -120,7 +147,7 @@ export class History {
     return this.outages.at(-1)?.until ?? 0
   }
 
-  hit(machine: Life): void {
+  hit(machine: Client): void {
     const { now } = this.world
     machine.hits.push(now)
     if (now - machine.lastRecordWrite < 100) this.tornWrites.push(now)

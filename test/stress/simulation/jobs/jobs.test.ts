@@ -27,6 +27,15 @@ describe("a scheduled job in random histories", () => {
     })
   }
 
+  it("the operators get to pause the job and to stop its runs", () => {
+    const histories = Array.from(
+      { length: seeds },
+      (_, seed) => simulateJob(seed, jobMixes["jobs/operators"]!, { core, records }).history
+    )
+    assert.isNotEmpty(histories.flatMap(({ pausedAt }) => pausedAt))
+    assert.isNotEmpty(histories.flatMap(({ stops }) => stops.filter(({ confirmedAt }) => confirmedAt !== undefined)))
+  })
+
   it("a standby raises no alarm while the run of the next tick replaces the record", () => {
     assert.deepStrictEqual(simulateJob(536, jobMixes["jobs/deadly"]!, { core, records }).violations, [])
   })

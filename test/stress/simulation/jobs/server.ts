@@ -3,6 +3,7 @@
  */
 import type * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Scope from "effect/Scope"
@@ -10,10 +11,10 @@ import * as Memory from "../../../../src/layers/Memory.ts"
 import type { LockBackend } from "../../../../src/LockBackend.ts"
 import type { LockBackendError } from "../../../../src/LockError.ts"
 import type { Chance } from "../../../../src/testing/simulation/World.ts"
-import type { History, Life, Version } from "./history.ts"
+import type { Client, History, Version } from "./history.ts"
 
-/** Makes one machine's backend. */
-export type Connect = (version: Version, machine: Life) => Effect.Effect<LockBackend["Service"], never, Scope.Scope>
+/** Makes the backend of one machine or operator. */
+export type Connect = (version: Version, machine: Client) => Effect.Effect<LockBackend["Service"], never, Scope.Scope>
 
 /** Memory that wakes waiters, memory that they poll, or a store in which each version writes its own records. */
 export type Backend = "memory" | "polled" | "records"
@@ -32,7 +33,7 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
       // A machine that is frozen or dead never gets past a sleep.
       const travel = Effect.suspend(() => Effect.sleep(Math.ceil(maxLatency * chance())))
       const sent =
-        <Request extends { readonly key: string }, A>(
+        <Request extends SentRequest, A>(
           operation: LockBackendError["operation"],
           call: (request: Request) => Effect.Effect<A, LockBackendError>
         ) =>
@@ -48,6 +49,8 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
               history.recordWrites.push(machine.lastRecordWrite = history.world.now)
             }
             const reply = yield* call(request)
+            notePause(history, request, reply)
+            yield* machine.afterRequest?.(request) ?? Effect.void
             yield* travel
             return chance() < lostReplies ? yield* failure("the reply is lost") : reply
           })
@@ -63,6 +66,20 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
         awaitTurn: backend === "memory" ? (request) => Effect.andThen(inner.awaitTurn!(request), travel) : undefined
       })
     })
+}
+
+interface SentRequest {
+  readonly key: string
+  readonly ownerId?: string
+  readonly closedFor?: Duration.Duration | undefined
+}
+
+/** Notes that a request has stored or ended a pause. */
+const notePause = ({ pauses, world }: History, { closedFor, ownerId = "" }: SentRequest, reply: unknown): void => {
+  if (!ownerId.includes("-pause-")) return
+  if (reply === "Broken") pauses.at(-1)!.until = world.now
+  const isStored = reply === "Released" && closedFor !== undefined && (pauses.at(-1)?.until ?? 0) <= world.now
+  if (isStored) pauses.push({ from: world.now, until: world.now + Duration.toMillis(closedFor) })
 }
 
 /** A store of records that answers at once. */

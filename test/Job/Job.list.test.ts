@@ -1,0 +1,182 @@
+/** `Job.list`, and what all of an operator's requests refuse. The job `k` is hourly. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Option, Stream } from "effect"
+import { Job, Lock, type LockBackend, LockDefaults } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { recordKeyOf } from "../../src/internal/job/format.ts"
+import { machines, pass, tickOfRun } from "./machines.ts"
+import { operatorOf } from "./operators.ts"
+
+type Service = LockBackend["Service"]
+
+const hourly = (key: string, work: Effect.Effect<unknown, unknown>) =>
+  Job.schedule(work, key, Job.every("1 hour"), { atMostFor: "3 hours" })
+
+describe("Job.list", () => {
+  it.effect("names each job with its health, sorted by key, and no plain lock", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const [service, { ask, healths }] = [yield* operatorOf(all), yield* operatorOf(all)]
+      const works = { good: Effect.void, bad: Effect.fail("no"), busy: Effect.never, "ü \"1\"": Effect.void }
+      for (const [key, work] of Object.entries(works)) yield* service.start(hourly(key, work))
+      yield* service.start(Lock.guard(Effect.never, "plain"))
+      yield* pass(1)
+      assert.strictEqual(yield* healths(), "bad ok, busy ok, good ok, ü \"1\" ok")
+      yield* pass(60)
+      yield* ask(Job.pause("ü \"1\"", "1 hour"))
+      assert.strictEqual(yield* healths(), "bad failed, busy ok, good ok, ü \"1\" paused")
+      assert.strictEqual(yield* healths({ keys: ["plain", "good", "good"] }), "good ok, plain missing")
+      assert.strictEqual(yield* healths({ keys: [] }), "")
+      const [busy] = yield* ask(Job.list({ keys: ["busy"] }))
+      assert.deepStrictEqual(busy!.lastTick, (yield* ask(Job.status("busy"))).lastTick)
+      assert.isTrue(Option.isSome(busy!.running))
+    }))
+
+  it.effect("a job is stale once its last success is older than maxAge, and a new job gets that long too", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", Effect.sleep("20 minutes"))
+      const { healths } = yield* operatorOf(all)
+      const after = (minutes: number) => Effect.andThen(pass(minutes), healths({ maxAge: "15 minutes" }))
+      const seen = yield* Effect.forEach([14, 2, 58, 2, 18, 2], after)
+      assert.deepStrictEqual(seen, ["k ok", "k stale", "k ok", "k stale", "k ok", "k stale"])
+      yield* Fiber.interrupt(a.fiber)
+      assert.strictEqual(yield* healths(), "k ok")
+    }))
+
+  it.effect("a pending rerun keeps the health of the run that it repeats", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.flatMap(tickOfRun, (tick) => tick === 60 ? Effect.void : Effect.fail("no")))
+      const { ask, healths } = yield* operatorOf(all)
+      const afterRerun = Effect.all([pass(1), ask(Job.rerun("k")), healths(), pass(59)])
+      yield* pass(60)
+      assert.deepStrictEqual([(yield* afterRerun)[2], (yield* afterRerun)[2]], ["k ok", "k failed"])
+    }))
+
+  for (const options of [{}, { keys: ["k"] }]) {
+    const asked = JSON.stringify(options)
+
+    it.effect(`with ${asked}, raises no alarm at any moment of a tick`, () =>
+      Effect.gen(function*() {
+        const all = yield* machines
+        yield* all.begin("a", Effect.sleep(500), {}, (real) => ({
+          tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 40)
+        }))
+        const { start } = yield* operatorOf(all, (real) => ({
+          inspect: (request) => Effect.delay(real.inspect(request), 15)
+        }))
+        yield* TestClock.adjust(3_599_700)
+        const lists: Array<Fiber.Fiber<ReadonlyArray<Job.JobReport>, unknown>> = []
+        for (; lists.length < 50; yield* TestClock.adjust(20)) lists.push(yield* start(Job.list(options)))
+        yield* pass(1)
+        const seen = (yield* Fiber.joinAll(lists)).map((jobs) => jobs.map(({ health }) => health).join())
+        assert.deepStrictEqual([...new Set(seen)], ["ok"])
+      }))
+
+    it.effect(`with ${asked}, a run that is cut short has failed only if no machine takes it over`, () =>
+      Effect.gen(function*() {
+        const all = yield* machines
+        const a = yield* all.begin("a", Effect.never)
+        const { healths } = yield* operatorOf(all)
+        yield* pass(61)
+        const b = yield* all.begin("b", Effect.never)
+        yield* TestClock.adjust(100)
+        yield* Fiber.interrupt(a.fiber)
+        assert.strictEqual(yield* healths(options), "k ok")
+        yield* Fiber.interrupt(b.fiber)
+        assert.strictEqual(yield* healths(options), "k failed")
+      }))
+  }
+
+  it.effect("reads one lock for each healthy job", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const service = yield* operatorOf(all)
+      for (let job = 0; job < 50; job++) yield* service.start(hourly(`job ${job}`, Effect.void))
+      let reads = 0
+      const { ask } = yield* operatorOf(all, (real) => ({ inspect: (request) => (reads++, real.inspect(request)) }))
+      yield* pass(1)
+      assert.deepStrictEqual([(yield* ask(Job.list())).length, reads], [50, 50])
+    }))
+
+  it.effect("the record stores the job's key, and none of the default metadata", () =>
+    Effect.gen(function*() {
+      const { ask, start } = yield* operatorOf(yield* machines, () => ({ defaults: { metadata: { host: "web-1" } } }))
+      yield* start(Effect.provideService(hourly("k", Effect.void), LockDefaults, { metadata: { team: "billing" } }))
+      yield* pass(61)
+      assert.deepStrictEqual((yield* ask(Lock.inspect(recordKeyOf("k"))))[0]!.metadata, { job: "k" })
+    }))
+})
+
+describe("Job.list with a record that does not name its job", () => {
+  const asInVersion06 = (real: Service): Partial<Service> => ({
+    tryAcquire: (request) => real.tryAcquire({ ...request, metadata: {} })
+  })
+
+  it.effect("finds the job by its lock while that is taken, and otherwise lists the key of the record", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.sleep("5 minutes"), {}, asInVersion06)
+      const { ask, healths } = yield* operatorOf(all)
+      const seen = yield* Effect.forEach([1, 60, 10, 30], (minutes) => Effect.andThen(pass(minutes), healths()))
+      assert.deepStrictEqual(seen, [`${recordKeyOf("k")} ok`, "k ok", "k ok", `${recordKeyOf("k")} ok`])
+      yield* ask(Job.pause("k", "1 hour"))
+      assert.strictEqual(yield* healths(), "k paused")
+    }))
+
+  it.effect("a run that is cut short has failed only if no machine takes it over", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", Effect.never, {}, asInVersion06)
+      const { healths } = yield* operatorOf(all)
+      yield* pass(61)
+      const b = yield* all.begin("b", Effect.never, {}, asInVersion06)
+      yield* TestClock.adjust(100)
+      yield* Fiber.interrupt(a.fiber)
+      assert.strictEqual(yield* healths(), `${recordKeyOf("k")} ok`)
+      yield* Fiber.interrupt(b.fiber)
+      assert.strictEqual(yield* healths(), `${recordKeyOf("k")} failed`)
+    }))
+})
+
+describe("what an operator's requests refuse", () => {
+  const sendsNothing = (): Partial<Service> => ({
+    inspect: () => Effect.die("a request was sent"),
+    list: () => Stream.die("a request was sent")
+  })
+
+  it.effect.each(
+    [
+      [{ maxAge: 0 }, "maxAge"],
+      [{ maxAge: "old" }, "maxAge"],
+      [{ keys: "k" }, "keys"],
+      [{ keys: ["k", ""] }, "key"],
+      [{ key: ["k"] }, "\"key\""],
+      [null, "options"]
+    ] as const
+  )("the options %j of Job.list", ([options, field]) =>
+    Effect.gen(function*() {
+      const { ask } = yield* operatorOf(yield* machines, sendsNothing)
+      assert.deepInclude(yield* ask(Effect.flip(Job.list(options as never))), { _tag: "InvalidLockRequest", field })
+    }))
+
+  it.effect("a backend that keeps no record, with the remedy", () =>
+    Effect.gen(function*() {
+      const { ask } = yield* operatorOf(yield* machines, (real) => ({
+        ...sendsNothing(),
+        capabilities: { ...real.capabilities, closes: false }
+      }))
+      for (const request of [Job.list(), Job.pause("k", "1 hour"), Job.resume("k"), Job.stopRun("k")]) {
+        const error = yield* ask(Effect.flip<unknown, Error, LockBackend>(request))
+        assert.match(error.message, /keeps no record of a job.*expiry=serverDate/)
+      }
+    }))
+
+  it.effect("a list without keys, on a backend that can't list", () =>
+    Effect.gen(function*() {
+      const { ask, healths } = yield* operatorOf(yield* machines, () => ({ list: undefined }))
+      assert.include((yield* ask(Effect.flip(Job.list()))).message, "name their keys")
+      assert.strictEqual(yield* healths({ keys: ["k"] }), "k missing")
+    }))
+})

@@ -1,0 +1,331 @@
+/** `Job.pause` and `Job.resume`. The job is hourly, and the times in the lists of runs are minutes. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, DateTime, Effect, Fiber, Metric, Option, Schedule } from "effect"
+import { Job, Lock, type LockBackend, LockBackendError, Unauthorized } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { unreachable } from "../support/stubBackend.ts"
+import { type Machines, machines, pass, tickOfRun } from "./machines.ts"
+import { dyingOperatorOf, finished, operatorOf } from "./operators.ts"
+
+const minute = 60_000
+const catchUp = "1 day"
+const warningsOf = ({ lines }: Machines) => lines.filter((line) => !line.startsWith("Info"))
+const pauseEnd = Effect.map(Job.status("k"), ({ pausedUntil }) => pausedUntil && DateTime.toEpochMillis(pausedUntil))
+
+describe("Job.pause", () => {
+  it.effect("returns only when the run has finished, and then skips the ticks without a warning", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* pass(1)
+      for (const name of ["a", "b"]) yield* all.begin(name, Effect.sleep("5 minutes"), { catchUp })
+      const { start } = yield* operatorOf(all)
+      yield* pass(60)
+      const pausing = yield* start(Job.pause("k", "150 minutes"))
+      yield* pass(3)
+      assert.isUndefined(pausing.pollUnsafe())
+      yield* pass(2)
+      assert.strictEqual(yield* Fiber.join(pausing), "Paused")
+      yield* pass(180)
+      assert.deepStrictEqual(all.runs.map((run) => run.slice(2)), ["begins 60", "done 65", "begins 240", "done 245"])
+      assert.deepStrictEqual(warningsOf(all), [])
+      assert.lengthOf(
+        all.linesWith("skips its tick of 1970-01-01T03:00:00.000Z: it is paused until 1970-01-01T03:35"),
+        2
+      )
+      const missed = (yield* Metric.snapshot).filter(({ id }) => id === "effect_lock.job.missed")
+      assert.deepStrictEqual(missed.map(({ state }) => "count" in state && state.count), [0])
+    }).pipe(Effect.provideService(Metric.MetricRegistry, new Map())))
+
+  it.effect("shows in the status, keeps Job.guard out, and is left alone by a second pause", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void)
+      const { ask } = yield* operatorOf(all)
+      yield* pass(10)
+      assert.strictEqual(yield* ask(Job.pause("k", "28 days")), "Paused")
+      assert.strictEqual(yield* ask(Job.pause("k", "1 minute")), "AlreadyPaused")
+      assert.strictEqual(yield* ask(pauseEnd), (10 + 28 * 24 * 60) * minute)
+      assert.deepStrictEqual((yield* ask(Job.status("k"))).running, Option.none())
+      assert.deepStrictEqual(yield* ask(Job.guard(Effect.void, "k", { atMostFor: 1000 })), Option.none())
+      assert.deepStrictEqual([yield* ask(Job.resume("k")), yield* ask(Job.resume("k"))], ["Resumed", "NotPaused"])
+      assert.notProperty(yield* ask(Job.status("k")), "pausedUntil")
+    }))
+
+  it.effect("a machine that starts during the pause neither catches up its ticks nor warns of them", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", Effect.void, { catchUp })
+      const { ask } = yield* operatorOf(all)
+      yield* pass(70)
+      yield* ask(Job.pause("k", "1 day"))
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(120)
+      yield* all.begin("b", Effect.void, { catchUp })
+      yield* pass(5)
+      yield* ask(Job.resume("k"))
+      yield* pass(50)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "b begins 240"])
+      assert.deepStrictEqual(warningsOf(all), [])
+    }))
+
+  it.effect("a tick that was missed before the pause is caught up after it", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", Effect.void, { catchUp })
+      const { ask } = yield* operatorOf(all)
+      yield* pass(10)
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(60)
+      yield* ask(Job.pause("k", "1 day"))
+      const b = yield* all.begin("b", Effect.void, { catchUp })
+      yield* pass(10)
+      yield* b.on(Job.resume("k"))
+      yield* pass(1)
+      assert.deepStrictEqual(all.begun(), ["b begins 80"])
+    }))
+
+  it.effect("a tick that has waited behind a manual run is warned of if the pause comes first", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void, { catchUp })
+      const { start } = yield* operatorOf(all)
+      yield* pass(58)
+      yield* start(Job.guard(Effect.sleep(4 * minute + 500), "k", { atMostFor: "1 hour" }))
+      yield* start(Job.pause("k", "10 minutes"))
+      yield* pass(30)
+      assert.deepStrictEqual(all.begun(), [])
+      assert.lengthOf(all.linesWith("missed its tick of 1970-01-01T01:00:00.000Z: the job was paused before"), 1)
+    }))
+
+  it.effect("a run that is cut short is warned of if the pause keeps it from being restarted", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", Effect.never)
+      const { start } = yield* operatorOf(all)
+      yield* pass(61)
+      yield* all.begin("b", Effect.never)
+      yield* start(Job.pause("k", "10 minutes"))
+      yield* TestClock.adjust(500)
+      yield* Fiber.interrupt(a.fiber)
+      yield* pass(30)
+      assert.deepStrictEqual(all.begun(), ["a begins 60"])
+      assert.lengthOf(all.linesWith("missed its tick of 1970-01-01T01:00:00.000Z: the job was paused before"), 1)
+    }))
+
+  for (const owner of ["a tick", "Job.guard"] as const) {
+    it.effect(`lasts as long as the atLeastFor of ${owner} whose cooldown it replaces`, () =>
+      Effect.gen(function*() {
+        const all = yield* machines
+        const options = { atMostFor: "1 minute", atLeastFor: "40 minutes" } as const
+        yield* all.begin("a", Effect.void, options)
+        const { ask } = yield* operatorOf(all)
+        yield* pass(owner === "a tick" ? 60 : 5)
+        if (owner === "Job.guard") yield* ask(Job.guard(Effect.void, "k", options))
+        const cooldownEnd = (yield* Clock.currentTimeMillis) + 40 * minute
+        yield* pass(1)
+        assert.strictEqual(yield* ask(Job.pause("k", "1 minute")), "Paused")
+        assert.strictEqual(yield* ask(pauseEnd), cooldownEnd)
+      }))
+  }
+
+  it.effect("leaves a cooldown in place while it alone shows that the tick has ended", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const reason = new Unauthorized({ detail: "the rights were withdrawn" })
+      const refusal = new LockBackendError({ backend: "test", operation: "break", reason })
+      const a = yield* all.begin("a", Effect.sleep("1 minute"), {}, (real) => ({
+        break: (request) => request.ownerId.startsWith("closed:open") ? Effect.fail(refusal) : real.break!(request)
+      }))
+      const { start } = yield* operatorOf(all)
+      yield* pass(62)
+      yield* Fiber.interrupt(a.fiber)
+      const pausing = yield* start(Job.pause("k", "1 hour"))
+      yield* pass(27)
+      assert.isUndefined(pausing.pollUnsafe())
+      yield* pass(2)
+      assert.strictEqual(yield* Fiber.join(pausing), "Paused")
+    }))
+
+  it.effect("gets its turn beside a job that is hardly ever idle", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      for (const name of ["a", "b"]) yield* all.begin(name, Effect.sleep(4900), { schedule: Job.every("5 seconds") })
+      const { ask } = yield* operatorOf(all)
+      yield* TestClock.adjust("6 seconds")
+      assert.strictEqual(yield* ask(Job.pause("k", "1 hour")), "Paused")
+      assert.isAtMost(all.begun().length, 2)
+    }))
+
+  it.effect("goes on waiting through a short outage, and ends without a trace if it is interrupted", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.sleep("5 minutes"))
+      let isDown = false
+      const { ask, start } = yield* operatorOf(all, (real) => ({
+        inspect: (request) => isDown ? Effect.fail(unreachable("inspect")) : real.inspect(request)
+      }))
+      yield* pass(61)
+      const pausing = yield* start(Job.pause("k", "1 day"))
+      for (isDown of [true, false]) yield* TestClock.adjust("20 seconds")
+      assert.isUndefined(pausing.pollUnsafe())
+      yield* Fiber.interrupt(pausing)
+      assert.strictEqual((yield* ask(Lock.status("k"))).waitingHere, 0)
+      yield* pass(60)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 120"])
+    }))
+
+  it.effect("is not reported as stored while its release fails", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void)
+      let isDown = true
+      const { ask, start } = yield* operatorOf(all, (real) => ({
+        release: (request) => isDown ? Effect.fail(unreachable("release")) : real.release(request)
+      }))
+      yield* pass(1)
+      const pausing = yield* start(Job.pause("k", "1 day"))
+      yield* pass(2)
+      assert.isUndefined(pausing.pollUnsafe())
+      isDown = false
+      assert.strictEqual(yield* finished(pausing), "Paused")
+      assert.isDefined(yield* ask(pauseEnd))
+    }))
+
+  it.effect("returns even if it is over before a read can show it", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void)
+      const { ask } = yield* operatorOf(all, (real) => ({
+        inspect: (request) => Effect.delay(real.inspect(request), 20)
+      }))
+      yield* pass(1)
+      assert.strictEqual(yield* ask(Job.pause("k", "1 milli")), "Paused")
+    }))
+
+  it.effect("a run can't wait for the pause of its own job, but can start it detached", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const errors: Array<string> = []
+      const work = Effect.gen(function*() {
+        errors.push((yield* Effect.flip(Job.pause("k", "90 minutes"))).message)
+        yield* Effect.forkDetach(Lock.detached(Job.pause("k", "90 minutes")))
+      })
+      yield* all.begin("a", work)
+      yield* pass(170)
+      assert.match(errors.join(), /can't wait for its own pause/)
+      assert.deepStrictEqual(all.begun(), ["a begins 60"])
+    }))
+
+  it.effect("answers NoJob for a key without a record, and leaves that lock alone", () =>
+    Effect.gen(function*() {
+      const { ask } = yield* operatorOf(yield* machines)
+      assert.strictEqual(yield* ask(Job.pause("typo", "1 hour")), "NoJob")
+      assert.deepStrictEqual(yield* ask(Lock.inspect("typo")), [])
+    }))
+
+  it.effect.each([0, -1, "29 days", "Infinity", "soon", undefined])(
+    "refuses the duration %s before it sends anything",
+    (duration) =>
+      Effect.gen(function*() {
+        const { ask } = yield* operatorOf(yield* machines, () => ({ inspect: () => Effect.die("a request was sent") }))
+        const error = yield* ask(Effect.flip(Job.pause("k", duration as never)))
+        assert.deepInclude(error, { _tag: "InvalidLockRequest", field: "duration" })
+      })
+  )
+})
+
+describe("Job.resume", () => {
+  it.effect("does not end a cooldown that is no pause", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const { on } = yield* all.begin("a", Effect.void)
+      yield* pass(61)
+      assert.strictEqual(yield* on(Job.resume("k")), "NotPaused")
+      assert.lengthOf(yield* on(Lock.inspect("k")), 1)
+    }))
+
+  it.effect("lets a rerun start that was requested during the pause", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const { on } = yield* all.begin("a", Effect.void)
+      yield* pass(70)
+      assert.deepStrictEqual([yield* on(Job.pause("k", "1 day")), yield* on(Job.rerun("k"))], ["Paused", "Requested"])
+      yield* pass(30)
+      yield* on(Job.resume("k"))
+      yield* pass(1)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 100"])
+      assert.deepStrictEqual(warningsOf(all), [])
+    }))
+})
+
+describe("Job.rerun", () => {
+  const nightly = Schedule.cron("0 1 * * *", "UTC")
+
+  it.effect("starts at once in a process that has the job", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const { on } = yield* all.begin("a", Effect.void, { schedule: nightly })
+      yield* pass(61)
+      yield* on(Job.rerun("k"))
+      yield* TestClock.adjust(1)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 61"])
+    }))
+
+  it.effect.each([[undefined, 75], ["2 minutes", 62]] as const)(
+    "with pollEvery %s, another process finds the request at minute %s",
+    ([pollEvery, at]) =>
+      Effect.gen(function*() {
+        const all = yield* machines
+        yield* all.begin("a", Effect.void, { schedule: nightly, pollEvery })
+        const { ask } = yield* operatorOf(all)
+        yield* pass(61)
+        yield* ask(Job.rerun("k"))
+        yield* pass(20)
+        assert.deepStrictEqual(all.begun(), ["a begins 60", `a begins ${at}`])
+      })
+  )
+
+  it.effect.each([0, "2 days", "often"])("the pollEvery %s is refused", (pollEvery) =>
+    Effect.gen(function*() {
+      const { fiber } = yield* (yield* machines).begin("a", Effect.void, { pollEvery: pollEvery as never })
+      assert.deepInclude(yield* Effect.flip(Fiber.join(fiber)), { _tag: "InvalidLockRequest", field: "pollEvery" })
+    }))
+})
+
+describe("an operator's process that dies after any request", () => {
+  const requests: Record<string, { at: number; request: Effect.Effect<unknown, unknown, LockBackend> }> = {
+    "a pause in a cooldown": { at: 70, request: Job.pause("k", "1 hour") },
+    "a pause and its end": { at: 70, request: Effect.andThen(Job.pause("k", "1 hour"), Job.resume("k")) },
+    "a stop": { at: 61, request: Job.stopRun("k") }
+  }
+  const expected: Record<string, ReadonlyArray<string>> = {
+    "a pause in a cooldown": ["60 starts", "60 ends", "180 starts", "180 ends"],
+    "a pause and its end": ["60 starts", "60 ends", "120 starts", "120 ends", "180 starts", "180 ends"],
+    "a stop": ["60 starts", "120 starts", "120 ends", "180 starts", "180 ends"]
+  }
+  for (const [name, { at, request }] of Object.entries(requests)) {
+    it.effect(`${name} is completed by repeating it, and no tick starts twice`, () =>
+      Effect.gen(function*() {
+        for (let sent = 0, hasDied = true; hasDied; sent++) {
+          const start = Math.ceil((yield* Clock.currentTimeMillis) / (60 * minute)) * 60
+          yield* TestClock.setTime(start * minute)
+          yield* Effect.scoped(Effect.gen(function*() {
+            const all = yield* machines
+            const events: Array<string> = []
+            const note = (what: string) => Effect.map(tickOfRun, (tick) => events.push(`${tick - start} ${what}`))
+            const work = Effect.all([note("starts"), Effect.sleep("3 minutes"), note("ends")])
+            for (const name of ["a", "b"]) yield* all.begin(name, work, { catchUp })
+            const [first, second] = [yield* dyingOperatorOf(all, sent), yield* operatorOf(all)]
+            yield* TestClock.adjust(at * minute)
+            yield* first.start(request)
+            yield* TestClock.adjust("1 second")
+            yield* second.ask(request)
+            yield* all.begin("c", work, { catchUp })
+            yield* TestClock.setTime((start + 190) * minute)
+            assert.deepStrictEqual(events, expected[name], `after ${sent} requests`)
+            hasDied = first.hasDied()
+          }))
+        }
+      }))
+  }
+})

@@ -1,0 +1,192 @@
+/** `Job.stopRun`. The job is hourly, and the times in the lists of runs are minutes. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Option } from "effect"
+import { Job, Lock, type LockBackend } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { machines, pass, tickOfRun } from "./machines.ts"
+import { finished, operatorOf } from "./operators.ts"
+
+const catchUp = "1 day"
+/** The run of minute 60 never ends by itself. */
+const hangsOnce = Effect.flatMap(tickOfRun, (tick) => tick === 60 ? Effect.never : Effect.void)
+const lastState = Effect.map(Job.status("k"), ({ lastTick }) => Option.getOrUndefined(lastTick)?.state)
+const withoutNames = (runs: ReadonlyArray<string>) => runs.map((run) => run.slice(2))
+
+describe("Job.stopRun", () => {
+  it.effect("interrupts the run, which no machine restarts, and names its tick in a warning", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* pass(1)
+      for (const name of ["a", "b"]) yield* all.begin(name, hangsOnce, { catchUp })
+      const { ask } = yield* operatorOf(all)
+      yield* pass(60)
+      assert.strictEqual(yield* ask(Job.stopRun("k")), "Stopping")
+      yield* TestClock.adjust("10 seconds")
+      assert.deepStrictEqual([yield* ask(lastState), yield* ask(Job.stopRun("k"))], ["cutShort", "NotRunning"])
+      yield* all.begin("c", hangsOnce, { catchUp })
+      yield* pass(60)
+      assert.deepStrictEqual(withoutNames(all.runs), ["begins 60", "begins 120", "done 120"])
+      const stopped =
+        "Warn: job \"k\" may have missed its tick of 1970-01-01T01:00:00.000Z: its run was stopped, and is "
+        + "not started again"
+      assert.deepStrictEqual(all.linesWith("job \"k\""), [stopped, stopped, stopped])
+    }))
+
+  it.effect("a rerun starts the stopped tick again, and the last success is kept", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const { on } = yield* all.begin(
+        "a",
+        Effect.flatMap(tickOfRun, (tick) => tick === 60 ? Effect.void : Effect.never)
+      )
+      yield* pass(121)
+      yield* on(Job.stopRun("k"))
+      yield* pass(1)
+      assert.isTrue(Option.isSome((yield* on(Job.status("k"))).lastSuccess))
+      yield* on(Job.rerun("k"))
+      yield* pass(1)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 120", "a begins 122"])
+    }))
+
+  it.effect.each([125, 165])(
+    "at minute %s, the tick that fell due during the run is missed with a warning",
+    (at) =>
+      Effect.gen(function*() {
+        const all = yield* machines
+        yield* all.begin("a", hangsOnce, { catchUp })
+        const { ask } = yield* operatorOf(all)
+        yield* pass(at)
+        yield* ask(Job.stopRun("k"))
+        yield* pass(181 - at)
+        assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 180"])
+        assert.lengthOf(all.linesWith("its tick of 1970-01-01T02:00:00.000Z"), 1)
+      })
+  )
+
+  it.effect("a run that finishes before it notices the stop still counts as a success", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.sleep("60001 millis"))
+      const { ask } = yield* operatorOf(all)
+      yield* pass(61)
+      assert.strictEqual(yield* ask(Job.stopRun("k")), "Stopping")
+      yield* pass(1)
+      assert.strictEqual(yield* ask(lastState), "succeeded")
+      assert.deepStrictEqual(all.lines, [])
+    }))
+
+  it.effect("answers NotRunning if the run records its end first", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.sleep("61 seconds"))
+      const { ask } = yield* operatorOf(all, (real) => ({
+        break: (request) => Effect.delay(real.break!(request), 2000)
+      }))
+      yield* pass(61)
+      assert.deepStrictEqual([yield* ask(Job.stopRun("k")), yield* ask(lastState)], ["NotRunning", "succeeded"])
+    }))
+
+  it.effect("stops a run that is just moving to another machine", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", hangsOnce)
+      const { ask } = yield* operatorOf(all)
+      yield* pass(61)
+      yield* all.begin("b", hangsOnce)
+      yield* TestClock.adjust(100)
+      yield* Fiber.interrupt(a.fiber)
+      assert.strictEqual(yield* ask(Job.stopRun("k")), "Stopping")
+      yield* pass(1)
+      assert.deepStrictEqual(yield* ask(Lock.inspect("k")), [])
+    }))
+
+  it.effect("stops the machine that takes the run over while the stop is being written", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", hangsOnce)
+      const { ask, start } = yield* operatorOf(all, (real) => ({
+        break: (request) => Effect.delay(real.break!(request), 3000)
+      }))
+      yield* pass(61)
+      yield* all.begin("b", hangsOnce)
+      const stopping = yield* start(Job.stopRun("k"))
+      yield* TestClock.adjust(100)
+      yield* Fiber.interrupt(a.fiber)
+      assert.strictEqual(yield* finished(stopping), "Stopping")
+      yield* pass(1)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "b begins 61"])
+      assert.deepStrictEqual(yield* ask(Lock.inspect("k")), [])
+    }))
+
+  it.effect("interrupts a manual run, and leaves the job's record alone", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void)
+      const { ask, start } = yield* operatorOf(all)
+      yield* pass(100)
+      const manual = yield* start(Effect.flip(Job.guard(Effect.never, "k", { atMostFor: "1 hour" })))
+      assert.strictEqual(yield* ask(Job.stopRun("k")), "Stopping")
+      assert.strictEqual((yield* finished(manual))._tag, "LockLost")
+      assert.strictEqual(yield* ask(lastState), "succeeded")
+    }))
+
+  it.effect("stops a run without a record, says so, and writes none", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", hangsOnce, { atLeastFor: 0 })
+      const { ask, healths, lines } = yield* operatorOf(all)
+      yield* pass(61)
+      assert.strictEqual(yield* ask(Job.stopRun("k")), "Stopping")
+      yield* pass(1)
+      assert.deepStrictEqual([yield* ask(Lock.inspect("k")), yield* healths()], [[], ""])
+      assert.match(lines.join(), /^Warn: the run of job "k" keeps no record/)
+    }))
+
+  it.effect("leaves a plain lock, a pending rerun and a pause alone", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void)
+      const { ask, start } = yield* operatorOf(all)
+      yield* start(Lock.guard(Effect.never, "plain"))
+      yield* pass(61)
+      const requests = [
+        Job.stopRun("plain"),
+        Job.rerun("k"),
+        Job.stopRun("k"),
+        Job.pause("k", "1 hour"),
+        Job.stopRun("k")
+      ]
+      const answers = yield* Effect.forEach(requests, (request) => ask<string, unknown>(request))
+      assert.deepStrictEqual(answers, ["NoJob", "Requested", "NotRunning", "Paused", "NotRunning"])
+      assert.strictEqual(yield* ask(lastState), "requested")
+    }))
+})
+
+describe("Job.stopRun on a backend that can't drain", () => {
+  const cannotDrain = (real: LockBackend["Service"]) => ({ capabilities: { ...real.capabilities, drain: false } })
+
+  it.effect("keeps another operator's pause waiting until the run has noticed", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      let hasEnded = false
+      yield* all.begin("a", Effect.ensuring(Effect.never, Effect.sync(() => hasEnded = true)), { ttl: "3 minutes" })
+      const [one, other] = [yield* operatorOf(all, cannotDrain), yield* operatorOf(all, cannotDrain)]
+      yield* TestClock.adjust("3605 seconds")
+      const stopping = yield* one.start(Job.stopRun("k"))
+      assert.strictEqual(yield* other.ask(Effect.map(Job.pause("k", "1 hour"), () => hasEnded)), true)
+      assert.strictEqual(yield* Fiber.join(stopping), "Stopping")
+    }))
+
+  it.effect("waits five minutes at most, and then warns", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.never, { ifCrashed: "skip", atLeastFor: "50 minutes" })
+      const { ask, lines, start } = yield* operatorOf(all, cannotDrain)
+      yield* pass(61)
+      const stopping = yield* start(Job.stopRun("k"))
+      yield* pass(5)
+      assert.strictEqual(yield* Fiber.join(stopping), "Stopping")
+      assert.match(lines.join(), /^Warn: waiting 5m for the run of job "k" to notice the stop/)
+      assert.deepStrictEqual(yield* ask(Lock.inspect("k")), [])
+    }))
+})

@@ -1,0 +1,87 @@
+/**
+ * An operator of this version pauses and stops a job whose machines have a released version. Both share locks in
+ * memory, in virtual time. `jobRecords.ts` has what a machine makes of a pause or a stop that it finds at its start.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Effect, Fiber, Logger, Result, Schedule } from "effect"
+import * as Present from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
+import { createRequire } from "node:module"
+import * as path from "node:path"
+import { immediately } from "../support/immediately.ts"
+import { logged } from "../support/logged.ts"
+import { isEarly, live } from "../support/released/versions.ts"
+
+const minute = 60_000
+const hourly = Schedule.cron("0 * * * *", "UTC")
+const options = { atMostFor: "1 hour", atLeastFor: "6 minutes" } as const
+
+const passUntil = (minutes: number) =>
+  Effect.repeat(Effect.andThen(TestClock.adjust("10 seconds"), Clock.currentTimeMillis), {
+    until: (now) => now >= minutes * minute
+  })
+
+// The first version has no jobs.
+for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) {
+  /** Two released machines with an hourly job that takes five minutes. `events` has times in minutes. */
+  const fleet = Effect.gen(function*() {
+    const { Job, LockBackend }: typeof Present = createRequire(path.join(folder, "package.json"))("effect-lock")
+    const store = Memory.makeStoreUnsafe()
+    const events: Array<string> = []
+    const note = (what: string) =>
+      Effect.map(Clock.currentTimeMillis, (now) => events.push(`${what} ${Math.floor(now / minute)}`))
+    const work = Effect.onInterrupt(
+      Effect.all([note("starts"), Effect.sleep("5 minutes"), note("ends")]),
+      () => note("is interrupted")
+    )
+    yield* passUntil(1)
+    for (let machines = 0; machines < 2; machines++) {
+      const backend = yield* LockBackend.make(yield* Memory.make({ store }))
+      const job = Effect.provideService(Job.schedule(work, "k", hourly, options), LockBackend, backend)
+      yield* Effect.forkScoped(job, immediately)
+    }
+    const operator = Effect.provideService(Present.LockBackend, yield* Memory.make({ store }))
+    const start = <A, E>(request: Effect.Effect<A, E, Present.LockBackend>) =>
+      Effect.forkChild(operator(request), immediately)
+    // Version 0.2 stores nothing that shows a job, so a machine of this version must have left a record.
+    if (isEarly(commit)) {
+      const machine = yield* start(Present.Job.schedule(work, "k", hourly, options))
+      yield* passUntil(2)
+      yield* Fiber.interrupt(machine)
+    }
+    yield* passUntil(61)
+    return { events, start }
+  })
+  const quiet = Effect.provide(Logger.layer([]))
+
+  describe(`the machines of ${commit} beside an operator of this version`, () => {
+    it.effect("finish their run, skip the ticks of a pause, and run again after its end", () =>
+      Effect.gen(function*() {
+        const { events, start } = yield* fleet
+        const pausing = yield* start(Present.Job.pause("k", "1 day"))
+        yield* passUntil(190)
+        const resuming = yield* start(Present.Job.resume("k"))
+        yield* passUntil(250)
+        assert.deepStrictEqual([yield* Fiber.join(pausing), yield* Fiber.join(resuming)], ["Paused", "Resumed"])
+        assert.deepStrictEqual(events, ["starts 60", "ends 65", "starts 240", "ends 245"])
+      }).pipe(quiet))
+
+    // Version 0.3 takes runs over, but does not read the job's record.
+    const restarts = commit === "ec0fc1f"
+    it.effect(
+      restarts ? "restart a stopped run, of which the operator is warned" : "stop their run for good",
+      () =>
+        Effect.gen(function*() {
+          const { events, start } = yield* fleet
+          const stopping = yield* start(logged(Present.Job.stopRun("k")))
+          yield* passUntil(130)
+          const { lines, result } = yield* Fiber.join(stopping)
+          assert.deepStrictEqual(result, Result.succeed("Stopping"))
+          assert.strictEqual(lines.some((line) => line.includes("version 0.3")), restarts)
+          const restart = restarts ? ["starts 61", "ends 66"] : []
+          assert.deepStrictEqual(events, ["starts 60", "is interrupted 61", ...restart, "starts 120", "ends 125"])
+        }).pipe(quiet)
+    )
+  })
+}

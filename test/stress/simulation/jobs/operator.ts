@@ -1,0 +1,122 @@
+/**
+ * A simulated operator, who pauses and resumes the job and stops its runs. Each command is a process of its own, which
+ * may die after any of its requests.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
+import { OwnerIds } from "../../../../src/internal/lock/support/ownerId.ts"
+import { Process } from "../../../../src/testing/simulation/Process.ts"
+import { type Chance, chance } from "../../../../src/testing/simulation/World.ts"
+import { type Client, interval, second, skew, type Stop, type Version } from "./history.ts"
+import { setClock, type Shared } from "./machine.ts"
+
+type Command = "pause" | "resume" | "stop"
+
+const pauseLengths = [10, 100, 400, 900]
+/** A command that dies has sent up to this many requests. A complete stop sends about eight. */
+const maxRequests = 10
+
+export class Operator {
+  private readonly shared: Shared
+  private readonly version: Version
+  private readonly id: number
+  private readonly chance: Chance
+  private readonly ahead: number
+  private commands = 0
+  private kill: (() => void) | undefined
+  private hasLeft = false
+
+  constructor(shared: Shared, version: Version, id: number) {
+    this.shared = shared
+    this.version = version
+    this.id = id
+    this.chance = chance(shared.seed, 5 + id)
+    this.ahead = Math.round((2 * this.chance() - 1) * skew)
+  }
+
+  /** Plans the next command. Most come around a tick, or during a run. */
+  begin(): void {
+    const { runs, world } = this.shared.history
+    const isHot = (world.now + skew) % interval < 90 * second || runs.some(({ end }) => end === undefined)
+    world.after(Math.ceil(this.chance() * (isHot ? 40 : 100) * second), () => {
+      const what = this.chance()
+      const command = what < 0.1 ? "pause" : what < 0.25 ? "resume" : what < 0.4 ? "stop" : undefined
+      if (this.hasLeft) return
+      if (command === undefined) this.begin()
+      else this.run(command)
+    })
+  }
+
+  /** Ends the history for this operator. */
+  stop(): void {
+    this.hasLeft = true
+    this.kill?.()
+  }
+
+  private run(command: Command): void {
+    const { chance, shared: { connect, history, history: { world }, seed }, version } = this
+    const name = `operator${this.id}-${this.commands++}`
+    const process = new Process(world, 1000 * (this.id + 1) + this.commands, seed, 1)
+    const zero = setClock(process, world, this.ahead)
+    let requestsLeft = chance() < 0.4 ? Math.ceil(chance() * maxRequests) : Infinity
+    let stop: Stop | undefined
+    world.note(`${name} begins to ${command}, with a clock that is ahead by`, this.ahead)
+
+    const kill = this.kill = (): void => {
+      this.kill = undefined
+      process.kill()
+      world.runners.splice(world.runners.indexOf(process), 1)
+    }
+    const die = Effect.sync(() => {
+      world.note(`${name} dies`)
+      history.hit(client)
+      kill()
+      // The operator may notice that, and repeat the command.
+      if (chance() < 0.5) this.begin()
+      else world.after(Math.ceil(chance() * 40 * second), () => this.hasLeft || this.run(command))
+    })
+    const client: Client = {
+      hits: [],
+      lastRecordWrite: -Infinity,
+      afterRequest: ({ ownerId = "" }) => {
+        const [, due] = /^once-(\w+)-/.exec(ownerId) ?? []
+        if (due !== undefined) history.stops.push(stop = { tick: (parseInt(due, 36) - zero) / interval, at: world.now })
+        return --requestsLeft === 0 ? Effect.andThen(die, Effect.never) : Effect.void
+      }
+    }
+    const onAnswer = (answer: string): void => {
+      world.note(`${name} gets the answer ${answer}`)
+      if (answer === "Paused") history.pausedAt.push(world.now)
+      if (answer === "Stopping" && stop !== undefined) stop.confirmedAt = world.now
+    }
+
+    let ownerIds = 0
+    const context = process.context.pipe(
+      Context.add(Logger.CurrentLoggers, new Set()),
+      Context.add(OwnerIds, () => `p${this.id}c${this.commands}o${ownerIds++}`)
+    )
+    const answered = Effect.match(this.request(command), {
+      onSuccess: onAnswer,
+      onFailure: ({ message }) => {
+        world.note(`${name} fails: ${message}`)
+        history.hit(client)
+      }
+    })
+    const program = Effect.scoped(
+      Effect.provideServiceEffect(answered, version.core.LockBackend, connect(version, client))
+    )
+    Effect.runForkWith(context)(program).addObserver((exit) => {
+      if (exit._tag === "Failure") history.defects.push(`${name} has a defect`)
+      this.kill = undefined
+      this.begin()
+    })
+  }
+
+  private request(command: Command) {
+    const { Job } = this.version.core
+    const length = pauseLengths[Math.floor(this.chance() * pauseLengths.length)]! * second
+    const requests = { pause: Job.pause("k", length), resume: Job.resume("k"), stop: Job.stopRun("k") }
+    return Effect.map(requests[command] as ReturnType<typeof Job.pause>, String)
+  }
+}
