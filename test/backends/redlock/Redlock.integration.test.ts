@@ -21,7 +21,7 @@ import { Redis } from "ioredis"
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { inspect } from "node:util"
-import { granted, reasonOf } from "../../support/backends/operations.ts"
+import { granted, reasonOf, tokenOf } from "../../support/backends/operations.ts"
 import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -122,8 +122,13 @@ describe("the options of Redlock", () => {
     }))
 })
 
+// On the test clock no master times out. Only tests that need real time, or the core's timers, use `it.live`. These
+// options give each master 20 seconds there, which is a third of the `operationTimeout`.
+const slowMasters = { perNodeTimeout: "1 minute" } as const
+const slowCalls = { ttl, operationTimeout: "1 minute" } as const
+
 describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
-  it.live("an attempt with a majority succeeds although one master is down, and its release leaves no lock", () =>
+  it.effect("an attempt with a majority succeeds although one master is down, and its release leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const locks = operations(yield* backendOn(all))
@@ -141,8 +146,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("a lease has its key and remaining time, and the masters keep it for longer than the holder trusts it", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
-      const lease = yield* withLock("the key", { ttl: "200 seconds" }).pipe(
+      const backend = yield* backendOn(all, slowMasters)
+      const lease = yield* withLock("the key", { ...slowCalls, ttl: "200 seconds" }).pipe(
         Effect.provideService(LockBackend, backend)
       )
       assert.strictEqual(lease.key, "the key")
@@ -165,11 +170,11 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("the caller's schedule sets the number of attempts", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const backend = yield* backendOn(all)
+      const backend = yield* backendOn(all, slowMasters)
       yield* operations(backend).acquire("a")
       const schedule = Schedule.spaced("20 millis").pipe(Schedule.upTo({ times: 3 }))
       const error = yield* Effect.flip(
-        withLock("k", { schedule }).pipe(Effect.provideService(LockBackend, backend))
+        withLock("k", { ...slowCalls, schedule }).pipe(Effect.provideService(LockBackend, backend))
       )
       assert(error._tag === "LockContended", error._tag)
       assert.strictEqual(error.reason, "ScheduleOver")
@@ -177,21 +182,20 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(error.holders[0]?.ownerId, "a")
     }))
 
-  it.live("a release by a caller without the lock, or by an earlier holder, frees nothing", () =>
+  it.effect("a release by a caller without the lock, or by an earlier holder, frees nothing", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const locks = operations(yield* backendOn(all))
       yield* locks.acquire("a")
       assert.strictEqual(yield* locks.release("b"), "NotHeld")
       assert.deepStrictEqual(yield* locks.holders, ["a"])
-      const budget = Duration.minutes(1)
-      assert.strictEqual(yield* locks.backend.break!({ key: "k", ownerId: "a", now: true, budget }), "Broken")
+      assert.strictEqual(yield* locks.breakLock("a", true), "Broken")
       yield* locks.acquire("c")
       assert.strictEqual(yield* locks.release("a"), "NotHeld")
       assert.deepStrictEqual(yield* locks.holders, ["c"])
     }))
 
-  it.live("a tie among two or four masters is a refusal, and leaves no lock", () =>
+  it.effect("a tie among two or four masters is a refusal, and leaves no lock", () =>
     Effect.gen(function*() {
       const all = yield* masters(4)
       const [one, two] = all
@@ -216,7 +220,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       )
     }))
 
-  it.live("one master works alone, and two masters work while both are up", () =>
+  it.effect("one master works alone, and two masters work while both are up", () =>
     Effect.gen(function*() {
       const [one, two] = yield* masters(2)
       const alone = operations(yield* backendOn([one!], { namespace: "alone" }))
@@ -231,7 +235,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* allFree([one!])
     }))
 
-  it.live("the layer detects one server under two names before it votes twice", () =>
+  it.effect("the layer detects one server under two names before it votes twice", () =>
     Effect.gen(function*() {
       const all = yield* masters(2)
       const [one, two] = all
@@ -241,10 +245,10 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert(reason._tag === "Misconfigured")
       assert.match(reason.detail, /are one server: each node must be a separate master/)
       // Two of these three nodes are different servers, so they are a real majority.
-      granted(yield* locks.tryAcquire("a"))
+      yield* locks.acquire("a")
     }))
 
-  it.live("a ttl above maxTtl is refused", () =>
+  it.effect("a ttl above maxTtl is refused", () =>
     Effect.gen(function*() {
       const all = yield* masters(1)
       const locks = operations(yield* backendOn(all, { maxTtl: "20 seconds" }))
@@ -254,7 +258,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* locks.acquire("a", { ttl: Duration.seconds(20) })
     }))
 
-  it.live("a master that may evict locks does not vote", () =>
+  it.effect("a master that may evict locks does not vote", () =>
     Effect.gen(function*() {
       const evicting = yield* master("--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru")
       const others = yield* masters(2)
@@ -267,12 +271,11 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.isTrue(degraded === undefined || degraded.includes("maxmemory"))
     }))
 
-  it.live("a caller that does not wait gets the lock although all connections have just closed", () =>
+  it.effect("a caller that does not wait gets the lock although all connections have just closed", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const locks = operations(yield* backendOn(all))
-      const once = (ownerId: string) =>
-        locks.backend.tryAcquire({ key: "k", ownerId, ttl, metadata: {}, willWait: false, budget: Duration.minutes(1) })
+      const once = (ownerId: string) => locks.tryAcquire(ownerId, { willWait: false })
       const { handle } = yield* grantOnAll(all, locks, "a")
       yield* locks.release("a", handle)
       // The cut would lose a release that is still on its way to the last master.
@@ -299,13 +302,13 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("an attempt that is refused over new connections leaves tombstones against its copies on the old ones", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const locks = operations(yield* backendOn(all))
+      const locks = operations(yield* backendOn(all, slowMasters))
       const { handle } = yield* grantOnAll(all, locks, "a")
       const sent = () => all.map(({ proxy }) => proxy.sent())
       for (const { proxy } of all) yield* proxy.set({ loseReplies: true })
       const before = sent()
       const attempt = yield* Effect.forkChild(
-        Lock.guardIfAvailable(Effect.void, "k", { ttl, operationTimeout: "1 minute" }).pipe(
+        Lock.guardIfAvailable(Effect.void, "k", slowCalls).pipe(
           Effect.provideService(LockBackend, locks.backend)
         ),
         immediately
@@ -319,7 +322,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
     }))
 
   // ioredis 6.2 does this when a server sends MOVING: pending writes go to the new server.
-  it.live("a vote does not count if the client moves to another server during it", () =>
+  it.effect("a vote does not count if the client moves to another server during it", () =>
     Effect.gen(function*() {
       const [one, two] = [yield* master(), yield* master()]
       yield* Effect.promise(() => Promise.all([one.client.ping(), two.client.ping()]))
@@ -348,7 +351,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.notStrictEqual(outcome._tag, "Held")
     }))
 
-  it.live("every operation works on a master whose memory is full", () =>
+  it.effect("every operation works on a master whose memory is full", () =>
     Effect.gen(function*() {
       const full = yield* master("--maxmemory-policy", "noeviction")
       const locks = operations(yield* backendOn([full]))
@@ -357,18 +360,14 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(yield* locks.renewalOutcome("a", handle), "Renewed")
       // This release writes a tombstone.
       assert.strictEqual(yield* locks.release("a"), "Released")
-      const closing = { key: "k", ownerId: "b", unanswered: false, closedFor: ttl, budget: ttl }
       const last = yield* locks.acquire("b")
-      assert.strictEqual(yield* locks.backend.release({ ...closing, handle: Option.some(last.handle) }), "Released")
+      assert.strictEqual(yield* locks.release("b", last.handle, { closedFor: ttl }), "Released")
       assert.strictEqual((yield* locks.tryAcquire("c"))._tag, "Held")
       yield* locks.acquire("a", { key: "drained" })
-      assert.strictEqual(
-        yield* locks.backend.break!({ key: "drained", ownerId: "a", now: false, budget: ttl }),
-        "Draining"
-      )
+      assert.strictEqual(yield* locks.with({ key: "drained" }).breakLock("a", false), "Draining")
     }))
 
-  it.live("a node of a Redis Cluster does not vote, and the error points to the Redis layer", () =>
+  it.effect("a node of a Redis Cluster does not vote, and the error points to the Redis layer", () =>
     Effect.gen(function*() {
       const node = yield* master("--cluster-enabled", "yes")
       const reason = yield* reasonOf(operations(yield* backendOn([node])).tryAcquire("a"))
@@ -377,7 +376,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.notInclude(reason.detail, "new Cluster")
     }))
 
-  it.live("the errors for a wrong password and a missing server contain no secret", () =>
+  it.effect("the errors for a wrong password and a missing server contain no secret", () =>
     Effect.gen(function*() {
       const secret = "canary-in-the-password"
       const locked = yield* master("--requirepass", "something else")
@@ -403,13 +402,13 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("if all masters refuse the password, the caller fails with Unauthorized and does not retry", () =>
     Effect.gen(function*() {
       const all = yield* masters(3, "--requirepass", "something else")
-      const backend = yield* Redlock.make({ nodes: all.map(({ url }) => url), ...patient })
-      const error = yield* Effect.flip(withLock("k").pipe(Effect.provideService(LockBackend, backend)))
+      const backend = yield* Redlock.make({ nodes: all.map(({ url }) => url), ...patient, ...slowMasters })
+      const error = yield* Effect.flip(withLock("k", slowCalls).pipe(Effect.provideService(LockBackend, backend)))
       assert(error._tag === "LockBackendError", error._tag)
       assert.strictEqual(error.reason._tag, "Unauthorized")
     }))
 
-  it.live("the documented ACL rule allows every operation", () =>
+  it.effect("the documented ACL rule allows every operation", () =>
     Effect.gen(function*() {
       const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/redlock.md"), "utf8")
       const rule = /^ACL SETUSER (.*)$/m.exec(page)?.[1] ?? ""
@@ -430,8 +429,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual(yield* redlock.renewalOutcome("a", handle), "Renewed")
       assert.deepStrictEqual(yield* redlock.holders, ["a"])
       assert.lengthOf(yield* Stream.runCollect(redlock.backend.list!("")), 1)
-      const budget = Duration.minutes(1)
-      assert.strictEqual(yield* redlock.backend.break!({ key: "k", ownerId: "a", now: false, budget }), "Draining")
+      assert.strictEqual(yield* redlock.breakLock("a", false), "Draining")
       assert.strictEqual(yield* redlock.renewalOutcome("a", handle), "Gone")
       assert.strictEqual(yield* redlock.release("a"), "Released")
       const other = operations(
@@ -444,7 +442,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       assert.strictEqual((yield* reasonOf(other.tryAcquire("a")))._tag, "Unauthorized")
     }))
 
-  it.live("the layer uses the user's clients unchanged, and leaves them open", () =>
+  it.effect("the layer uses the user's clients unchanged, and leaves them open", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const clients = all.map(({ port }) => new Redis(port, { keyPrefix: "mine:" }))
@@ -470,7 +468,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       }
     }))
 
-  it.live("a user's client does not vote while other code has selected another database", () =>
+  it.effect("a user's client does not vote while other code has selected another database", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const clients = yield* Effect.acquireRelease(
@@ -493,22 +491,23 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
   it.live("closing the layer closes its connections", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
-      const locks = Redlock.layer({ nodes: all.map(({ proxied }) => proxied), ...patient })
+      const locks = Redlock.layer({ nodes: all.map(({ proxied }) => proxied), ...patient, ...slowMasters })
       // A master that the release does not reach before the layer closes keeps the lock for its ttl.
-      const used = yield* Effect.succeed("used").pipe(Lock.guard("k", { ttl: "10 seconds" }), Effect.provide(locks))
+      const options = { ttl: "30 seconds", operationTimeout: "10 seconds" } as const
+      const used = yield* Effect.succeed("used").pipe(Lock.guard("k", options), Effect.provide(locks))
       assert.strictEqual(used, "used")
       yield* until("nothing is connected", () => all.every(({ proxy }) => proxy.connections() === 0))
       yield* allFree(all)
     }))
 
-  it.live("tokens grow although masters restarted empty, one after the other", () =>
+  it.effect("tokens grow although masters restarted empty, one after the other", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const locks = operations(yield* backendOn(all))
       let last = 0n
       for (const [round, { kill, start }] of all.entries()) {
-        const reply = yield* Effect.retry(locks.tryAcquire(`round-${round}`), Schedule.spaced("50 millis"))
-        const token = Option.getOrThrow(granted(reply).fencingToken)
+        const attempt = Effect.option(locks.tryAcquire(`round-${round}`))
+        const token = tokenOf(Option.getOrThrow(yield* until("a majority answers", attempt, Option.isSome)))
         assert.isTrue(token > last, `${token} after ${last}`)
         last = token
         yield* locks.release(`round-${round}`)
@@ -516,7 +515,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       }
     }))
 
-  it.live("a stored token that is an hour ahead of the masters' clocks does not block the key", () =>
+  it.effect("a stored token that is an hour ahead of the masters' clocks does not block the key", () =>
     Effect.gen(function*() {
       const all = yield* masters(3)
       const locks = operations(yield* backendOn(all))
@@ -524,8 +523,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* locks.release("a", first.handle)
       const far = Number(first.handle) + 3_600_000_000
       for (const { client } of all) yield* Effect.promise(() => client.set("effect-lock:redlock::f:{k}", far))
-      const reply = yield* locks.tryAcquire("b")
-      assert.strictEqual(Number(granted(reply).handle), far + 1)
-      assert.strictEqual(Duration.toMillis(ttl), Duration.toMillis(granted(reply).grantedTtl))
+      const reply = yield* locks.acquire("b")
+      assert.strictEqual(Number(reply.handle), far + 1)
+      assert.strictEqual(Duration.toMillis(ttl), Duration.toMillis(reply.grantedTtl))
     }))
 })
