@@ -154,6 +154,13 @@ export const isRunning = (pid: number): boolean => {
   }
 }
 
+/** Kills a process that the command line may leave running when the scope closes, also after a failed assertion. */
+export const killAtEnd = (pid: number): Effect.Effect<void, never, Scope.Scope> =>
+  Effect.addFinalizer(() =>
+    // The process may end between the check and the signal.
+    Effect.ignore(Effect.try(() => isRunning(pid) && process.kill(pid, "SIGKILL")))
+  )
+
 /** The children of a process whose command lines match. */
 export const childrenOf = (pid: number, what: RegExp): ReadonlyArray<number> =>
   readdirSync("/proc").flatMap((name) => {

@@ -3,7 +3,17 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { cpSync, existsSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
-import { effectLock, files, folder, inTime, isRunning, program, run, start } from "../../support/commandLine.ts"
+import {
+  effectLock,
+  files,
+  folder,
+  inTime,
+  isRunning,
+  killAtEnd,
+  program,
+  run,
+  start
+} from "../../support/commandLine.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
@@ -197,9 +207,9 @@ describe("the command", { concurrent: true }, () => {
           while ! test -s ${at}/c; do sleep 0.05; done; exit 6`)
         ], { env })
       ], { concurrency: 3 })
+      for (const name of ["a", "b", "c"]) yield* killAtEnd(pidOf(name))
       assert.deepStrictEqual([stopped.code, left.code, daemon.code], [4, 5, 6])
       assert.deepStrictEqual(["a", "b", "c"].map((name) => isRunning(pidOf(name))), [false, true, true])
-      for (const name of ["b", "c"]) process.kill(pidOf(name), "SIGKILL")
     }))
 
   it.live("--foreground ends only the command, not its children", () =>
@@ -210,9 +220,9 @@ describe("the command", { concurrent: true }, () => {
         run(["run", ...options, "a", ...sh(script)], { env: yield* files }),
         (ended) => ended.stdout === "" ? undefined : ended
       ))
+      yield* killAtEnd(Number(stdout))
       assert.strictEqual(code, 82)
       assert.isTrue(isRunning(Number(stdout)))
-      process.kill(Number(stdout), "SIGKILL")
     }))
 
   it.live("a command with --at-least-for runs once for each tick, and again after a failure", () =>

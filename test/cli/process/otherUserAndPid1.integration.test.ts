@@ -9,6 +9,7 @@ import {
   folder,
   inTime,
   isRunning,
+  killAtEnd,
   program,
   run,
   runsUntil,
@@ -107,8 +108,10 @@ describe("a key that is held by a dead command line", () => {
   it.live("the next command gets the lock", () =>
     Effect.gen(function*() {
       const env = yield* files
-      const first = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; exec sleep 600"], { env })
-      yield* until("it runs", () => first.stdout() !== "")
+      const first = yield* effectLock(["run", "a", "--", "sh", "-c", "echo $$; exec sleep 600"], { env })
+      yield* until("it runs", () => first.stdout().endsWith("\n"))
+      // The signal may come before the watchdog has learnt the command's pid, and then nothing ends the command.
+      yield* killAtEnd(Number(first.stdout()))
       first.signal("SIGKILL")
       assert.strictEqual((yield* run(["run", "--wait", "1m", "a", "--", "true"], { env })).code, 0)
     }))
@@ -121,9 +124,9 @@ describe("a key that is held by a dead command line", () => {
         env
       })
       yield* until("it runs", () => first.stdout().endsWith("\n"))
+      yield* killAtEnd(Number(first.stdout()))
       first.signal("SIGKILL")
       assert.strictEqual((yield* run(["run", "a", "--", "true"], { env })).code, 0)
       assert.isTrue(isRunning(Number(first.stdout())))
-      process.kill(Number(first.stdout()), "SIGKILL")
     }))
 })
