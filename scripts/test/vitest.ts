@@ -35,8 +35,12 @@ export const vitest = async ({ args, env, files, label, repository = root }: Run
       EFFECT_LOCK_RESULTS: file
     }
   })
-  // vitest must not outlive this process.
-  const stop = () => child.kill()
+  // Neither vitest nor the folder may outlive this process.
+  const removeFolder = () => rmSync(folder, { recursive: true, force: true })
+  const stop = () => {
+    child.kill()
+    removeFolder()
+  }
   process.once("exit", stop)
   const [code, signal] = await once(child, "exit")
   process.off("exit", stop)
@@ -44,7 +48,7 @@ export const vitest = async ({ args, env, files, label, repository = root }: Run
     ? JSON.parse(readFileSync(file, "utf8"))
     : { passed: 0, failures: [], skipped: [] }
   const isUnexplained = !existsSync(file) || (code !== 0 && failures.length === 0)
-  rmSync(folder, { recursive: true, force: true })
+  removeFolder()
   const all = isUnexplained ? [{ name: "vitest", reason: `vitest ended with ${signal ?? code}, see above.` }] : failures
   return {
     passed,
