@@ -3,19 +3,20 @@
  * Each caller is a new process that tries once. `file/File.test.ts` has the histories of files.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option, Redacted, type Scope, Stream } from "effect"
+import { Effect, Option, Redacted, type Scope, Stream } from "effect"
 import type { LockBackend } from "effect-lock"
 import { FetchHttpClient, HttpClient } from "effect/http"
 import { randomId } from "../../src/backends/support/randomId.ts"
 import * as Gcs from "../../src/layers/Gcs.ts"
 import * as Kubernetes from "../../src/layers/Kubernetes.ts"
+import { operationsWith } from "../support/backends/operations.ts"
 import { GcsServer, problem } from "../support/servers/GcsServer.ts"
 import { hasKubeApiserver, kubeApiserver } from "../support/servers/KubeApiserver.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { withClockAhead } from "../support/wrongClocks.ts"
 
 const [minute, hour, day] = [60_000, 3_600_000, 86_400_000]
-const budget = Duration.minutes(2)
+const operations = operationsWith({ ttl: 10 * minute, budget: "2 minutes" })
 
 /** By how many milliseconds the store's clock and the process's own are ahead of the real time. */
 interface Clocks {
@@ -55,25 +56,21 @@ const bucketOn = (server: GcsServer): Start => (ahead, expiry) =>
     return Effect.provideService(backend, HttpClient.HttpClient, server.client)
   })
 
-const take = (backend: Service, key: string, ownerId: string, ttl: number) =>
-  backend.tryAcquire({ key, ownerId, ttl: Duration.millis(ttl), metadata: {}, willWait: false, budget })
-
 /** A new key, whose holder has taken it and does nothing more. */
 const held = (start: Start, { own, store }: Clocks, ttl = 10 * minute, expiry?: "serverDate") =>
   Effect.gen(function*() {
-    const [key, backend] = [randomId(), yield* start(store, expiry)]
-    const grant = yield* take(backend, key, "holder", ttl)
-    assert(grant._tag === "Acquired")
-    return { key, backend, grant }
+    const key = randomId()
+    const locks = operations(yield* start(store, expiry), { key })
+    return { key, locks, grant: yield* locks.acquire("holder", { ttl }) }
   }).pipe(withClockAhead(own))
 
 /** What a new process is shown, and whether it gets the lock. */
 const tryOnce = (start: Start, { own, store }: Clocks, key: string) =>
   Effect.gen(function*() {
-    const backend = yield* start(store)
-    const shown = (yield* backend.inspect({ key, budget })).length
-    const listed = (yield* Stream.runCollect(backend.list!(key))).length
-    const reply = yield* take(backend, key, randomId(), minute)
+    const locks = operations(yield* start(store), { key })
+    const shown = (yield* locks.inspect()).length
+    const listed = (yield* Stream.runCollect(locks.backend.list!(key))).length
+    const reply = yield* locks.tryAcquire(randomId(), { ttl: minute })
     return { outcome: reply._tag, shown, listed, reply }
   }).pipe(withClockAhead(own))
 
@@ -124,17 +121,16 @@ for (const [name, isThere, opened] of backends) {
         const start = yield* opened
         const { grant: { handle }, key } = yield* held(start, by(-2 * day))
         // The store's clock is still behind, so only the holder's time speaks for it.
-        const renewal = { key, ownerId: "holder", handle, ttl: Duration.minutes(10), budget }
-        assert.strictEqual((yield* (yield* start(-2 * day)).renew(renewal))._tag, "Renewed")
+        const locks = operations(yield* start(-2 * day), { key })
+        assert.strictEqual(yield* locks.renewalOutcome("holder", handle), "Renewed")
         assert.strictEqual((yield* tryOnce(start, by(0), key)).outcome, "Held")
       }))
 
     it.live("it is refused during a cooldown of two days, such as a job's record, and gets the lock after it", () =>
       Effect.gen(function*() {
         const start = yield* opened
-        const { backend, grant, key } = yield* held(start, by(0), minute, "serverDate")
-        const closing = { handle: Option.some(grant.handle), unanswered: false, closedFor: Duration.days(2) }
-        yield* backend.release({ key, ownerId: "holder", budget, ...closing })
+        const { grant, key, locks } = yield* held(start, by(0), minute, "serverDate")
+        yield* locks.release("holder", grant.handle, { closedFor: 2 * day })
         const during = yield* tryOnce(start, by(2 * day - hour), key)
         assert.deepStrictEqual([during.outcome, during.shown], ["Held", 1])
         assert.strictEqual((yield* tryOnce(start, by(2 * day + 2 * hour), key)).outcome, "Acquired")
@@ -143,9 +139,9 @@ for (const [name, isThere, opened] of backends) {
     it.live("it gets the lock if one machine has all three clocks and they jump, and the holder can't renew", () =>
       Effect.gen(function*() {
         const start = yield* opened
-        const { backend, grant: { handle }, key } = yield* held(start, by(0))
+        const { grant: { handle }, key, locks } = yield* held(start, by(0))
         assert.strictEqual((yield* tryOnce(start, by(day), key)).outcome, "Acquired")
-        const renewed = yield* backend.renew({ key, ownerId: "holder", handle, ttl: Duration.minutes(10), budget })
+        const renewed = yield* locks.renew("holder", handle)
         assert.deepStrictEqual(renewed, { _tag: "Lost", reason: "Taken" })
       }))
   })
@@ -175,6 +171,6 @@ describe("Cloud Storage behind a proxy", () => {
     Effect.gen(function*() {
       const start = bucketOn(new GcsServer())
       const { key } = yield* held(start, by(-day))
-      assert.strictEqual(yield* (yield* start(0)).break!({ key, ownerId: "holder", now: false, budget }), "NotHeld")
+      assert.strictEqual(yield* operations(yield* start(0), { key }).breakLock("holder", false), "NotHeld")
     }))
 })

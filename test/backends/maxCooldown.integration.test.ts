@@ -10,6 +10,7 @@ import * as Records from "effect-lock/layers/Records"
 import { HttpClient } from "effect/http"
 import { TestClock } from "effect/testing"
 import { MemoryRecords } from "../support/backends/memoryRecords.ts"
+import { holderOf, operationsWith, tokenOf } from "../support/backends/operations.ts"
 import type { Service } from "../support/everyBackend.ts"
 import { GcsServer } from "../support/servers/GcsServer.ts"
 import { FakeApi } from "../support/servers/kubernetesApi.ts"
@@ -22,28 +23,22 @@ interface Server {
 
 const endpoint = "http://127.0.0.1:1"
 const expiry = "serverDate"
-const budget = Duration.minutes(1)
-const attempt = { key: "k", ttl: Duration.minutes(5), metadata: {}, willWait: false, budget }
+const operations = operationsWith({ ttl: "5 minutes", budget: "1 minute" })
 
 const staysClosed = Effect.fnUntraced(
   function*({ open, prune }: Server, pass: (time: Duration.Duration) => Effect.Effect<void, unknown>) {
-    const staying = yield* open
-    const grant = yield* staying.tryAcquire({ ...attempt, ownerId: "a" })
-    assert(grant._tag === "Acquired")
-    const closing = { handle: Option.some(grant.handle), unanswered: false, closedFor: Duration.days(29) }
-    assert.strictEqual(yield* staying.release({ ...closing, key: "k", ownerId: "a", budget }), "Released")
+    const staying = operations(yield* open)
+    const grant = yield* staying.acquire("a")
+    assert.strictEqual(yield* staying.release("a", grant.handle, { closedFor: "29 days" }), "Released")
     for (const hours of [25, 25, 26 * 24, 21]) {
       yield* pass(Duration.hours(hours))
       assert.strictEqual(yield* prune ?? Effect.succeed(0), 0)
-      for (const service of [staying, yield* open]) {
-        const reply = yield* service.tryAcquire({ ...attempt, ownerId: "b" })
-        assert.strictEqual(reply._tag === "Held" && reply.holders[0]?.ownerId, "closed:a")
+      for (const locks of [staying, operations(yield* open)]) {
+        assert.strictEqual(holderOf(yield* locks.tryAcquire("b")), "closed:a")
       }
     }
     yield* pass(Duration.hours(2))
-    const next = yield* (yield* open).tryAcquire({ ...attempt, ownerId: "c" })
-    assert(next._tag === "Acquired")
-    assert.isTrue(Option.getOrThrow(next.fencingToken) > Option.getOrThrow(grant.fencingToken))
+    assert.isTrue(tokenOf(yield* operations(yield* open).tryAcquire("c")) > tokenOf(grant))
   }
 )
 

@@ -3,45 +3,26 @@
  * on each backend that both libraries have.
  */
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
-import { Deferred, Duration, Effect, Exit, Fiber, Option, Schedule, Scope, Stream } from "effect"
+import { Deferred, Duration, Effect, Exit, Fiber, Schedule, Scope, Stream } from "effect"
 import { Lock, LockBackend, LockBackendError, LockDefaults, LockLost, Unreachable, withLock } from "effect-lock"
-import { backends, isMissing, type Make, type Service } from "../support/everyBackend.ts"
+import { type Operations, operationsWith } from "../support/backends/operations.ts"
+import { backends, isMissing, type Make } from "../support/everyBackend.ts"
 import { immediately } from "../support/immediately.ts"
+import { until } from "../support/until.ts"
 
 const inSherlock = new Set(["file", "redis", "etcd", "memcached", "kubernetes"])
 
-const budget = Duration.minutes(1)
 const patient = { ttl: "10 minutes", operationTimeout: "1 minute" } as const
 
-/** One direct attempt, whose lease is not renewed. */
-const attempt = (service: Service, key: string, ownerId: string, ttl: Duration.Input = "10 minutes") =>
-  service.tryAcquire({ key, ownerId, ttl: Duration.fromInputUnsafe(ttl), metadata: {}, willWait: false, budget })
+/** Direct requests, whose leases are not renewed. */
+const operations = operationsWith({ ttl: "10 minutes", budget: "1 minute", unanswered: false })
 
-const take = (service: Service, key: string, ownerId: string, ttl?: Duration.Input) =>
-  Effect.flatMap(
-    attempt(service, key, ownerId, ttl),
-    (reply) => reply._tag === "Acquired" ? Effect.succeed(reply) : Effect.die(new Error(`${key} is held`))
-  )
-
-const owners = (service: Service, key: string) =>
-  Effect.map(service.inspect({ key, budget }), (holders) => holders.map(({ ownerId }) => ownerId))
-
-const release = (service: Service, key: string, ownerId: string, handle: Option.Option<string>) =>
-  service.release({ key, ownerId, handle, unanswered: false, budget })
-
-const on = <A, E, R>(service: Service, effect: Effect.Effect<A, E, R>) =>
-  Effect.provideService(effect, LockBackend, service)
-
-/** Retries until the key is granted. The laws check how soon that happens. */
-const takeOnceFree = (service: Service, key: string, ownerId: string) =>
-  Effect.repeat(attempt(service, key, ownerId), {
-    schedule: Schedule.spaced("50 millis"),
-    until: (reply) => reply._tag === "Acquired"
-  })
+const on = <A, E, R>({ backend }: Pick<Operations, "backend">, effect: Effect.Effect<A, E, R>) =>
+  Effect.provideService(effect, LockBackend, backend)
 
 /** Returns the `LockContended` that `withLock` must fail with. Other errors pass through. */
-const refusal = (service: Service, key: string, options?: Parameters<typeof withLock>[1]) =>
-  on(service, withLock(key, options)).pipe(
+const refusal = (locks: Pick<Operations, "backend">, key: string, options?: Parameters<typeof withLock>[1]) =>
+  on(locks, withLock(key, options)).pipe(
     Effect.andThen(Effect.die(new Error(`${key} was granted`))),
     Effect.catchTag("LockContended", Effect.succeed)
   )
@@ -64,12 +45,12 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
   let claims = 0
   const claim = (
     name: string,
-    check: (first: Service, second: Service, make: Make) => Effect.Effect<unknown, unknown, Scope.Scope>
+    check: (first: Operations, second: Operations, make: Make) => Effect.Effect<unknown, unknown, Scope.Scope>
   ) => {
     const once = Effect.gen(function*() {
       const namespace = `claim-${++claims}`
-      const first = yield* make(namespace)
-      yield* check(first, yield* make(namespace), (name) => make(`${namespace}-${name}`))
+      const first = operations(yield* make(namespace))
+      yield* check(first, operations(yield* make(namespace)), (name) => make(`${namespace}-${name}`))
     })
     const again = { while: isTooSlow, schedule: Schedule.exponential("1 second"), times: 6 }
     it.live.skipIf(missing)(name, () => Effect.retry(Effect.scoped(once), again))
@@ -81,34 +62,37 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
       (a, b) =>
         Effect.gen(function*() {
           const lease = yield* on(a, withLock("k", patient))
-          assert.deepStrictEqual(yield* owners(b, "k"), [lease.ownerId])
-          assert.strictEqual((yield* attempt(b, "k", "another"))._tag, "Held")
+          assert.deepStrictEqual(yield* b.holders, [lease.ownerId])
+          assert.strictEqual((yield* b.tryAcquire("another"))._tag, "Held")
           assert.strictEqual((yield* refusal(a, "k")).reason, "Self")
         })
     )
 
     claim("namespaces keep locks apart, also at their release", (a, _, make) =>
       Effect.gen(function*() {
-        const other = yield* make("other")
-        const mine = yield* take(a, "k", "mine")
-        const theirs = yield* take(other, "k", "theirs")
-        assert.strictEqual(yield* release(a, "k", "mine", Option.some(mine.handle)), "Released")
-        assert.deepStrictEqual(yield* owners(other, "k"), ["theirs"])
-        assert.strictEqual(yield* release(other, "k", "theirs", Option.some(theirs.handle)), "Released")
-        assert.deepStrictEqual([yield* owners(a, "k"), yield* owners(other, "k")], [[], []])
+        const other = operations(yield* make("other"))
+        const mine = yield* a.acquire("mine")
+        const theirs = yield* other.acquire("theirs")
+        assert.strictEqual(yield* a.release("mine", mine.handle), "Released")
+        assert.deepStrictEqual(yield* other.holders, ["theirs"])
+        assert.strictEqual(yield* other.release("theirs", theirs.handle), "Released")
+        assert.deepStrictEqual([yield* a.holders, yield* other.holders], [[], []])
       }))
 
     claim(
       "another caller can take an expired lock, and the old holder can't renew or release it",
       (a, b) =>
         Effect.gen(function*() {
-          const { handle } = yield* take(a, "k", "dead", backend.ttl)
-          yield* takeOnceFree(b, "k", "heir")
-          assert.deepStrictEqual(yield* owners(b, "k"), ["heir"])
-          const renewed = yield* a.renew({ key: "k", ownerId: "dead", handle, ttl: backend.ttl, budget })
+          const { handle } = yield* a.acquire("dead", { ttl: backend.ttl })
+          // The laws check how soon the lock is free.
+          yield* until("the lock is free", b.attemptOutcome("heir"), (tag) => tag === "Acquired", {
+            pause: "50 millis"
+          })
+          assert.deepStrictEqual(yield* b.holders, ["heir"])
+          const renewed = yield* a.renew("dead", handle, { ttl: backend.ttl })
           assert.deepStrictEqual(renewed, { _tag: "Lost", reason: "Taken" })
-          assert.strictEqual(yield* release(a, "k", "dead", Option.some(handle)), "NotHeld")
-          assert.deepStrictEqual(yield* owners(b, "k"), ["heir"])
+          assert.strictEqual(yield* a.release("dead", handle), "NotHeld")
+          assert.deepStrictEqual(yield* b.holders, ["heir"])
         })
     )
 
@@ -117,9 +101,9 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
         // Long enough for two renewals, even if the machine stalls for a second.
         const ttl = Duration.max(backend.ttl, Duration.seconds(4))
         const lease = yield* on(a, withLock("k", { ttl }))
-        const until = performance.now() + 1.5 * Duration.toMillis(ttl)
-        while (performance.now() < until) {
-          const reply = yield* attempt(b, "k", "another")
+        const end = performance.now() + 1.5 * Duration.toMillis(ttl)
+        while (performance.now() < end) {
+          const reply = yield* b.tryAcquire("another")
           // After the attempt, so that a lease that expired during a stall makes the test run again.
           yield* lease.check
           assert.strictEqual(reply._tag, "Held")
@@ -129,10 +113,10 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
 
     claim("a release by another owner id returns NotHeld, and frees nothing", (a, b) =>
       Effect.gen(function*() {
-        yield* take(a, "k", "holder")
-        assert.strictEqual(yield* release(b, "k", "another", Option.none()), "NotHeld")
-        assert.strictEqual(yield* release(b, "free", "another", Option.none()), "NotHeld")
-        assert.deepStrictEqual(yield* owners(b, "k"), ["holder"])
+        yield* a.acquire("holder")
+        assert.strictEqual(yield* b.release("another"), "NotHeld")
+        assert.strictEqual(yield* b.release("another", undefined, { key: "free" }), "NotHeld")
+        assert.deepStrictEqual(yield* b.holders, ["holder"])
       }))
 
     claim("the lock is held until its scope closes, however that ends", (a, b) =>
@@ -142,12 +126,12 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
           const work = Effect.gen(function*() {
             const lease = yield* withLock("k", patient)
             yield* Deferred.succeed(observed, [lease.ownerId])
-            assert.deepStrictEqual(yield* owners(b, "k"), [lease.ownerId])
+            assert.deepStrictEqual(yield* b.holders, [lease.ownerId])
             return yield* end
           })
           yield* Effect.exit(on(a, Effect.scoped(work)))
           assert.lengthOf(yield* Deferred.await(observed), 1)
-          assert.deepStrictEqual(yield* owners(b, "k"), [])
+          assert.deepStrictEqual(yield* b.holders, [])
         }
       }))
 
@@ -162,34 +146,34 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
         const before = yield* expiry
         yield* Effect.sleep("200 millis")
         yield* lease.renew
-        const [holder] = yield* b.inspect({ key: "k", budget })
+        const [holder] = yield* b.inspect()
         assert.strictEqual(holder?.ownerId, lease.ownerId)
         assert.isAbove(yield* expiry, before + 100)
       }))
 
     claim("a renewal returns Taken after another caller has acquired the lock", (a, b) =>
       Effect.gen(function*() {
-        const { handle } = yield* take(a, "k", "old")
-        assert.strictEqual(yield* release(a, "k", "old", Option.some(handle)), "Released")
-        yield* take(b, "k", "new")
-        const renewed = yield* a.renew({ key: "k", ownerId: "old", handle, ttl: Duration.minutes(1), budget })
+        const { handle } = yield* a.acquire("old")
+        assert.strictEqual(yield* a.release("old", handle), "Released")
+        yield* b.acquire("new")
+        const renewed = yield* a.renew("old", handle, { ttl: Duration.minutes(1) })
         assert.deepStrictEqual(renewed, { _tag: "Lost", reason: "Taken" })
-        assert.deepStrictEqual(yield* owners(b, "k"), ["new"])
+        assert.deepStrictEqual(yield* b.holders, ["new"])
       }))
 
     claim("a renewal of a lock that was never acquired returns Gone", (a, b) =>
       Effect.gen(function*() {
-        const { handle } = yield* take(a, "other", "somebody")
-        const renewed = yield* a.renew({ key: "k", ownerId: "nobody", handle, ttl: Duration.minutes(1), budget })
+        const { handle } = yield* a.acquire("somebody", { key: "other" })
+        const renewed = yield* a.renew("nobody", handle, { ttl: Duration.minutes(1) })
         assert.deepStrictEqual(renewed, { _tag: "Lost", reason: "Gone" })
-        assert.deepStrictEqual(yield* owners(b, "k"), [])
+        assert.deepStrictEqual(yield* b.holders, [])
       }))
 
     claim(
       "a waiter gives up when its wait is over, with no more attempts than its schedule allows",
       (a, b) =>
         Effect.gen(function*() {
-          yield* take(b, "k", "holder")
+          yield* b.acquire("holder")
           const schedule = Schedule.spaced("100 millis")
           const error = yield* refusal(a, "k", { wait: "500 millis", schedule })
           assert.strictEqual(error.reason, "WaitOver")
@@ -204,7 +188,7 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
       "a call's wait overrides the default, even if it is 0, but not if it is undefined",
       (a, b) =>
         Effect.gen(function*() {
-          yield* take(b, "k", "holder")
+          yield* b.acquire("holder")
           const refused = (options?: { readonly wait?: Duration.Input | undefined }) =>
             refusal(a, "k", options).pipe(
               Effect.provideService(LockDefaults, { wait: "200 millis" }),
@@ -220,10 +204,10 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
       "errors and listings show the caller's key, however the backend encodes it",
       (a, b) =>
         Effect.gen(function*() {
-          yield* take(b, "Invoices/2026-11", "somebody")
+          yield* b.acquire("somebody", { key: "Invoices/2026-11" })
           const error = yield* refusal(a, "Invoices/2026-11", { wait: 0 })
           assert.include(error.message, "\"Invoices/2026-11\"")
-          if (a.list === undefined) return
+          if (a.backend.list === undefined) return
           const listed = yield* on(a, Stream.runCollect(Lock.list("Invoices/")))
           assert.deepStrictEqual([...listed].map(({ key }) => key), ["Invoices/2026-11"])
         })
@@ -252,9 +236,9 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
       "keys that differ in a suffix, in case, or in where the namespace ends are separate locks",
       (a, _, make) =>
         Effect.gen(function*() {
-          for (const key of ["job.1", "job.2", "job", "Job", "job.", "job.lock"]) yield* take(a, key, `of ${key}`)
-          yield* take(yield* make("a-b"), "c", "one")
-          yield* take(yield* make("a"), "b-c", "two")
+          for (const key of ["job.1", "job.2", "job", "Job", "job.", "job.lock"]) yield* a.acquire(`of ${key}`, { key })
+          yield* operations(yield* make("a-b")).acquire("one", { key: "c" })
+          yield* operations(yield* make("a")).acquire("two", { key: "b-c" })
         })
     )
 
@@ -262,26 +246,26 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
       "a release never frees another holder's lock, even with a handle that was once valid",
       (a, b) =>
         Effect.gen(function*() {
-          const { handle } = yield* take(a, "k", "old")
-          yield* release(a, "k", "old", Option.some(handle))
-          yield* take(b, "k", "new")
-          for (const which of [Option.some(handle), Option.none()]) {
-            assert.strictEqual(yield* release(a, "k", "old", which), "NotHeld")
+          const { handle } = yield* a.acquire("old")
+          yield* a.release("old", handle)
+          yield* b.acquire("new")
+          for (const which of [handle, undefined]) {
+            assert.strictEqual(yield* a.release("old", which), "NotHeld")
           }
-          assert.deepStrictEqual(yield* owners(a, "k"), ["new"])
+          assert.deepStrictEqual(yield* a.holders, ["new"])
         })
     )
 
     claim("the time of the requests counts towards the wait", (a, b) =>
       Effect.gen(function*() {
-        yield* take(b, "k", "holder")
+        yield* b.acquire("holder")
         // Each request takes 200 ms. sherlock sends sixteen of them within a timeout of one second.
         const slow = yield* LockBackend.make({
-          ...a,
-          tryAcquire: (request) => Effect.delay(a.tryAcquire(request), "200 millis")
+          ...a.backend,
+          tryAcquire: (request) => Effect.delay(a.backend.tryAcquire(request), "200 millis")
         })
         const schedule = Schedule.spaced("1 millis")
-        const error = yield* refusal(slow, "k", { wait: "1 second", schedule })
+        const error = yield* refusal({ backend: slow }, "k", { wait: "1 second", schedule })
         assert.isAtMost(error.attempts, 6)
       }))
 
@@ -291,23 +275,24 @@ describe.concurrent.each(backends.filter(({ name }) => inSherlock.has(name)))("s
         Effect.gen(function*() {
           let sent = 0
           const lossy = yield* LockBackend.make({
-            ...a,
+            ...a.backend,
             tryAcquire: (request) =>
               Effect.flatMap(
-                a.tryAcquire(request),
+                a.backend.tryAcquire(request),
                 (reply) => sent++ === 0 ? Effect.fail(noAnswer(request.key)) : Effect.succeed(reply)
               )
           })
-          const key = yield* Effect.scoped(Effect.map(on(lossy, withLock("k", patient)), (l) => l.key))
-          assert.deepStrictEqual([key, sent, yield* owners(b, "k")], ["k", 2, []])
+          const key = yield* Effect.scoped(Effect.map(on({ backend: lossy }, withLock("k", patient)), (l) => l.key))
+          assert.deepStrictEqual([key, sent, yield* b.holders], ["k", 2, []])
           // This one gives up right after the lost reply.
           sent = 0
-          const caller = yield* Effect.forkChild(Effect.scoped(on(lossy, withLock("gone", patient))), immediately)
-          yield* Effect.suspend(() => sent > 0 ? Effect.void : Effect.fail("not yet")).pipe(
-            Effect.retry(Schedule.spaced("5 millis"))
+          const caller = yield* Effect.forkChild(
+            Effect.scoped(on({ backend: lossy }, withLock("gone", patient))),
+            immediately
           )
+          yield* until("the reply is lost", () => sent > 0)
           yield* Fiber.interrupt(caller)
-          assert.deepStrictEqual(yield* owners(b, "gone"), [])
+          assert.deepStrictEqual(yield* b.with({ key: "gone" }).holders, [])
         })
     )
   })

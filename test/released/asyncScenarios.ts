@@ -1,7 +1,8 @@
 /** Scenarios of a deployment, in which the async code of two versions uses one handle, leader or job. */
-import { Effect, Fiber, Schedule } from "effect"
+import { Effect, Fiber } from "effect"
 import type { Version } from "../support/released/versions.ts"
 import type { Commands } from "../support/released/workerProtocol.ts"
+import { until } from "../support/until.ts"
 import { longEnough, type Scenario, tokensGrow } from "./scenarios.ts"
 
 /** A handle excludes the other version, which sees its holder, and gets a larger token after the release. */
@@ -69,7 +70,9 @@ const beginRun = (version: Version, url: string, name: string, lead = 1000): Eff
   })
 
 const statusAfterRun = ({ send }: Version, at: Commands["jobStatusAsync"]) =>
-  Effect.repeat(send("jobStatusAsync", at), {
-    schedule: Schedule.upTo(Schedule.spaced("100 millis"), { duration: longEnough }),
-    until: ({ lastTick, running }) => running === null && lastTick?.state === "succeeded"
-  })
+  until(
+    "the run has succeeded",
+    send("jobStatusAsync", at),
+    ({ lastTick, running }) => running === null && lastTick?.state === "succeeded",
+    { pause: "100 millis", within: longEnough }
+  )

@@ -746,9 +746,11 @@ describe.skipIf(withoutServer)("the set-up of Memcached", { concurrent: true }, 
       const { path } = yield* fakeServer((received, socket) => void socket.write(greeting(received)), "socket")
       const backend = yield* Memcached.make({ path })
       // On a busy machine a greeting may take longer than this.
-      const silence = Effect.repeat(reasonOf(backend.inspect({ key: "key", budget: Duration.seconds(1) })), {
-        while: ({ detail }) => detail.includes("did not answer the handshake")
-      })
+      const silence = until(
+        "the handshake is over",
+        reasonOf(backend.inspect({ key: "key", budget: Duration.seconds(1) })),
+        ({ detail }) => !detail.includes("did not answer the handshake")
+      )
       assert.strictEqual((yield* silence)._tag, "TimedOut")
       assert.strictEqual((yield* silence)._tag, "TimedOut")
     }))

@@ -4,6 +4,7 @@ import { Duration, Effect, Schedule, type Scope, Stream } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as Nats from "effect-lock/layers/Nats"
 import { writeFileSync } from "node:fs"
+import { operationsWith } from "../../support/backends/operations.ts"
 import { backendAt, natsClient, onNatsCluster, patient, tried } from "../../support/backends/storeLocks.ts"
 import { folder } from "../../support/commandLine.ts"
 import { certificateFor } from "../../support/servers/certificate.ts"
@@ -140,14 +141,13 @@ export const natsTests: Tests = (port) => {
         if (!isOfClock) sent.push(subject.startsWith("$KV.") ? "write" : "read")
         return request(subject, data, options)
       }
-      const locks = yield* Nats.make({ client, bucket: "locks", namespace: "counted" })
-      const claim = { key: "k", ttl: Duration.minutes(5), budget: Duration.minutes(1), metadata: {}, willWait: false }
-      const grant = yield* locks.tryAcquire({ ...claim, ownerId: "a" })
-      assert(grant._tag === "Acquired")
+      const backend = yield* Nats.make({ client, bucket: "locks", namespace: "counted" })
+      const locks = operationsWith({ ttl: "5 minutes", budget: "1 minute" })(backend)
+      const { handle } = yield* locks.acquire("a")
       sent.length = 0
-      yield* locks.renew({ ...claim, ownerId: "a", handle: grant.handle })
+      yield* locks.renew("a", handle)
       assert.deepStrictEqual(sent.splice(0), ["read", "write"])
-      yield* locks.tryAcquire({ ...claim, ownerId: "b" })
+      yield* locks.tryAcquire("b")
       assert.deepStrictEqual(sent, ["read", "read"])
     }))
 

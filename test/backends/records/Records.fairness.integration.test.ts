@@ -2,10 +2,11 @@
  * Fairness and the number of requests under contention, on a store of records that is 20 ms away, in virtual time.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option, Schedule } from "effect"
+import { Effect, Option, Schedule } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import { maxHolders } from "../../../src/backends/records/parts.ts"
 import { type Part, reader } from "../../../src/internal/contract/parts.ts"
+import { operationsWith } from "../../support/backends/operations.ts"
 import { sized } from "../../support/size.ts"
 import { DistantStore, type Kind } from "./distantStore.ts"
 
@@ -153,9 +154,9 @@ describe("a standby", () => {
 })
 
 describe("128 operations on one lock at once", () => {
-  const base = { key: "k", ttl: Duration.seconds(30), budget: Duration.seconds(1) }
+  const operations = operationsWith({ ttl: "30 seconds", budget: "1 second", unanswered: false })
   const tryAcquire = (ownerId: string, part: Part, follows = true) =>
-    LockBackend.use((it) => it.tryAcquire({ ...base, ownerId, part, metadata: {}, willWait: false, follows }))
+    LockBackend.use((backend) => operations(backend).tryAcquire(ownerId, { part, follows }))
 
   for (const kind of ["polls", "wakes"] as const) {
     for (const [part, room] of [[reader, maxHolders], [{ permits: 1, limit: 50 }, 50]] as const) {
@@ -163,17 +164,14 @@ describe("128 operations on one lock at once", () => {
         const store = new DistantStore(0, kind)
         const ids = Array.from({ length: 128 }, (_, index) => `a${index}`)
         const { result, traffic } = store.start(
-          LockBackend.use(Effect.fnUntraced(function*({ release, renew }) {
+          LockBackend.use(Effect.fnUntraced(function*(backend) {
+            const { release, renew } = operations(backend, { part })
             const replies = yield* all(ids.map((id) => tryAcquire(id, part)))
             const held = replies.flatMap((reply, at) =>
-              reply._tag === "Acquired" ? { ...base, part, ownerId: ids[at]!, handle: reply.handle } : []
+              reply._tag === "Acquired" ? { ownerId: ids[at]!, handle: reply.handle } : []
             )
-            const renewed = yield* all(held.map(renew))
-            const released = yield* all(
-              ids.map((ownerId, at) =>
-                release({ ...base, part, ownerId, handle: Option.fromUndefinedOr(held[at]?.handle), unanswered: false })
-              )
-            )
+            const renewed = yield* all(held.map(({ handle, ownerId }) => renew(ownerId, handle)))
+            const released = yield* all(ids.map((ownerId, at) => release(ownerId, held[at]?.handle)))
             return [
               held.map(({ ownerId }) => ownerId),
               renewed.filter(({ _tag }) => _tag === "Renewed").length,

@@ -6,6 +6,7 @@ import { reader } from "../../../src/internal/contract/parts.ts"
 import { failureOf } from "../../support/backends/operations.ts"
 import { isInstalled, operations } from "../../support/backends/redisLocks.ts"
 import { startNode } from "../../support/servers/singleNodeCluster.ts"
+import { until } from "../../support/until.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true }, () => {
   it.live("all Redis keys of a lock are in one slot, however its key is spelled", () =>
@@ -20,9 +21,11 @@ describe.skipIf(!isInstalled("redis-server"))("a Cluster", { concurrent: true },
           const { handle } = yield* locks.acquire("{}a", reading)
           assert.strictEqual((yield* locks.renew("{}a", handle, reading))._tag, "Renewed")
           yield* locks.release("b", undefined, { key, unanswered: true })
-          const keys = yield* Effect.repeat(Effect.andThen(locks.queue("c", { key }), visitor.keys), {
-            until: (keys) => keys.some((name) => name.endsWith(":r"))
-          })
+          const keys = yield* until(
+            "the waiter has a reservation",
+            Effect.andThen(locks.queue("c", { key }), visitor.keys),
+            (keys) => keys.some((name) => name.endsWith(":r"))
+          )
           const slots = yield* Effect.forEach(keys, (key) => visitor.call("CLUSTER", "KEYSLOT", key))
           assert.lengthOf(keys, 6, keys.join(" "))
           assert.strictEqual(new Set(slots).size, 1, keys.join(" "))

@@ -18,6 +18,7 @@ import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { redisCluster } from "../../support/servers/RedisCluster.ts"
 import { clientOf } from "../../support/servers/singleNodeCluster.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
 const cluster = oncePerFile(redisCluster)
@@ -67,11 +68,11 @@ const reserve = <E>(key: string, ownerId: string, attempt: Effect.Effect<unknown
   const isKept = Effect.gen(function*() {
     yield* attempt
     const [value, pttl] = [yield* reservation("GET"), Number(yield* reservation("PTTL"))]
-    if (!String(value).startsWith(`${ownerId}|`)) return yield* Effect.as(Effect.sleep("50 millis"), false)
+    if (!String(value).startsWith(`${ownerId}|`)) return false
     assert.isTrue(pttl !== -1 && pttl <= reservedFor, `it lasts ${pttl} ms`)
     return (yield* reservation("PEXPIRE", 600_000)) === 1
   })
-  return Effect.repeat(isKept, { until: (isKept) => isKept })
+  return until(`${ownerId} has the reservation`, isKept, { pause: "50 millis" })
 }
 
 describe.skipIf(!isInstalled("redis-server"))("parts on a Cluster", () => {

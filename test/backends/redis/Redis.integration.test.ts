@@ -357,7 +357,7 @@ describe("options", () => {
       const urls = [`redis://${authority}/3?family=4`, `valkey://${authority}/4`, ` "REDIS://${authority}/5/"\n`]
       for (const [index, url] of urls.entries()) {
         const backend = yield* Redis.make({ url: Redacted.make(url) })
-        yield* backend.tryAcquire({ key: "k", ownerId: "a", ttl, metadata: {}, willWait: false, budget })
+        yield* operations(backend).tryAcquire("a")
         yield* visitor.call("SELECT", 3 + index)
         assert.include(yield* visitor.keys, "lock::{k}", url)
       }
@@ -390,7 +390,7 @@ describe("options", () => {
       const { server } = yield* start()
       yield* server.kill
       const backend = yield* Redis.make({ url: server.url })
-      const attempt = backend.tryAcquire({ key: "k", ownerId: "a", ttl, metadata: {}, willWait: false, budget })
+      const attempt = operations(backend).tryAcquire("a")
       const error = yield* failureOf(attempt)
       assert.match(reasonOf(error), /^Unreachable: no answer from 127\.0\.0\.1:\d+: ECONNREFUSED/)
       yield* server.start
@@ -444,17 +444,14 @@ describe.skipIf(!isInstalled("redis-server"))("the user's own client", () => {
             "k"
           )
         }).pipe(Effect.provideService(LockBackend, backend))
-        const other = yield* Redis.make({ client })
-        const attempt = { key: "k", ttl, metadata: {}, willWait: true, budget }
-        const first = yield* backend.tryAcquire({ ...attempt, ownerId: "a" })
-        assert(first._tag === "Acquired")
-        assert.strictEqual((yield* backend.renew({ ...attempt, ownerId: "a", handle: first.handle }))._tag, "Renewed")
-        assert.strictEqual((yield* other.tryAcquire({ ...attempt, ownerId: "b" }))._tag, "Held")
-        const handle = Option.some(first.handle)
-        yield* backend.release({ key: "k", ownerId: "a", handle, unanswered: false, budget })
-        assert(other.awaitTurn !== undefined)
-        yield* Effect.timeout(other.awaitTurn({ key: "k", ownerId: "b" }), "2 minutes")
-        assert.strictEqual((yield* other.tryAcquire({ ...attempt, ownerId: "b" }))._tag, "Acquired")
+        const waiting = { willWait: true }
+        const [one, other] = [operations(backend, waiting), operations(yield* Redis.make({ client }), waiting)]
+        const { handle } = yield* one.acquire("a")
+        assert.strictEqual(yield* one.renewalOutcome("a", handle), "Renewed")
+        yield* other.expectRefusal("b")
+        yield* one.release("a", handle)
+        yield* Effect.timeout(other.awaitTurn("b"), "2 minutes")
+        yield* other.acquire("b")
       }))
   }
 
@@ -467,10 +464,9 @@ describe.skipIf(!isInstalled("redis-server"))("the user's own client", () => {
       const options = { ...client.options }
       const commands = Object.keys(client)
       yield* Effect.scoped(Effect.gen(function*() {
-        const backend = yield* Redis.make({ client })
-        const attempt = { key: "k", ttl, metadata: {}, willWait: true, budget }
-        yield* backend.tryAcquire({ ...attempt, ownerId: "a" })
-        yield* backend.tryAcquire({ ...attempt, ownerId: "b" })
+        const locks = operations(yield* Redis.make({ client }), { willWait: true })
+        yield* locks.tryAcquire("a")
+        yield* locks.tryAcquire("b")
         assert.match(String(yield* visitor.call("CLIENT", "LIST", "TYPE", "pubsub")), /sub=1/)
       }))
       assert.strictEqual(client.status, "ready")
@@ -508,7 +504,7 @@ describe.skipIf(!isInstalled("redis-server"))("the user's own client", () => {
       const { client } = yield* withClient({ protocol: 2 })
       yield* Effect.promise(() => client.subscribe("x"))
       const backend = yield* Redis.make({ client })
-      const attempt = backend.tryAcquire({ key: "k", ownerId: "a", ttl, metadata: {}, willWait: false, budget })
+      const attempt = operations(backend).tryAcquire("a")
       misconfigured(yield* failureOf(attempt), /subscriber or monitor mode/)
       client.disconnect()
       yield* Effect.promise(() => new Promise((resolve) => client.once("end", resolve)))

@@ -177,11 +177,10 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("errors of a Cluster", 
       yield* says("cluster_state:ok", "CLUSTER", "INFO")
       const locks = operations(yield* processAt("redis+cluster", [{ port }]), { budget: Duration.seconds(30) })
       // If the node does not name its slots within ioredis' one second, the error is about the node's own address.
-      const { outcome, reason } = yield* inTime(
+      const { outcome, reason } = yield* until(
         "the client learns the slots",
-        Effect.repeat(failureOf(locks.tryAcquire("a")), {
-          while: ({ reason }) => !reason.detail.includes(`${host}:${announced}`)
-        })
+        failureOf(locks.tryAcquire("a")),
+        ({ reason }) => reason.detail.includes(`${host}:${announced}`)
       )
       assert.strictEqual(outcome, "none")
       assert.match(`${reason._tag}: ${reason.detail}`, new RegExp(`^Unreachable: .*${host}:${announced}.*ECONNREFUSED`))

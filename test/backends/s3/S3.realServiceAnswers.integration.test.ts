@@ -1,29 +1,29 @@
 /** Answers that real S3 services give, and the emulators do not. The cost of `list` is checked for Azure Blob too. */
 import { assert, describe, it } from "@effect/vitest"
 import type * as Effects from "effect"
-import { Duration, Effect, Option, Schedule, Stream } from "effect"
+import { Effect, Schedule, Stream } from "effect"
 import type { LockBackend } from "effect-lock"
 import * as S3 from "effect-lock/layers/S3"
 import { createRequire } from "node:module"
 import { pathToFileURL } from "node:url"
 import { threshold } from "../../../src/backends/records/spuriousConflicts.ts"
+import { type Defaults, operationsWith } from "../../support/backends/operations.ts"
 import { backendAt, tried } from "../../support/backends/storeLocks.ts"
 import { awsOptions, azurite, dynalite, minio } from "../../support/servers/stores.ts"
 import { bucket } from "../records/clients/awsAndAzureDoubles.ts"
 
 type Locks = LockBackend["Service"]
 
-const [ttl, budget] = [Duration.minutes(10), Duration.minutes(1)]
-const claim = (ownerId: string, key = "k") => ({ key, ownerId, ttl, budget, metadata: {}, willWait: false })
+const operations = operationsWith({ ttl: "10 minutes", budget: "1 minute" })
 
-const take = (locks: Locks, request: Parameters<Locks["tryAcquire"]>[0]) =>
-  Effect.map(locks.tryAcquire(request), (reply) => {
-    assert(reply._tag === "Acquired")
-    return {
-      renew: locks.renew({ ...request, handle: reply.handle }),
-      release: locks.release({ ...request, handle: Option.some(reply.handle), unanswered: false })
-    }
-  })
+/** Takes a lock, and returns the operations of its holder. */
+const take = (locks: Locks, ownerId: string, defaults?: Partial<Defaults>) => {
+  const { acquire, release, renew } = operations(locks, defaults)
+  return Effect.map(acquire(ownerId), ({ handle }) => ({
+    renew: renew(ownerId, handle),
+    release: release(ownerId, handle)
+  }))
+}
 
 const released = <Module>(name: string): Promise<Module> => {
   const found = createRequire(new URL("../../released/ec0fc1f/package.json", import.meta.url)).resolve(name)
@@ -43,11 +43,11 @@ describe("the form of the ETag in If-Match", () => {
       Effect.gen(function*() {
         const { received, made } = yield* service((header, etag) => header === etag)
         const [one, two] = [yield* made, yield* made]
-        const first = yield* take(one, { ...claim("first"), part })
+        const first = yield* take(one, "first", { part })
         assert.strictEqual((yield* first.renew)._tag, "Renewed")
-        assert.strictEqual((yield* two.tryAcquire({ ...claim("second"), part }))._tag, "Held")
+        assert.strictEqual((yield* operations(two).tryAcquire("second", { part }))._tag, "Held")
         assert.strictEqual(yield* first.release, "Released")
-        const second = yield* take(two, { ...claim("second"), part })
+        const second = yield* take(two, "second", { part })
         assert.strictEqual((yield* first.renew)._tag, "Lost")
         assert.deepStrictEqual(yield* keysOf(one), ["k"])
         received.length = 0
@@ -60,7 +60,7 @@ describe("the form of the ETag in If-Match", () => {
     Effect.gen(function*() {
       const { made, objects, port } = yield* service((header, etag) => header === etag)
       const locks = yield* made
-      yield* (yield* take(locks, claim("new"))).renew
+      yield* (yield* take(locks, "new")).renew
       assert.isTrue(objects.has(trial))
       const results = yield* Effect.promise(async () => {
         const { Duration, Effect, Stream } = await released<typeof Effects>("effect")
@@ -70,7 +70,7 @@ describe("the form of the ETag in If-Match", () => {
           const old = yield* make({ bucket: "my-locks", objectPrefix: "locks/", options: awsOptions(port) })
           const replies = yield* Effect.forEach(
             ["k", "other"],
-            (key) => old.tryAcquire({ ...claim("old", key), ...times })
+            (key) => old.tryAcquire({ key, ownerId: "old", metadata: {}, willWait: false, ...times })
           )
           // The released version calls this internal operation `everywhere`.
           const listAll: NonNullable<typeof old.listAllNamespaces> = Reflect.get(old, "everywhere")
@@ -79,7 +79,7 @@ describe("the form of the ETag in If-Match", () => {
         })))
       })
       assert.deepStrictEqual(results, ["Held", "Acquired", "k", "other"])
-      assert.strictEqual((yield* locks.tryAcquire(claim("new", "other")))._tag, "Held")
+      assert.strictEqual((yield* operations(locks).tryAcquire("new", { key: "other" }))._tag, "Held")
     }))
 
   it.live("a service that accepts a quoted ETag gets no trial, although it refuses some writes", () =>
@@ -93,7 +93,7 @@ describe("the form of the ETag in If-Match", () => {
   it.live("a service that refuses quoted ETags and ignores unquoted ones never gets an unquoted one for a lock", () =>
     Effect.gen(function*() {
       const { received, made } = yield* service((header) => !header.startsWith("\""))
-      const first = yield* take(yield* made, claim("first"))
+      const first = yield* take(yield* made, "first")
       for (const verb of [first.renew, first.release, first.renew]) {
         assert.match(
           (yield* Effect.flip(Effect.asVoid<unknown, Error, never>(verb))).message,
@@ -107,7 +107,7 @@ describe("the form of the ETag in If-Match", () => {
     Effect.gen(function*() {
       const { made } = yield* service(() => false)
       yield* Effect.flatMap(
-        take(yield* made, claim("first")),
+        take(yield* made, "first"),
         ({ renew }) =>
           Effect.flip(
             Effect.retry(renew, {
@@ -128,7 +128,7 @@ describe("S3", () => {
   it.live("the layer retries at once while another write is in progress, and starts no trial", () =>
     Effect.gen(function*() {
       const self = yield* bucket()
-      const first = yield* take(yield* backendAt(minio.url(self.port)), claim("first"))
+      const first = yield* take(yield* backendAt(minio.url(self.port)), "first")
       let conflicts = 3
       self.refuse = ({ method }) =>
         method === "PUT" && conflicts-- > 0 ? [409, "ConditionalRequestConflict"] : undefined
@@ -143,7 +143,7 @@ describe("S3", () => {
       self.refuse = ({ query }) => /[^/]$/.test(query.get("prefix") ?? "") ? [400, "InvalidRequest"] : undefined
       self.objects.set("locks/n-/clock", { text: "", etag: "1" }).set("locks/other", { text: "", etag: "1" })
       const locks = yield* backendAt(minio.url(self.port))
-      for (const key of ["a1", "a2", "b1", "b2", "b3"]) yield* take(locks, claim("holder", key))
+      for (const key of ["a1", "a2", "b1", "b2", "b3"]) yield* take(locks, "holder", { key })
       assert.deepStrictEqual(yield* keysOf(locks), ["a1", "a2", "b1", "b2", "b3"])
       assert.lengthOf(yield* Stream.runCollect(locks.listAllNamespaces!()), 5)
       self.received.length = 0
@@ -164,7 +164,7 @@ describe("S3", () => {
         const self = yield* bucket()
         self.refuse = ({ method }) => method === "PUT" ? [status, code] : undefined
         const locks = yield* backendAt(minio.url(self.port))
-        const { reason } = yield* Effect.flip(locks.tryAcquire(claim("first")))
+        const { reason } = yield* Effect.flip(operations(locks).tryAcquire("first"))
         assert.oneOf(reason._tag, ["Throttled", "Misconfigured"], code)
       }
     }))
@@ -208,8 +208,8 @@ for (const [kind, store] of [["s3", minio], ["azure", azurite]] as const) {
     Effect.gen(function*() {
       const self = yield* bucket(kind)
       const locks = yield* backendAt(store.url(self.port))
-      for (const key of ["a", "b", "c"]) yield* (yield* take(locks, claim(key, key))).release
-      yield* take(locks, claim("holder", "d"))
+      for (const key of ["a", "b", "c"]) yield* (yield* take(locks, key, { key })).release
+      yield* take(locks, "holder", { key: "d" })
       const reads = Effect.map(
         Effect.sync(() => self.received.splice(0)),
         (all) => all.filter(({ name }) => name).length

@@ -1,12 +1,14 @@
 /** The tests that apply only to S3 on MinIO. `allStores.integration.test.ts` runs them. */
 import { assert, it } from "@effect/vitest"
-import { Duration, Effect } from "effect"
+import { Effect } from "effect"
 import * as S3 from "effect-lock/layers/S3"
+import { operationsWith } from "../../support/backends/operations.ts"
 import { tried } from "../../support/backends/storeLocks.ts"
 import * as Stores from "../../support/servers/stores.ts"
 import { scopedClient, type Tests } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect
+const operations = operationsWith({ ttl: "5 minutes", budget: "1 minute" })
 
 export const minioTests: Tests = (port) => {
   const connect = (more: object = {}) =>
@@ -37,14 +39,12 @@ export const minioTests: Tests = (port) => {
     Effect.gen(function*() {
       const client = yield* connect()
       const made = S3.make({ client, bucket: "my-locks", namespace: "deleted" })
-      const [one, two, ttl] = [yield* made, yield* made, Duration.minutes(5)]
+      const [one, two] = [operations(yield* made), operations(yield* made)]
       for (const key of ["renewed-first", "taken-first"]) {
-        const claim = { key, ownerId: "one", ttl, budget: Duration.minutes(1), metadata: {}, willWait: false }
-        const grant = yield* one.tryAcquire(claim)
-        assert(grant._tag === "Acquired")
+        const { handle } = yield* one.acquire("one", { key })
         yield* promise(() => client.deleteObject({ Bucket: "my-locks", Key: `n-deleted/l-${key}` }))
-        const renew = Effect.map(one.renew({ ...claim, handle: grant.handle }), ({ _tag }) => _tag)
-        const take = Effect.map(two.tryAcquire({ ...claim, ownerId: "two" }), ({ _tag }) => _tag)
+        const renew = Effect.map(one.renew("one", handle, { key }), ({ _tag }) => _tag)
+        const take = two.attemptOutcome("two", { key })
         const answers = yield* Effect.all(key === "renewed-first" ? [renew, take] : [take, renew])
         assert.include(["Renewed,Held", "Lost,Acquired", "Acquired,Lost"], answers.join())
       }

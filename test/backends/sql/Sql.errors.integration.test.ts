@@ -298,9 +298,11 @@ for (const one of mysqls) {
         const fail = (text: string) => Effect.flip(connection.executeUnprepared(text, [], undefined))
         yield* Effect.ignore(connection.executeUnprepared("KILL CONNECTION_ID()", [], undefined))
         // Until the driver has seen the end, the error is the socket's.
-        const failure = yield* Effect.repeat(Effect.delay(fail("SELECT 1"), 1), {
-          while: ({ reason }) => Predicate.hasProperty(reason.cause, "code")
-        })
+        const failure = yield* until(
+          "the error has no code",
+          fail("SELECT 1"),
+          ({ reason }) => !Predicate.hasProperty(reason.cause, "code")
+        )
         const { _tag, outcome = "unknown" } = reasonOf(failure, "effect_lock")
         assert.deepStrictEqual([_tag, outcome], ["Unreachable", "unknown"])
       }))

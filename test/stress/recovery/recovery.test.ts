@@ -3,7 +3,7 @@
  * so a lock that is only left to expire fails its test.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Logger, Option, Schedule } from "effect"
+import { Effect, Fiber, Logger, Option } from "effect"
 import { Lock, LockBackend, Permits } from "effect-lock"
 import { patient } from "../../support/backends/storeLocks.ts"
 import { outageKinds, twoProcesses, untilNothingIsPending } from "../../support/recovery.ts"
@@ -11,6 +11,7 @@ import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { networkServers } from "../../support/servers/relayedServers.ts"
 import { azurite, dynalite, minio, mongodb, nats } from "../../support/servers/stores.ts"
 import { sized } from "../../support/size.ts"
+import { until } from "../../support/until.ts"
 
 const servers = networkServers(sized({ whole: [dynalite, nats, minio, mongodb, azurite], sample: [dynalite, nats] }))
   .map(({ name, url }) => ({ name, url: oncePerFile(url) }))
@@ -73,10 +74,12 @@ describe.concurrent.each(servers)("recovery on $name", (server) => {
               ? Lock.guard(Effect.void, key, { ...options, wait: 0 })
               : permitOf(key, { wait: 0 }).withPermits(1)(Effect.void)
           )))
-          yield* Effect.repeat(holdersOf(key), {
-            until: (holders) => holders.length > 0 || attempt.pollUnsafe() !== undefined,
-            schedule: Schedule.spaced("5 millis")
-          })
+          yield* until(
+            "the attempt has arrived or ended",
+            holdersOf(key),
+            (holders) => holders.length > 0 || attempt.pollUnsafe() !== undefined,
+            { pause: "5 millis" }
+          )
           yield* beginOutage(kind)
           const result = yield* Fiber.join(attempt)
           const isStillHeld = (yield* holdersOf(key)).length > 0

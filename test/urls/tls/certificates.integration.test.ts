@@ -1,6 +1,6 @@
 /** Certificates in files that a URL names, which something replaces while the program runs. */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, type Layer, Redacted, Schedule } from "effect"
+import { Deferred, Effect, type Layer, Redacted } from "effect"
 import { Lock, type LockBackend, type LockBackendError, LockDefaults } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as Etcd from "effect-lock/layers/Etcd"
@@ -16,6 +16,7 @@ import * as tls from "node:tls"
 import { certificate, certificateFor } from "../../support/servers/certificate.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 /** A server that records each client's certificate, and hangs up. With `onData` it waits for a request instead. */
 const recordingServer = (scheme: string, own: { readonly key: Buffer; readonly cert: Buffer }, onData?: () => void) =>
@@ -81,14 +82,16 @@ describe.skipIf(!isInstalled("openssl"))("a client certificate that is replaced"
         const url = `${scheme}://${scheme === "postgres" ? "u@" : ""}127.0.0.1:${port}${rest.replaceAll("$", folder)}`
         const shown = Effect.suspend(() => {
           forget()
-          return Effect.exit(Lock.inspect("k")).pipe(
-            Effect.map((exit) => assert.notMatch(String(exit), /MISMATCH/, "a certificate comes with its own key")),
-            Effect.repeat({ until: () => presented() !== undefined, schedule: Schedule.spaced("20 millis") }),
-            Effect.timeout("2 minutes"),
-            Effect.map(() =>
-              presented() === first.cert.toString() ? "first" : presented() === second.cert.toString() && "second"
-            )
+          const connect = Effect.map(
+            Effect.exit(Lock.inspect("k")),
+            (exit) => assert.notMatch(String(exit), /MISMATCH/, "a certificate comes with its own key")
           )
+          return until("a certificate is presented", connect, () => presented() !== undefined, { pause: "20 millis" })
+            .pipe(
+              Effect.map(() =>
+                presented() === first.cert.toString() ? "first" : presented() === second.cert.toString() && "second"
+              )
+            )
         })
         yield* Effect.gen(function*() {
           assert.strictEqual(yield* shown, "first")

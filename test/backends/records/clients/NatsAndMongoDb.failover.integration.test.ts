@@ -69,10 +69,8 @@ const freeze = (server: ServerProcess) =>
   Effect.acquireRelease(server.signal("SIGSTOP"), () => server.signal("SIGCONT"))
 
 /** Tries a lock until the error matches. */
-const failsWith = Effect.fnUntraced(function*(locks: LockBackend["Service"], words: RegExp) {
-  const options = { schedule: again, times: 100, until: (outcome: string) => words.test(outcome) }
-  assert.match(yield* Effect.repeat(tried(Effect.succeed(locks), "probe", 3000), options), words)
-})
+const failsWith = (locks: LockBackend["Service"], words: RegExp) =>
+  until(`an error matches ${words}`, tried(Effect.succeed(locks), "probe", 3000), (it) => words.test(it), whileElecting)
 
 const allFailWith = (backends: ReadonlyArray<LockBackend["Service"]>, words: RegExp) =>
   Effect.forEach(backends, (locks) => failsWith(locks, words), { concurrency: "unbounded" })

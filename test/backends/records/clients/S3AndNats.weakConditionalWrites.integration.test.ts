@@ -1,6 +1,6 @@
 /** S3 and NATS servers with weak conditional writes: they check first and write later, or reuse a version. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option, Schedule, type Scope, Stream } from "effect"
+import { Duration, Effect, Schedule, type Scope, Stream } from "effect"
 import type { LockBackend } from "effect-lock"
 import * as Nats from "effect-lock/layers/Nats"
 import * as S3 from "effect-lock/layers/S3"
@@ -9,6 +9,8 @@ import { execFileSync } from "node:child_process"
 import { cpSync, renameSync, rmSync } from "node:fs"
 import * as Replicas from "../../../../src/backends/nats/replicas.ts"
 import * as Requests from "../../../../src/backends/records/clients/requests.ts"
+import type { Part } from "../../../../src/internal/contract/parts.ts"
+import { operationsWith } from "../../../support/backends/operations.ts"
 import {
   answering,
   backendAt,
@@ -23,7 +25,8 @@ import { run } from "../../../support/commandLine.ts"
 import { pathOf, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import * as Stores from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
-import { untilAnswered } from "./serverTests.ts"
+import { until } from "../../../support/until.ts"
+import { untilAnswered, whileElecting } from "./serverTests.ts"
 
 const { minio, nats, presentStores, seaweedfs } = Stores
 const { promise } = Effect
@@ -238,21 +241,18 @@ type Locks = LockBackend["Service"]
 
 const ttl = Duration.minutes(10)
 const part = { permits: 1, limit: 2 }
-const claim = (key: string, ownerId: string) => ({ key, ownerId, ttl, budget, metadata: {}, willWait: false })
+const operations = operationsWith({ ttl, budget })
 
-const take = (locks: Locks, request: Parameters<Locks["tryAcquire"]>[0]) =>
-  Effect.map(locks.tryAcquire(request), (reply) => {
-    assert(reply._tag === "Acquired")
-    const { handle } = reply
-    return {
-      renew: Effect.map(locks.renew({ ...request, handle }), ({ _tag }) => _tag),
-      release: (closedFor?: Duration.Duration) =>
-        locks.release({ ...request, handle: Option.some(handle), unanswered: false, closedFor })
-    }
-  })
+const take = (locks: Locks, key: string, ownerId: string, part?: Part) => {
+  const { acquire, release, renew } = operations(locks, { key, part })
+  return Effect.map(acquire(ownerId), ({ handle }) => ({
+    renew: Effect.map(renew(ownerId, handle), ({ _tag }) => _tag),
+    release: (closedFor?: Duration.Duration) => release(ownerId, handle, { closedFor })
+  }))
+}
 
-const tryAcquire = (locks: Locks, request: Parameters<Locks["tryAcquire"]>[0]) =>
-  Effect.map(Effect.suspend(() => locks.tryAcquire(request)), ({ _tag }) => _tag)
+const nextAttempt = (locks: Locks, key: string, part?: Part) =>
+  Effect.suspend(() => operations(locks, { key, part }).attemptOutcome(`next-${key}`))
 
 /** What a process does before the loss. It returns what the process does afterwards. */
 type Scenario = (locks: Locks, key: string) => Effect.Effect<Effect.Effect<string, unknown>, unknown>
@@ -260,28 +260,28 @@ type Scenario = (locks: Locks, key: string) => Effect.Effect<Effect.Effect<strin
 const holding =
   (
     then: (grant: Effect.Success<ReturnType<typeof take>>, locks: Locks, key: string) => Effect.Effect<string, unknown>,
-    more: object = {}
+    part?: Part
   ): Scenario =>
   (locks, key) =>
     Effect.gen(function*() {
-      return then(yield* take(locks, { ...claim(key, `old-${key}`), ...more }), locks, key)
+      return then(yield* take(locks, key, `old-${key}`, part), locks, key)
     })
 
 const scenarios: Readonly<Record<string, readonly [Scenario, answer: string]>> = {
   renewal: [holding(({ renew }) => renew), "Lost"],
   release: [holding(({ release }) => release()), "NotHeld"],
   cooldown: [holding(({ release }) => release(ttl)), "NotHeld"],
-  "part-renewal": [holding(({ renew }) => renew, { part }), "Lost"],
-  "part-release": [holding(({ release }) => release(), { part }), "NotHeld"],
+  "part-renewal": [holding(({ renew }) => renew, part), "Lost"],
+  "part-release": [holding(({ release }) => release(), part), "NotHeld"],
   "part-cached": [
-    holding((_, locks, key) => tryAcquire(locks, { ...claim(key, `next-${key}`), part }), { part }),
+    holding((_, locks, key) => nextAttempt(locks, key, part), part),
     "Held"
   ],
   cached: [(locks, key) =>
     Effect.gen(function*() {
-      const first = yield* take(locks, claim(key, `old-${key}`))
+      const first = yield* take(locks, key, `old-${key}`)
       yield* first.release()
-      return tryAcquire(locks, claim(key, `next-${key}`))
+      return nextAttempt(locks, key)
     }), "Held"]
 }
 
@@ -311,7 +311,7 @@ const forgets = Effect.fnUntraced(function*(made: Made, port: number, lose: Effe
   yield* lose
   yield* Effect.all([isUp(old), isUp(next)])
   for (const [index, key] of Object.keys(scenarios).entries()) {
-    const { renew } = yield* take(next, claim(key, `new-${key}`))
+    const { renew } = yield* take(next, key, `new-${key}`)
     yield* advance(revisions[index]! - 1)
     yield* renew
   }
@@ -364,7 +364,11 @@ describe.skipIf(!presentStores.includes(nats))("NATS after it has lost writes", 
           const failOver = Effect.gen(function*() {
             const leader = yield* Stores.natsLeader(servers)
             yield* leader.kill
-            yield* Effect.repeat(Stores.natsLeader(servers), { while: (next) => next === leader })
+            yield* until(
+              "another server leads",
+              Effect.map(Stores.natsLeader(servers), (next) => next !== leader),
+              whileElecting
+            )
             if (leader === servers[0]) yield* leader.start
           })
           yield* forgets(onNatsCluster(servers), servers[0]!.port, Effect.andThen(restore, failOver))

@@ -4,11 +4,12 @@
  */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Option, Schedule } from "effect"
+import { Duration, Effect, Schedule } from "effect"
 import { createServer, request } from "node:http"
 import type { AddressInfo } from "node:net"
 import * as path from "node:path"
 import type { Part } from "../../../../src/internal/contract/parts.ts"
+import { operationsWith } from "../../../support/backends/operations.ts"
 import { backendAt } from "../../../support/backends/storeLocks.ts"
 import { startVersion } from "../../../support/released/versions.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
@@ -26,6 +27,7 @@ import {
   presentStores
 } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
+import { until } from "../../../support/until.ts"
 
 const budget = Duration.minutes(1)
 const oneOfTwo = { permits: 1, limit: 2 }
@@ -36,17 +38,16 @@ const offset = 1.4 * Duration.toMillis(long)
 
 const present = sized({ whole: presentStores, sample: presentStores.filter((store) => store === dynalite) })
 
+const operations = operationsWith({ ttl: long, budget })
+
 let owners = 0
 
 /** A new process that tries once. With `gives`, it releases what it got. */
 const attempt = (url: string, key: string, ttl: Duration.Duration, part?: Part, gives = true) =>
   Effect.scoped(Effect.gen(function*() {
-    const backend = yield* backendAt(url)
-    const base = { key, budget, part, ownerId: `owner${owners++}` }
-    const reply = yield* backend.tryAcquire({ ...base, ttl, metadata: {}, willWait: false })
-    if (reply._tag === "Acquired" && gives) {
-      yield* backend.release({ ...base, handle: Option.some(reply.handle), unanswered: false })
-    }
+    const [locks, ownerId] = [operations(yield* backendAt(url), { key, part, ttl }), `owner${owners++}`]
+    const reply = yield* locks.tryAcquire(ownerId)
+    if (reply._tag === "Acquired" && gives) yield* locks.release(ownerId, reply.handle)
     return reply._tag
   }))
 
@@ -55,17 +56,15 @@ const keepsHolders = (name: string, holders: string, others: string, outage: Eff
   Effect.gen(function*() {
     for (const part of [undefined, oneOfTwo]) {
       const key = `${name}/${part === undefined ? "lock" : "permits"}`
-      const backend = yield* backendAt(holders)
-      const base = { key, budget, part, ownerId: `owner${owners++}`, ttl: long }
-      const grant = yield* backend.tryAcquire({ ...base, metadata: {}, willWait: false })
-      assert(grant._tag === "Acquired")
+      const [locks, ownerId] = [operations(yield* backendAt(holders), { key, part }), `owner${owners++}`]
+      const { handle } = yield* locks.acquire(ownerId)
       for (let round = 0; round < 4; round++) {
         if (round === 2 && part !== undefined) yield* outage
         if (part !== undefined) assert.strictEqual(yield* again(attempt(others, key, long, part)), "Acquired")
         assert.strictEqual(yield* again(attempt(others, key, long)), "Held", `${key}, round ${round}`)
       }
-      assert.lengthOf(yield* (yield* backendAt(others)).inspect(base), 1)
-      assert.strictEqual((yield* again(backend.renew({ ...base, handle: grant.handle })))._tag, "Renewed")
+      assert.lengthOf(yield* operations(yield* backendAt(others)).inspect({ key }), 1)
+      assert.strictEqual(yield* again(locks.renewalOutcome(ownerId, handle)), "Renewed")
     }
   })
 
@@ -74,9 +73,8 @@ const takesOverExpired = (key: string, holders: string, others: string) =>
   Effect.gen(function*() {
     const ttl = Duration.seconds(2)
     assert.strictEqual(yield* attempt(holders, key, ttl, oneOfTwo, false), "Acquired")
-    yield* Effect.andThen(attempt(others, key, long, oneOfTwo), attempt(others, key, long)).pipe(
-      Effect.repeat({ until: (answer) => answer === "Acquired", schedule: Schedule.spaced(200) })
-    )
+    const round = Effect.andThen(attempt(others, key, long, oneOfTwo), attempt(others, key, long))
+    yield* until("a process gets the whole lock", round, (answer) => answer === "Acquired", { pause: "200 millis" })
   })
 
 const again = <A, E extends { readonly isRetryable: boolean }, R>(self: Effect.Effect<A, E, R>) =>

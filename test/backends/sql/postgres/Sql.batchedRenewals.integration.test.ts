@@ -1,12 +1,11 @@
 /** Renewals of several keys that share one statement on PostgreSQL: each has its own ttl and its own outcome. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Option } from "effect"
+import { Duration, Effect, Fiber } from "effect"
 import { malformedRow } from "../../../../src/backends/sql/table/row.ts"
-import { granted } from "../../../support/backends/operations.ts"
 import { postgresDatabase } from "../../../support/backends/sqlDatabases.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { until } from "../../../support/until.ts"
-import { budget, hours, instant, intercepting, partsOn, type Sent, setUp, withClockAhead } from "../parts/parts.ts"
+import { hours, instant, intercepting, partsOn, type Sent, setUp, withClockAhead } from "../parts/parts.ts"
 
 const postgres = { database: postgresDatabase() }
 const all = { concurrency: "unbounded" } as const
@@ -16,18 +15,15 @@ const countedLocks = (instead: (text: string, send: Sent) => Sent = (_, send) =>
   Effect.gen(function*() {
     const { open, root } = yield* setUp(postgres)
     const sent: Array<string> = []
-    const { backend } = yield* partsOn(intercepting(root, (text, send) => Effect.suspend(() => {
+    const locks = yield* partsOn(intercepting(root, (text, send) => Effect.suspend(() => {
       sent.push(text)
       return instead(text, send)
     })))
     const take = (key: string, ttl = hours(1), ownerId = `holder of ${key}`) =>
-      Effect.map(
-        backend.tryAcquire({ key, ownerId, ttl, budget, metadata: {}, willWait: false }),
-        (reply) => ({ key, ownerId, handle: granted(reply).handle, budget })
-      )
-    const renew = (grant: Effect.Success<ReturnType<typeof take>>, ttl = hours(1)) =>
-      Effect.map(backend.renew({ ...grant, ttl }), (reply) => reply._tag === "Lost" ? reply.reason : reply._tag)
-    return { backend, open, renew, root, sent, take }
+      Effect.map(locks.acquire(ownerId, { key, ttl, willWait: false }), ({ handle }) => ({ key, ownerId, handle }))
+    const renew = ({ handle, key, ownerId }: Effect.Success<ReturnType<typeof take>>, ttl = hours(1)) =>
+      locks.renewalOutcome(ownerId, handle, { key, ttl })
+    return { locks, open, renew, root, sent, take }
   })
 
 describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concurrent: true }, () => {
@@ -39,25 +35,25 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
       sent.length = 0
       const replies = yield* Effect.forEach(grants, (grant) => renew(grant, hours(grant.key === "long" ? 5 : 1)), all)
       assert.deepStrictEqual([replies, sent.length], [keys.map(() => "Renewed"), 1])
-      const { backend: later } = yield* partsOn(withClockAhead(root))
+      const later = yield* partsOn(withClockAhead(root))
       const stillHeld = yield* Effect.filter(
         keys.slice(0, 4),
-        (key) => Effect.map(later.inspect({ key, budget }), ({ length }) => length > 0)
+        (key) => Effect.map(later.inspect({ key }), ({ length }) => length > 0)
       )
       assert.deepStrictEqual(stillHeld, ["long", "was long"])
     }))
 
   it.live("a renewal fails only if its lock has expired, is draining, was released or taken, or has another grant", () =>
     Effect.gen(function*() {
-      const { backend, renew, root, take } = yield* countedLocks()
+      const { locks, renew, root, take } = yield* countedLocks()
       const [held, drains, broken, taken, again, pruned] = yield* Effect.forEach(
         ["held", "drains", "broken", "taken", "again", "pruned"] as const,
         (key) => take(key)
       )
       const expired = yield* take("expired", instant)
       yield* Effect.sleep(Duration.times(instant, 2))
-      yield* backend.break!({ ...drains!, now: false })
-      for (const grant of [broken!, taken!, again!]) yield* backend.break!({ ...grant, now: true })
+      yield* locks.with({ key: "drains" }).breakLock(drains!.ownerId, false)
+      for (const { key, ownerId } of [broken!, taken!, again!]) yield* locks.with({ key }).breakLock(ownerId, true)
       yield* take("taken", hours(1), "other")
       yield* take("again")
       yield* root`DELETE FROM effect_lock WHERE name = 'pruned'`
@@ -93,7 +89,7 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
   it.live("all renewals fail if the statement gets no answer, and its late arrival revives no released lock", () =>
     Effect.gen(function*() {
       const late: Array<Sent> = []
-      const { backend, renew, take } = yield* countedLocks((text, send) =>
+      const { locks, renew, take } = yield* countedLocks((text, send) =>
         text.startsWith("WITH wanted") && late.push(send) > 0 ? Effect.fail(malformedRow) : send
       )
       const grants = yield* Effect.forEach(["a", "b"], (key) => take(key))
@@ -101,8 +97,8 @@ describe.skipIf(!hasPostgres)("renewals of several keys in PostgreSQL", { concur
         true,
         true
       ])
-      yield* backend.release({ ...grants[0]!, handle: Option.some(grants[0]!.handle), unanswered: false })
+      yield* locks.release(grants[0]!.ownerId, grants[0]!.handle, { key: "a" })
       yield* late[0]!
-      assert.deepStrictEqual(yield* backend.inspect({ key: "a", budget }), [])
+      assert.deepStrictEqual(yield* locks.inspect({ key: "a" }), [])
     }))
 })

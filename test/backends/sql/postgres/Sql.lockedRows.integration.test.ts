@@ -4,11 +4,10 @@
  * An operation that must not wait for a transaction runs while it is open, where waiting would hang.
  */
 import { assert, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Latch, Option } from "effect"
-import type { LockBackend } from "effect-lock"
+import { Duration, Effect, Fiber, Latch } from "effect"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { Part } from "../../../../src/internal/contract/parts.ts"
-import { failureOf, granted } from "../../../support/backends/operations.ts"
+import { failureOf, granted, type Operations, operationsWith } from "../../../support/backends/operations.ts"
 import { inTime, until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 import {
@@ -25,22 +24,19 @@ import {
   withEditedSql
 } from "../parts/parts.ts"
 
-type Locks = LockBackend["Service"]
+const budget = hours(1)
+const operations = operationsWith({ ttl: hours(1), budget })
 
-const [ttl, budget] = [hours(1), hours(1)]
-
-const take = (locks: Locks, key: string, part?: Part) => {
-  const own = { key, ownerId: key.replaceAll(" ", "-"), part, ttl, budget }
+/** Takes a key, and returns the operations of its holder. */
+const take = (locks: Operations, key: string, part?: Part) => {
+  const { acquire, release, renew } = locks.with({ key, part })
   return Effect.map(
-    locks.tryAcquire({ ...own, metadata: {}, willWait: false }),
-    (reply) => ({ ...own, handle: granted(reply).handle })
+    acquire(key),
+    ({ handle }) => ({ key, renew: () => renew(key, handle), release: () => release(key, handle) })
   )
 }
 
 type Taken = Effect.Success<ReturnType<typeof take>>
-
-const release = (locks: Locks, taken: Taken) =>
-  locks.release({ ...taken, handle: Option.some(taken.handle), unanswered: false })
 
 /** Locks rows in a transaction. The result ends it. */
 const lockRows = (sql: SqlClient, keys: ReadonlyArray<string>) =>
@@ -75,7 +71,7 @@ const onTwoConnections = (database: Database, limit: string) =>
             return length === count
           })
         ))
-    return { locks: backend, root, waits }
+    return { locks: operations(backend), root, waits }
   })
 
 for (const database of databases()) {
@@ -87,7 +83,7 @@ for (const database of databases()) {
           Effect.gen(function*() {
             const { locks, root, waits } = yield* onTwoConnections(database, limit)
             const write = (taken: Taken) =>
-              name === "release" ? release(locks, taken) : Effect.map(locks.renew(taken), ({ _tag }): string => _tag)
+              name === "release" ? taken.release() : Effect.map(taken.renew(), ({ _tag }): string => _tag)
             const all = [yield* take(locks, "a"), yield* take(locks, "b"), yield* take(locks, "permit", of(1, 2))]
             const end = yield* lockRows(root, all.map(({ key }) => key))
             const writes = yield* Effect.forEach(all, (taken, n) => waits(n + 1, write(taken)))
@@ -106,8 +102,8 @@ for (const database of databases()) {
         const [a, b, c] = [yield* take(locks, "a"), yield* take(locks, "b"), yield* take(locks, "c")]
         const other = yield* take(locks, "other")
         const end = yield* lockRows(root, ["a", "b", "c"])
-        const first = yield* waits(1, locks.renew(a))
-        const { reason } = yield* failureOf(inTime("the renewal", locks.renew(b)))
+        const first = yield* waits(1, a.renew())
+        const { reason } = yield* failureOf(inTime("the renewal", b.renew()))
         assert.deepInclude(reason, { _tag: "Throttled", outcome: "none" })
         return { c, end, first, locks, other, waits }
       })
@@ -117,12 +113,12 @@ for (const database of databases()) {
         (use) =>
           Effect.gen(function*() {
             const { c, end, first, locks, other } = yield* afterTheLimit
-            yield* use === "taken" ? Effect.asVoid(take(locks, "free")) : Effect.asVoid(locks.renew(other))
-            const { message } = yield* failureOf(inTime("the renewal", locks.renew(c)))
+            yield* use === "taken" ? Effect.asVoid(take(locks, "free")) : Effect.asVoid(other.renew())
+            const { message } = yield* failureOf(inTime("the renewal", c.renew()))
             assert.include(message, "a long transaction has locked the row")
             yield* end
             assert.deepStrictEqual(
-              [(yield* Fiber.join(first))._tag, (yield* locks.renew(c))._tag],
+              [(yield* Fiber.join(first))._tag, (yield* c.renew())._tag],
               ["Renewed", "Renewed"]
             )
           })
@@ -130,8 +126,8 @@ for (const database of databases()) {
 
       it.live("if no other key is in use, renewals wait on the last connection without a limit", () =>
         Effect.gen(function*() {
-          const { c, end, locks, waits } = yield* afterTheLimit
-          const last = yield* waits(2, locks.renew(c))
+          const { c, end, waits } = yield* afterTheLimit
+          const last = yield* waits(2, c.renew())
           yield* end
           assert.strictEqual((yield* Fiber.join(last))._tag, "Renewed")
         }))
