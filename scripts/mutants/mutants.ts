@@ -17,18 +17,20 @@ export interface Mutant {
 
 /** The mutants of the files of `src` that have a word in their path. A word may end in lines, as in `grant.ts:20-40`. */
 export const mutantsOf = async (repository: string, words: ReadonlyArray<string>): Promise<Array<Mutant>> => {
-  const choices = words.map((word) => {
-    const [, part = "", first, last] = /^(.*?)(?::(\d+)(?:-(\d+))?)?$/.exec(word)!
-    return { part, first: Number(first ?? 1), last: Number(last ?? first ?? Infinity) }
-  })
+  const choices = words.map(chooses)
   const mutants: Array<Mutant> = []
   for (const file of globSync("src/**/*.ts", { cwd: repository }).map((f) => f.replaceAll(path.sep, "/")).sort()) {
-    const ranges = choices.filter(({ part }) => file.includes(part))
-    if (ranges.length === 0) continue
+    if (!words.some((word) => file.includes(parseWord(word).part))) continue
     const ofFile = await mutantsOfFile(file, readFileSync(path.join(repository, file), "utf8"))
-    mutants.push(...ofFile.filter(({ line }) => ranges.some(({ first, last }) => first <= line && line <= last)))
+    mutants.push(...ofFile.filter((mutant) => choices.some((isChosen) => isChosen(mutant))))
   }
   return mutants
+}
+
+/** Returns whether a mutant is in the files and lines that `word` names. */
+export const chooses = (word: string): (mutant: Mutant) => boolean => {
+  const { first, last, part } = parseWord(word)
+  return ({ file, line }) => file.includes(part) && first <= line && line <= last
 }
 
 /** Draws `size` mutants, and keeps their order. The same seed draws the same mutants. */
@@ -40,6 +42,11 @@ export const sampleOf = (mutants: ReadonlyArray<Mutant>, size: number, seed: str
 
 export const describe = ({ file, line, original, replacement }: Mutant): string =>
   `${file}:${line}  ${shorten(original)}  =>  ${shorten(replacement)}`
+
+const parseWord = (word: string) => {
+  const [, part = "", first, last] = /^(?:\.\/)?(.*?)(?::(\d+)(?:-(\d+))?)?$/.exec(word)!
+  return { part, first: Number(first ?? 1), last: Number(last ?? first ?? Infinity) }
+}
 
 const shorten = (code: string): string => code.replaceAll(/\s+/g, " ").replace(/^(.{100}).+/, "$1…")
 
