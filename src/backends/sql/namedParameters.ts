@@ -25,7 +25,7 @@ export interface Compiled {
 export const compile = (dialect: Dialect, statement: string, table: string): Compiled => {
   const names: Array<string> = []
   const numbers = new Map<string, number>()
-  const numbered = statement.replace(/(?<!:)[:#][a-z]\w*/g, (name) => {
+  const numbered = statement.replace(parameter, (name) => {
     if (dialect === "mysql" || !numbers.has(name)) numbers.set(name, names.push(name))
     const [number, isText] = [numbers.get(name), name.startsWith(":")]
     if (dialect === "pg") return `$${number}::${isText ? "text" : "bigint"}`
@@ -41,9 +41,23 @@ export const compile = (dialect: Dialect, statement: string, table: string): Com
   }
 }
 
+/**
+ * Writes the values into the statement, for a driver or ORM that may take no parameters. A text is written as
+ * hexadecimal digits, so nothing in it needs escaping, whatever the session's encoding or quoting rules are.
+ */
+export const inline = (dialect: "pg" | "mysql", statement: string, table: string, values: Values): string =>
+  statement.replace(parameter, (name) => {
+    const value = values[name.slice(1)]!
+    if (name.startsWith("#")) return dialect === "pg" ? `(${BigInt(value)})::bigint` : `(${BigInt(value)})`
+    const hex = bytes(String(value)).toString("hex")
+    return dialect === "pg" ? `convert_from(decode('${hex}', 'hex'), 'UTF8')` : `X'${hex}'`
+  }).replaceAll("{table}", () => table)
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+const parameter = /(?<!:)[:#][a-z]\w*/g
 
 const getterOf = (name: string, isBytes: boolean): (values: Values, members: ReadonlyArray<Values>) => unknown => {
   const field = name.replace(/\d+$/, "")

@@ -14,6 +14,7 @@
  * outside the caller's transaction wherever it can.
  */
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
@@ -21,7 +22,7 @@ import type { Lease } from "../../../Lease.ts"
 import { type HandOver, LockBackend } from "../../../LockBackend.ts"
 import { LockLost } from "../../../LockError.ts"
 import { type Failure, isLockTimeout, wasRolledBack } from "../errors.ts"
-import { compile } from "../namedParameters.ts"
+import { compile, type Values } from "../namedParameters.ts"
 import { type Dialect, isInTransaction, lockCurrentRows, type Row, rows, type Send } from "../pool/client.ts"
 import { ownerOf, textOf } from "../table/row.ts"
 import * as Statements from "./statements.ts"
@@ -40,6 +41,16 @@ export interface Location {
   readonly sendOnLayerClient: Send | undefined
 }
 
+/** The caller's transaction, of any driver. Its statements have the named parameters of `namedParameters.ts`. */
+export interface Transaction<E> {
+  /** Runs a statement in the transaction. */
+  readonly run: (statement: string, values: Values) => Effect.Effect<unknown, E>
+  /** Runs a statement in the transaction, and returns the verdict that it selects. Without a row, that is `""`. */
+  readonly selectVerdict: (statement: string, values: Values) => Effect.Effect<string, E>
+  /** Sends a statement on another connection to the same database. */
+  readonly sendOutside: Send
+}
+
 /** Fails unless the lease is held. Nobody else can then take the lock until the caller's transaction ends. */
 export const assertHeld = (
   sql: SqlClient,
@@ -48,8 +59,16 @@ export const assertHeld = (
 ): Effect.Effect<void, LockLost | SqlError> =>
   Effect.flatMap(isInTransaction(sql), (isInside) =>
     isInside
-      ? Effect.andThen(preventHandOver(lease), recordAndLockRow({ sql, location, lease }))
+      ? assertHeldIn(transactionOf(sql, location), location, lease)
       : Effect.die(new Error("assertHeld must run inside a transaction of the SqlClient in its context")))
+
+/** Like `assertHeld`, for a transaction of any driver. The caller must make sure that the transaction is open. */
+export const assertHeldIn = <E>(
+  transaction: Transaction<E>,
+  location: Location,
+  lease: Guarded
+): Effect.Effect<void, LockLost | E> =>
+  Effect.andThen(preventHandOver(lease), recordAndLockRow({ transaction, location, lease }))
 
 /** Runs `self` in a transaction which commits only if the lease is held until then. */
 export const fenced = <A, E, R>(
@@ -59,7 +78,7 @@ export const fenced = <A, E, R>(
   self: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | LockLost | SqlError, R> =>
   Effect.gen(function*() {
-    const guard: Guard = { sql, location, lease }
+    const guard: Guard<SqlError> = { transaction: transactionOf(sql, location), location, lease }
     // On MySQL, locking the row would block the lease's renewals. So only read it now, and lock it after `self`.
     const isMysql = location.dialect === "mysql"
     const initialCheck = verdictOf(guard, isMysql ? Statements.peek : Statements.check[location.dialect])
@@ -73,7 +92,7 @@ export const fenced = <A, E, R>(
       }))
       if (Option.isSome(result)) return result.value
       // Writing the token waits for earlier holders' transactions. Do it first, so that `self` sees their writes.
-      yield* recordOutsideTransaction(guard)
+      yield* recordOutsideTransaction(sql, guard)
     }
     if (!isMysql) return yield* sql.withTransaction(Effect.andThen(recordAndLockRow(guard), self))
     return yield* initialCheck.pipe(
@@ -88,10 +107,25 @@ export const fenced = <A, E, R>(
 // checking
 // -----------------------------------------------------------------------------
 
-interface Guard {
-  readonly sql: SqlClient
+interface Guard<E = unknown> {
+  readonly transaction: Transaction<E>
   readonly location: Location
   readonly lease: Guarded
+}
+
+/** The transaction of Effect's `SqlClient`, which is found in the context of each statement. */
+const transactionOf = (sql: SqlClient, location: Location): Transaction<SqlError> => {
+  const run = (statement: string, values: Values): Effect.Effect<ReadonlyArray<Row>, SqlError> => {
+    const [text, params] = bind(location, statement, values)
+    return location.dialect === "mysql"
+      ? lockCurrentRows(sql, text, params)
+      : sql.unsafe<Row>(text, params).withoutTransform
+  }
+  return {
+    run,
+    selectVerdict: (statement, values) => Effect.map(run(statement, values), ([row]) => textOf(row?.["verdict"])),
+    sendOutside: location.sendOnLayerClient ?? rows(sql)
+  }
 }
 
 /**
@@ -118,7 +152,7 @@ const checkedLeases = new WeakSet<HandOver>()
 /**
  * In the caller's transaction, checks the lease and locks its row. First writes its fencing token there, if missing.
  */
-const recordAndLockRow = (guard: Guard): Effect.Effect<void, LockLost | SqlError> =>
+const recordAndLockRow = <E>(guard: Guard<E>): Effect.Effect<void, LockLost | E> =>
   Effect.flatMap(
     seemsUnrecorded(guard),
     (mustRecord) =>
@@ -133,7 +167,7 @@ const recordAndLockRow = (guard: Guard): Effect.Effect<void, LockLost | SqlError
  * predates the write, and so can't lock the row. On MySQL, the check takes a shared row lock, and two transactions that
  * both checked and then wrote would deadlock.
  */
-const seemsUnrecorded = (guard: Guard): Effect.Effect<boolean, SqlError> =>
+const seemsUnrecorded = <E>(guard: Guard<E>): Effect.Effect<boolean, E> =>
   Effect.suspend(() => {
     const handOver = LockBackend.handOverOf(guard.lease)
     if (handOver?.handOverIndex === 0) return Effect.succeed(false)
@@ -142,7 +176,7 @@ const seemsUnrecorded = (guard: Guard): Effect.Effect<boolean, SqlError> =>
     return Effect.map(verdictOf(guard, Statements.peek), (verdict) => verdict === "Unrecorded")
   })
 
-const checkAndLockRow = (guard: Guard): Effect.Effect<void, LockLost | SqlError> => {
+const checkAndLockRow = <E>(guard: Guard<E>): Effect.Effect<void, LockLost | E> => {
   const check = verdictOf(guard, Statements.check[guard.location.dialect])
   return check.pipe(
     Effect.filterOrElse(
@@ -167,31 +201,24 @@ const requireHeld = ({ lease, location }: Guard, verdict: string): Effect.Effect
   return Effect.fail(new LockLost({ key, ownerId, reason: "Gone", detail }))
 }
 
-const verdictOf = (guard: Guard, statement: string): Effect.Effect<string, SqlError> =>
-  Effect.map(run(guard, statement), ([row]) => textOf(row?.["verdict"]))
+const verdictOf = <E>(guard: Guard<E>, statement: string): Effect.Effect<string, E> =>
+  Effect.suspend(() => guard.transaction.selectVerdict(statement, valuesOf(guard)))
 
 /** Runs a statement in the caller's transaction. */
-const run = (guard: Guard, statement: string): Effect.Effect<ReadonlyArray<Row>, SqlError> =>
-  Effect.suspend(() => {
-    const { location, sql } = guard
-    const [text, params] = bind(guard, statement)
-    return location.dialect === "mysql"
-      ? lockCurrentRows(sql, text, params)
-      : sql.unsafe<Row>(text, params).withoutTransform
-  })
+const run = <E>(guard: Guard<E>, statement: string): Effect.Effect<unknown, E> =>
+  Effect.suspend(() => guard.transaction.run(statement, valuesOf(guard)))
 
-const bind = ({ lease, location }: Guard, statement: string): Parameters<Send> => {
-  const { paramsOf, text } = compile(location.dialect, statement, location.table)
-  return [
-    text,
-    paramsOf({
-      namespace: location.namespace,
-      key: lease.key,
-      owner: ownerOf(lease.ownerId),
-      token: Option.getOrElse(lease.fencingToken, () => -1n),
-      idleLimit: Math.ceil(location.idleLimit ?? -1)
-    })
-  ]
+const valuesOf = ({ lease, location }: Guard): Values => ({
+  namespace: location.namespace,
+  key: lease.key,
+  owner: ownerOf(lease.ownerId),
+  token: Option.getOrElse(lease.fencingToken, () => -1n),
+  idleLimit: Math.ceil(location.idleLimit ?? -1)
+})
+
+const bind = ({ dialect, table }: Location, statement: string, values: Values): Parameters<Send> => {
+  const { paramsOf, text } = compile(dialect, statement, table)
+  return [text, paramsOf(values)]
 }
 
 // -----------------------------------------------------------------------------
@@ -199,8 +226,8 @@ const bind = ({ lease, location }: Guard, statement: string): Parameters<Send> =
 // -----------------------------------------------------------------------------
 
 /** Writes the lease's fencing token to the lock's row, and commits it before the caller's transaction begins. */
-const recordOutsideTransaction = (guard: Guard): Effect.Effect<unknown, SqlError> => {
-  const { location: { dialect }, sql } = guard
+const recordOutsideTransaction = (sql: SqlClient, guard: Guard<SqlError>): Effect.Effect<unknown, SqlError> => {
+  const { dialect } = guard.location
   if (dialect === "pg") {
     return Effect.catch(
       Effect.retry(tryToRecord(guard, rows(sql)), { while: isBlocked }),
@@ -212,14 +239,14 @@ const recordOutsideTransaction = (guard: Guard): Effect.Effect<unknown, SqlError
 }
 
 /** Writes the lease's fencing token to the lock's row, while the caller's transaction is already open. */
-const recordInsideTransaction = (guard: Guard): Effect.Effect<unknown, SqlError> => {
-  const { location: { dialect, sendOnLayerClient }, sql } = guard
+const recordInsideTransaction = <E>(guard: Guard<E>): Effect.Effect<unknown, E> => {
+  const { location: { dialect }, transaction } = guard
   const recordOnThisConnection = run(guard, Statements.record[dialect])
   // On MySQL and SQLite, write on the caller's connection. That blocks renewals, but the guard does so anyway.
   if (dialect !== "pg") return recordOnThisConnection
   // Try another connection first, so that the write commits at once and does not block renewals. It needs timeouts,
   // because the pool may have no free connection, or the write may wait for ever for the caller's own transaction.
-  return Effect.timeoutOption(tryToRecord(guard, sendOnLayerClient ?? rows(sql)), "2 seconds").pipe(
+  return abandonAfterTwoSeconds(tryToRecord(guard, transaction.sendOutside)).pipe(
     Effect.retry({ while: isBlocked }),
     Effect.timeoutOption("30 seconds"),
     Effect.ignore,
@@ -227,7 +254,23 @@ const recordInsideTransaction = (guard: Guard): Effect.Effect<unknown, SqlError>
   )
 }
 
+/**
+ * Interrupts `write` after 2 seconds, and waits only briefly for it to end. `PgClient` waits 5 seconds for the server
+ * to confirm a cancellation, which a full PgBouncer never does. A write that arrives later is harmless, because it
+ * changes the row only if the token is still missing.
+ */
+const abandonAfterTwoSeconds = (write: Effect.Effect<void, Failure>): Effect.Effect<unknown, Failure> =>
+  Effect.acquireUseRelease(
+    Effect.forkDetach(write, { startImmediately: true }),
+    (fiber) => Effect.timeoutOption(Fiber.join(fiber), "2 seconds"),
+    (fiber) => Effect.timeoutOption(Fiber.interrupt(fiber), "100 millis")
+  )
+
 const tryToRecord = (guard: Guard, send: Send): Effect.Effect<void, Failure> =>
-  Effect.forEach(Statements.announceThenRecord, (statement) => send(...bind(guard, statement)), { discard: true })
+  Effect.forEach(
+    Statements.announceThenRecord,
+    (statement) => send(...bind(guard.location, statement, valuesOf(guard))),
+    { discard: true }
+  )
 
 const isBlocked = (failure: Failure): boolean => isLockTimeout(failure) || wasRolledBack(failure)
