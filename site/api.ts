@@ -24,7 +24,7 @@ import { read, root } from "./pages.ts"
 const groups = {
   "Locks": "Lock Lease LockOptions Permits Job Leader Once Flight Fence Holder Status index",
   "Errors": "LockError",
-  "Promises": "promises/index promises/fromUrl promises/jobs promises/testing",
+  "Promises": "promises/index promises/fromUrl promises/jobs promises/sql promises/testing",
   "Backends": "fromUrl layers/* LockBackend",
   "Fences": "fences/*",
   "Testing": "testing/{BackendLaws,Doubles,FaultyBackend,RecordLaws,simulation/Simulation,vitest}"

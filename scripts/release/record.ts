@@ -44,7 +44,9 @@ const checkOut = (commit: string, checkout: string): void => {
 const pack = async (checkout: string, folder: string, commit: string): Promise<void> => {
   const dist = path.join(checkout, "dist")
   const modules = readdirSync(dist, { recursive: true, encoding: "utf8" })
-    .filter((file) => /^(index|fromUrl|promises\/(index|fromUrl|jobs|testing)|(fences|layers)\/[^/]+)\.js$/.test(file))
+    .filter((file) =>
+      /^(index|fromUrl|promises\/(index|fromUrl|jobs|sql|testing)|(fences|layers)\/[^/]+)\.js$/.test(file)
+    )
   const bundle = await rolldown({
     input: Object.fromEntries(modules.map((file) => [file.slice(0, -3), path.join(dist, file)])),
     platform: "node",
@@ -60,6 +62,7 @@ const pack = async (checkout: string, folder: string, commit: string): Promise<v
     "./promises": "./promises/index.js",
     "./promises/fromUrl": "./promises/fromUrl.js",
     "./promises/jobs": "./promises/jobs.js",
+    "./promises/sql": "./promises/sql.js",
     "./promises/testing": "./promises/testing.js",
     "./fences/*": "./fences/*.js",
     "./layers/*": "./layers/*.js"

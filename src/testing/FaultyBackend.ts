@@ -204,6 +204,7 @@ export const make = (
     const { awaitTurn, break: breaking, status } = inner
     const service = yield* LockBackend.make({
       name: inner.name,
+      home: inner.home,
       connections: inner.connections,
       moreConnections: inner.moreConnections,
       sendsPartsSeparately: inner.sendsPartsSeparately,

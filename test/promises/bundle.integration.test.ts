@@ -3,6 +3,7 @@ import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import type * as Memory from "effect-lock/layers/Memory"
 import * as Promises from "effect-lock/promises"
 import { lead } from "effect-lock/promises/jobs"
+import { assertHeld } from "effect-lock/promises/sql"
 import { build } from "esbuild"
 import { mkdtempSync, rmSync } from "node:fs"
 import { createRequire } from "node:module"
@@ -16,12 +17,14 @@ let open: () => Promises.Locks
 
 beforeAll(async () => {
   const outfile = path.join(folder, "copy.cjs")
-  const contents = `export * from "effect-lock/promises"; export { layer } from "effect-lock/layers/Memory"`
+  const contents = `export * from "effect-lock/promises"; export { layer } from "effect-lock/layers/Memory"
+    export { layer as redisLayer } from "effect-lock/layers/Redis"`
   const { metafile } = await build({
     stdin: { contents, resolveDir: import.meta.dirname },
     conditions: ["effect-lock-source"],
     platform: "node",
     bundle: true,
+    external: ["ioredis"],
     metafile: true,
     outfile
   })
@@ -39,6 +42,18 @@ it("a bundle that only locks has no code of jobs or leaders", () => {
   // `Lock.list` uses a few lines of this file to tell the record of a job from a lock.
   const others = sources.filter((file) => file !== "src/internal/job/format.ts")
   assert.deepStrictEqual(others.filter((file) => /\/(jobs?|leader|cron|background)[/.]/i.test(file)), [])
+})
+
+it("a bundle that only locks on Redis has no SQL code", () => {
+  assert.include(sources, "src/layers/Redis.ts")
+  assert.deepStrictEqual(sources.filter((file) => /sql/i.test(file)), [])
+})
+
+it("assertHeld refuses a lock of another copy", async () => {
+  const locks = open()
+  const refusal = await failure(locks.withLock("k", (held) => assertHeld(held, never)))
+  assert.match(nameOf(refusal), /from another copy of effect-lock/)
+  await locks.close()
 })
 
 it("the errors of another copy are recognised, and their JSON is not", async () => {

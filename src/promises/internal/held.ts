@@ -11,17 +11,24 @@ import type { Fence, Held } from "../Locks.ts"
 export const heldOf = (key: string | ReadonlyArray<string>, leaseContext: LeaseContext, signal: AbortSignal): Held => {
   const leases = leaseContext.leases.all as ReadonlyArray<HeldLease>
   const fencingToken = typeof key === "string" ? Option.getOrUndefined(leases[0]!.fencingToken) : undefined
-  // `fences` is not enumerable, so that it does not affect users who compare this object or write it as JSON.
-  return Object.defineProperty({ signal, fencingToken }, "fences", { get: () => leases.flatMap(fencesOf) })
+  // These properties are not enumerable, so that they do not affect users who compare this object or write it as JSON.
+  const held = Object.defineProperty({ signal, fencingToken }, leasesKey, { value: leases })
+  return Object.defineProperty(held, "fences", { get: () => leases.flatMap(fencesOf) })
 }
 
-/** A copy of `held` with more fields. A spread would drop `fences`. */
+/** The leases of a `Held`; `undefined` for a stub, a spread, or the `Held` of another copy of this package. */
+export const leasesOf = (held: unknown): ReadonlyArray<LeaseHandle> | undefined =>
+  (Object(held)[leasesKey] as ReadonlyArray<HeldLease> | undefined)?.map((lease) => new LeaseHandle(lease))
+
+/** A copy of `held` with more fields. A spread would drop `fences` and the leases. */
 export const extendHeld = <A extends object>(held: Held, fields: A): Held & A =>
   Object.assign(Object.create(Object.getPrototypeOf(held), Object.getOwnPropertyDescriptors(held)), fields)
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+const leasesKey = Symbol("effect-lock/promises/leases")
 
 // Call this only when the user reads `fences`, because reading a token has a cost on SQL backends. The lock must then
 // be released through the database, instead of passing directly to the next waiter in this process.

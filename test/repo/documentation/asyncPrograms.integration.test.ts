@@ -7,6 +7,7 @@ import { complaintsAboutWhole, hasServersFor } from "./wholePrograms.ts"
 
 const programs = blocksOf("docs/promises.md", read("docs/promises.md")).filter(isWhole)
 const fenced = programs.find(({ code }) => code.includes("fenceOf("))!
+const guarded = programs.find(({ code }) => code.includes("assertHeld("))!
 
 /** Withdraws 99, but blocks before the write until a second process has run the page's program to its end. */
 const pausedWithdrawal = `
@@ -22,6 +23,16 @@ db.query = (text, values) => {
 await withdraw(7, 99).catch((error) => console.warn("failed with", error._tag)) // prints: failed with LockLost
 console.warn("balance", (await query("SELECT balance FROM accounts")).rows[0].balance) // prints: balance 70`
 
+/** Stays idle after the guard until PostgreSQL has ended the session, as a paused holder does. */
+const idleAfterGuard = `
+const ended = new Promise((resolve) => tx.on("end", resolve))
+await assertHeld(held, (text) => tx.query(text), { idleLimit: "1ms" }).catch(() => {})
+await ended`
+
+const failedWithdrawal = `
+await withdraw(7, 30).catch(() => console.warn("it failed")) // prints: it failed
+console.warn("balance", (await pool.query("SELECT balance FROM wallets")).rows[0].balance) // prints: balance 100`
+
 const assertNone = (complaints: ReadonlyArray<string>) => assert.deepStrictEqual(complaints, [])
 
 describe.skipIf(!hasServersFor(programs))("the page for async code", () => {
@@ -33,5 +44,12 @@ describe.skipIf(!hasServersFor(programs))("the page for async code", () => {
       .replace("async (held)", `{ ttl: "10s" }, $&`)
       .replace(/^console\.log\(await withdraw.*$/m, pausedWithdrawal)
     return Effect.map(complaintsAboutWhole([{ ...fenced, code }]), assertNone)
+  })
+
+  it.live("its guarded transaction fails, and the process lives on, when PostgreSQL ends an idle session", () => {
+    const code = guarded.code
+      .replace(/await assertHeld.*/, idleAfterGuard)
+      .replace(/^console\.log\(await withdraw.*$/m, failedWithdrawal)
+    return Effect.map(complaintsAboutWhole([{ ...guarded, code }]), assertNone)
   })
 })

@@ -4,6 +4,7 @@
  * - A program names its servers only by the variables below. The programs of a page share them, and run in the page's order.
  * - Its output must contain the text of its `// prints: …` comments, in order. A log line may have more around it.
  * - If it has a comment with `until Ctrl-C`, it gets SIGINT once it has printed all that. Otherwise it must exit with 0.
+ * - If it opens async locks on `DATABASE_URL`, `effect-lock migrate` runs first, as its page says.
  * - If it handles SIGTERM itself, it gets that signal once it has printed all that.
  */
 import { Effect, type Scope } from "effect"
@@ -12,6 +13,7 @@ import { mkdirSync, writeFileSync } from "node:fs"
 import { devNull } from "node:os"
 import * as path from "node:path"
 import { temporaryFolder } from "../../../src/cli/drill/temporaryFolder.ts"
+import { run } from "../../support/commandLine.ts"
 import { type CodeBlock, printsOf, withoutComments } from "../../support/pages/CodeBlock.ts"
 import { etcdServer } from "../../support/servers/EtcdServer.ts"
 import { GcsServer } from "../../support/servers/GcsServer.ts"
@@ -111,6 +113,7 @@ export const complaintsAboutWhole = (programs: ReadonlyArray<CodeBlock>) =>
     const env = Object.assign({ ...sealed, HOME: folder, TMPDIR: folder }, ...variables)
     const complaints: Array<string> = []
     for (const { code, file, line } of programs) {
+      if (code.includes(`fromUrl(process.env["DATABASE_URL"])`)) yield* run(["migrate", "--url", env.DATABASE_URL])
       const complaint = /["'`]\w+:\/\/[^"'`/]/.test(withoutComments(code).replace(/["'`]gs:\/\//g, ""))
         ? "names a server itself: read its address from the environment"
         : yield* Effect.promise(() => complaintAbout(code, folder, env))

@@ -9,6 +9,7 @@ import * as path from "node:path"
 import { backends, isMissing } from "../../support/everyBackend.ts"
 import { answers } from "./answers.ts"
 import * as Core from "./core.ts"
+import { guards } from "./guards.ts"
 import { options } from "./options.ts"
 import { type Section, textOf } from "./Section.ts"
 import { held, unreachable } from "./servers.ts"
@@ -54,6 +55,7 @@ describe("the messages of the core", () => {
     "Permits and readers": Core.parts,
     "A lock was lost": Core.loss,
     "A resource refuses a holder": Core.fences,
+    "A transaction can't be guarded": guards,
     "A step is done once": Core.steps,
     "A request is wrong": Core.requests,
     "A backend is wrong, whichever it is": Core.backends

@@ -2,7 +2,7 @@
  * Finds the code blocks of the documentation, and checks that each works when a reader pastes it.
  *
  * - `ts`: a separate `.mts` file. It compiles, runs, and prints the text of its `// prints: …` comments, if it has any.
- *   wholePrograms.ts runs those that call `runMain` or open async locks on Redis, with the servers that they need.
+ *   wholePrograms.ts runs those that call `runMain` or open async locks on a server, with the servers that they need.
  *   testsOnPages.test.ts runs those that call `it.effect` or `test`.
  * - `ts fragment`: a piece that can't be pasted, such as a signature. It parses.
  * - `sh`: commands that exist.
@@ -59,7 +59,7 @@ export const printsOf = (code: string): ReadonlyArray<string> =>
 /** Whether a block is a whole program, which needs a separate process and often a server. */
 export const isWhole = (block: CodeBlock): boolean =>
   block.info === "ts" && !isFile(block) &&
-  /\brunMain\b|\bfromUrl\(process\.env\["REDIS_URL"\]\)/.test(withoutComments(block.code))
+  /\brunMain\b|\bfromUrl\(process\.env\["(REDIS|DATABASE)_URL"\]\)/.test(withoutComments(block.code))
 
 /** Whether a block is a test file for vitest. */
 export const isTest = ({ code, info }: CodeBlock): boolean => info === "ts" && /^(it\.effect|test)\(/m.test(code)

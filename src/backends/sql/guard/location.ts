@@ -69,6 +69,15 @@ export const knownDialect = (dialect: Dialect | undefined): Effect.Effect<Dialec
     ? misconfigured("the SqlClient is not for PostgreSQL, MySQL or SQLite")
     : Effect.succeed(dialect)
 
+/** The option `idleLimit` in milliseconds: 0 for no limit, and `undefined` for the default. */
+export const idleLimitOf = ({ idleLimit }: Options): Effect.Effect<number | undefined, Misconfigured> => {
+  if (idleLimit === undefined) return Effect.undefined
+  const millis = idleLimit === false ? 0 : millisOf(idleLimit)
+  return idleLimit === false || (millis > 0 && millis < 2 ** 31)
+    ? Effect.succeed(millis)
+    : misconfigured("idleLimit must be a duration above 0 and below 24 days, or false")
+}
+
 /** Converts a duration to milliseconds. Returns `NaN` if the input is not a duration. */
 export const millisOf = (input: Duration.Input): number =>
   Option.match(Duration.fromInput(input), { onNone: () => NaN, onSome: Duration.toMillis })
@@ -123,12 +132,4 @@ const locate = (
   return table === undefined
     ? mismatch("table", TableName.show(home.table), TableName.show(given))
     : Effect.succeed({ namespace: home.namespace, table, send: home.send })
-}
-
-const idleLimitOf = ({ idleLimit }: Options): Effect.Effect<number | undefined, Misconfigured> => {
-  if (idleLimit === undefined) return Effect.undefined
-  const millis = idleLimit === false ? 0 : millisOf(idleLimit)
-  return idleLimit === false || (millis > 0 && millis < 2 ** 31)
-    ? Effect.succeed(millis)
-    : misconfigured("idleLimit must be a duration above 0 and below 24 days, or false")
 }

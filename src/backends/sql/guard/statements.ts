@@ -27,8 +27,12 @@ const spacesForToken = "2 * (#token - token)"
 const isUnrecorded = (dialect: Dialect): string =>
   `${matchesGrant} AND ${isLive(dialect)} AND #token >= ${announcedToken} AND #token > ${recordedToken}`
 
-// SQL for the lease's state: `Held`, `Expired`, `Taken`, `Gone` or `Unrecorded`. `Unrecorded` means that the holder got
-// the lock directly from another caller in its process, and its fencing token is not in the row yet.
+/**
+ * The states of a lease that `check` and `peek` select. `Unrecorded` means that the holder got the lock directly from
+ * another caller in its process, and its fencing token is not in the row yet.
+ */
+export const verdicts: ReadonlyArray<string> = ["Held", "Expired", "Taken", "Gone", "Unrecorded"]
+
 const verdict = (dialect: Dialect): string => `CASE WHEN ${matchesGrant} THEN
     CASE WHEN NOT (${isLive(dialect)}) THEN 'Expired' WHEN #token < ${announcedToken} THEN 'Taken'
     WHEN #token > ${recordedToken} THEN 'Unrecorded' ELSE 'Held' END

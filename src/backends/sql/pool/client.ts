@@ -64,8 +64,14 @@ export const lockCurrentRows = (
   sql: SqlClient,
   text: string,
   params: ReadonlyArray<unknown>
-): Effect.Effect<ReadonlyArray<Row>, SqlError> => {
-  const send = (text: string) => sql.unsafe<Row>(text, params).withoutTransform
+): Effect.Effect<ReadonlyArray<Row>, SqlError> =>
+  lockCurrentRowsWith((text) => sql.unsafe<Row>(text, params).withoutTransform, text)
+
+/** Like `lockCurrentRows`, with any function that sends a statement. */
+export const lockCurrentRowsWith = <A>(
+  send: (text: string) => Effect.Effect<A, SqlError>,
+  text: string
+): Effect.Effect<A, SqlError> => {
   const now = send(`/*M!101108 SET STATEMENT innodb_snapshot_isolation=OFF FOR */ ${text}`)
   return Effect.catchIf(now, isUnknownVariable, () => send(text))
 }

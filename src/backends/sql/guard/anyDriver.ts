@@ -1,0 +1,124 @@
+/**
+ * Runs the guard in a transaction of any driver or ORM, through the user's function that sends one statement.
+ *
+ * That function may not reach an open transaction. On a pool, the guard's row lock would end with its own statement,
+ * and protect nothing. So the database is asked afterwards whether the guard's transaction is still open.
+ */
+import * as Effect from "effect/Effect"
+import * as Predicate from "effect/Predicate"
+import { SqlError, UnknownError } from "effect/sql/SqlError"
+import { invalid, InvalidLockRequest, type LockLost } from "../../../LockError.ts"
+import { isUnknownSavepoint } from "../errors.ts"
+import { inline, type Values } from "../namedParameters.ts"
+import { lockCurrentRowsWith } from "../pool/client.ts"
+import * as TableName from "../table/name.ts"
+import { textOf } from "../table/row.ts"
+import type { Home } from "./location.ts"
+import { verdicts } from "./statements.ts"
+import { assertHeldIn, type Guarded, type Location, type Transaction } from "./transactionGuard.ts"
+
+/** One call of the guard. All its leases are stored in `home`. */
+export interface Request {
+  readonly leases: ReadonlyArray<Guarded>
+  readonly home: Home
+  readonly dialect: "pg" | "mysql"
+  readonly idleLimit: Location["idleLimit"]
+  readonly query: (text: string) => PromiseLike<unknown>
+}
+
+/** Guards the transaction with each lease. An error of `query` becomes the `cause` of a `SqlError`'s reason. */
+export const assertAllHeld = (request: Request): Effect.Effect<void, LockLost | QueryFailure> =>
+  Effect.gen(function*() {
+    const { dialect, home, idleLimit, leases } = request
+    const table = TableName.quote(dialect, home.table)
+    const location: Location = { dialect, table, namespace: home.namespace, idleLimit, sendOnLayerClient: home.send }
+    const transaction = transactionOf(request, table)
+    const guardAll = Effect.forEach(leases, (lease) => assertHeldIn(transaction, location, lease), { discard: true })
+    const send = senderOf(request)
+    if (dialect === "pg") {
+      // Locking a row gives the transaction an id, and a new transaction has none. Ask only after the guard, because
+      // an earlier SELECT would fix the snapshot of REPEATABLE READ before the guard has recorded its token.
+      yield* guardAll
+      const state = yield* selectedValue(yield* send(selectTransactionState), ["open", "none"])
+      if (state !== "open") return yield* notInTransaction()
+    } else {
+      // A savepoint ends with its transaction. MySQL has no variable like MariaDB's `in_transaction`.
+      yield* send(`SAVEPOINT ${savepoint}`)
+      yield* guardAll
+      yield* Effect.catchIf(send(`RELEASE SAVEPOINT ${savepoint}`), isUnknownSavepoint, notInTransaction)
+    }
+  })
+
+// -----------------------------------------------------------------------------
+// sending
+// -----------------------------------------------------------------------------
+
+type QueryFailure = SqlError | InvalidLockRequest
+
+const selectTransactionState =
+  "SELECT CASE WHEN txid_current_if_assigned() IS NULL THEN 'none' ELSE 'open' END AS state"
+
+// If an ORM hides the server's error number, the user gets the ORM's error. This name in it is then the only hint.
+const savepoint = "assertHeld_needs_a_transaction"
+
+const notInTransaction = (): Effect.Effect<never, InvalidLockRequest> =>
+  Effect.fail(
+    new InvalidLockRequest({
+      field: "query",
+      received: "a function that sends its statements outside a transaction",
+      allowed: "one that uses your open transaction, and not the pool. In one transaction, await each assertHeld "
+        + "before the next"
+    })
+  )
+
+const senderOf = ({ query }: Request) => (text: string): Effect.Effect<unknown, SqlError> =>
+  Effect.tryPromise({
+    // A function that returns no promise is refused for its result, with a clearer message than a `TypeError`.
+    try: () => Promise.resolve(query(text)),
+    catch: (cause) => new SqlError({ reason: new UnknownError({ cause }) })
+  })
+
+const transactionOf = (request: Request, table: string): Transaction<QueryFailure> => {
+  const { dialect, home } = request
+  const send = senderOf(request)
+  const run = (statement: string, values: Values) => {
+    const text = inline(dialect, statement, table, values)
+    return dialect === "mysql" ? lockCurrentRowsWith(send, text) : send(text)
+  }
+  return {
+    run,
+    selectVerdict: (statement, values) =>
+      Effect.flatMap(run(statement, values), (result) => selectedValue(result, verdicts)),
+    sendOutside: home.send
+  }
+}
+
+// -----------------------------------------------------------------------------
+// reading
+// -----------------------------------------------------------------------------
+
+/**
+ * Returns the one value that a statement has selected, or `""` if it has found no row. Refuses any other result: if it
+ * counted as a missing row, the caller would get `LockLost` for a held lock, and might retry for ever.
+ */
+const selectedValue = (result: unknown, expected: ReadonlyArray<string>): Effect.Effect<string, InvalidLockRequest> => {
+  const rows = rowsOf(result)
+  if (rows?.length === 0) return Effect.succeed("")
+  // Take the column by its position, because a driver may rename it, or return each row as an array.
+  const [value] = Object.values(rows?.[0] ?? {})
+  const text = typeof value === "string" || value instanceof Uint8Array ? textOf(value) : ""
+  return expected.includes(text) ? Effect.succeed(text) : Effect.fail(unreadable(result))
+}
+
+/** Finds the rows in the three forms that drivers return: the rows alone, `{ rows }` and `[rows, fields]`. */
+const rowsOf = (result: unknown): ReadonlyArray<unknown> | undefined => {
+  if (Array.isArray(result)) return result.length === 2 && Array.isArray(result[0]) ? result[0] : result
+  return Predicate.hasProperty(result, "rows") && Array.isArray(result.rows) ? result.rows : undefined
+}
+
+const unreadable = (result: unknown): InvalidLockRequest =>
+  invalid(
+    "the result of query",
+    result,
+    "the statement's rows as your driver returns them: an array of rows, { rows } or [rows, fields]"
+  )
