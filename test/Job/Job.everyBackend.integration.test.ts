@@ -1,6 +1,6 @@
 /**
- * On every backend a standby can distinguish an interrupted run from a finished one, and `catchUp` either works
- * or is refused.
+ * On every backend a standby can distinguish an interrupted run from a finished one, and `catchUp`
+ * and an operator's requests either work or are refused.
  */
 import { assert, describe, it } from "@effect/vitest"
 import {
@@ -13,11 +13,12 @@ import {
   Latch,
   Layer,
   Logger,
+  Option,
   Schedule,
   type Scope,
   Semaphore
 } from "effect"
-import { Job, Lock, LockBackend } from "effect-lock"
+import { type InvalidLockRequest, Job, Lock, LockBackend, type LockBackendError } from "effect-lock"
 import { FaultyBackend } from "effect-lock/testing"
 import { backendsAndStores, isMissing, type Make, withEitherExpiry } from "../support/everyBackend.ts"
 import { immediately } from "../support/immediately.ts"
@@ -25,6 +26,10 @@ import { until } from "../support/until.ts"
 import { clockFrom } from "../support/wrongClocks.ts"
 
 const quiet = Effect.provide(Logger.layer([]))
+
+const withoutRecords = ["kubernetes", "gcs observed"]
+// Servers that all start at once keep each other from answering.
+const fewAtOnce = Semaphore.makeUnsafe(3).withPermits(1)
 
 /** As `Schedule.cron` would be with a single tick. */
 const once = (due: number) =>
@@ -99,7 +104,6 @@ describe("an interrupted job on every backend", { concurrent: true }, () => {
 
 describe("catchUp", { concurrent: true }, () => {
   const options = { atMostFor: "10 minutes", catchUp: "1 hour" } as const
-  const withoutIt = ["kubernetes", "gcs observed"]
 
   const dailyAt = (time: number) => {
     const at = new Date(time)
@@ -109,11 +113,9 @@ describe("catchUp", { concurrent: true }, () => {
   const untilDespiteErrors = <E, R>(what: string, condition: Effect.Effect<boolean, E, R>) =>
     until(what, Effect.orElseSucceed(condition, () => false), { pause: "50 millis", within: "10 minutes" })
   const isClosed = ({ ownerId }: { readonly ownerId: string }) => ownerId.startsWith("closed:")
-  // Servers that all start at once keep each other from answering.
-  const fewAtOnce = Semaphore.makeUnsafe(3).withPermits(1)
 
   for (const backend of withEitherExpiry) {
-    const isOffered = !withoutIt.includes(backend.name)
+    const isOffered = !withoutRecords.includes(backend.name)
     const claim = isOffered ? "a missed tick runs once" : "Job.layer refuses catchUp"
     const check = (make: Make): Effect.Effect<void, unknown, Scope.Scope> => isOffered ? catchesUp(make) : refuses(make)
     const test = () => fewAtOnce(Effect.scoped(Effect.flatMap(backend.start, check))).pipe(quiet)
@@ -189,5 +191,62 @@ describe("catchUp", { concurrent: true }, () => {
     const error = yield* Effect.flip(Effect.provideService(built, LockBackend, yield* make("catch-up")))
     assert.strictEqual(error._tag, "InvalidLockRequest")
     assert.match(error.message, /catchUp.*serverDate/)
+  })
+})
+
+describe("an operator", { concurrent: true }, () => {
+  for (const backend of withEitherExpiry) {
+    const isOffered = !withoutRecords.includes(backend.name)
+    const claim = isOffered ? "lists, stops, pauses and resumes a job" : "is refused"
+    const check = (make: Make): Effect.Effect<void, unknown, Scope.Scope> => isOffered ? operates(make) : refuses(make)
+    const test = () => fewAtOnce(Effect.scoped(Effect.flatMap(backend.start, check))).pipe(quiet)
+    it.live.skipIf(isMissing(backend))(`${claim}, on ${backend.name}`, test, 600_000)
+  }
+
+  const key = "mails/\"ü\" 1"
+
+  const operates = Effect.fnUntraced(function*(make: Make) {
+    const [machine, operator] = [yield* make("operator"), yield* make("operator")]
+    /** A busy server may not answer in time, and each request can be repeated. */
+    const ask = <A>(request: Effect.Effect<A, LockBackendError | InvalidLockRequest, LockBackend>) =>
+      Effect.retry(Effect.provideService(request, LockBackend, operator), {
+        while: (error) => error._tag === "LockBackendError" && error.isRetryable
+      })
+    const health = Effect.map(
+      ask(Job.list(operator.list === undefined ? { keys: [key] } : {})),
+      (jobs) => jobs.map(({ health, key }) => `${key} ${health}`).join()
+    )
+
+    let [starts, running] = [0, 0]
+    const work = Effect.acquireUseRelease(
+      Effect.sync(() => (starts++, running++)),
+      () => Effect.never,
+      () => Effect.sync(() => running--)
+    )
+    const due = (yield* Clock.currentTimeMillis) + 500
+    const options = { atMostFor: "10 minutes", atLeastFor: "10 minutes", ttl: "15 seconds", renewEvery: 1000 } as const
+    yield* Effect.forkScoped(
+      Effect.provideService(Job.schedule(work, key, once(due), options), LockBackend, machine),
+      immediately
+    )
+    yield* until("the run has begun", () => running > 0)
+    yield* until("the job is listed", health, (listed) => listed === `${key} ok`)
+
+    yield* ask(Job.stopRun(key))
+    const startsAtStop = starts
+    assert.include(["Paused", "AlreadyPaused"], yield* ask(Job.pause(key, "28 days")))
+    assert.strictEqual(running, 0)
+    assert.strictEqual(yield* health, `${key} paused`)
+    // Without the time at which the pause began, a machine that starts during it would take its ticks for missed.
+    assert.isTrue(Option.isSome((yield* ask(Lock.inspect(key)))[0]!.since))
+    yield* ask(Job.resume(key))
+    assert.deepStrictEqual([yield* health, starts], [`${key} failed`, startsAtStop])
+  })
+
+  const refuses = Effect.fnUntraced(function*(make: Make) {
+    const error = yield* Effect.flip(
+      Effect.provideService(Job.pause(key, "1 hour"), LockBackend, yield* make("operator"))
+    )
+    assert.match(error.message, /keeps no record of a job.*serverDate/)
   })
 })

@@ -1,6 +1,6 @@
-/** What an operator sees of a scheduled job, and `rerun`. */
+/** What an operator sees of a scheduled job, and the commands that change what it does. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Effect, Layer, Logger, Schedule } from "effect"
+import { Clock, Effect, Fiber, Layer, Logger, Option, Schedule } from "effect"
 import { Job } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import { files, run } from "../../support/commandLine.ts"
@@ -78,5 +78,99 @@ describe("a job on the command line", () => {
         until("the job has run", job, (lastTick) => lastTick?.state === "succeeded")
       ))
       assert.strictEqual(lastSuccess, recordedAt)
+    }))
+
+  /** Starts a job in this process that is due every two seconds, and gives a function that runs a command. */
+  const withJob = Effect.fn(function*(work: Effect.Effect<unknown, string>) {
+    const env = yield* files
+    const locks = yield* Layer.build(FromUrl.layer(env.EFFECT_LOCK_URL as FromUrl.LockUrl))
+    const job = yield* Job.schedule(work, "mails", Job.every("2 seconds"), { atMostFor: "1 hour", renewEvery: 500 })
+      .pipe(
+        Effect.provideContext(locks),
+        Effect.provide(Logger.layer([])),
+        Effect.forkScoped(immediately)
+      )
+    const status = Effect.provideContext(Job.status("mails"), locks)
+    const reaches = (state: Job.LastTick["state"]) =>
+      until(`the last tick is ${state}`, status, ({ lastTick }) => Option.getOrUndefined(lastTick)?.state === state)
+    return { command: (...args: ReadonlyArray<string>) => run(args, { env }), job, reaches }
+  })
+
+  it.live("inspect offers stop for a run, and break warns that the run will start again", () =>
+    Effect.gen(function*() {
+      let starts = 0
+      const { command, reaches } = yield* withJob(Effect.suspend(() => ++starts === 1 ? Effect.never : Effect.void))
+      yield* reaches("running")
+      const [inspected, listed] = yield* Effect.all([command("inspect", "mails"), command("jobs")], { concurrency: 2 })
+      assert.match(inspected.stdout, /^To stop that run for good: effect-lock stop .* mails$/m)
+      assert.notInclude(inspected.stdout, "stop and let go")
+      assert.match(listed.stdout, /^JOB +HEALTH +LAST TICK +RESULT +LAST SUCCESS +RUNNING ON\n/)
+      assert.match(
+        listed.stdout,
+        new RegExp(`^mails +ok +\\S+:\\d\\dZ +running +- +\\S+ \\(pid ${process.pid}\\)$`, "m")
+      )
+      assert.strictEqual(listed.code, 0)
+
+      const broken = yield* command("break", "mails", /owner +(\S+)/.exec(inspected.stdout)![1]!)
+      assert.match(broken.stderr, /will start this run of job "mails" again.*effect-lock stop/)
+    }))
+
+  it.live("pause waits for the run that stop ends, and inspect and list show the pause", () =>
+    Effect.gen(function*() {
+      let starts = 0
+      const { command, job, reaches } = yield* withJob(
+        Effect.suspend(() => ++starts === 1 ? Effect.never : Effect.void)
+      )
+      yield* reaches("running")
+      const stopped = yield* command("stop", "--json", "mails")
+      assert.deepStrictEqual([stopped.code, JSON.parse(stopped.stdout)], [0, { key: "mails", answer: "Stopping" }])
+      const paused = yield* command("pause", "--json", "mails", "--for", "12h")
+      const { answer, pausedUntil } = JSON.parse(paused.stdout)
+      assert.deepStrictEqual([paused.code, answer], [0, "Paused"])
+      yield* Fiber.interrupt(job)
+
+      const outputs = yield* Effect.forEach(
+        [
+          ["inspect", "mails"],
+          ["inspect", "--json", "mails"],
+          ["list"],
+          ["jobs", "--json"],
+          ["pause", "mails", "--for", "1h"],
+          ["pause", "mails", "--for", "13h"],
+          ["rerun", "mails"]
+        ],
+        (args) => command(...args),
+        { concurrency: 2 }
+      )
+      const [inspected, , listed, , , tooShort] = outputs
+      assert.deepStrictEqual(outputs.map(({ code }) => code), [0, 0, 0, 0, 0, 1, 0])
+      for (const { stdout } of outputs) assert.include(stdout, pausedUntil)
+      assert.match(inspected!.stdout, /^job "mails" is paused until[^]*To resume it: effect-lock resume /)
+      assert.notInclude(inspected!.stdout, "effect-lock break")
+      assert.include(listed!.stdout, "paused until")
+      assert.include(tooShort!.stdout, "sooner than asked")
+
+      const resumed = [yield* command("resume", "mails"), yield* command("resume", "mails")]
+      assert.deepStrictEqual(resumed.map(({ code }) => code), [0, 1])
+    }))
+
+  it.live("jobs exits with 1 for a job that has failed or is missing, and if there is none", () =>
+    Effect.gen(function*() {
+      const { command, job, reaches } = yield* withJob(Effect.fail("no"))
+      yield* reaches("failed")
+      yield* command("pause", "mails", "--for", "1h")
+      yield* Fiber.interrupt(job)
+      yield* command("resume", "mails")
+      const outputs = yield* Effect.forEach(
+        [["jobs"], ["jobs", "typo"], ["jobs", "--namespace", "other"], ["jobs", "--quiet"], ["pause", "mails"]],
+        (args) => command(...args),
+        { concurrency: 2 }
+      )
+      const [failed, missing, none, silent, withoutTime] = outputs
+      assert.deepStrictEqual(outputs.map(({ code }) => code), [1, 1, 1, 1, 64])
+      assert.match(failed!.stdout, /^mails +failed /m)
+      assert.match(missing!.stdout, /^typo +missing /m)
+      assert.deepStrictEqual([none!.stdout, silent!.stdout], ["no job has a record\n", ""])
+      assert.include(withoutTime!.stderr, "--for 12h")
     }))
 })

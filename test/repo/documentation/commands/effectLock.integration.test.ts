@@ -61,7 +61,7 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
       assert.isTrue(yield* canLock(backend, "backup"))
     }))
 
-  it.live("the commands of the page on jobs show the last success, and ask for a rerun", () =>
+  it.live("the commands of the page on jobs list, check, pause, resume, rerun and stop the job", () =>
     Effect.gen(function*() {
       const { url } = yield* redisServer()
       const paste = yield* project({ EFFECT_LOCK_URL: `${url}?namespace=billing` })
@@ -74,9 +74,21 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
         Effect.provide(job),
         Effect.provideService(LockBackend, yield* connect(url))
       )
-      assert.include(yield* paste(inlineCode("docs/job.md", "effect-lock inspect")), "job \"nightly-report\"")
-      assert.isString(JSON.parse(yield* paste(inlineCode("docs/job.md", "effect-lock inspect --json"))).job.lastSuccess)
-      assert.include(yield* paste(lineWith("docs/cli.md", "effect-lock rerun")), "again")
+      const command = (start: string) => paste(inlineCode("docs/job.md", `effect-lock ${start}`))
+      assert.match(yield* paste(lineWith("docs/cli.md", "effect-lock jobs")), /^nightly-report +ok /m)
+      assert.match(yield* command("jobs --max-age"), /^nightly-report +ok /m)
+      assert.include(yield* command("pause"), "is paused until")
+      assert.include(yield* command("resume"), "runs again")
+      assert.include(yield* command("rerun"), "again")
+
+      let isRunning = false
+      yield* Effect.andThen(Effect.sync(() => isRunning = true), Effect.never).pipe(
+        Job.schedule("nightly-report", Job.every("2 seconds"), { atMostFor: "10 minutes" }),
+        Effect.provideService(LockBackend, yield* connect(url)),
+        Effect.forkScoped
+      )
+      yield* until("the job is running", () => isRunning)
+      assert.include(yield* command("stop"), "is stopped")
     }))
 
   inFullRun("the example of verify finds that the server keeps the laws", () =>

@@ -141,6 +141,10 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
     if (!history.mix.isCovered || first === undefined || isOverrun(history, tick)) return undefined
     // A run can finish after its stop, which the other machines have already reported.
     if (isStopped(history, tick)) return undefined
+    // A pause has kept the tick waiting, and has then ended in time for it.
+    if (history.pauses.some(({ from, until }) => until > tick * interval - skew && from < first.begunAt)) {
+      return undefined
+    }
     // Then a later machine can't know that the tick finished, so its alarm is correct.
     if (isOld(first.machine) && !first.isSeen) return undefined
     const alarm = history.alarms.find(({ machine, ...each }) =>
