@@ -30,6 +30,9 @@ import { inWords, isReading, Part, shared, sumsOf } from "./internal/contract/pa
  * When an attempt is refused, the backend may report all holders of permits or read locks as a single holder, with the
  * `ownerId` `%shared`. `Lock.inspect` lists each of them.
  *
+ * With the Redis backend's option `alsoLock`, another library's lock has the `ownerId` `another-library`, and its Redis
+ * key in `metadata.redisKey`.
+ *
  * The holders in `Lock.inspect`, `Lock.list` and `LockContended` work with `JSON.stringify`. Times are strings,
  * `remaining` is `remainingMillis`, unknown values are null, and the token is a string because it may exceed a safe
  * integer.

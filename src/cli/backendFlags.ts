@@ -12,7 +12,7 @@ import { toInstall } from "../backends/support/drivers/versions.ts"
 import * as FromUrl from "../fromUrl.ts"
 import { findHiddenVariable } from "../internal/contract/strayEnvPrefix.ts"
 import type { LockBackend } from "../LockBackend.ts"
-import { type Address, parse, schemes } from "../urls/parsing/parse.ts"
+import { type Address, parse, schemes, withoutOption } from "../urls/parsing/parse.ts"
 import { text } from "../urls/parsing/urlOptions.ts"
 import { missingDrivers } from "./drivers.ts"
 import { codes, CommandLineError, type Failure, toCommandLineError, usage } from "./output/exitCodes.ts"
@@ -148,6 +148,13 @@ const isMasked = ({ options, password }: Address): boolean =>
 
 /** A random namespace, for locks that must not collide with any others. */
 export const freshNamespace = (what: string): string => `effect-lock-${what}-${randomBytes(6).toString("hex")}`
+
+/** Drops the URL's option `alsoLock`, for a test that must stay in its namespace. Foreign keys are outside it. */
+export const withoutAlsoLock = (selection: Selection): Effect.Effect<Selection, CommandLineError> =>
+  selectBackend({
+    url: Option.some(withoutOption(selection.url, "alsoLock")),
+    namespace: Option.some(selection.effectiveNamespace)
+  })
 
 /** Provides the selected backend to an effect, and maps its errors to exit codes. */
 export const withBackend =

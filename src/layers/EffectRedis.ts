@@ -37,6 +37,16 @@ export interface Options {
    */
   readonly acceptEviction?: boolean | undefined
   /**
+   * Shares locks with a library that locks a Redis key with `SET … NX`, such as redlock, redis-semaphore or redis-py.
+   * Each lock then also holds that key. Pass the key with one `*` for the lock's key, as in `"mutex:*"`. If the key is
+   * just the lock's name, list the names of the shared locks: `["report", "billing"]`. `namespace` does not apply to
+   * the key.
+   *
+   * The layer's default `handOver` becomes 25 ms, and its default `schedule` grows from 25 ms to 1 second. `Lock.list`
+   * does not show the other library's locks.
+   */
+  readonly alsoLock?: string | ReadonlyArray<string> | undefined
+  /**
    * How many operations are sent at once. Further operations queue in this process. Renewals go first, so a burst of
    * callers can't make a holder lose its lock. By default there is no limit. Despite its name, this option opens no
    * connections.

@@ -1,7 +1,7 @@
 /** Builds the layers for Redis URLs: one server, Sentinel, Cluster and Redlock. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { duration, flag, type Open } from "./parsing/urlOptions.ts"
+import { duration, flag, type Open, textOrList } from "./parsing/urlOptions.ts"
 import { connectionOf, serverOf, sharedOptionsOf } from "./redisConnection.ts"
 
 /** Builds the layer for a single Redis server, a Sentinel's master, or a Cluster. */
@@ -10,7 +10,8 @@ export const redis: Open = (address, common) =>
     const Redis = yield* Effect.promise(() => import("../layers/Redis.ts"))
     const connect = yield* connectionOf(address)
     const acceptEviction = flag(address, "acceptEviction")
-    return Layer.unwrap(Effect.map(connect, (server) => Redis.layer({ ...server, acceptEviction, ...common })))
+    const options = { acceptEviction, alsoLock: textOrList(address, "alsoLock"), ...common }
+    return Layer.unwrap(Effect.map(connect, (server) => Redis.layer({ ...server, ...options })))
   })
 
 /** Builds the layer for Redlock, with each host of the URL as an independent master. */

@@ -11,9 +11,10 @@ import * as LockBackend from "../../LockBackend.ts"
 import type { BackendReason, Misconfigured } from "../../LockError.ts"
 import * as LockOptions from "../../LockOptions.ts"
 import type { Backend, InnerOperations } from "../support/buildBackend.ts"
-import { check, mergeDefaults, moreConnections } from "../support/options/layerOptions.ts"
+import { check, mergeDefaults, misconfigured, moreConnections } from "../support/options/layerOptions.ts"
 import * as Rules from "../support/options/optionRules.ts"
 import { warnOfSpelling } from "../support/options/spelling.ts"
+import { type AlsoLock, checkAlsoLock, foreignKeysOf } from "./alsoLock.ts"
 import type { RedisClient } from "./connection/client.ts"
 import { EvictionCheck } from "./evictionCheck.ts"
 import * as Keys from "./keys.ts"
@@ -27,12 +28,14 @@ import { awaitTurn } from "./waiting/queueHeartbeat.ts"
 export interface CommonOptions {
   readonly namespace?: string | undefined
   readonly acceptEviction?: boolean | undefined
+  readonly alsoLock?: AlsoLock | undefined
   readonly connections?: number | undefined
   readonly defaults?: LockOptions.LockOptions | undefined
 }
 
 const rules: Rules.Table<CommonOptions> = {
   acceptEviction: Rules.flag,
+  alsoLock: Rules.checkedElsewhere,
   connections: Rules.connections,
   defaults: Rules.defaults
 }
@@ -48,17 +51,20 @@ export const open = (
   options: CommonOptions
 ): Effect.Effect<Operations.RedisState, Misconfigured, Scope.Scope> =>
   Effect.gen(function*() {
-    const { acceptEviction = false, namespace = "" } = options
+    const { acceptEviction = false, alsoLock, namespace = "" } = options
     yield* Rules.check(options, rules)
+    yield* checkAlsoLock(alsoLock)
     yield* check(options, { minTtl, granularity: 1 })
     const client = yield* connect
+    if (alsoLock !== undefined && client.kind === "cluster") return yield* misconfigured(alsoLockOnCluster)
     yield* warnOfSpelling("keyPrefix", client.keyPrefix)
     const names = Keys.make(namespace, client.keyPrefix)
     return Operations.make(
       client,
       names,
       new EvictionCheck(client, acceptEviction),
-      yield* Effect.context<Scope.Scope>()
+      yield* Effect.context<Scope.Scope>(),
+      alsoLock === undefined ? undefined : foreignKeysOf(alsoLock)
     )
   })
 
@@ -67,17 +73,18 @@ export const implementation = (
   state: Operations.RedisState,
   options: CommonOptions
 ): InnerOperations<BackendReason> => {
-  const { client, inbox, names } = state
+  const { client, foreignKeys, inbox, names } = state
+  const sharesLocks = foreignKeys !== undefined
   return {
     namespace: options.namespace,
     connections: options.connections,
     moreConnections,
     sendsPartsSeparately: true,
     shardOf: client.kind === "cluster" ? (key) => client.masterOf?.(names.keysOf(key).record) : undefined,
-    capabilities: capabilities(client),
+    capabilities: capabilities({ isInOrder: client.kind === "standalone" && !sharesLocks }),
     defaults: inbox === undefined
       ? options.defaults
-      : mergeDefaults({ schedule: safetyPolls, handOver: "250 millis" }, options.defaults),
+      : mergeDefaults(sharesLocks ? sharedLockDefaults : queueDefaults, options.defaults),
     // `bounded` declares that an operation enforces its own deadline (see `call.ts`).
     tryAcquire: bounded((request) => Operations.tryAcquire(state, request)),
     renew: bounded((request) => Operations.renew(state, request)),
@@ -102,7 +109,13 @@ const { bounded } = LockBackend.LockBackend
 
 const minTtl = 100
 
-const capabilities = (client: RedisClient): LockBackend.Capabilities => ({
+const alsoLockOnCluster = "alsoLock does not work on a Cluster, where the other library's key is in another slot. "
+  + "Leave it out, and take the other library's lock inside this one"
+
+// On one server, waiters queue, and all commands use one connection and stay in order. A cluster has no queue, and its
+// redirect can reorder commands. Another library does not queue either. It gets a turn only if the core leaves the lock
+// free between two callers of a busy process, which the core does for a backend that is neither fair nor ordered.
+const capabilities = ({ isInOrder }: { readonly isInOrder: boolean }): LockBackend.Capabilities => ({
   minTtl: Duration.millis(minTtl),
   ttlGranularity: Duration.millis(1),
   fencing: {
@@ -111,11 +124,10 @@ const capabilities = (client: RedisClient): LockBackend.Capabilities => ({
       "tokens grow as long as the server keeps its data. After it lost data (restart, failover, eviction), they "
       + "grow as long as the servers' clocks do not go back. In a split brain, each master counts on its own"
   },
-  fair: client.kind === "standalone",
+  fair: isInOrder,
   lateWrites: "refused",
   drain: true,
-  // On one server, all commands use one connection and stay in order. A cluster's redirect can reorder them.
-  ordered: client.kind === "standalone",
+  ordered: isInOrder,
   tokensPerGrant,
   closes: true,
   parts: true
@@ -127,3 +139,15 @@ const safetyPolls: LockOptions.WaitSchedule = Schedule.min([
   Schedule.exponential("1 second"),
   Schedule.spaced("1600 millis")
 ]).pipe(Schedule.jittered, LockOptions.builtIn)
+
+const queueDefaults: LockOptions.LockOptions = { schedule: safetyPolls, handOver: "250 millis" }
+
+// Another library's release wakes nobody, so waiters poll sooner. That library polls too, and would rarely find the
+// lock free if a process passed it from caller to caller for long.
+const sharedLockDefaults: LockOptions.LockOptions = {
+  schedule: Schedule.min([Schedule.exponential("25 millis"), Schedule.spaced("1 second")]).pipe(
+    Schedule.jittered,
+    LockOptions.builtIn
+  ),
+  handOver: "25 millis"
+}

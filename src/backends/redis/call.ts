@@ -26,6 +26,8 @@ export interface Server {
   readonly queues: QueueRights
   /** The layer's clock. */
   readonly clock: Clock.Clock
+  /** With the option `alsoLock`: changes a request for one lock so that it also covers the lock's foreign key. */
+  readonly withForeignKey?: ((request: ScriptRequest) => ScriptRequest) | undefined
 }
 
 /** One run of a script. */
@@ -91,9 +93,11 @@ export class Call {
 
   /** Runs a script, and passes its reply to `read`. */
   run<A>(
-    { args, isCleanup, keys, script, timeout = this.nextTimeout() }: ScriptRequest,
+    request: ScriptRequest,
     read: (reply: unknown) => Effect.Effect<A, BackendReason>
   ): Effect.Effect<A, BackendReason> {
+    const sent = this.server.withForeignKey?.(request) ?? request
+    const { args, isCleanup, keys, script, timeout = this.nextTimeout() } = sent
     return Effect.flatMap(this.server.client.run(script, keys, args, timeout, isCleanup), (reply) => {
       const unsent = unsentOf(reply)
       return unsent === undefined ? read(reply) : Effect.flatMap(this.publish(unsent), read)

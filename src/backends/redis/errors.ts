@@ -13,6 +13,7 @@ import * as Option from "effect/Option"
 import { rounded } from "../../Holder.ts"
 import {
   type BackendReason,
+  deleteAdvice,
   Misconfigured,
   Protocol,
   Throttled,
@@ -107,6 +108,13 @@ export const foreignData = (endpoint: string, outcome?: "none"): BackendReason =
   new Misconfigured({
     detail: `${endpoint}: one of the lock's keys holds other data. Use a namespace that nobody else writes to`,
     outcome
+  })
+
+/** The error for breaking another library's lock. Its key may contain any data, so we never delete that key. */
+export const foreignHolderNotBroken = (foreignKey: string): BackendReason =>
+  new Misconfigured({
+    detail: `another library's lock can't be broken. If its holder is known to be dead, ${deleteAdvice(foreignKey)}`,
+    outcome: "none"
   })
 
 /** The error for an attempt that has removed as many dead waiters as it may, without reaching the queue's end. */
@@ -211,8 +219,9 @@ const classifyServerError = (
     case "OOM":
       return busy("its memory is full (maxmemory). Free some memory, or give the locks a server of their own")
     case "MOVED":
-    case "CROSSSLOT":
       return misconfigured(clusterNode)
+    case "CROSSSLOT":
+      return misconfigured(`${clusterNode}. The option alsoLock does not work on a Cluster`)
     case "FOREIGN":
     case "WRONGTYPE":
       return foreignData(endpoint, outcome)

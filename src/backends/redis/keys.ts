@@ -67,6 +67,13 @@ export const nameOf = (clientPrefix: string, record: string): HeldName | undefin
     : { namespace: unescape(namespace), key: unescape(key) }
 }
 
+/** Whether `name` has the form of a lock's record or of one of its other keys, in any namespace. */
+export const isOwnKey = (name: string): boolean => /^lock:[^:{}]*:\{.+\}(:|$)/.test(name)
+
+/** Whether a key of a lock, in any namespace, can begin with `prefix` and end with `suffix`. Owner ids are random. */
+export const canMatchOwnKey = (prefix: string, suffix: string): boolean =>
+  ("lock:".startsWith(prefix) || /^lock:[^:{}]*(:$|:\{|$)/.test(prefix)) && /^(:?[fqr])?$|\}(:|$)/.test(suffix)
+
 /** The key of the tombstone that refuses late attempts of a released owner id. */
 export const tombstoneOf = (record: string, owner: string): string => `${record}:d:${owner}`
 

@@ -18,9 +18,11 @@ export const list = (server: Server, keyPrefix: string): Stream.Stream<HeldKey, 
   Stream.suspend(() => {
     const { client, names } = server
     const listedKeys = new Set<string>()
+    // A list shows only our own holders, because SCAN finds only records.
+    const withoutForeignKeys: Server = { ...server, withForeignKey: undefined }
     const inspect = (records: ReadonlyArray<string>): Effect.Effect<unknown, BackendReason> =>
       perform(
-        server,
+        withoutForeignKeys,
         pageTimeout,
         (call) => call.run({ script: LockScripts.inspect, keys: records, args: [] }, Effect.succeed)
       )

@@ -5,13 +5,14 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { Holder } from "../../Holder.ts"
+import { foreignOwner } from "../../internal/contract/foreignHolder.ts"
 import { shared } from "../../internal/contract/parts.ts"
 import type { BreakRequest, Lost, ReleaseRequest, Renewed, RenewRequest } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { type Call, perform, performWithRetry, type Server, thirdOf } from "./call.ts"
 import { renewOnCluster } from "./clusterRenewal.ts"
 import type { RedisClient, RedisScript } from "./connection/client.ts"
-import { foreignData, notUnderstood } from "./errors.ts"
+import { foreignData, foreignHolderNotBroken, notUnderstood } from "./errors.ts"
 import { escapeOwner } from "./keys.ts"
 import * as LockScripts from "./lua/lockScripts.ts"
 import { inspectParts } from "./lua/partScripts.ts"
@@ -153,12 +154,15 @@ type BreakOutcome = Effect.Effect<"Draining" | "Broken" | "NotHeld", BackendReas
  * Breaks the owner's exclusive lock. If the owner has none, a second script breaks its permits or read lock, which the
  * lock's main record does not list.
  */
-export const breakLock = (state: RedisState, request: BreakRequest): BreakOutcome =>
-  perform(state, request.budget, (call) =>
+export const breakLock = (state: RedisState, request: BreakRequest): BreakOutcome => {
+  const foreignKey = request.ownerId === foreignOwner ? state.foreignKeys?.(request.key) : undefined
+  if (foreignKey !== undefined) return Effect.fail(foreignHolderNotBroken(state.client.keyPrefix + foreignKey))
+  return perform(state, request.budget, (call) =>
     Effect.flatMap(
       breakWith(state, call, scriptsFor(false), request),
       (reply) => reply === "NotHeld" ? breakWith(state, call, scriptsFor(true), request) : Effect.succeed(reply)
     ))
+}
 
 const breakWith = (state: RedisState, call: Call, scripts: ScriptSet, request: BreakRequest): BreakOutcome => {
   const { budget, key, now, ownerId } = request

@@ -7,6 +7,7 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { drainingIf, type Holder } from "../../Holder.ts"
+import { foreignOwner } from "../../internal/contract/foreignHolder.ts"
 import { isPart, type Part } from "../../internal/contract/parts.ts"
 import { unescapeOwner } from "./keys.ts"
 import { State } from "./lua/protocol.ts"
@@ -25,6 +26,7 @@ export const holderOf = (record: unknown, pttl: unknown): Holder | undefined => 
     fencingToken: Option.some(BigInt(fence)),
     metadata: metadataOf(metadata)
   })
+  if (owner === foreignOwner) return { ...holder, since: Option.none(), fencingToken: Option.none() }
   if (permits === undefined) return holder
   const part = { permits: Number(permits), limit: Number(limit) }
   return isPart(part) ? { ...holder, part } : holder

@@ -6,10 +6,12 @@ import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
+import type { ForeignKeys } from "./alsoLock.ts"
 import { type Call, perform, type Server } from "./call.ts"
 import type { RedisClient } from "./connection/client.ts"
 import type { EvictionCheck } from "./evictionCheck.ts"
 import type { Names } from "./keys.ts"
+import { wrappedScripts } from "./lua/foreignKeyScripts.ts"
 import { reservedFor } from "./lua/lockScripts.ts"
 import { State } from "./lua/protocol.ts"
 import { releaseRequest, scriptsFor } from "./scriptCalls.ts"
@@ -24,6 +26,8 @@ export interface RedisState extends Server {
   readonly inbox: Inbox | undefined
   /** Lets a waiter reserve a lock on a cluster, which has no queue of waiters. `undefined` on a single server. */
   readonly reservations: ClusterReservations | undefined
+  /** Names the locks' foreign keys. `undefined` without the option `alsoLock`. */
+  readonly foreignKeys: ForeignKeys | undefined
   /** The layer's scope. Background work ends with it. */
   readonly scope: Scope.Scope
 }
@@ -33,9 +37,16 @@ export const make = (
   client: RedisClient,
   names: Names,
   check: EvictionCheck,
-  context: Context.Context<Scope.Scope>
+  context: Context.Context<Scope.Scope>,
+  foreignKeys?: ForeignKeys
 ): RedisState => {
-  const server: Server = { client, names, queues: new QueueRights(client), clock: Context.get(context, Clock.Clock) }
+  const server: Server = {
+    client,
+    names,
+    queues: new QueueRights(client),
+    clock: Context.get(context, Clock.Clock),
+    withForeignKey: foreignKeys && addingForeignKey(client, names, foreignKeys)
+  }
   const decline = (owner: string, fence: string, record: string, isPart: boolean): Effect.Effect<void> => {
     const key = names.keyOf(record)
     if (key === undefined) return Effect.void
@@ -48,9 +59,22 @@ export const make = (
   return {
     ...server,
     check,
+    foreignKeys,
     inbox: client.kind === "cluster" ? undefined : new Inbox(client, names.channels, context, decline),
     reservations: client.kind === "cluster" ? new ClusterReservations(server) : undefined,
     scope: Context.get(context, Scope.Scope)
+  }
+}
+
+const addingForeignKey = (client: RedisClient, names: Names, foreignKeys: ForeignKeys): Server["withForeignKey"] => {
+  const wrapped = wrappedScripts()
+  return (request) => {
+    const [record] = request.keys
+    const key = names.keyOf(`${client.keyPrefix}${record}`)
+    const foreignKey = key === undefined ? undefined : foreignKeys(key)
+    const script = wrapped.get(request.script)
+    if (script === undefined || foreignKey === undefined) return request
+    return { ...request, script, keys: [...request.keys, foreignKey] }
   }
 }
 

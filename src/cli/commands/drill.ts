@@ -8,7 +8,7 @@ import { appendFileSync, writeFileSync } from "node:fs"
 import { fileURLToPath } from "node:url"
 import * as Lock from "../../Lock.ts"
 import { LockBackend } from "../../LockBackend.ts"
-import { freshNamespace, selectBackend, serverFlags, urlOf, withBackend } from "../backendFlags.ts"
+import { freshNamespace, selectBackend, serverFlags, urlOf, withBackend, withoutAlsoLock } from "../backendFlags.ts"
 import { counterServer } from "../drill/counterServer.ts"
 import { report, statusLine, summary } from "../drill/report.ts"
 import { hostTime, until } from "../drill/time.ts"
@@ -53,7 +53,7 @@ export const drill = Cli.make(
       const selection = yield* selectBackend({
         url: yield* urlOf(given),
         namespace: Option.some(freshNamespace("drill"))
-      })
+      }).pipe(Effect.flatMap(withoutAlsoLock))
       // Report an unwritable file now, not after the drill.
       yield* Effect.try({
         try: () => Option.map(given.svg, (file) => appendFileSync(file, "")),

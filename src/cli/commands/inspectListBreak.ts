@@ -4,6 +4,7 @@ import * as Cli from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { type Holder, toJson } from "../../Holder.ts"
+import { foreignOwner } from "../../internal/contract/foreignHolder.ts"
 import { isActiveRun, isPause, isRecordedRun, runOf } from "../../internal/job/format.ts"
 import * as Lock from "../../Lock.ts"
 import { LockBackend } from "../../LockBackend.ts"
@@ -14,7 +15,7 @@ import { Ended } from "../output/exitCodes.ts"
 import { lines, partsSummary, pausedUntilOf, statusLines, table } from "../output/format.ts"
 import { reportNamespace } from "../output/otherNamespaces.ts"
 import { printError, printLine } from "../output/print.ts"
-import { breakCommand, drainCommand, jobCommand } from "../output/shellCommands.ts"
+import { breakCommand, drainCommand, howToFree, jobCommand } from "../output/shellCommands.ts"
 import { isDrawn, type Snapshot, watch } from "../output/watchMode.ts"
 import { hasRecord, lastTickLines, lastTickOf } from "./lastTick.ts"
 import { type Listing, maxStatusRequests, statusOfOne, toFields, withStatus } from "./statuses.ts"
@@ -79,10 +80,8 @@ const lockLines = (
     `lock ${name} ${rests ? "stays closed after its last run" : "is held"}`,
     ...holders.flatMap(lines),
     ...statusLines(status),
-    ...drain("that holder", first.ownerId),
-    `${rests ? "To open it early" : "If that holder is known to be dead"}: ${
-      breakCommand(backendArgs, key, first.ownerId)
-    }`
+    ...first.ownerId === foreignOwner ? [] : drain("that holder", first.ownerId),
+    `${rests ? "To open it early" : "If that holder is known to be dead"}: ${howToFree(backendArgs, key, first)}`
   ]
 }
 

@@ -11,7 +11,7 @@ import * as Stream from "effect/Stream"
 import * as FromUrl from "../../fromUrl.ts"
 import { type Capabilities, LockBackend } from "../../LockBackend.ts"
 import type { Finding } from "../../testing/BackendLaws.ts"
-import { freshNamespace, selectBackend, serverFlags, urlOf } from "../backendFlags.ts"
+import { freshNamespace, selectBackend, serverFlags, urlOf, withoutAlsoLock } from "../backendFlags.ts"
 import { toggle } from "../flags.ts"
 import { Ended, toCommandLineError, usage } from "../output/exitCodes.ts"
 import { print, printLine } from "../output/print.ts"
@@ -117,7 +117,9 @@ export const verify = Cli.make(
   },
   ({ json, ...given }) =>
     Effect.gen(function*() {
-      const selection = yield* selectBackend({ url: yield* urlOf(given), namespace: Option.none() })
+      const selection = yield* selectBackend({ url: yield* urlOf(given), namespace: Option.none() }).pipe(
+        Effect.flatMap(withoutAlsoLock)
+      )
       if (selection.address.scheme === "memory") return yield* usage("memory: has no server to verify")
       const url = Redacted.make(selection.url)
       const baseNamespace = freshNamespace("verify")

@@ -8,7 +8,7 @@ import * as Holder from "../../Holder.ts"
 import { isHiddenVariable } from "../../internal/contract/strayEnvPrefix.ts"
 import type { BackendReason, InvalidLockRequest, LockBackendError, LockContended, LockLost } from "../../LockError.ts"
 import { partsSummary } from "./format.ts"
-import { breakCommand, formatCommand, operands } from "./shellCommands.ts"
+import { formatCommand, howToFree, operands } from "./shellCommands.ts"
 
 /** Our own exit codes, following sysexits(3) where possible. `run` also passes on the code of the user's command. */
 export const codes = {
@@ -114,7 +114,7 @@ const contended = (
     }`
   }
   return `${lock} ${Holder.format(first)}${more}; ${after}. If that holder is known to be dead: `
-    + breakCommand(backendArgs, key, first.ownerId)
+    + howToFree(backendArgs, key, first)
 }
 
 /** Whether a number is a valid exit code. */

@@ -1,7 +1,9 @@
 /**
  * Formats the `effect-lock` commands that messages suggest, so that users can paste them into a shell unchanged.
  */
-import { controls } from "../../Holder.ts"
+import { controls, type Holder } from "../../Holder.ts"
+import { foreignKeyOf } from "../../internal/contract/foreignHolder.ts"
+import { deleteAdvice } from "../../LockError.ts"
 import { invocation } from "../drivers.ts"
 
 /**
@@ -31,6 +33,12 @@ export const formatCommand = (...words: ReadonlyArray<string>): string => [invoc
 /** The command that frees the lock of a dead holder. `backendArgs` holds the options that select the backend. */
 export const breakCommand = (backendArgs: ReadonlyArray<string>, key: string, ownerId: string): string =>
   formatCommand("break", ...backendArgs, "--now", ...operands(key, ownerId))
+
+/** Says how to free the lock of `holder`: with the `break` command, unless the holder is another library. */
+export const howToFree = (backendArgs: ReadonlyArray<string>, key: string, holder: Holder): string => {
+  const foreignKey = foreignKeyOf(holder)
+  return foreignKey === undefined ? breakCommand(backendArgs, key, holder.ownerId) : deleteAdvice(foreignKey)
+}
 
 /** Returns the `break` command without `--now`. It only blocks renewals, so the holder has time to stop its work. */
 export const drainCommand = (backendArgs: ReadonlyArray<string>, key: string, ownerId: string): string =>

@@ -3,6 +3,9 @@
  */
 import { invalid, InvalidLockRequest } from "../../LockError.ts"
 
+/** The start of the key of each job's record. These locks are the library's own. */
+export const jobRecordPrefix = "effect-lock/tick/"
+
 /**
  * Checks a key: 1 to 512 UTF-8 bytes, no control characters, no unpaired surrogates. `undefined` if it is valid.
  *

@@ -9,7 +9,7 @@ import type { Holder } from "../../Holder.ts"
 import { type HeldKey, LockBackend } from "../../LockBackend.ts"
 import { invalid, type InvalidLockRequest, type LockBackendError } from "../../LockError.ts"
 import { resolveDuration } from "../../LockOptions.ts"
-import { invalidKey } from "../contract/names.ts"
+import { invalidKey, jobRecordPrefix } from "../contract/names.ts"
 import { refuseFields } from "../contract/optionWarnings.ts"
 import type { BackendState } from "../lock/backendState.ts"
 import { unsupported } from "../lock/inspecting/inspectListBreak.ts"
@@ -24,7 +24,6 @@ import {
   lastSuccessOf,
   pauseEndOf,
   recordKeyOf,
-  recordKeyPrefix,
   recordOf,
   runOf,
   type TickRecord
@@ -58,7 +57,7 @@ export const listJobs = (options: ListOptions): Operation<ReadonlyArray<ListedJo
     const maxMillis = maxAge === undefined
       ? undefined
       : yield* Effect.fromResult(resolveDuration("maxAge", maxAge, { ...upToAYear, above: 0 }))
-    const { backendState } = yield* resolveRecordedJob(recordKeyPrefix, "list")
+    const { backendState } = yield* resolveRecordedJob(jobRecordPrefix, "list")
     const oldestSuccess = maxMillis === undefined ? undefined : (yield* Clock.currentTimeMillis) - maxMillis
 
     const reader = new JobReader(backendState)
@@ -167,7 +166,7 @@ class JobReader {
 
   /** The stored records, by their own keys. */
   private get records(): Effect.Effect<ReadonlyMap<string, Found>, LockBackendError> {
-    return Stream.runFold(this.list(recordKeyPrefix), () => new Map<string, Found>(), (found, { holders, key }) => {
+    return Stream.runFold(this.list(jobRecordPrefix), () => new Map<string, Found>(), (found, { holders, key }) => {
       const record = isRecordKey(key) ? recordOf(holders[0]) : undefined
       return record === undefined ? found : found.set(key, { record, key: jobKeyOf(key, holders[0]!) })
     })

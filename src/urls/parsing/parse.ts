@@ -46,7 +46,7 @@ export const schemes = Object.keys(forms).map((scheme) => `${scheme}:`).join(" "
 /** Parses a URL. A failure says what is wrong and shows a valid example. */
 export const parse = (text: string): Parsed<Address> => {
   if (typeof text !== "string") return invalid(`the lock URL is missing; allowed schemes: ${schemes}`)
-  const bare = text.trim().replace(/^(["'])(.*)\1$/s, "$2").trim()
+  const bare = unquoted(text)
   if (bare === "") {
     return invalid(
       `the lock URL is empty (is its variable set to an empty string?); allowed schemes: ${schemes}`
@@ -60,6 +60,13 @@ export const parse = (text: string): Parsed<Address> => {
     }))
 }
 
+/** Returns a URL that `parse` has accepted, without the option `name`. */
+export const withoutOption = (url: string, name: string): string => {
+  const [base = "", query = ""] = unquoted(url).split(/\?(.*)/s)
+  const kept = query.split("&").filter((pair) => pair !== "" && decodeURIComponent(pair.split("=")[0]!) !== name)
+  return kept.length === 0 ? base : `${base}?${kept.join("&")}`
+}
+
 /** The options that a scheme takes. */
 export const optionNames = ({ options, unlisted = [] }: Form): ReadonlyArray<string> =>
   Object.entries(options).flatMap(([name, kind]) => isUnsupported(kind) || unlisted.includes(name) ? [] : [name])
@@ -67,6 +74,8 @@ export const optionNames = ({ options, unlisted = [] }: Form): ReadonlyArray<str
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+const unquoted = (text: string): string => text.trim().replace(/^(["'])(.*)\1$/s, "$2").trim()
 
 // Matches `${NAME}`, `$(NAME)` and `{{ name }}` anywhere, and `$NAME` and `%NAME%` as the whole text.
 const unexpandedVariable = /\$[{(]\s*[\w.{]|\{\{|^\$\w+$|^%\w+%$/

@@ -75,7 +75,9 @@ const redisTls = {
   ssl_certfile: { instead: "use cert" },
   ssl_keyfile: { instead: "use key" }
 } as const
-const redis = { ...pooled, acceptEviction: "boolean", ...redisConnection } as const
+const redis = { ...pooled, acceptEviction: "boolean", alsoLock: "text", ...redisConnection } as const
+const takeBothLocks = { instead: "take the other library's lock inside this one" } as const
+const cluster = { ...redis, alsoLock: takeBothLocks } as const
 const db = { instead: "write the number after the host, as in /0" } as const
 const sentinel = { ...redis, sentinelUser: "text", sentinelPassword: "secret", failoverDetector: "boolean" } as const
 const redlock = {
@@ -83,6 +85,7 @@ const redlock = {
   maxTtl: "duration",
   perNodeTimeout: "duration",
   restartGuard: "boolean",
+  alsoLock: takeBothLocks,
   ...redisConnection
 } as const
 
@@ -176,7 +179,7 @@ const clusterForm = {
   port: 6379,
   credentials: "optional user",
   path: "none",
-  options: redis
+  options: cluster
 } as const
 const redlockForm = {
   example: "redlock://:password@master-1:6379,master-2:6379,master-3:6379",
@@ -267,7 +270,7 @@ export const forms = {
   "redis+sentinel": sentinelForm,
   "rediss+sentinel": { ...sentinelForm, isEncrypted: true, options: { ...sentinel, ...redisTls } },
   "redis+cluster": clusterForm,
-  "rediss+cluster": { ...clusterForm, isEncrypted: true, options: { ...redis, ...redisTls } },
+  "rediss+cluster": { ...clusterForm, isEncrypted: true, options: { ...cluster, ...redisTls } },
   redlock: redlockForm,
   redlocks: { ...redlockForm, isEncrypted: true, options: { ...redlock, ...redisTls } },
   gs: {

@@ -36,6 +36,12 @@ export const text = ({ options }: Address, name: string): string | undefined => 
   return typeof value === "string" ? value : undefined
 }
 
+/** An option whose value is one text, or several with commas between them. */
+export const textOrList = (address: Address, name: string): string | ReadonlyArray<string> | undefined => {
+  const value = text(address, name)
+  return value?.includes(",") === true ? value.split(",") : value
+}
+
 export const count = (address: Address, name: string): number | undefined => {
   const digits = text(address, name)
   return digits === undefined ? undefined : Number(digits)

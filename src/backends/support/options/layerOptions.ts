@@ -129,7 +129,7 @@ export const fromConfig = <Options, E, R>(
 // ever into a string. It would also take apart a `Schedule`, `Duration` or `Redacted`, which are recognised by `pipe`.
 const wrapInConfig = (options: unknown): unknown => {
   if (Config.isConfig(options)) return options
-  const isSingleValue = typeof options !== "object" || options === null || "pipe" in options
+  const isSingleValue = typeof options !== "object" || options === null || "pipe" in options || Array.isArray(options)
   if (isSingleValue) return Config.succeed(options)
   return Object.fromEntries(Object.entries(options).map(([name, value]) => [name, wrapInConfig(value)]))
 }
