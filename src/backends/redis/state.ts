@@ -27,7 +27,7 @@ export interface RedisState extends Server {
   /** Lets a waiter reserve a lock on a cluster, which has no queue of waiters. `undefined` on a single server. */
   readonly reservations: ClusterReservations | undefined
   /** Names the locks' foreign keys. `undefined` without the option `alsoLock`. */
-  readonly foreignKeys: ForeignKeys | undefined
+  readonly foreignKeys?: ForeignKeys | undefined
   /** The layer's scope. Background work ends with it. */
   readonly scope: Scope.Scope
 }

@@ -42,6 +42,13 @@ export const contention: Effect.Effect<Section, never, Scope.Scope> = Effect.gen
   yield* hold(real, "elsewhere", "batch-7")
   const patient = { wait: "2 seconds", schedule: Schedule.spaced("500 millis") } as const
   const elsewhere = yield* errorAfter(Lock.guard(work, "elsewhere", patient).pipe(provide))
+  const otherLibrary = { ownerId: "another-library", metadata: { redisKey: "mutex:shared" } }
+  const unknown = { since: Option.none(), remaining: Option.none(), fencingToken: Option.none() }
+  const sharing = yield* backend(() => ({
+    tryAcquire: () =>
+      Effect.succeed({ _tag: "Held", holders: [{ ...otherLibrary, ...unknown }], retryAfter: Option.none() })
+  }))
+  const foreign = yield* errorAfter(Lock.guard(work, "shared", { wait: 0 }).pipe(sharing.provide), 0)
   const flight = Flight.make({
     read: () => Effect.succeedNone,
     compute: () => Effect.void,
@@ -54,6 +61,7 @@ export const contention: Effect.Effect<Section, never, Scope.Scope> = Effect.gen
     ...local,
     ["the caller already holds it", itself],
     ["another process has it", elsewhere],
+    ["another library has it", foreign],
     ["a flight without a name waits for its caller", flown]
   ]
 }).pipe(Effect.orDie)

@@ -49,6 +49,11 @@ const redis = refused(Redis.make, [
   ["a url with another scheme", { url: "http://one" }],
   ["a client that is not from ioredis", { client: {} }],
   ["acceptEviction as text", { url: "redis://one", acceptEviction: "yes" }],
+  ["alsoLock with two stars", { url: "redis://one", alsoLock: "*:*" }],
+  ["alsoLock for every key", { url: "redis://one", alsoLock: "*" }],
+  ["alsoLock among our own keys", { url: "redis://one", alsoLock: "lock:*" }],
+  ["alsoLock with a space in its list", { url: "redis://one?alsoLock=report,%20billing" }],
+  ["alsoLock on a Cluster", { url: "redis+cluster://one", alsoLock: "mutex:*" }],
   ["a namespace with the quotes of an env file", { url: "redis://one", namespace: "\"billing\"" }],
   ...common({ url: "redis://one" })
 ])
@@ -60,6 +65,7 @@ const redlock = refused(Redlock.make, [
   ["an invalid node", { nodes: [...nodes, 4] }],
   ["a node that is named twice", { nodes: [...nodes, "redis://two:6379"] }],
   ["a node behind Sentinel", { nodes: [{ options: { sentinels: [{ host: "s" }], name: "m" } }] }],
+  ["alsoLock", { nodes, alsoLock: "mutex:*" }],
   ["an invalid drift", { nodes, drift: 2 }],
   ["a default ttl above maxTtl", { nodes, maxTtl: "10 seconds", defaults: { ttl: "11 seconds" } }],
   ...common({ nodes })
