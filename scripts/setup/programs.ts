@@ -11,7 +11,10 @@ import { log, modules, outerPath, run } from "./dependencies.mjs"
 interface SystemProgram {
   readonly program: string
   readonly apt: string
-  readonly brew: string
+  /** Absent if Homebrew has no such package. */
+  readonly brew?: string
+  /** For a library: the path that shows that it is installed. */
+  readonly installedAt?: string
   /** Another program of the package, if the package keeps the first one off the PATH. */
   readonly sibling?: string
 }
@@ -42,20 +45,23 @@ export const fromConda = (program: string, name: string, folder: string): Progra
   installer: "micromamba"
 })
 
-const isInstalled = (each: Program): boolean =>
-  "folder" in each
-    ? existsSync(path.join(each.folder, "bin", each.program))
-    : isOnPath(each.program) || isOnPath(each.sibling ?? each.program)
+const isInstalled = (each: Program): boolean => {
+  if ("folder" in each) return existsSync(path.join(each.folder, "bin", each.program))
+  if (each.installedAt !== undefined) return existsSync(each.installedAt)
+  return isOnPath(each.program) || isOnPath(each.sibling ?? each.program)
+}
 
 type Installer = "apt-get" | "brew" | "micromamba" | "npm"
 
 const installerOf = (each: Program): Installer =>
   "folder" in each ? each.installer : isOnPath("apt-get") ? "apt-get" : "brew"
 
-const packageOf = (each: Program): string => "folder" in each ? each.name : isOnPath("apt-get") ? each.apt : each.brew
+const packageOf = (each: Program): string | undefined =>
+  "folder" in each ? each.name : isOnPath("apt-get") ? each.apt : each.brew
 
 const canInstall = (each: Program): boolean =>
-  isOnPath(installerOf(each)) && (installerOf(each) !== "apt-get" || isRoot || isOnPath("sudo"))
+  packageOf(each) !== undefined && isOnPath(installerOf(each)) &&
+  (installerOf(each) !== "apt-get" || isRoot || isOnPath("sudo"))
 
 /** The packages of one call of an installer. */
 interface Batch {
@@ -68,7 +74,7 @@ const batchesOf = (programs: ReadonlyArray<Program>): ReadonlyArray<Batch> =>
   [...Map.groupBy(programs, (each) => "folder" in each ? each.folder : "")].map(([folder, group]) => ({
     installer: installerOf(group[0]!),
     folder,
-    packages: group.map(packageOf)
+    packages: group.flatMap((each) => packageOf(each) ?? [])
   }))
 
 const describe = ({ folder, installer, packages }: Batch): string =>
@@ -132,7 +138,7 @@ export const adviceFor = (missing: ReadonlyArray<Program>): ReadonlyArray<string
   if (missing.some(canInstall) && !isRoot && !isCi) {
     lines.push("To install them, run this command in a terminal and answer yes, or run it with CI=1.")
   }
-  const system = missing.filter((each) => !("folder" in each))
+  const system = missing.filter((each) => !("folder" in each) && packageOf(each) !== undefined)
   if (system.length > 0) {
     const installer = isOnPath("apt-get") ? "sudo apt-get install" : isOnPath("brew") ? "brew install" : undefined
     lines.push(

@@ -12,6 +12,8 @@ export const servers: ReadonlyArray<Program> = [
   { program: "mariadbd", apt: "mariadb-server", brew: "mariadb" },
   { program: "pgbouncer", apt: "pgbouncer", brew: "pgbouncer" },
   { program: "nats-server", apt: "nats-server", brew: "nats-server" },
+  // Another lock library, with which the tests of `alsoLock` share locks.
+  { program: "redis-py", installedAt: "/usr/lib/python3/dist-packages/redis", apt: "python3-redis" },
   // Debian has neither of these.
   fromConda("kube-apiserver", "kubernetes-server=1.34", ".servers"),
   fromConda("mysqld", "mysql-server=8.4", ".servers"),

@@ -94,7 +94,7 @@ describe("an unknown option", () => {
       "redis",
       Redis.make,
       { url: "redis://127.0.0.1:1" },
-      "url, options, client, namespace, acceptEviction, connections, defaults"
+      "url, options, client, namespace, acceptEviction, alsoLock, connections, defaults"
     ],
     [
       "redlock",

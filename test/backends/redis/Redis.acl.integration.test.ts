@@ -22,8 +22,8 @@ const prepare = (words: ReadonlyArray<string>) =>
     return {
       visitor,
       user,
-      open: (namespace = "app", username = "locks") =>
-        open({ url: `redis://${username}:secret@127.0.0.1:${server.port}`, namespace })
+      open: (namespace = "app", username = "locks", alsoLock?: string) =>
+        open({ url: `redis://${username}:secret@127.0.0.1:${server.port}`, namespace, alsoLock })
     }
   })
 
@@ -68,6 +68,17 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       const { open } = yield* prepare(rule)
       yield* everything(yield* open(), yield* open())
       yield* allOfParts(yield* open(), yield* open())
+    }))
+
+  it.live("with alsoLock, the rule also needs the other library's keys, and nothing else", () =>
+    Effect.gen(function*() {
+      const { open, visitor } = yield* prepare(rule)
+      const sharing = open("app", "locks", "mutex:*")
+      assert.strictEqual((yield* failureOf((yield* sharing).tryAcquire("z"))).reason._tag, "Unauthorized")
+      assert.deepStrictEqual(yield* visitor.keys, [])
+      yield* visitor.call("ACL", "SETUSER", "locks", /With `alsoLock`.*`(~.*)`/.exec(page)![1]!)
+      yield* everything(yield* sharing, yield* sharing)
+      yield* allOfParts(yield* sharing, yield* sharing)
     }))
 
   it.live("an earlier version's rule refuses parts without leaving keys, and still allows plain locks and breaks", () =>

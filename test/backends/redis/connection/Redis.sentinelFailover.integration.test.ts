@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Redis from "effect-lock/layers/Redis"
-import { tokenOf } from "../../../support/backends/operations.ts"
+import { holderOf, tokenOf } from "../../../support/backends/operations.ts"
 import { isInstalled, operations, visitor } from "../../../support/backends/redisLocks.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
@@ -38,6 +38,25 @@ describe.skipIf(!isInstalled("redis-server"))("a failover by Sentinel", { concur
       })
       yield* until("it is renewed", renewed)
       assert.strictEqual((yield* locks.tryAcquire("b"))._tag, "Held")
+    }))
+
+  it.live("with alsoLock, we and another library still exclude each other on the new master", () =>
+    Effect.gen(function*() {
+      const { master, options: { sentinels: [first] }, visitor: onReplica } = yield* startPair
+      const locks = operations(
+        yield* Redis.make({ url: `redis+sentinel://127.0.0.1:${first!.port}/main?alsoLock=mutex:*` })
+      )
+      yield* (yield* visitor(master.port)).call("SET", "mutex:theirs", "secret")
+      const { handle } = yield* locks.acquire("a")
+      yield* until("both are replicated", onReplica.keys, (keys) => keys.includes("mutex:k"))
+      yield* master.kill
+      const renewal = yield* inTime("the new master answers", Effect.eventually(locks.renewalOutcome("a", handle)))
+      assert.strictEqual(renewal, "Renewed")
+      const otherTakes = onReplica.call("SET", "mutex:k", "secret", "NX")
+      assert.isNull(yield* otherTakes)
+      assert.strictEqual(holderOf(yield* locks.tryAcquire("b", { key: "theirs" })), "another-library")
+      yield* locks.release("a", handle)
+      assert.strictEqual(yield* otherTakes, "OK")
     }))
 
   it.live("a lock that was not replicated is lost at its next renewal, and the next token is larger", () =>
