@@ -6,6 +6,7 @@ import { Cause, Effect } from "effect"
 import type { Store, Stored } from "../support/released/stores.ts"
 import type { Version } from "../support/released/versions.ts"
 import { checkAnAge, complaintsAboutClock } from "./clockRecord.ts"
+import { alsoLocked, captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
 import {
   captureJob,
   captureJobStates,
@@ -95,6 +96,7 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
       locks["given up"] = { ownerId: "given up-by" }
       yield* send("verb", { url, key: "given up", verb: "release", ownerId: "given up-by", unanswered: true })
     }
+    if (can.alsoLock) locks[alsoLocked] = yield* captureAlsoLocked(version, store, long)
     // A fixed token, so that the reader knows a larger and a smaller one.
     if (hasFence(url)) {
       yield* send("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
@@ -250,6 +252,7 @@ export const complaintsAbout = (
       Effect.gen(function*() {
         check((yield* attempt(key)).said === "Held", `${key}: ${what}`)
       })
+    const noted = Effect.map((found: ReadonlyArray<string>) => void complaints.push(...found))
     const checksByState: Readonly<Record<string, (known: Known) => Effect.Effect<void>>> = {
       held: (known) =>
         Effect.gen(function*() {
@@ -290,6 +293,7 @@ export const complaintsAbout = (
           check(said === "Held", "given up: an attempt that was given up takes the lock when it arrives late")
           yield* follow("given up")
         }),
+      [alsoLocked]: (known) => noted(complaintsAboutAlsoLocked(version, store, known)),
       fence: ({ ownerId, token = "" }) =>
         Effect.gen(function*() {
           const claim = (ownerId: string, token: string) =>
@@ -302,7 +306,6 @@ export const complaintsAbout = (
           check(next === "accepted", `fence: the claim of the next holder returns ${next}`)
         })
     }
-    const noted = Effect.map((found: ReadonlyArray<string>) => void complaints.push(...found))
     const trials = [
       ...Object.entries(locks).map(([state, known]) => [state, checksByState[state]!(known)] as const),
       ...Object.entries(can.parts ? parts : {}).map(([state, all]) =>

@@ -7,6 +7,8 @@ import * as path from "node:path"
 import { testbeds } from "../support/released/stores.ts"
 import { present, released, startVersion } from "../support/released/versions.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
+import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
 import { captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 
@@ -70,3 +72,22 @@ it.live("this version reads the pause and the job's key that it has stored, and 
     assert.include(yield* complaints("-firm-pause-", "-firm-paused-"), "job, paused: it is listed as hourly ok")
     assert.include(yield* complaints("{\"job\":\"hourly\"}", "{}"), "job, done: it is listed as effect-lock/tick/")
   }))
+
+it.live.skipIf(!isInstalled("redis-server"))(
+  "on Redis, this version reads the foreign key that it has stored, and a change to that form is detected",
+  () =>
+    Effect.gen(function*() {
+      const { store } = testbeds.find(({ scheme }) => scheme === "redis")!
+      const written = yield* store
+      const lease = yield* captureAlsoLocked(yield* version, written, 240_000)
+      const text = JSON.stringify(yield* written.read)
+      const complaints = Effect.fnUntraced(function*(text: string) {
+        const restored = yield* store
+        yield* restored.write(JSON.parse(text))
+        return yield* complaintsAboutAlsoLocked(yield* version, restored, lease)
+      })
+      assert.deepStrictEqual(yield* complaints(text), [])
+      const changed = text.replace(/(?<="mutex:also locked",")lock:/, "2|lock:")
+      assert.include(yield* complaints(changed), "also locked: its holder's renewal is answered with Lost")
+    })
+)

@@ -19,7 +19,7 @@ import { pathToFileURL } from "node:url"
 import { answeringAsync } from "./workerAsync.ts"
 import { answeringNotes } from "./workerFencesAndMarks.ts"
 import { answeringJobs } from "./workerJobs.ts"
-import type { Answering, Answers, Commands, Order, Reply } from "./workerProtocol.ts"
+import { type Answering, type Answers, type Commands, type Order, type Reply, withAlsoLock } from "./workerProtocol.ts"
 
 const [folder = "."] = process.argv.slice(2)
 const found = createRequire(path.join(path.resolve(folder), "package.json"))
@@ -179,7 +179,9 @@ const orders: Answering<keyof Commands> = {
     const writerTime = url.startsWith("gs:") && Job?.every !== undefined
     const [refuseLateWrites, lastSuccess] = [lateWrites === "refused", Job?.status !== undefined]
     const pause = Job?.pause !== undefined
-    return { close: closes, drain, refuseLateWrites, parts, status, rerun, writerTime, lastSuccess, pause }
+    // A version without the option refuses the URL.
+    const alsoLock = url.startsWith("redis:") && await locksOf(withAlsoLock(url)).then(() => true, () => false)
+    return { close: closes, drain, refuseLateWrites, parts, status, rerun, writerTime, lastSuccess, pause, alsoLock }
   },
   awaitTurn: async ({ key, millis, ownerId, part, url }) => {
     const locks = await locksOf(url)

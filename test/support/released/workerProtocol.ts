@@ -142,6 +142,7 @@ export interface Answers {
     readonly writerTime: boolean
     readonly lastSuccess: boolean
     readonly pause: boolean
+    readonly alsoLock: boolean
   }
   readonly verb: {
     readonly said: string
@@ -191,6 +192,9 @@ export interface Answers {
 export type Answering<Name extends keyof Commands> = {
   readonly [N in Name]: (request: Commands[N]) => Promise<Answers[N]>
 }
+
+/** The URL of the same Redis locks, which also hold the key `mutex:<key>`. */
+export const withAlsoLock = (url: string): string => `${url}${url.includes("?") ? "&" : "?"}alsoLock=mutex:*`
 
 export type Order = { readonly id: number; readonly do: keyof Commands }
 export type Reply = { readonly id: number; readonly answer?: unknown; readonly failure?: string }
