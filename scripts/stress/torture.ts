@@ -49,9 +49,9 @@ const main = async (): Promise<number> => {
     console.error(refusal)
     return 2
   }
-  const suits = ({ freesPartsIn, name }: Testbed) =>
+  const suits = ({ freesPartsIn, hasNewOption, name }: Testbed) =>
     permits === undefined
-    || freesPartsIn !== undefined &&
+    || freesPartsIn !== undefined && (beside === undefined || hasNewOption !== true) &&
       (beside === undefined || !isEarly(beside) || stores.every((store) => store.name !== name))
   const usual = (values.short === true ? testbeds : [...testbeds, ...furtherTestbeds]).filter(suits)
   const names = values.backend?.split(",") ?? usual.map(({ name }) => name)

@@ -31,6 +31,7 @@ import { tcpAnswer } from "../../support/servers/tcpAnswer.ts"
 import type { AftermathRule } from "./aftermath.ts"
 import * as Leftovers from "./leftovers.ts"
 import type { BackendSetup } from "./messages.ts"
+import * as OtherLibrary from "./otherLibrary.ts"
 import type { Choice } from "./plan.ts"
 import { backendOf } from "./workerBackend.ts"
 import type { Lane } from "./workloads.ts"
@@ -68,6 +69,8 @@ export interface Testbed {
   readonly freesPartsIn?: number | undefined
   /** A released commit that has parts elsewhere, but not here. */
   readonly hasNoPartsIn?: string
+  /** Whether its workers use an option that no released version has. */
+  readonly hasNewOption?: true
   /** What is checked, in words, where it is not everything. */
   readonly remark?: string
   readonly open: (workers: number) => Effect.Effect<Environment, never, Scope.Scope>
@@ -212,6 +215,27 @@ const redis: Testbed = {
   rules: everyRule,
   freesPartsIn: redisTtl,
   open: redisOn(durable)
+}
+
+/** The workers have the option `alsoLock`, and another library takes their locks whenever it can. */
+const sharedRedis: Testbed = {
+  ...redis,
+  name: "redis-also-lock",
+  hasNewOption: true,
+  open: Effect.fnUntraced(function*(workers) {
+    const server = yield* redisServer(...durable)
+    const complaints = yield* OtherLibrary.compete(server.port)
+    return yield* linked(
+      workers,
+      [server],
+      (port) => ({ name: "url", url: `${redisUrl(port)}?alsoLock=${OtherLibrary.alsoLock}` }),
+      {
+        direct: redisAt(server.port),
+        fault: (name) => redisFault(server, name),
+        residue: Effect.zipWith(complaints, Leftovers.ofRedis(server.port, redisTtl), (a, b) => [...a, ...b])
+      }
+    )
+  })
 }
 
 /** The features that are built on locks, in processes that get SIGKILL, SIGSTOP and SIGTERM. */
@@ -732,6 +756,7 @@ export const testbeds: ReadonlyArray<Testbed> = [
   memcached,
   forgetfulRedis,
   redisPairOf("redis-moving", false),
+  sharedRedis,
   builtOnLocks
 ]
 

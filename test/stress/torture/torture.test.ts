@@ -9,7 +9,10 @@ import { testbeds } from "./testbeds.ts"
 import { torture } from "./torture.ts"
 
 // Most of the cost is starting processes. The sample of test/stress/topologies also restarts Redis and fails it over.
-const onlyInFull = sized<ReadonlyArray<string>>({ whole: [], sample: ["redis-forgetful", "redis-moving"] })
+const onlyInFull = sized<ReadonlyArray<string>>({
+  whole: [],
+  sample: ["redis-forgetful", "redis-moving", "redis-also-lock"]
+})
 
 const millis = sized({ whole: shortRun.millis, sample: 8000 })
 
