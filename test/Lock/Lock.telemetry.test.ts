@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Logger, Metric, Option, References, Schedule, Scope, Tracer } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger, Metric, Option, References, Schedule, Scope, type Tracer } from "effect"
 import {
   Fence,
   Job,

@@ -73,7 +73,7 @@ describe("an operator in async code", () => {
       answer = watched(detached(() => pauseJob(locks, "k", "1h")))
     })
     await pass(60)
-    assert.instanceOf(refusal, InvalidLockRequest)
+    assert.isTrue(refusal instanceof InvalidLockRequest)
     assert.strictEqual(answer(), "Paused")
   })
 
@@ -84,7 +84,7 @@ describe("an operator in async code", () => {
       pauseJob(locks, "k", "1h", { signal: "stop" as never }),
       listJobs(locks, { maxage: "1h" } as never)
     ]
-    for (const error of await Promise.all(calls.map(failure))) assert.instanceOf(error, InvalidLockRequest)
+    for (const error of await Promise.all(calls.map(failure))) assert.isTrue(error instanceof InvalidLockRequest)
   })
 })
 

@@ -16,7 +16,7 @@
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
-import { drainingIf, type Holder } from "../../Holder.ts"
+import { closed, drainingIf, type Holder } from "../../Holder.ts"
 import type * as Lease from "../../Lease.ts"
 import { isLongExpired } from "../support/expiry/longExpired.ts"
 import * as Observations from "../support/expiry/observations.ts"
@@ -90,8 +90,10 @@ export const remainingByDate = (
 export const holderOf = (object: LockObject, remainingMillis: number | undefined): Holder =>
   drainingIf(object.record.state === "draining", {
     ownerId: object.record.ownerId,
-    // A held object was created when the lock was acquired. Draining rewrites the object, which loses that time.
-    since: object.record.state === "held" ? DateTime.make(object.created) : Option.none(),
+    // The object was created when the lock was acquired or its cooldown began. Draining loses that time.
+    since: object.record.state === "held" || object.record.ownerId.startsWith(closed)
+      ? DateTime.make(object.created)
+      : Option.none(),
     remaining: remainingMillis === undefined
       ? Option.none()
       : Option.some(Duration.millis(Math.max(remainingMillis, 1))),

@@ -6,7 +6,7 @@
  * change in one atomic step, and processes with and without the option exclude each other through the lock's record.
  *
  * - While the lock is held, the foreign key contains the name of the lock's record, and expires with the record. Other
- *   library versions read that content too, so it must not change.
+ *   versions of this package read that content too, so it must not change.
  * - Any other content, of any type, is another library's lock. No script changes it, and no reply contains it.
  * - Only a grant creates the foreign key. If a renewal restored a deleted key, the holder would not find out that the
  *   other library may have held the lock meanwhile.

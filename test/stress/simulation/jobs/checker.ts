@@ -1,7 +1,7 @@
 /**
  * Checks a history against what docs/job.md promises. It knows the true time, and nothing of the record.
  */
-import { catchUp, type History, interval, isOld, type Life, type Run, second, skew } from "./history.ts"
+import { catchUp, type History, interval, isOld, type Life, type Pause, type Run, second, skew } from "./history.ts"
 
 export interface Violation {
   readonly oracle: string
@@ -104,11 +104,21 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
       history.pausedAt.some((at) => begunAt < at && at < (end?.at ?? Infinity) && isStoredAt(history, at))
     )?.machine.name,
   "a paused tick is no miss": (history, tick) => {
-    if (!isPaused(history, tick, 2 * skew) || history.mix.hasOutages) return undefined
+    // A machine that has started after the pause may have caught the tick up.
+    const isSkipped = isPaused(history, tick, 2 * skew) && history.runsOf(tick).length === 0
+    if (!isSkipped || history.mix.hasOutages) return undefined
     const alarm = history.alarms.find(({ machine, ...each }) =>
       each.tick === tick && isPresent(machine) && !machine.wasFrozen && machine.startedAt < tick * interval + skew
     )
     return alarm && `${alarm.machine.name}: ${alarm.line}`
+  },
+  "a machine that was up in a pause does not catch up its ticks": (history, tick) => {
+    const pause = history.pauses.find((each) => covers(each, tick, 2 * skew))
+    return pause === undefined || history.mix.hasOutages ?
+      undefined :
+      history.runsOf(tick).find(({ machine }) =>
+        isPresent(machine) && !machine.wasFrozen && machine.startedAt < pause.until - 5 * second
+      )?.machine.name
   },
   "a stopped tick does not begin again": (history, tick) => {
     const stoppedAt = history.stops.find((stop) => stop.tick === tick && stop.confirmedAt !== undefined)?.confirmedAt
@@ -155,9 +165,12 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
   }
 }
 
-/** A pause was stored from `margin` before the tick until `margin` after it. With a negative margin, it was near. */
+/** The pause was stored from `margin` before the tick until `margin` after it. With a negative margin, it was near. */
+const covers = ({ from, until }: Pause, tick: number, margin: number): boolean =>
+  from + margin <= tick * interval && tick * interval <= until - margin
+
 const isPaused = ({ pauses }: History, tick: number, margin: number): boolean =>
-  pauses.some(({ from, until }) => from + margin <= tick * interval && tick * interval <= until - margin)
+  pauses.some((pause) => covers(pause, tick, margin))
 
 const isStoredAt = ({ pauses }: History, at: number): boolean =>
   pauses.some(({ from, until }) => from <= at && at < until)

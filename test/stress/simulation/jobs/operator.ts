@@ -13,6 +13,7 @@ import { setClock, type Shared } from "./machine.ts"
 
 type Command = "pause" | "resume" | "stop"
 
+const ttl = 30 * second
 const pauseLengths = [10, 100, 400, 900]
 /** A command that dies has sent up to this many requests. A complete stop sends about eight. */
 const maxRequests = 10
@@ -71,6 +72,8 @@ export class Operator {
     const die = Effect.sync(() => {
       world.note(`${name} dies`)
       history.hit(client)
+      // A record that the operator has taken, but not released with its cooldown, lasts for one more ttl.
+      if (history.tornWrites.at(-1) === world.now) world.after(ttl, () => history.tornWrites.push(world.now))
       kill()
       // The operator may notice that, and repeat the command.
       if (chance() < 0.5) this.begin()
