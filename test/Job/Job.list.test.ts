@@ -89,15 +89,38 @@ describe("Job.list", () => {
       }))
   }
 
-  it.effect("reads one lock for each healthy job", () =>
+  it.effect.each([[50, "50 reads, no listing of all locks"], [51, "0 reads, one listing of all locks"]] as const)(
+    "%s healthy jobs take %s",
+    ([count, cost]) =>
+      Effect.gen(function*() {
+        const all = yield* machines
+        const service = yield* operatorOf(all)
+        for (let job = 0; job < count; job++) yield* service.start(hourly(`job ${job}`, Effect.void))
+        yield* service.start(Job.guard(Effect.never, "job 7", { atMostFor: "1 hour" }))
+        let [reads, listings] = [0, "no"]
+        const { ask } = yield* operatorOf(all, (real) => ({
+          inspect: (request) => (reads++, real.inspect(request)),
+          list: (prefix) => (prefix === "" && (listings = "one"), real.list!(prefix))
+        }))
+        yield* pass(1)
+        const jobs = yield* ask(Job.list())
+        assert.deepStrictEqual([jobs.length, `${reads} reads, ${listings} listing of all locks`], [count, cost])
+        assert.deepStrictEqual(jobs.filter(({ running }) => Option.isSome(running)).map(({ key }) => key), ["job 7"])
+      })
+  )
+
+  it.effect("lists all jobs of a burst, although replacing their records takes long", () =>
     Effect.gen(function*() {
       const all = yield* machines
-      const service = yield* operatorOf(all)
-      for (let job = 0; job < 50; job++) yield* service.start(hourly(`job ${job}`, Effect.void))
-      let reads = 0
-      const { ask } = yield* operatorOf(all, (real) => ({ inspect: (request) => (reads++, real.inspect(request)) }))
+      let delay = 0
+      const service = yield* operatorOf(all, (real) => ({
+        break: (request) => Effect.tap(real.break!(request), Effect.sleep(delay += 100))
+      }))
+      for (let job = 0; job < 10; job++) yield* service.start(hourly(`job ${job}`, Effect.never))
+      const { ask } = yield* operatorOf(all)
+      yield* pass(60)
+      assert.deepStrictEqual((yield* ask(Job.list())).map(({ health }) => health), Array(10).fill("ok"))
       yield* pass(1)
-      assert.deepStrictEqual([(yield* ask(Job.list())).length, reads], [50, 50])
     }))
 
   it.effect("the record stores the job's key, and none of the default metadata", () =>
@@ -152,6 +175,7 @@ describe("what an operator's requests refuse", () => {
       [{ maxAge: "old" }, "maxAge"],
       [{ keys: "k" }, "keys"],
       [{ keys: ["k", ""] }, "key"],
+      [{ keys: [recordKeyOf("k")] }, "key"],
       [{ key: ["k"] }, "\"key\""],
       [null, "options"]
     ] as const

@@ -1,6 +1,6 @@
 /** `Job.pause` and `Job.resume`. The job is hourly, and the times in the lists of runs are minutes. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, DateTime, Effect, Fiber, Metric, Option, Schedule } from "effect"
+import { Clock, DateTime, Duration, Effect, Fiber, Metric, Option, Schedule } from "effect"
 import { Job, Lock, type LockBackend, LockBackendError, Unauthorized } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { unreachable } from "../support/stubBackend.ts"
@@ -202,6 +202,21 @@ describe("Job.pause", () => {
       assert.strictEqual(yield* ask(Job.pause("k", "1 milli")), "Paused")
     }))
 
+  it.effect("that the server keeps beyond its end is warned of, and is no longer healthy", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void)
+      // A restart of etcd has the same effect.
+      const { ask, healths } = yield* operatorOf(all, (real) => ({
+        release: (request) => real.release({ ...request, closedFor: Duration.hours(3) })
+      }))
+      yield* pass(1)
+      yield* ask(Job.pause("k", "90 minutes"))
+      yield* pass(120)
+      assert.match(warningsOf(all).join("\n"), /^[^\n]*misses its tick of 1970-01-01T02:00[^\n]*Resume the job$/)
+      assert.strictEqual(yield* healths(), "k stale")
+    }))
+
   it.effect("a run can't wait for the pause of its own job, but can start it detached", () =>
     Effect.gen(function*() {
       const all = yield* machines
@@ -268,6 +283,19 @@ describe("Job.rerun", () => {
       yield* pass(61)
       yield* on(Job.rerun("k"))
       yield* TestClock.adjust(1)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 61"])
+    }))
+
+  it.effect("is stored although a machine polls while the record is being replaced", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void, { schedule: nightly, pollEvery: "1 second" })
+      const { ask } = yield* operatorOf(all, (real) => ({
+        break: (request) => Effect.tap(real.break!(request), Effect.sleep(request.ownerId.includes("done") ? 1500 : 0))
+      }))
+      yield* pass(61)
+      assert.strictEqual(yield* ask(Job.rerun("k")), "Requested")
+      yield* pass(1)
       assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 61"])
     }))
 

@@ -118,6 +118,33 @@ describe("Job.stopRun", () => {
       assert.deepStrictEqual(yield* ask(Lock.inspect("k")), [])
     }))
 
+  it.effect("keeps a run that was cut short from being restarted, but not a later tick from being caught up", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const a = yield* all.begin("a", hangsOnce, { catchUp })
+      const { ask } = yield* operatorOf(all)
+      yield* pass(61)
+      yield* Fiber.interrupt(a.fiber)
+      assert.strictEqual(yield* ask(Job.stopRun("k")), "Stopping")
+      const b = yield* all.begin("b", hangsOnce, { catchUp })
+      yield* pass(1)
+      yield* Fiber.interrupt(b.fiber)
+      yield* pass(68)
+      yield* all.begin("c", hangsOnce, { catchUp })
+      yield* pass(1)
+      assert.deepStrictEqual(all.begun(), ["a begins 60", "c begins 130"])
+    }))
+
+  it.effect("a machine warns if its run ignores the stop", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const { on } = yield* all.begin("a", Effect.uninterruptible(Effect.sleep("2 minutes")))
+      yield* pass(61)
+      yield* on(Job.stopRun("k"))
+      yield* pass(2)
+      assert.lengthOf(all.linesWith("still runs 10s after it has lost its lock"), 1)
+    }))
+
   it.effect("interrupts a manual run, and leaves the job's record alone", () =>
     Effect.gen(function*() {
       const all = yield* machines
@@ -165,17 +192,23 @@ describe("Job.stopRun", () => {
 describe("Job.stopRun on a backend that can't drain", () => {
   const cannotDrain = (real: LockBackend["Service"]) => ({ capabilities: { ...real.capabilities, drain: false } })
 
-  it.effect("keeps another operator's pause waiting until the run has noticed", () =>
-    Effect.gen(function*() {
-      const all = yield* machines
-      let hasEnded = false
-      yield* all.begin("a", Effect.ensuring(Effect.never, Effect.sync(() => hasEnded = true)), { ttl: "3 minutes" })
-      const [one, other] = [yield* operatorOf(all, cannotDrain), yield* operatorOf(all, cannotDrain)]
-      yield* TestClock.adjust("3605 seconds")
-      const stopping = yield* one.start(Job.stopRun("k"))
-      assert.strictEqual(yield* other.ask(Effect.map(Job.pause("k", "1 hour"), () => hasEnded)), true)
-      assert.strictEqual(yield* Fiber.join(stopping), "Stopping")
-    }))
+  it.effect.each(["goes on", "is interrupted"])(
+    "keeps a pause waiting until the run has noticed, if the stop %s",
+    (how) =>
+      Effect.gen(function*() {
+        const all = yield* machines
+        let hasEnded = false
+        yield* all.begin("a", Effect.ensuring(Effect.never, Effect.sync(() => hasEnded = true)), { ttl: "3 minutes" })
+        const [one, other] = [yield* operatorOf(all, cannotDrain), yield* operatorOf(all, cannotDrain)]
+        yield* TestClock.adjust("3605 seconds")
+        const stopping = yield* one.start(Job.stopRun("k"))
+        yield* TestClock.adjust("1 second")
+        if (how === "is interrupted") yield* Fiber.interrupt(stopping)
+        const repeated = yield* one.start(Effect.map(Job.stopRun("k"), (answer) => [answer, hasEnded]))
+        assert.strictEqual(yield* other.ask(Effect.map(Job.pause("k", "1 hour"), () => hasEnded)), true)
+        assert.deepStrictEqual(yield* Fiber.join(repeated), ["Stopping", true])
+      })
+  )
 
   it.effect("waits five minutes at most, and then warns", () =>
     Effect.gen(function*() {

@@ -42,6 +42,18 @@ describe("the spans of a job", () => {
       )
     }))
 
+  it.effect("the spans of a driver are left out for polls and records", () =>
+    Effect.gen(function*() {
+      const [all, { provide, spans }] = [yield* machines, recorder()]
+      yield* provide(all.begin("a", Effect.void, {}, (real) => ({
+        tryAcquire: (request) => Effect.withSpan(real.tryAcquire(request), "driver"),
+        inspect: (request) => Effect.withSpan(real.inspect(request), "driver"),
+        break: (request) => Effect.withSpan(real.break!(request), "driver")
+      })))
+      yield* pass(70)
+      assert.deepStrictEqual(outline(spans), ["Lock.hold ok"])
+    }))
+
   const schedules = { "a calendar": Job.every("1 hour"), "a relative schedule": Schedule.spaced("1 hour") }
   for (const [name, schedule] of Object.entries(schedules)) {
     it.effect(`with ${name}, a run that fails has a failed span, which contains its log line`, () =>

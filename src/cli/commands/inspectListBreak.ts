@@ -5,7 +5,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { type Holder, toJson } from "../../Holder.ts"
 import { foreignOwner } from "../../internal/contract/foreignHolder.ts"
-import { isActiveRun, isPause, isRecordedRun, runOf } from "../../internal/job/format.ts"
+import { isPause, isRecordedRun, isStopping, recordKeyOf, recordOf, runOf } from "../../internal/job/format.ts"
 import * as Lock from "../../Lock.ts"
 import { LockBackend } from "../../LockBackend.ts"
 import { hidesWaiters, type Status } from "../../Status.ts"
@@ -66,6 +66,7 @@ const lockLines = (
       `To resume it: ${jobCommand("resume", backendArgs, key)}`
     ]
   }
+  if (isStopping(first)) return [`lock ${name} stays closed until its stopped run must have ended`, ...lines(first)]
   if (isRecordedRun(first)) {
     return [
       `lock ${name} is held`,
@@ -220,14 +221,28 @@ const breakMessagesForParts = {
     "has that holder's part free again. That holder may keep working until it notices; the other holders keep their parts"
 }
 
-/** Says what breaking `holder` means for a job; `undefined` if the holder is neither a job's run nor its pause. */
-const jobNoteOf = (key: string, holder: Pick<Holder, "ownerId">, { backendArgs }: Selection): string | undefined => {
+/** Says what breaking `ownerId` has done to a job; `undefined` if the answer of `break` says all. */
+const jobNoteOf = (
+  { key, ownerId }: { readonly key: string; readonly ownerId: string },
+  answer: keyof typeof breakMessages,
+  { backendArgs }: Selection
+): Effect.Effect<string | undefined, never, LockBackend> => {
   const job = `job ${JSON.stringify(key)}`
-  if (isPause(holder)) return `that owner was the pause of ${job}, which runs again from its next tick on`
-  return isActiveRun(holder)
-    ? `a machine will start this run of ${job} again, unless the job's options forbid that. `
-      + `To stop it for good: ${jobCommand("stop", backendArgs, key)}`
-    : undefined
+  if (isPause({ ownerId })) {
+    return Effect.succeed(
+      answer === "Broken"
+        ? `that owner was the pause of ${job}, which runs again from its next tick on`
+        : `that owner is the pause of ${job}, which goes on. To end it: ${jobCommand("resume", backendArgs, key)}`
+    )
+  }
+  if (!isRecordedRun({ ownerId })) return Effect.undefined
+  return Effect.map(
+    Effect.orElseSucceed(Lock.inspect(recordKeyOf(key)), () => []),
+    ([holder]) =>
+      recordOf(holder)?.state === "once"
+        ? undefined
+        : `a machine will start this run of ${job} again. To stop it for good: ${jobCommand("stop", backendArgs, key)}`
+  )
 }
 
 export const breakLock = Cli.make(
@@ -256,7 +271,7 @@ export const breakLock = Cli.make(
             (partsSummary(holders) === undefined ? breakMessages : breakMessagesForParts)[result]
           }`
         if (!given.quiet) yield* printLines([text])
-        const note = result === "NotHeld" || given.quiet ? undefined : jobNoteOf(given.key, given, selection)
+        const note = result === "NotHeld" || given.quiet ? undefined : yield* jobNoteOf(given, result, selection)
         if (note !== undefined) printError(note)
         if (result !== "NotHeld") return
         if (!given.quiet && !given.json) yield* reportNamespace(selection, given.key)

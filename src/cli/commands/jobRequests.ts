@@ -101,7 +101,7 @@ type Request = Effect.Effect<Reply, LockBackendError | InvalidLockRequest, LockB
 
 const successes = {
   Resumed: "runs again from its next tick on",
-  Stopping: "is stopped when its run next renews its lock. That tick and any that fell due during the run are skipped",
+  Stopping: "is stopped: no machine starts that tick again, and its run is interrupted when it next renews its lock",
   Requested: "runs its last tick again within 15 minutes, or as soon as one of its machines starts"
 }
 
@@ -137,7 +137,9 @@ const pauseEnd = (key: string): Effect.Effect<number | undefined, LockBackendErr
 const pauseFor = ({ key, quiet }: Given, time: Duration.Duration, { backendArgs }: Selection): Request =>
   Effect.gen(function*() {
     const wantedEnd = (yield* Clock.currentTimeMillis) + Duration.toMillis(time)
-    const note = `not paused yet: waiting for the job's lock. To stop a run: ${jobCommand("stop", backendArgs, key)}`
+    const note = `not paused yet: waiting for the job's lock. To see or stop its holder: ${
+      jobCommand("inspect", backendArgs, key)
+    }`
     const noteWait = Effect.delay(Effect.sync(() => quiet || printError(note)), "3 seconds")
     const answer = yield* Effect.raceFirst(Job.pause(key, time), Effect.andThen(noteWait, Effect.never))
     if (answer === "NoJob") return replyTo(answer)
@@ -146,7 +148,8 @@ const pauseFor = ({ key, quiet }: Given, time: Duration.Duration, { backendArgs 
     if (end === undefined) return { answer, isDone: false, text: "was paused, but that pause has already ended" }
     const pausedUntil = iso(end)
     if (answer === "Paused") {
-      const text = `is paused until ${pausedUntil}, and is not running. A machine that starts only after the pause `
+      const text =
+        `is paused until ${pausedUntil}, and no run has its lock. A machine that starts only after the pause `
         + "takes the skipped ticks for missed: it warns, or catches up the last one"
       return { answer, pausedUntil, isDone: true, text }
     }

@@ -69,11 +69,18 @@ const printTable = (reports: ReadonlyArray<Job.JobReport>): void => {
 
 const rowOf = ({ health, key, lastSuccess, lastTick, pausedUntil, running }: Job.JobReport): ReadonlyArray<string> => [
   printable(key),
-  pausedUntil === undefined ? health : `paused until ${toSeconds(pausedUntil)}`,
+  healthInWords(health, pausedUntil),
   ...Option.match(lastTick, { onNone: () => ["-", "-"], onSome: ({ due, state }) => [toSeconds(due), results[state]] }),
   Option.match(lastSuccess, { onNone: () => "-", onSome: toSeconds }),
   Option.match(running, { onNone: () => "-", onSome: machineOf })
 ]
+
+const healthInWords = (health: Job.JobReport["health"], pausedUntil: DateTime.Utc | undefined): string => {
+  if (pausedUntil === undefined) return health
+  return health === "paused"
+    ? `paused until ${toSeconds(pausedUntil)}`
+    : `${health}: paused beyond ${toSeconds(pausedUntil)}`
+}
 
 const results: Readonly<Record<Job.LastTick["state"], string>> = {
   running: "running",

@@ -46,7 +46,7 @@ export const drainCommand = (backendArgs: ReadonlyArray<string>, key: string, ow
 
 /** An operator's command for the job `key`. */
 export const jobCommand = (
-  name: "rerun" | "resume" | "stop",
+  name: "inspect" | "rerun" | "resume" | "stop",
   backendArgs: ReadonlyArray<string>,
   key: string
 ): string => formatCommand(name, ...backendArgs, ...operands(key))

@@ -8,6 +8,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { endOfAnyHeld } from "../lock/guarding/leaseContext.ts"
+import type { HeldLease } from "../lock/holding/heldLease.ts"
 import type { Restore } from "../lock/support/waitForCallback.ts"
 import * as Log from "./log.ts"
 import type { Job } from "./options.ts"
@@ -59,6 +60,10 @@ export const withGrace = <A, E, R>(
       ? result.value as A
       : yield* exit
   })
+
+/** Waits until `lease` is lost, and warns some time later. Interrupt this when the run's work has ended. */
+export const warnIfRunOutlivesLease = (job: Job, lease: HeldLease): Effect.Effect<void> =>
+  Effect.catch(lease.lost, () => Effect.delay(Log.stillRunningWithoutLock(job, slowStop.stuck), slowStop.stuck))
 
 // -----------------------------------------------------------------------------
 // internal

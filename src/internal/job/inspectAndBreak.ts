@@ -1,6 +1,8 @@
 /**
  * Inspects and breaks a job's locks without acquiring them. If this machine held the job's lock even briefly, other
  * machines would assume that it is running the job.
+ *
+ * These calls are not traced. A driver's own spans would otherwise add two traces to each poll of an idle machine.
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -17,7 +19,7 @@ export type CallError = LockBackendError | InvalidLockRequest
 export const holdersOf = (backendState: BackendState, key: string): Effect.Effect<ReadonlyArray<Holder>, CallError> =>
   Effect.withFiber((fiber) =>
     callForOperator(backendState, fiber, "inspect", key, (budget) => backendState.backend.inspect({ key, budget }))
-  )
+  ).pipe(Effect.withTracerEnabled(false))
 
 /** Like `holdersOf`, but returns only the first holder, and `undefined` if there is none. */
 export const holderOf = (backendState: BackendState, key: string): Effect.Effect<Holder | undefined, CallError> =>
@@ -53,4 +55,4 @@ const sendBreak = (
       key,
       (budget) => backendState.backend.break!({ key, ownerId, now, budget })
     )
-  )
+  ).pipe(Effect.withTracerEnabled(false))

@@ -6,7 +6,7 @@ import * as Equal from "effect/Equal"
 import * as Semaphore from "effect/Semaphore"
 import * as Stream from "effect/Stream"
 import type { Holder } from "../../Holder.ts"
-import { type HeldKey, LockBackend } from "../../LockBackend.ts"
+import { LockBackend } from "../../LockBackend.ts"
 import { invalid, type InvalidLockRequest, type LockBackendError } from "../../LockError.ts"
 import { resolveDuration } from "../../LockOptions.ts"
 import { invalidKey, jobRecordPrefix } from "../contract/names.ts"
@@ -58,7 +58,7 @@ export const listJobs = (options: ListOptions): Operation<ReadonlyArray<ListedJo
       ? undefined
       : yield* Effect.fromResult(resolveDuration("maxAge", maxAge, { ...upToAYear, above: 0 }))
     const { backendState } = yield* resolveRecordedJob(jobRecordPrefix, "list")
-    const oldestSuccess = maxMillis === undefined ? undefined : (yield* Clock.currentTimeMillis) - maxMillis
+    const now = yield* Clock.currentTimeMillis
 
     const reader = new JobReader(backendState)
     const reads = keys === undefined ? yield* reader.findAll : [...new Set(keys)].map((key) => reader.readByKey(key))
@@ -66,7 +66,7 @@ export const listJobs = (options: ListOptions): Operation<ReadonlyArray<ListedJo
     const jobs = yield* Effect.all(reads, { concurrency: "unbounded" })
     return jobs.toSorted((a, b) => a.key < b.key ? -1 : 1).map((job) => ({
       ...job,
-      health: healthOf(job, oldestSuccess)
+      health: healthOf(job, now, maxMillis)
     }))
   })
 
@@ -75,25 +75,37 @@ export const listJobs = (options: ListOptions): Operation<ReadonlyArray<ListedJo
 // -----------------------------------------------------------------------------
 
 const maxConcurrentReads = 32
+/** Up to this many jobs, each job's lock is read by itself. */
+const maxSingleReads = 50
+/** A pause counts as kept beyond its end only after this many milliseconds, because the operator's clock may differ. */
+const maxClockDifference = 60_000
+
+const cannotList = "this backend can't list its jobs: name their keys"
+
+/** Whether the holder of a job's lock shows that the job keeps a record. */
+const hasRecord = (holder: Holder | undefined): boolean => isPause(holder) || runOf(holder)?.kind !== undefined
 
 const optionNames: ReadonlySet<string> = new Set(["keys", "maxAge"])
 
 const invalidKeys = (keys: ListOptions["keys"]): InvalidLockRequest | undefined => {
   if (keys === undefined) return undefined
   if (!Array.isArray(keys)) return invalid("keys", keys, "an array of the jobs' keys")
-  return Array.from(keys, (key) => invalidKey(key)).find((error) => error !== undefined)
+  const invalidJobKey = (key: string): InvalidLockRequest | undefined =>
+    invalidKey(key) ?? (isRecordKey(key) ? invalid("key", key, "the job's own key, not that of its record") : undefined)
+  return Array.from(keys, invalidJobKey).find((error) => error !== undefined)
 }
 
-/** Judges a job. It is stale if it has not succeeded since the time `oldestSuccess`. */
-const healthOf = ({ holder, progress, record }: ListedJob, oldestSuccess: number | undefined): Health => {
-  if (pauseEndOf(holder) !== undefined) return "paused"
+/** Judges a job at the time `now`. Times are milliseconds. */
+const healthOf = ({ holder, progress, record }: ListedJob, now: number, maxAge: number | undefined): Health => {
+  const pauseEnd = pauseEndOf(holder)
+  if (pauseEnd !== undefined) return now <= pauseEnd + maxClockDifference ? "paused" : "stale"
   if (record === undefined) return isActiveRun(holder) ? "ok" : "missing"
   if (hasFailed(progress, record)) return "failed"
-  if (oldestSuccess === undefined) return "ok"
+  if (maxAge === undefined) return "ok"
   // A new job gets the same time for its first success, counted from its first start or its first tick.
   const isNew = progress === undefined || progress === "running"
   const success = lastSuccessOf(record) ?? (isNew ? record.tick : -Infinity)
-  return success >= oldestSuccess ? "ok" : "stale"
+  return now - success <= maxAge ? "ok" : "stale"
 }
 
 const hasFailed = (progress: Progress | undefined, { at, succeededAt }: TickRecord): boolean =>
@@ -102,33 +114,48 @@ const hasFailed = (progress: Progress | undefined, { at, succeededAt }: TickReco
     ? succeededAt !== at
     : progress === "failed" || progress === "givenUp" || progress === "cutShort"
 
-/** A record, and the key of its job if that is known. */
+/** What one or more listings have found. */
 interface Found {
-  readonly record: TickRecord
-  readonly key: string | undefined
+  /** The records by their own keys, each with the key of its job if it names that. */
+  readonly records: Map<string, { readonly record: TickRecord; readonly key: string | undefined }>
+  /** The holders of the jobs' locks, by the jobs' keys. Only a listing of all locks finds these. */
+  readonly holders: Map<string, Holder>
 }
 
 /** The requests of one call of `listJobs`. */
 class JobReader {
   private readonly backendState: BackendState
   private readonly requests = Semaphore.makeUnsafe(maxConcurrentReads)
+  private readonly found: Found = { records: new Map(), holders: new Map() }
 
   constructor(backendState: BackendState) {
     this.backendState = backendState
   }
 
-  /** Returns a read for each job that has a record. */
+  /**
+   * Returns a read for each job that has a record. A listing of all locks can be long, so it is made only if it saves
+   * many reads, or if the records don't name all jobs. A record of a version up to 0.6 lacks its job's key, and a record
+   * that is just being replaced is not listed at all.
+   */
   get findAll(): Operation<ReadonlyArray<Operation<ListedJob>>> {
     return Effect.gen({ self: this }, function*() {
-      // A listing lacks the records that are just being replaced, so it is made twice.
-      const first = yield* this.records
-      const found = new Map([...first, ...yield* Effect.delay(this.records, replacementTime)])
-      const hasUnnamed = [...found.values()].some(({ key }) => key === undefined)
-      const keysOfLocks = hasUnnamed ? yield* this.keysOfLocks : undefined
-      return [...found].map(([recordKey, { key: storedKey, record }]) => {
-        const key = storedKey ?? keysOfLocks?.get(recordKey)
-        return key === undefined ? this.readUnnamed(recordKey, record) : this.readListed(key, record)
+      const { holders, records } = this.found
+      const count = yield* this.scan(jobRecordPrefix)
+      const areFewAndNamed = count <= maxSingleReads && [...records.values()].every(({ key }) => key !== undefined)
+      const isComplete = areFewAndNamed &&
+        (yield* Effect.delay(this.scan(jobRecordPrefix), replacementTime)) === count && records.size === count
+      if (!isComplete) yield* this.scan("")
+
+      const keysOfLocks = new Map([...holders.keys()].map((key) => [recordKeyOf(key), key]))
+      const recorded = [...records].map(([recordKey, { key = keysOfLocks.get(recordKey), record }]) => {
+        if (key === undefined) return this.readUnnamed(recordKey, record)
+        const holder = isComplete ? this.holderOf(key) : Effect.succeed(holders.get(key))
+        return Effect.flatMap(holder, (holder) => this.judge(key, { holder, record }))
       })
+      const withoutRecord = [...keysOfLocks].filter(([recordKey, key]) =>
+        !records.has(recordKey) && hasRecord(holders.get(key))
+      )
+      return [...recorded, ...withoutRecord.map(([, key]) => this.readByKey(key))]
     })
   }
 
@@ -140,13 +167,11 @@ class JobReader {
     )
   }
 
-  /** Reads only the job's lock, unless that shows that the listed `record` may be out of date. */
-  private readListed(key: string, record: TickRecord): Operation<ListedJob> {
-    return Effect.flatMap(this.holderOf(key), (holder) => {
-      const progress = progressOf({ holder, record })
-      const mayHaveEnded = isUnfinished(record) && progress !== "running"
-      return mayHaveEnded ? this.readByKey(key) : Effect.succeed({ holder, key, progress, record })
-    })
+  /** Reads the job again if its lock shows that the listed record may be out of date. */
+  private judge(key: string, snapshot: JobSnapshot): Operation<ListedJob> {
+    const progress = progressOf(snapshot)
+    const mayHaveEnded = isUnfinished(snapshot.record) && progress !== "running"
+    return mayHaveEnded ? this.readByKey(key) : Effect.succeed({ ...snapshot, key, progress })
   }
 
   /**
@@ -164,30 +189,20 @@ class JobReader {
     })
   }
 
-  /** The stored records, by their own keys. */
-  private get records(): Effect.Effect<ReadonlyMap<string, Found>, LockBackendError> {
-    return Stream.runFold(this.list(jobRecordPrefix), () => new Map<string, Found>(), (found, { holders, key }) => {
-      const record = isRecordKey(key) ? recordOf(holders[0]) : undefined
-      return record === undefined ? found : found.set(key, { record, key: jobKeyOf(key, holders[0]!) })
+  /** Lists the locks whose keys begin with `keyPrefix`, and adds those of jobs to `found`. Counts the records. */
+  private scan(keyPrefix: string): Effect.Effect<number, LockBackendError> {
+    return Effect.suspend(() => {
+      const { backendState, found: { holders, records } } = this
+      const listing = backendState.backend.list?.(keyPrefix)
+      if (listing === undefined) return Effect.fail(unsupported(backendState, "list", undefined, cannotList))
+      const jobKeys = new Set([...records.values()].map(({ key }) => key))
+      return Stream.runFold(listing, () => 0, (count, { holders: [holder], key }) => {
+        const record = isRecordKey(key) ? recordOf(holder) : undefined
+        if (record !== undefined) records.set(key, { record, key: jobKeyOf(key, holder!) })
+        else if (holder && (jobKeys.has(key) || runOf(holder) || isPause(holder))) holders.set(key, holder)
+        return record === undefined ? count : count + 1
+      })
     })
-  }
-
-  /**
-   * The keys of the jobs that are running, in a cooldown or paused, by the keys of their records. Records of versions
-   * up to 0.6 don't name their job, so only a listing of all locks finds these.
-   */
-  private get keysOfLocks(): Effect.Effect<ReadonlyMap<string, string>, LockBackendError> {
-    return Stream.runFold(
-      this.list(""),
-      () => new Map<string, string>(),
-      (keys, { holders: [holder], key }) => runOf(holder) || isPause(holder) ? keys.set(recordKeyOf(key), key) : keys
-    )
-  }
-
-  private list(keyPrefix: string): Stream.Stream<HeldKey, LockBackendError> {
-    const { backendState } = this
-    const detail = "this backend can't list its jobs: name their keys"
-    return backendState.backend.list?.(keyPrefix) ?? Stream.fail(unsupported(backendState, "list", undefined, detail))
   }
 
   private holderOf(key: string): Operation<Holder | undefined> {

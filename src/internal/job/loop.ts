@@ -202,9 +202,10 @@ export class JobLoop<I, O, ES, R> {
   private skipPausedTicks({ since, until }: Pause, wall: number): Effect.Effect<void, never, R> {
     return Effect.gen({ self: this }, function*() {
       const { job, times } = this.scheduled
-      if (since === undefined || since > wall) return
-      this.bookkeeping.misses.markAccounted(since, wall)
-      const latest = yield* times.latest(Math.max(since, this.lastSettledTick + 1), wall)
+      const upTo = Math.min(until, wall)
+      if (since === undefined || since > upTo) return
+      this.bookkeeping.misses.markAccounted(since, upTo)
+      const latest = yield* times.latest(Math.max(since, this.lastSettledTick + 1), upTo)
       if (latest === undefined) return
       this.lastSettledTick = latest
       yield* Log.paused(job, latest, until)

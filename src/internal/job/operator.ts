@@ -1,14 +1,14 @@
 /** What an operator's requests share. An operator knows a job's key, but neither its schedule nor its options. */
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import { LockBackend } from "../../LockBackend.ts"
-import type { HeldLease } from "../lock/holding/heldLease.ts"
 import { unsupported } from "../lock/inspecting/inspectListBreak.ts"
 import { OwnerIds } from "../lock/support/ownerId.ts"
 import { SkipsContentionMetric } from "../lock/support/telemetry.ts"
-import type { Restore } from "../lock/support/waitForCallback.ts"
 import { acquireOn } from "../lock/taking/request.ts"
-import { isPause, type JobSnapshot, runOf } from "./format.ts"
+import { isPause, isStopping, type JobSnapshot, runOf } from "./format.ts"
 import type { CallError } from "./inspectAndBreak.ts"
 import { type Job, jobOf } from "./options.ts"
 
@@ -34,22 +34,33 @@ export const resolveRecordedJob = (key: string, operation: "list" | "break"): Op
 
 /** Whether nothing shows that the key belongs to a scheduled job. */
 export const isUnknown = ({ holder, record }: JobSnapshot): boolean =>
-  record === undefined && runOf(holder) === undefined && !isPause(holder)
+  record === undefined && runOf(holder) === undefined && !isPause(holder) && !isStopping(holder)
 
-/**
- * Waits up to `wait` milliseconds for the job's lock, and takes it under an owner id that begins with `prefix`. Returns
- * `undefined` if the lock stays taken. Call this inside the `Effect.uninterruptibleMask` that supplied `restore`.
- */
-export const acquireForOperator = (
-  { key, lock }: Job,
-  { prefix, wait }: { readonly prefix: string; readonly wait: number },
-  restore: Restore
-): Operation<HeldLease | undefined> =>
-  Effect.withFiber((fiber) => {
-    const options = { ...lock, wait, handOver: 0, awaitRelease: true }
-    return acquireOn(LockBackend, key, options, { ifAvailable: false }, { fiber, restore })
-  }).pipe(
-    Effect.catchTag("LockContended", () => Effect.undefined),
+/** A cooldown that an operator puts on a job's lock. Times are milliseconds. */
+interface Closing {
+  /** How the cooldown's owner id begins. */
+  readonly prefix: string
+  /** When the cooldown ends, on the operator's clock. */
+  readonly until: number
+  /** How long to wait for the lock. */
+  readonly wait: number
+}
+
+/** Takes the job's lock, and releases it with a cooldown. Returns `false` if the lock stays taken. */
+export const closeLock = ({ key, lock }: Job, { prefix, until, wait }: Closing): Operation<boolean> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.withFiber((fiber) => {
+      const options = { ...lock, wait, handOver: 0, awaitRelease: true }
+      return Effect.flatMap(
+        acquireOn(LockBackend, key, options, { ifAvailable: false }, { fiber, restore }),
+        (lease) => {
+          lease!.cooldown = () => until - fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
+          return Effect.as(lease!.endWith(Exit.void), true)
+        }
+      )
+    })
+  ).pipe(
+    Effect.catchTag("LockContended", () => Effect.succeed(false)),
     // The random part is shortened, to keep the owner id within the length that every backend allows.
     Effect.updateService(OwnerIds, (random) => () => prefix + random().slice(-24)),
     Effect.provideService(SkipsContentionMetric, true),

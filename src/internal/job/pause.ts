@@ -5,7 +5,6 @@
 import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import { identity } from "effect/Function"
 import { closed } from "../../Holder.ts"
 import { LockBackend } from "../../LockBackend.ts"
@@ -14,9 +13,17 @@ import { resolveDuration } from "../../LockOptions.ts"
 import { retryThroughOutage } from "../lock/sending/retryThroughOutage.ts"
 import { heldBy } from "../lock/taking/request.ts"
 import { breakCooldown } from "./cooldown.ts"
-import { hasState, isEndedOrSuperseded, type JobSnapshot, pauseEndOf, pausePrefix, runOf } from "./format.ts"
+import {
+  hasState,
+  isEndedOrSuperseded,
+  isStopping,
+  type JobSnapshot,
+  pauseEndOf,
+  pausePrefix,
+  runOf
+} from "./format.ts"
 import { breakNow, holderOf, remainingMillisOf } from "./inspectAndBreak.ts"
-import { acquireForOperator, isUnknown, type Operation, resolveRecordedJob } from "./operator.ts"
+import { closeLock, isUnknown, type Operation, resolveRecordedJob } from "./operator.ts"
 import type { Job } from "./options.ts"
 import { JobState } from "./state.ts"
 import { lookAgain, readSnapshotOn } from "./status.ts"
@@ -108,16 +115,8 @@ class PauseRequest {
       // pause's end before the lock is ours, so that end allows for the whole wait.
       const wait = isFree ? 0 : queueTime
       const until = Math.ceil(Math.max((yield* Clock.currentTimeMillis) + wait + this.duration, this.cooldownEnd))
-      yield* Effect.uninterruptibleMask((restore) =>
-        Effect.gen({ self: this }, function*() {
-          const lease = yield* acquireForOperator(this.job, { prefix: pausePrefix(until), wait }, restore)
-          if (lease === undefined) return yield* restore(Effect.sleep(retryDelay))
-          const cooldown = until - (yield* Clock.currentTimeMillis)
-          lease.cooldown = () => cooldown
-          this.sentEnd = until
-          yield* lease.endWith(Exit.void)
-        })
-      )
+      if (yield* closeLock(this.job, { prefix: pausePrefix(until), until, wait })) this.sentEnd = until
+      else yield* Effect.sleep(retryDelay)
     })
   }
 
@@ -127,6 +126,7 @@ class PauseRequest {
       const { job } = this
       const remaining = remainingMillisOf(holder)
       if (!holder!.ownerId.startsWith(closed) || (remaining ?? Infinity) <= queueTime / 2) return false
+      if (isStopping(holder)) return false
       const run = runOf(holder)
       // Until the job's record shows the tick's end, only the cooldown keeps that tick from running again.
       if (run !== undefined && !isEndedOrSuperseded(record, run.tick) && !hasState(record, "again", run.tick)) {

@@ -7,12 +7,20 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { type Holder, rounded } from "../../Holder.ts"
 import { LockBackend } from "../../LockBackend.ts"
-import { isUnfinished, runOf, runPrefix, type ScheduledRun, type TickRecord } from "./format.ts"
+import {
+  isActiveRun,
+  isRecordedRun,
+  isStopping,
+  isUnfinished,
+  type JobSnapshot,
+  runOf,
+  stoppingPrefix
+} from "./format.ts"
 import { breakNow, drain, holderOf, remainingMillisOf } from "./inspectAndBreak.ts"
-import { acquireForOperator, isUnknown, type Operation, resolveRecordedJob } from "./operator.ts"
+import { closeLock, isUnknown, type Operation, resolveRecordedJob } from "./operator.ts"
 import type { Job } from "./options.ts"
 import { Recorder } from "./record.ts"
-import { lookAgain, readSnapshotOn, runnerOf } from "./status.ts"
+import { lookAgain, progressOf, readSnapshotOn, runnerOf } from "./status.ts"
 
 /** Implements `Job.stopRun`. */
 export const stopRun = (key: string): Operation<"Stopping" | "NotRunning" | "NoJob"> =>
@@ -21,18 +29,23 @@ export const stopRun = (key: string): Operation<"Stopping" | "NotRunning" | "NoJ
     const read = readSnapshotOn(LockBackend, key)
     const snapshot = yield* Effect.flatMap(read, (first) => lookAgain(first, read))
     if (isUnknown(snapshot)) return "NoJob"
+    const { holder, record } = snapshot
+    if (isStopping(holder)) {
+      return yield* Effect.as(awaitNotice(job, remainingMillisOf(holder) ?? 0), "Stopping" as const)
+    }
     const runner = runnerOf(snapshot)
-    if (runner === undefined) return "NotRunning"
-    const run = runOf(runner)
-    if (run?.kind === undefined) {
-      if (run !== undefined) yield* warnOfUnrecordedRun(job)
+    if (runner !== undefined && !isRecordedRun(runner)) {
+      if (isActiveRun(runner)) yield* warnOfUnrecordedRun(job)
       return yield* Effect.as(interrupt(job, runner), "Stopping" as const)
     }
 
-    if (!(yield* recordStop(job, run, snapshot.record))) return "NotRunning"
+    // A run that was cut short is stopped too, or the first machine that comes back would restart it.
+    const mayRestart = record?.state === "open" && progressOf(snapshot) === "cutShort"
+    const tick = runOf(runner)?.tick ?? (mayRestart ? record.tick : undefined)
+    if (tick === undefined || !(yield* recordStop(job, tick, snapshot))) return "NotRunning"
     // Another machine may have taken the tick over just before that write.
-    const holder = runnerOf({ ...snapshot, holder: yield* holderOf(job.backendState, key) })
-    if (runOf(holder)?.tick === run.tick) yield* interrupt(job, holder!)
+    const latest = yield* holderOf(job.backendState, key)
+    if (isActiveRun(latest) && runOf(latest)!.tick === tick) yield* interrupt(job, latest!)
     return "Stopping"
   })
 
@@ -52,11 +65,11 @@ const waitBehindStandby = 2000
  * Stores that the tick must not be restarted. In the state `once`, a run that finishes anyway can still record its
  * result. Returns `false` if the run has already done so.
  */
-const recordStop = (job: Job, { tick }: ScheduledRun, record: TickRecord | undefined): Operation<boolean> =>
+const recordStop = (job: Job, tick: number, { holder, record }: JobSnapshot): Operation<boolean> =>
   Effect.flatMap(Clock.currentTimeMillis, (now) => {
     const start = isUnfinished(record) && record!.tick === tick ? record : undefined
     // `upTo` keeps the ticks that fell due during the run from starting as soon as it has ended.
-    const upTo = Math.max(now, tick + 1)
+    const upTo = Math.max(isActiveRun(holder) ? now : 0, tick + 1)
     return new Recorder(LockBackend, job).write({
       state: "once",
       tick,
@@ -67,23 +80,29 @@ const recordStop = (job: Job, { tick }: ScheduledRun, record: TickRecord | undef
   })
 
 const interrupt = (job: Job, runner: Holder): Operation<void> =>
-  job.backendState.backend.capabilities.drain ? drain(job.backendState, job.key, runner) : breakAndHold(job, runner)
+  job.backendState.backend.capabilities.drain ? drain(job.backendState, job.key, runner) : breakAndClose(job, runner)
 
 /**
- * Replaces draining on a backend that can only free a lock at once. The run goes on until its next renewal, so the
- * operator holds the lock in its place for the rest of its lease. Otherwise a tick or a pause could begin beside it.
+ * Replaces draining on a backend that can only free a lock at once. The run goes on until its next renewal, so the lock
+ * is closed for the rest of its lease. Otherwise a tick or a pause could begin beside it.
  */
-const breakAndHold = (job: Job, runner: Holder): Operation<void> =>
-  Effect.uninterruptibleMask((restore) =>
-    Effect.gen(function*() {
-      if (!(yield* breakNow(job.backendState, job.key, runner))) return
-      const run = runOf(runner)
-      const prefix = run === undefined ? "" : runPrefix(run.tick, run.kind)
-      const lease = yield* acquireForOperator(job, { prefix, wait: waitBehindStandby }, restore)
-      const wait = awaitNotice(job, remainingMillisOf(runner) ?? Infinity)
-      yield* Effect.ensuring(restore(wait), lease?.release ?? Effect.void)
-    })
-  )
+const breakAndClose = (job: Job, runner: Holder): Operation<void> =>
+  Effect.gen(function*() {
+    const remaining = remainingMillisOf(runner) ?? Infinity
+    const close = Effect.flatMap(
+      Clock.currentTimeMillis,
+      (now) =>
+        closeLock(job, {
+          prefix: stoppingPrefix,
+          until: now + Math.min(remaining, maxNoticeTime),
+          wait: waitBehindStandby
+        })
+    )
+    const isBroken = yield* Effect.uninterruptible(
+      Effect.tap(breakNow(job.backendState, job.key, runner), (isBroken) => isBroken ? close : Effect.void)
+    )
+    if (isBroken) yield* awaitNotice(job, remaining)
+  })
 
 /** Waits until a run whose lease has `remaining` milliseconds left must have noticed that its lock is gone. */
 const awaitNotice = ({ log, name }: Job, remaining: number): Effect.Effect<void> => {

@@ -150,6 +150,8 @@ describe("a job on the command line", () => {
       assert.include(listed!.stdout, "paused until")
       assert.include(tooShort!.stdout, "sooner than asked")
 
+      const drained = yield* command("break", "mails", /owner +(\S+)/.exec(inspected!.stdout)![1]!)
+      assert.match(drained.stderr, /which goes on. To end it: effect-lock resume /)
       const resumed = [yield* command("resume", "mails"), yield* command("resume", "mails")]
       assert.deepStrictEqual(resumed.map(({ code }) => code), [0, 1])
     }))
