@@ -112,6 +112,23 @@ describe("Job.pause", () => {
       assert.lengthOf(all.linesWith("missed its tick of 1970-01-01T01:00:00.000Z: the job was paused before"), 1)
     }))
 
+  it.effect("a skipped tick is warned of if a slower machine begins it after the pause, and does not finish it", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const options = { ifCrashed: "skip", atLeastFor: "5 minutes" } as const
+      yield* all.begin("a", Effect.never, options)
+      const { ask } = yield* operatorOf(all)
+      yield* pass(10)
+      yield* ask(Job.pause("k", "51 minutes"))
+      const slow = yield* all.begin("b", Effect.never, options)
+      slow.clock.set(-2 * minute)
+      yield* pass(53)
+      yield* Fiber.interrupt(slow.fiber)
+      yield* pass(30)
+      assert.deepStrictEqual(all.begun(), ["b begins 62"])
+      assert.lengthOf(all.linesWith("missed its tick of 1970-01-01T01:00:00.000Z: its run has begun"), 1)
+    }))
+
   for (const owner of ["a tick", "Job.guard"] as const) {
     it.effect(`lasts as long as the atLeastFor of ${owner} whose cooldown it replaces`, () =>
       Effect.gen(function*() {
