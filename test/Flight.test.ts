@@ -1,10 +1,11 @@
 /** Flights: one computation for all simultaneous callers, in one process and across processes. */
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Deferred, Effect, Exit, Fiber, Option, Tracer } from "effect"
+import { Context, Deferred, Effect, Exit, Fiber, Option } from "effect"
 import { Flight, Lock, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "./support/immediately.ts"
+import { recorder } from "./support/spans.ts"
 import { backend, hold } from "./support/stubBackend.ts"
 
 /** Some processes that share a cache and compute for a second. */
@@ -238,15 +239,7 @@ describe("a flight", () => {
 
   it.effect("the computation has a root span, and the span of each caller links to it", () =>
     Effect.gen(function*() {
-      const spans: Array<Tracer.NativeSpan> = []
-      const tracer = Tracer.make({
-        span: (options) => {
-          const span = new Tracer.NativeSpan(options)
-          spans.push(span)
-          return span
-        }
-      })
-      const traced = Effect.provideService(Tracer.Tracer, tracer)
+      const { provide: traced, spans } = recorder()
       const { flights: [flight] } = yield* traced(processes(1))
       const callers = ["a", "b"].map((name) => Effect.withSpan(flight!.get("k"), name))
       const waiting = yield* Effect.forkChild(traced(Effect.all(callers, { concurrency: 2 })), immediately)

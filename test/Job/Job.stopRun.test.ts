@@ -210,6 +210,19 @@ describe("Job.stopRun on a backend that can't drain", () => {
       })
   )
 
+  it.effect("a pause that was already waiting for the lock also waits until the run has noticed", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      let hasEnded = false
+      yield* all.begin("a", Effect.ensuring(Effect.never, Effect.sync(() => hasEnded = true)), { ttl: "3 minutes" })
+      const [one, other] = [yield* operatorOf(all, cannotDrain), yield* operatorOf(all, cannotDrain)]
+      yield* TestClock.adjust("3605 seconds")
+      const pausing = yield* other.start(Effect.map(Job.pause("k", "1 hour"), () => hasEnded))
+      yield* TestClock.adjust("1 second")
+      yield* one.start(Job.stopRun("k"))
+      assert.isTrue(yield* finished(pausing))
+    }))
+
   it.effect("waits five minutes at most, and then warns", () =>
     Effect.gen(function*() {
       const all = yield* machines

@@ -53,6 +53,8 @@ for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) 
     yield* passUntil(61)
     return { events, start }
   })
+  // Version 0.3 takes runs over, but does not read the job's record.
+  const restarts = commit === "ec0fc1f"
   const quiet = Effect.provide(Logger.layer([]))
 
   describe(`the machines of ${commit} beside an operator of this version`, () => {
@@ -67,8 +69,23 @@ for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) 
         assert.deepStrictEqual(events, ["starts 60", "ends 65", "starts 240", "ends 245"])
       }).pipe(quiet))
 
-    // Version 0.3 takes runs over, but does not read the job's record.
-    const restarts = commit === "ec0fc1f"
+    it.effect("run the next tick after a stop that has closed the lock, as on etcd", () =>
+      Effect.gen(function*() {
+        const { events, start } = yield* fleet
+        yield* start(Effect.scoped(Effect.gen(function*() {
+          const backend = yield* Present.LockBackend
+          const cannotDrain = Present.LockBackend.make({
+            ...backend,
+            capabilities: { ...backend.capabilities, drain: false }
+          })
+          yield* Effect.provideServiceEffect(Present.Job.stopRun("k"), Present.LockBackend, cannotDrain)
+        })))
+        yield* passUntil(130)
+        assert.strictEqual(events[1], "is interrupted 61")
+        assert.deepStrictEqual(events.slice(-2), ["starts 120", "ends 125"])
+        if (!restarts) assert.lengthOf(events, 4)
+      }).pipe(quiet))
+
     it.effect(
       restarts ? "restart a stopped run, of which the operator is warned" : "stop their run for good",
       () =>

@@ -6,7 +6,7 @@ import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
-import { closed } from "../../Holder.ts"
+import { closed, type Holder } from "../../Holder.ts"
 import { LockBackend } from "../../LockBackend.ts"
 import { invalid } from "../../LockError.ts"
 import { resolveDuration } from "../../LockOptions.ts"
@@ -16,6 +16,7 @@ import { breakCooldown } from "./cooldown.ts"
 import {
   hasState,
   isEndedOrSuperseded,
+  isStopped,
   isStopping,
   type JobSnapshot,
   pauseEndOf,
@@ -26,7 +27,8 @@ import { breakNow, holderOf, remainingMillisOf } from "./inspectAndBreak.ts"
 import { closeLock, isUnknown, type Operation, resolveRecordedJob } from "./operator.ts"
 import type { Job } from "./options.ts"
 import { JobState } from "./state.ts"
-import { lookAgain, readSnapshotOn } from "./status.ts"
+import { lookAgain, readSnapshotOn, runnerOf } from "./status.ts"
+import { awaitNotice } from "./stop.ts"
 
 /** Implements `Job.pause`. */
 export const pause = (key: string, duration: Duration.Input): Operation<"Paused" | "AlreadyPaused" | "NoJob"> =>
@@ -99,12 +101,23 @@ class PauseRequest {
       let snapshot = first
       while (pauseEndOf(snapshot.holder) === undefined) {
         // The wait for a run can take hours, so a short outage must not end it.
+        const runner = runnerOf(snapshot)
         snapshot = yield* retryThroughOutage(Effect.andThen(this.attempt(snapshot), read), job, identity)
+        if (this.hasPassedStop(runner, snapshot)) yield* awaitNotice(job, remainingMillisOf(runner) ?? Infinity)
         // A very short pause is over before the read can show it.
         if ((this.sentEnd ?? Infinity) <= (yield* Clock.currentTimeMillis)) return "Paused"
       }
       return pauseEndOf(snapshot.holder) === this.sentEnd ? "Paused" : "AlreadyPaused"
     })
+  }
+
+  /**
+   * Whether the pause has got the lock when a stop freed it, before that stop could close it. On a backend that can't
+   * drain, the stopped `runner` then still goes on.
+   */
+  private hasPassedStop(runner: Holder | undefined, { holder, record }: JobSnapshot): boolean {
+    if (this.job.backendState.backend.capabilities.drain || pauseEndOf(holder) === undefined) return false
+    return isStopped(record) && runOf(runner)?.tick === record!.tick
   }
 
   /** Takes the job's lock, and releases it with the pause as its cooldown. Does nothing if the lock stays taken. */

@@ -49,6 +49,17 @@ export const stopRun = (key: string): Operation<"Stopping" | "NotRunning" | "NoJ
     return "Stopping"
   })
 
+/** Waits until a run whose lease has `remaining` milliseconds left must have noticed that its lock is gone. */
+export const awaitNotice = ({ log, name }: Job, remaining: number): Effect.Effect<void> => {
+  const wait = Duration.millis(Math.min(remaining, maxNoticeTime))
+  const line = `waiting ${rounded(wait)} for the run of job ${name} to notice the stop, because this backend can't `
+    + "tell when it does"
+  const logged = remaining <= maxNoticeTime
+    ? log("Info", line)
+    : log("Warning", `${line}. If the run renews its lease less often than that, it goes on for longer`)
+  return Effect.andThen(logged, Effect.sleep(wait))
+}
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
@@ -103,17 +114,6 @@ const breakAndClose = (job: Job, runner: Holder): Operation<void> =>
     )
     if (isBroken) yield* awaitNotice(job, remaining)
   })
-
-/** Waits until a run whose lease has `remaining` milliseconds left must have noticed that its lock is gone. */
-const awaitNotice = ({ log, name }: Job, remaining: number): Effect.Effect<void> => {
-  const wait = Duration.millis(Math.min(remaining, maxNoticeTime))
-  const line = `waiting ${rounded(wait)} for the run of job ${name} to notice the stop, because this backend can't `
-    + "tell when it does"
-  const logged = remaining <= maxNoticeTime
-    ? log("Info", line)
-    : log("Warning", `${line}. If the run renews its lease less often than that, it goes on for longer`)
-  return Effect.andThen(logged, Effect.sleep(wait))
-}
 
 const warnOfUnrecordedRun = ({ log, name }: Job): Effect.Effect<void> =>
   log(

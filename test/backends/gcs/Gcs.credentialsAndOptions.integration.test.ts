@@ -1,7 +1,7 @@
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Storage } from "@google-cloud/storage"
-import { Config, ConfigProvider, Duration, Effect, Exit, Fiber, Layer, Logger, Option, Result, Tracer } from "effect"
+import { Config, ConfigProvider, Duration, Effect, Exit, Fiber, Layer, Logger, Option, Result } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import { FetchHttpClient, type HttpClient } from "effect/http"
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
@@ -15,6 +15,7 @@ import { immediately } from "../../support/immediately.ts"
 import { logged } from "../../support/logged.ts"
 import { GcsServer, type Method, problem } from "../../support/servers/GcsServer.ts"
 import { withVariables } from "../../support/servers/variables.ts"
+import { recorder } from "../../support/spans.ts"
 import { until } from "../../support/until.ts"
 import { operations } from "./gcsLocks.ts"
 
@@ -198,14 +199,7 @@ describe("a secret", () => {
       const logger = Logger.make<unknown, void>((options) => {
         written.push(shown(options.message), shown(options.cause))
       })
-      const spans: Array<Tracer.NativeSpan> = []
-      const tracer = Tracer.make({
-        span: (options) => {
-          const span = new Tracer.NativeSpan(options)
-          spans.push(span)
-          return span
-        }
-      })
+      const { provide: traced, spans } = recorder()
       const echo = { status: 403, headers: {}, body: `you sent Bearer ${canary}` }
       const faults = [
         undefined,
@@ -231,7 +225,7 @@ describe("a secret", () => {
                   Layer.merge(Logger.layer([logger]))
                 )
               ),
-              Effect.provideService(Tracer.Tracer, tracer)
+              traced
             )
           )
           assert.strictEqual(Exit.isSuccess(exit), fault === undefined)
