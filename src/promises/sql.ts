@@ -51,6 +51,7 @@ export interface GuardOptions {
  * **Gotchas**
  *
  * - It can't detect `pool.query("BEGIN")`, a MySQL pool without `autocommit`, or writes that bypass the transaction.
+ * - Take the lock before you begin the transaction. On MySQL and MariaDB, a release waits for the guarded transaction.
  * - Call it in the outermost transaction, because rolling back a nested one ends its guard. Await each call before you
  *   make the next in the same transaction.
  * - On PostgreSQL with REPEATABLE READ or SERIALIZABLE, a call that is not the first statement sees no later renewal,
@@ -94,14 +95,14 @@ const guard = Effect.fnUntraced(function*(
     () => invalid("idleLimit", options.idleLimit, "a time above 0 and below 24 days, or false")
   )
 
-  if (backend.name === "memory") {
-    yield* refuseParts(leases)
-    return yield* Effect.forEach(leases, (lease) => lease.check, { discard: true })
-  }
+  const checkLeases = Effect.forEach(leases, (lease) => lease.check, { discard: true })
+  if (backend.name === "memory") return yield* Effect.andThen(refuseParts(leases), checkLeases)
   const { home } = backend
   if (!(home instanceof Home) || home.dialect === "sqlite") return yield* notInDatabase(backend.name)
   yield* refuseParts(leases)
   yield* assertAllHeld({ leases, home, dialect: home.dialect, idleLimit, query })
+  // The lock's row still names a holder that an operator has stopped, although its lease is lost.
+  yield* checkLeases
 })
 
 const allowedHeld = "the argument of the work, a handle or a lease. A copy made with ... does not work, and neither "

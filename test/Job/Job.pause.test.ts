@@ -316,6 +316,21 @@ describe("Job.rerun", () => {
       assert.deepStrictEqual(all.begun(), ["a begins 60", "a begins 61"])
     }))
 
+  it.effect("waits behind a manual run, without counting as missed at each poll", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      yield* all.begin("a", Effect.void, { pollEvery: "10 seconds", ifCrashed: "skip", atLeastFor: "1 minute" })
+      const { ask, start } = yield* operatorOf(all)
+      yield* pass(70)
+      yield* start(Job.guard(Effect.sleep("2 minutes"), "k", { atMostFor: "1 hour" }))
+      yield* ask(Job.rerun("k"))
+      yield* pass(5)
+      assert.deepStrictEqual(
+        [all.begun(), all.linesWith("its tick of 1970-01-01T01:00:00.000Z:")],
+        [["a begins 60", "a begins 72"], []]
+      )
+    }))
+
   it.effect.each([[undefined, 75], ["2 minutes", 62]] as const)(
     "with pollEvery %s, another process finds the request at minute %s",
     ([pollEvery, at]) =>

@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import { invalidKey, jobRecordPrefix } from "../../internal/contract/names.ts"
+import { warning } from "../../internal/contract/optionWarnings.ts"
 import type { Misconfigured } from "../../LockError.ts"
 import { misconfigured } from "../support/options/layerOptions.ts"
 import * as Rules from "../support/options/optionRules.ts"
@@ -37,6 +38,21 @@ export const foreignKeysOf = (alsoLock: AlsoLock): ForeignKeys => {
   const [prefix, suffix] = alsoLock.split("*")
   // A job's record stays for 29 days. Its foreign key would keep other namespaces from storing their own record.
   return (key) => key.startsWith(jobRecordPrefix) ? undefined : `${prefix}${key}${suffix}`
+}
+
+/**
+ * Warns once if `key` already begins with the pattern's prefix. The pattern was then probably meant as a filter, and the
+ * lock would be shared under a name that the other library never uses.
+ */
+export const warnOfRepeatedPrefix = (alsoLock: AlsoLock, key: string): Effect.Effect<void> => {
+  const [, prefix] = typeof alsoLock === "string" ? /^(.*[:/_.-])\*/.exec(alsoLock) ?? [] : []
+  if (prefix === undefined || !key.startsWith(prefix)) return Effect.void
+  return warning((warn) =>
+    warn(
+      `a lock's key already begins with ${JSON.stringify(prefix)}, which alsoLock adds again, so the other library is `
+        + "probably not kept out. Leave that prefix out of the lock's key"
+    )
+  )
 }
 
 // -----------------------------------------------------------------------------

@@ -14,7 +14,7 @@ import type { Backend, InnerOperations } from "../support/buildBackend.ts"
 import { check, mergeDefaults, misconfigured, moreConnections } from "../support/options/layerOptions.ts"
 import * as Rules from "../support/options/optionRules.ts"
 import { warnOfSpelling } from "../support/options/spelling.ts"
-import { type AlsoLock, checkAlsoLock, foreignKeysOf } from "./alsoLock.ts"
+import { type AlsoLock, checkAlsoLock, foreignKeysOf, warnOfRepeatedPrefix } from "./alsoLock.ts"
 import type { RedisClient } from "./connection/client.ts"
 import { EvictionCheck } from "./evictionCheck.ts"
 import * as Keys from "./keys.ts"
@@ -73,8 +73,9 @@ export const implementation = (
   state: Operations.RedisState,
   options: CommonOptions
 ): InnerOperations<BackendReason> => {
-  const { client, foreignKeys, inbox, names } = state
-  const sharesLocks = foreignKeys !== undefined
+  const { client, inbox, names } = state
+  const { alsoLock } = options
+  const sharesLocks = alsoLock !== undefined
   return {
     namespace: options.namespace,
     connections: options.connections,
@@ -86,7 +87,10 @@ export const implementation = (
       ? options.defaults
       : mergeDefaults(sharesLocks ? sharedLockDefaults : queueDefaults, options.defaults),
     // `bounded` declares that an operation enforces its own deadline (see `call.ts`).
-    tryAcquire: bounded((request) => Operations.tryAcquire(state, request)),
+    tryAcquire: bounded((request) => {
+      const attempt = Operations.tryAcquire(state, request)
+      return alsoLock === undefined ? attempt : Effect.andThen(warnOfRepeatedPrefix(alsoLock, request.key), attempt)
+    }),
     renew: bounded((request) => Operations.renew(state, request)),
     release: bounded((request) => Operations.release(state, request)),
     inspect: ({ budget, key }) => Operations.inspect(state, key, budget),

@@ -12,7 +12,7 @@ export const heldOf = (key: string | ReadonlyArray<string>, leaseContext: LeaseC
   const leases = leaseContext.leases.all as ReadonlyArray<HeldLease>
   const fencingToken = typeof key === "string" ? Option.getOrUndefined(leases[0]!.fencingToken) : undefined
   // These properties are not enumerable, so that they do not affect users who compare this object or write it as JSON.
-  const held = Object.defineProperty({ signal, fencingToken }, leasesKey, { value: leases })
+  const held = Object.defineProperty({ signal, fencingToken }, leasesKey, { get: () => leases })
   return Object.defineProperty(held, "fences", { get: () => leases.flatMap(fencesOf) })
 }
 

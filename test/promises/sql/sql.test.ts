@@ -22,6 +22,13 @@ type Form = (rows: ReadonlyArray<{ readonly verdict: string }>) => unknown
 const answering = (form: Form, verdict?: string) => async (text: string) =>
   form(verdict === undefined ? [] : [{ verdict: text.includes("verdict") ? verdict : "open" }])
 
+it.effect("a lease that has ended is refused, although the database still shows it as held", () =>
+  Effect.gen(function*() {
+    const lease = yield* leaseOn("pg")
+    yield* lease.release
+    assert.strictEqual(yield* outcomeOf(lease, answering((rows) => rows, "Held")), "LockLost(Released)")
+  }))
+
 describe("the result of query", () => {
   const known: Readonly<Record<string, Form>> = {
     "rows": (rows) => rows,

@@ -10,6 +10,7 @@ import { recordKeyOf } from "../../../../src/internal/job/format.ts"
 import { failureOf, holderOf, reasonOf } from "../../../support/backends/operations.ts"
 import { budget, isInstalled, operations, recordWakeUps, start } from "../../../support/backends/redisLocks.ts"
 import { effectLock, run } from "../../../support/commandLine.ts"
+import { logged } from "../../../support/logged.ts"
 import { startNode } from "../../../support/servers/singleNodeCluster.ts"
 import { until } from "../../../support/until.ts"
 
@@ -50,6 +51,17 @@ describe.skipIf(!isInstalled("redis-server"))("Redis with alsoLock", { concurren
         assert.deepStrictEqual([yield* call("DUMP", "mutex:k"), yield* foreignTtl], [before, -1])
       })
   )
+
+  it.effect("a key that already begins with the pattern's prefix is warned of once", () =>
+    Effect.gen(function*() {
+      const { ours: { backend } } = yield* prepare
+      const lockAll = (...keys: ReadonlyArray<string>) =>
+        logged(Effect.provideService(Lock.guardAll(Effect.void, keys), LockBackend, backend))
+      assert.deepStrictEqual((yield* lockAll("mutexes")).lines, [])
+      const { lines } = yield* lockAll("mutex:7", "mutex:8")
+      assert.lengthOf(lines, 1)
+      assert.include(lines[0], "already begins with \"mutex:\"")
+    }))
 
   it.effect("a waiter learns when the other library's lock expires, and keeps to its own schedule", () =>
     Effect.gen(function*() {
