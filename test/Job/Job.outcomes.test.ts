@@ -1,11 +1,13 @@
 /** What a machine records and logs for each way in which a run ends, or in which an outage keeps it from starting. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Fiber, Option } from "effect"
+import { Clock, Duration, Effect, Exit, Fiber, Layer, Option, Scope } from "effect"
 import { Job, Lock, type LockBackendError } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, type Service, unreachable } from "../support/stubBackend.ts"
+import { backend, type Service, steal, unreachable } from "../support/stubBackend.ts"
+import { machines } from "./machines.ts"
 
 const second = 1000
 /** The first tick of a job that runs every ten minutes. Its cooldown is five minutes. */
@@ -111,7 +113,7 @@ describe("the end of a run", () => {
   check(
     "with ifCrashed: skip, a run that loses its lock is reported, and not started again",
     { work: loseLock, options: { ifCrashed: "skip" } },
-    { starts: [0], log: /job "k" failed, and may have missed its tick/ }
+    { starts: [0], log: /job "k" failed, and may have missed its tick .* of lock "k" was lost/ }
   )
 
   check(
@@ -124,6 +126,40 @@ describe("the end of a run", () => {
     "a warning is logged if neither a record nor the release shows the end",
     { replace: () => ({ break: undefined, release: () => Effect.fail(unreachable("release")) }), stopsAfter: 20 },
     { starts: [0], log: /could not record the end of a run/ }
+  )
+
+  check(
+    "with ifCrashed: skip, no machine needs to see the end, so only the failed release is logged",
+    {
+      options: { ifCrashed: "skip" },
+      replace: () => ({ break: undefined, release: () => Effect.fail(unreachable("release")) }),
+      stopsAfter: 20
+    },
+    { starts: [0], log: /^could not release lock .*$/ }
+  )
+
+  check(
+    "a run whose lock another process has taken is logged as a possible overlap",
+    { work: (real) => Effect.andThen(steal(real, "k"), Effect.never), stopsAfter: 20 },
+    { starts: [0], log: /Another machine may have run the job at the same time/ }
+  )
+
+  check(
+    "a run that interrupts itself shortly before the next tick has failed before that tick",
+    { work: () => Effect.delay(Effect.interrupt, 592 * second), stopsAfter: 597 },
+    { status: "failed 1", log: /its run was interrupted from inside/ }
+  )
+
+  check(
+    "a run that ends at the very moment of the next tick has missed that tick",
+    { work: () => Effect.sleep(600 * second), stopsAfter: 610 },
+    { starts: [0], log: /misses its tick of .*: the previous run was still going$/ }
+  )
+
+  check(
+    "a cooldown from atLeastFor costs the next tick, even if it ends just after that tick",
+    { options: { atLeastFor: 605 * second }, stopsAfter: 700 },
+    { starts: [0], log: /the lock is closed after an earlier run/ }
   )
 })
 
@@ -165,4 +201,35 @@ describe("an outage over a tick", () => {
     },
     { starts: [], log: /this one got an answer only 3s after the tick/ }
   )
+})
+
+describe("a run that must not be repeated", () => {
+  it.effect("is not started again by a machine that comes after its crash", () =>
+    Effect.gen(function*() {
+      const { begin, begun } = yield* machines
+      const options = { schedule: Job.every("10 minutes"), ifCrashed: "skip", catchUp: "5 minutes" } as const
+      const { awake } = yield* begin("a", Effect.never, options)
+      yield* TestClock.setTime(due + second)
+      yield* awake.close
+      yield* TestClock.setTime(due + 60 * second)
+      yield* begin("b", Effect.void, options)
+      yield* TestClock.setTime(due + 300 * second)
+      const starts = begun()
+      yield* awake.open
+      assert.deepStrictEqual(starts, ["a begins 10"])
+    }))
+
+  it.effect("leaves the lock closed for the rest of atLeastFor if the layer closes under it", () =>
+    Effect.gen(function*() {
+      const layer = Memory.layer({ store: Memory.makeStoreUnsafe() })
+      const scope = yield* Scope.make()
+      const context = yield* Layer.buildWithScope(layer, scope)
+      const options = { atMostFor: "1 hour", atLeastFor: "5 minutes", ifCrashed: "skip" } as const
+      const job = Job.schedule(Effect.never, "k", Job.every("10 minutes"), options)
+      yield* Effect.forkChild(logged(Effect.provide(job, context)), immediately)
+      yield* TestClock.setTime(due + 20 * second)
+      yield* Scope.close(scope, Exit.void)
+      const [holder] = yield* Effect.provide(Lock.inspect("k"), layer)
+      assert.deepStrictEqual(holder?.remaining, Option.some(Duration.seconds(280)))
+    }))
 })

@@ -168,6 +168,15 @@ describe("a tick behind its machine's own leftover", () => {
       yield* toSecond(7829)
       assert.deepStrictEqual(begun(), ["a begins 60", "b begins 130"])
     }))
+
+  it.effect("stands by for longer than the outage budget, as it would for another machine's run", () =>
+    Effect.gen(function*() {
+      const { begin, begun, linesWith } = yield* machines
+      const options = { outageBudget: "5 seconds", ttl: "10 minutes" } as const
+      yield* begin("a", Effect.void, options, outageAfter(isForLock, { others: 0, releases: 50 }))
+      yield* toSecond(3700)
+      assert.deepStrictEqual([begun(), linesWith("miss")], [["a begins 61"], []])
+    }))
 })
 
 describe("a job behind another caller's failed release in its process", () => {
@@ -340,5 +349,14 @@ describe("a finished tick", () => {
       yield* begin("a", Effect.void, { ...everyMinute, ttl: "10 minutes" }, faults)
       yield* toSecond(121)
       assert.deepStrictEqual(begun(), ["a begins 1", "a begins 2"])
+    }))
+
+  it.effect("frees its lock in the background if the job has neither a cooldown nor standbys", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const options = { ...everyMinute, atLeastFor: 0, ttl: "10 minutes" } as const
+      const { on } = yield* begin("a", Effect.sleep("3 seconds"), options, failingReleases)
+      yield* toSecond(110)
+      assert.deepStrictEqual(yield* on(Lock.inspect("k")), [])
     }))
 })

@@ -29,6 +29,12 @@ interface Case extends Left {
   /** Each run's kind, and its start in whole seconds after the tick. */
   readonly runs: ReadonlyArray<string>
   readonly logs?: ReadonlyArray<RegExp>
+  /** What the other machines leave in place of that, at these times after the tick. */
+  readonly later?: ReadonlyArray<Left & { readonly after: number }>
+  /** How many requests the machine sends in the first second of the tick. */
+  readonly requests?: number
+  /** The state of the tick in `Job.status`, just before the next tick. */
+  readonly ends?: string
 }
 
 const leave = (real: Service, { lock, record }: Left) =>
@@ -45,8 +51,10 @@ const leave = (real: Service, { lock, record }: Left) =>
         yield* real.release({ ...request, handle: Option.some(reply.handle), unanswered: false, closedFor })
       })
     const key = recordKeyOf("k")
-    for (const { ownerId } of yield* real.inspect({ key, budget })) {
-      yield* real.break!({ key, ownerId, now: true, budget })
+    for (const each of lock ? [key, "k"] : [key]) {
+      for (const { ownerId } of yield* real.inspect({ key: each, budget })) {
+        yield* real.break!({ key: each, ownerId, now: true, budget })
+      }
     }
     if (record) {
       yield* put(key, recordId({ upTo: record.tick, at: record.tick, starts: 1, ...record }, "x"), minute, 1e9)
@@ -55,10 +63,18 @@ const leave = (real: Service, { lock, record }: Left) =>
     else if (lock) yield* put("k", lock.owner, minute, untilDue + lock.cooldown)
   })
 
-const check = (title: string, { logs = [], options, replace, runs, startsAfter, ...left }: Case) =>
+const check = (
+  title: string,
+  { ends, later = [], logs = [], options, replace, requests, runs, startsAfter, ...left }: Case
+) =>
   it.effect(title, () =>
     Effect.gen(function*() {
-      const { provide, real } = yield* backend(replace)
+      const reads: Array<number> = []
+      const { provide, real, sent } = yield* backend((real) => ({
+        inspect: (request) =>
+          Effect.andThen(Effect.map(Clock.currentTimeMillis, (now) => reads.push(now)), real.inspect(request)),
+        ...replace?.(real)
+      }))
       const begun: Array<string> = []
       const work = Effect.gen(function*() {
         const { kind } = yield* Job.tick
@@ -71,12 +87,21 @@ const check = (title: string, { logs = [], options, replace, runs, startsAfter, 
         yield* TestClock.setTime(due + (startsAfter ?? -1))
         yield* Effect.orDie(leave(real, left))
         const fiber = early ?? (yield* Effect.forkChild(job, immediately))
+        for (const change of later) {
+          yield* TestClock.setTime(due + change.after)
+          yield* Effect.orDie(leave(real, change))
+        }
         yield* TestClock.setTime(next - 1)
         yield* Fiber.interrupt(fiber)
       }))
       assert.deepStrictEqual(begun, runs, lines.join("\n"))
       assert.lengthOf(lines, logs.length, lines.join("\n"))
       logs.forEach((pattern, index) => assert.match(lines[index]!, pattern))
+      const early = [...reads, ...sent.map(({ at }) => at)].filter((at) => at >= due && at < due + second)
+      if (requests !== undefined) assert.lengthOf(early, requests)
+      if (ends !== undefined) {
+        assert.strictEqual(Option.getOrThrow((yield* provide(Job.status("k"))).lastTick).state, ends)
+      }
     }))
 
 const runOf = (tick: number, kind?: "soft" | "firm") => `${runPrefix(tick, kind)}other`
@@ -243,6 +268,24 @@ describe("a lock that a run holds", () => {
     runs: [],
     logs: [/a later tick has begun/]
   })
+
+  check("a machine becomes a standby with one request", {
+    ...running,
+    runs: ["restart 10"],
+    logs: [/is taken over/],
+    requests: 1
+  })
+
+  // The standby polls after 4 seconds, when the later run has removed the old record and not yet written its own.
+  const laterRun = { owner: runOf(due + minute, "soft"), ttl: 20 * minute }
+  check("a standby reports no miss if it looks just while the run of a later tick replaces the record", {
+    ...running,
+    later: [
+      { after: 3900, lock: laterRun },
+      { after: 4100, lock: laterRun, record: { state: "open", tick: due + minute } }
+    ],
+    runs: []
+  })
 })
 
 describe("a tick that an operator wants again", () => {
@@ -280,6 +323,21 @@ describe("a lock in a cooldown", () => {
       runs: []
     })
   }
+
+  check("the tick's own cooldown costs only the refused attempt if its machine keeps the record", {
+    lock: { owner: runOf(due, "soft"), cooldown: 5 * minute },
+    record: { state: "done", tick: due },
+    runs: [],
+    requests: 1,
+    ends: "succeeded"
+  })
+
+  check("the machine records the end of a tick whose own machine keeps no record", {
+    lock: { owner: runOf(due), cooldown: 5 * second },
+    record: previousDone,
+    runs: [],
+    ends: "ended"
+  })
 
   check("the tick waits up to 40 seconds for the previous tick's default cooldown", {
     ...after("soft", 40),
@@ -360,6 +418,21 @@ describe("a lock that another caller holds", () => {
     options: { ifCrashed: "skip" },
     replace: (real) => ({ capabilities: { ...real.capabilities, closes: false } }),
     runs: []
+  })
+
+  check("a tick that is caught up stops waiting when catchUp is over", {
+    ...manual(200),
+    options: { catchUp: "2 minutes" },
+    startsAfter: minute,
+    runs: [],
+    logs: [held]
+  })
+
+  check("a tick that its record shows as ended costs a refused attempt and one read", {
+    lock: manual(9).lock,
+    record: { state: "done", tick: due },
+    runs: [],
+    requests: 2
   })
 })
 

@@ -140,4 +140,38 @@ describe("what a run costs", () => {
       const acquired = (yield* Metric.snapshot).find(({ id }) => id === "effect_lock.acquired")
       assert.include(acquired?.state, { count: 2 })
     }).pipe(Effect.provideService(Metric.MetricRegistry, new Map())))
+
+  it.effect("a machine that has run a tick, or has found it done, sends nothing in the next ten minutes", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      let reads = 0
+      for (const name of ["a", "b"]) {
+        yield* begin(name, Effect.void, { atLeastFor: "50 minutes" }, (real) => ({
+          inspect: (request) => Effect.andThen(Effect.sync(() => reads++), real.inspect(request))
+        }))
+      }
+      yield* TestClock.setTime(60 * minute + 1)
+      reads = 0
+      yield* pass(10)
+      assert.strictEqual(reads, 0)
+    }))
+
+  it.effect("a machine counts as a standby, and not as a waiter, until the run has ended", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const waiting = Effect.map(
+        Metric.snapshot,
+        (snapshots) =>
+          snapshots.flatMap((each) =>
+            each.type === "Gauge" && /standby|waiter/.test(each.id) && each.state.value !== 0
+              ? [`${each.id} ${each.state.value}`]
+              : []
+          )
+      )
+      for (const name of ["a", "b", "c"]) yield* begin(name, Effect.sleep("1 minute"))
+      yield* TestClock.setTime(60.5 * minute)
+      assert.deepStrictEqual(yield* waiting, ["effect_lock.standby.count 2"])
+      yield* pass(1)
+      assert.deepStrictEqual(yield* waiting, [])
+    }).pipe(Effect.provideService(Metric.MetricRegistry, new Map())))
 })
