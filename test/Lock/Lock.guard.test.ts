@@ -46,6 +46,13 @@ describe("Lock.current", () => {
       yield* TestClock.adjust(10)
       assert.deepStrictEqual(yield* Fiber.join(fiber), [])
     }))
+
+  it.effect("does not take the leases of another backend for its own", () =>
+    Effect.gen(function*() {
+      const [one, other] = [yield* backend(), yield* backend()]
+      const keys = ["a", "b"]
+      assert.deepStrictEqual(yield* one.provide(Lock.guardAll(other.provide(heldAmong(keys)), keys)), [])
+    }))
 })
 
 describe("work that blocks the event loop until its lease has expired", () => {

@@ -25,7 +25,7 @@ const after = (seconds: number, program: Program) =>
       yield* TestClock.adjust(`${seconds} seconds`)
       return yield* fiber.pollUnsafe() ?? Effect.as(Fiber.interrupt(fiber), "waits")
     }))
-    const warnings = lines.filter((line) => line.includes("of which it holds a lease itself")).length
+    const warnings = lines.filter((line) => /of which it holds a lease itself.*or set a wait\.$/.test(line)).length
     return { end: yield* Effect.fromResult(result), warnings }
   })
 
@@ -141,6 +141,16 @@ describe("the warning of a caller that waits for itself", () => {
           permits.takeScoped(1)
         ]),
         Effect.andThen(withLock("k"), Lock.withLockOfAny(["k", "taken"])),
+        Effect.all([
+          Effect.forkScoped(Lock.guard(Effect.never, "l"), immediately),
+          withLock("k"),
+          Lock.withLockOfAny(["k", "l"])
+        ]),
+        Effect.all([
+          Effect.forkScoped(permits.withPermits(2)(Effect.never), immediately),
+          permits.takeScoped(1),
+          permits.withPermits(2)(Effect.void)
+        ]),
         Effect.replicateEffect(Lock.guard(Effect.sleep("5 seconds"), "k"), 100, { concurrency: 100 })
       ]
       for (const program of others) assert.deepStrictEqual(yield* after(120, program), { end: "waits", warnings: 0 })
@@ -168,5 +178,25 @@ describe("detached code in Lock.scoped", () => {
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(fiber)
       assert.strictEqual(count("acquire"), 2)
+    }))
+})
+
+describe("detached code in a plain scope", () => {
+  it.effect("is refused a lock that it has taken itself", () =>
+    Effect.gen(function*() {
+      const program = Lock.detached(Effect.andThen(withLock("k"), again))
+      assert.deepStrictEqual(yield* after(1, program), { end: "Self", warnings: 0 })
+    }))
+
+  it.effect("waits for a lock that the code around it has taken", () =>
+    Effect.gen(function*() {
+      const program = Effect.andThen(withLock("k"), Lock.detached(again))
+      assert.deepStrictEqual(yield* after(1, program), { end: "waits", warnings: 0 })
+    }))
+
+  it.effect("leaves its lock to the code around it, which is refused that lock", () =>
+    Effect.gen(function*() {
+      const program = Effect.andThen(Lock.detached(withLock("k")), again)
+      assert.deepStrictEqual(yield* after(1, program), { end: "Self", warnings: 0 })
     }))
 })

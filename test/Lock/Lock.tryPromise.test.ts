@@ -87,6 +87,30 @@ describe("Lock.tryPromise", () => {
       assert.deepStrictEqual(aborted, [false])
     }))
 
+  it.effect("does not abort such cleanup under a timeout either, which makes it interruptible", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      const aborted: Array<boolean> = []
+      const cleanup = Effect.timeout(Lock.tryPromise(async (signal) => aborted.push(signal.aborted)), "1 hour")
+      const work = Effect.onInterrupt(Effect.never, () => Effect.orDie(cleanup))
+      const fiber = yield* Effect.forkChild(logged(provide(Lock.guard(work, "k"))), immediately)
+      yield* steal(real, "k")
+      yield* TestClock.adjust("1 minute")
+      yield* Fiber.join(fiber)
+      assert.deepStrictEqual(aborted, [false])
+    }))
+
+  it.effect("logs only the loss if the work throws the reason of its signal", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      const { fail, reason, work } = stubborn()
+      const fiber = yield* Effect.forkChild(logged(provide(Lock.guard(work, "k"))), immediately)
+      yield* steal(real, "k")
+      yield* TestClock.adjust("1 minute")
+      fail(reason())
+      assert.deepStrictEqual((yield* Fiber.join(fiber)).lines, [reason().message])
+    }))
+
   it.effect("logs an error of aborted work, unless it only reports the abort", () =>
     Effect.gen(function*() {
       const linesAfter = (errorOf: (reason: unknown) => unknown) =>

@@ -1,7 +1,7 @@
 /** What happens to the `signal` of async work after that work has thrown, returned or released its lock. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect } from "effect"
-import { Lock } from "effect-lock"
+import { Effect, Layer } from "effect"
+import { Leader, Lock } from "effect-lock"
 import { acquire, detached, type Held, type Locks, type Work } from "effect-lock/promises"
 import { lead, schedule } from "effect-lock/promises/jobs"
 import { loseNow } from "effect-lock/promises/testing"
@@ -74,6 +74,19 @@ for (const [name, way] of Object.entries(ways)) {
     }
   })
 }
+
+test("a call that is under way stops if the body of Leader.layer around it fails", async (locks, { pass, run }) => {
+  const [{ seen, watch }, end] = [spy(), Promise.withResolvers<void>()]
+  const begin = Lock.tryPromise(async () => void locks.withLock("nested", (held) => (watch(held), end.promise)))
+  const body = () => Effect.andThen(begin, Effect.delay(Effect.fail(broken), 10))
+  const leader = run(Effect.scoped(Effect.andThen(Layer.build(Leader.layer("k", body)), Effect.sleep(20))))
+  await pass(5)
+  assert.isFalse(seen.signal.aborted)
+  await pass(10)
+  assert.isTrue(seen.signal.aborted)
+  end.resolve()
+  await Promise.all([pass(10), leader])
+})
 
 test("a call that begins after the work around it has thrown is left alone", async (locks) => {
   const later = Promise.withResolvers<void>()
