@@ -1,11 +1,11 @@
 /** The pauses between the requests of a caller in an outage, and the log lines about that outage. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Duration, Effect, Fiber, Option, Random } from "effect"
+import { Clock, Duration, Effect, Fiber, Option, Random, Schedule } from "effect"
 import { Lock, LockBackendError, type LockOptions, Permits, Throttled, Unreachable } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { backend, type Verb } from "../support/stubBackend.ts"
+import { backend, hold, type Verb } from "../support/stubBackend.ts"
 
 const errorOf = (reason: LockBackendError["reason"]) =>
   new LockBackendError({ backend: "test", operation: "acquire", key: "k", reason })
@@ -169,5 +169,19 @@ describe("withLockOfAny in an outage", () => {
       const { count, provide } = yield* backend(() => ({ tryAcquire: () => Effect.die("a bug") }))
       const error = yield* Effect.flip(provide(Lock.withLockOfAny(["a", "b"])))
       assert.deepStrictEqual([error._tag, count("acquire")], ["LockBackendError", 1])
+    }))
+
+  it.effect("fails after one outage budget also if a slow schedule has made its slices long", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          Effect.flatMap(Clock.currentTimeMillis, (now) => now < 30_000 ? real.tryAcquire(request) : Effect.fail(down))
+      }))
+      yield* hold(real, "a", "other")
+      const options = { schedule: Schedule.spaced("1 minute"), outageBudget: "3 seconds" } as const
+      const call = Effect.andThen(Effect.flip(provide(Lock.withLockOfAny(["a"], options))), Clock.currentTimeMillis)
+      const fiber = yield* Effect.forkChild(logged(longestPauses(call)), immediately)
+      yield* TestClock.adjust("2 minutes")
+      assert.strictEqual(yield* Effect.fromResult((yield* Fiber.join(fiber)).result), 63_000)
     }))
 })

@@ -125,21 +125,26 @@ describe("a caller that does not wait, behind the first attempt of another", () 
       assert.deepInclude(yield* Fiber.join(second), { error, took: 100 })
     }))
 
-  for (const [connections, text] of [[undefined, "no answer within 200ms"], [1, "not sent within 200ms"]] as const) {
-    it.effect(`fails with "${text}" if that attempt takes two of its own timeouts`, () =>
-      Effect.gen(function*() {
-        const { provide } = yield* backend((real) => ({
-          connections,
-          tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 400)
+  // The time of an unsent attempt counts from the call of its own caller, which came 50 ms earlier.
+  for (const [connections, text] of [[undefined, "no answer within 200ms"], [1, "not sent within 250ms"]] as const) {
+    for (const options of [{ wait: 0 }, { schedule: Schedule.recurs(0) }]) {
+      it.effect(`with its ${Object.keys(options)} over, fails with "${text}" after two of its own timeouts`, () =>
+        Effect.gen(function*() {
+          const { provide } = yield* backend((real) => ({
+            connections,
+            tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 400)
+          }))
+          yield* TestClock.adjust("1 minute")
+          for (const key of ["other", "k"]) yield* Effect.forkChild(provide(withLock(key)), immediately)
+          yield* TestClock.adjust(50)
+          const call = provide(withLock("k", { ...options, operationTimeout: 100 }))
+          const second = yield* Effect.forkChild(timed(call), immediately)
+          yield* TestClock.adjust("1 second")
+          const { error, took } = yield* Fiber.join(second)
+          assert.include(error?.message, text)
+          assert.strictEqual(took, 200)
         }))
-        for (const key of ["other", "k"]) yield* Effect.forkChild(provide(withLock(key)), immediately)
-        const call = provide(withLock("k", { wait: 0, operationTimeout: 100 }))
-        const second = yield* Effect.forkChild(timed(call), immediately)
-        yield* TestClock.adjust("1 second")
-        const { error, took } = yield* Fiber.join(second)
-        assert.include(error?.message, text)
-        assert.strictEqual(took, 200)
-      }))
+    }
   }
 })
 

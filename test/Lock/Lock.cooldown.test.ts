@@ -106,7 +106,7 @@ describe("the loss of a cooldown that the process keeps", () => {
       const [resting] = yield* Lock.inspect("k").pipe(b.on)
       yield* Lock.break("k", resting!.ownerId, { now: true }).pipe(b.on)
       yield* TestClock.adjust("20 seconds")
-      assert.match(lines.at(-1) ?? "", /should have stayed closed for another .*, but was lost/)
+      assert.match(lines.at(-1) ?? "", /should have stayed closed for another 59m 5\ds, but was lost/)
     }))
 })
 

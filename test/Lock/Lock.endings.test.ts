@@ -333,6 +333,7 @@ describe("a late grant that could not be used", () => {
       const ids = sent.filter(({ verb }) => verb === "acquire").map(({ ownerId }) => ownerId)
       assert.deepStrictEqual(listening, [ids.at(-1)])
       assert.strictEqual(new Set(ids).size, 1)
+      assert.include(yield* provide(Lock.health), { held: 0, waiting: 1 })
       yield* Fiber.interrupt(work)
     }))
 })

@@ -1,11 +1,12 @@
 /** What a guard reports, and which leases the code under it is known to hold. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Effect, Fiber, Option } from "effect"
+import { Effect, Fiber, Option } from "effect"
 import { Lock, type LockBackend, Permits, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
 import { backend } from "../support/stubBackend.ts"
+import { stallingClock } from "../support/wrongClocks.ts"
 
 const heldAmong = (keys: ReadonlyArray<string>) =>
   Effect.filter(keys, (key) => Effect.map(Lock.current(key), Option.isSome))
@@ -60,14 +61,8 @@ describe("work that blocks the event loop until its lease has expired", () => {
   const blocking = <A, E>(use: (block: Effect.Effect<void>) => Effect.Effect<A, E, LockBackend>) =>
     Effect.gen(function*() {
       const { provide } = yield* backend()
-      const real = yield* Clock.Clock
-      let ahead = 0
-      const clock: Clock.Clock = Object.assign(Object.create(real), {
-        currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + ahead,
-        monotonicTimeNanosUnsafe: () => real.monotonicTimeNanosUnsafe() + BigInt(ahead) * 1_000_000n
-      })
-      const work = use(Effect.sync(() => ahead = 60_000))
-      const { result } = yield* work.pipe(provide, Effect.provideService(Clock.Clock, clock), logged)
+      const { onClock, stall } = yield* stallingClock
+      const { result } = yield* use(stall(60_000)).pipe(provide, onClock, logged)
       return result._tag === "Failure" ? result.failure : undefined
     })
 

@@ -5,9 +5,9 @@ import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-l
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
-import { many, timed } from "../support/pooledBackend.ts"
-import { backend as plainBackend, hold, unreachable } from "../support/stubBackend.ts"
-import { withClockAhead } from "../support/wrongClocks.ts"
+import { log, many, timed } from "../support/pooledBackend.ts"
+import { backend as plainBackend, hold, steal, unreachable } from "../support/stubBackend.ts"
+import { stallingClock, withClockAhead } from "../support/wrongClocks.ts"
 
 /** A backend whose leases are handed over, unless a call says otherwise. */
 const backend: typeof plainBackend = (replace = () => ({})) =>
@@ -581,5 +581,32 @@ describe("the pause before the next caller's attempt, which gives other processe
       yield* Effect.forkChild(provide(caller([], 1)), immediately)
       yield* TestClock.adjust("5 seconds")
       assert.include(sent[1], { verb: "acquire", at: 20 })
+    }))
+})
+
+describe("a waiter that has been handed a lease, and has not resumed yet", () => {
+  it.effect("releases it and stops counting as a waiter if it is interrupted", () =>
+    Effect.gen(function*() {
+      const { holder, provide } = yield* backend()
+      const lease = yield* provide(withLock("k"))
+      const waiter = yield* Effect.forkChild(provide(caller([], 1)), immediately)
+      yield* Effect.andThen(lease.release, Fiber.interrupt(waiter))
+      assert.isUndefined(yield* holder("k"))
+      assert.include(yield* provide(Lock.health), { held: 0, waiting: 0 })
+    }))
+
+  it.effect("waits on for the rest of its wait if a stall has cost it that lease", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend()
+      const { onClock, stall } = yield* stallingClock
+      const take = withLock("k", { ttl: "30 seconds", wait: "1 minute" }).pipe(provide, onClock, log().logged)
+      yield* TestClock.adjust("1 hour")
+      const lease = yield* take
+      const waiter = yield* Effect.forkChild(timed(take), immediately)
+      yield* onClock(steal(real, "k"))
+      yield* Effect.andThen(lease.release, stall(40_000))
+      yield* TestClock.adjust("1 minute")
+      const { error, took } = yield* Fiber.join(waiter)
+      assert.deepStrictEqual([error?._tag, Math.round(took)], ["LockContended", 20_000])
     }))
 })

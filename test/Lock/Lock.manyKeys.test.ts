@@ -35,6 +35,12 @@ describe("keys that are not a list", () => {
       }
       assert.isEmpty(sent)
     }))
+
+  it.effect("the error of an empty list says what is allowed", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      assert.match((yield* Effect.flip(provide(Lock.withLocks([])))).message, /none.*one or more/)
+    }))
 })
 
 describe("very long lists of keys", () => {
@@ -135,6 +141,17 @@ describe("the locks of all keys", () => {
       const three = Effect.forEach(["A", "b", "B"], (key) => withLock(key))
       yield* Effect.provide(a!.on(Lock.scoped(Effect.andThen(three, inner))), logger)
       assert.lengthOf(lines.filter((line) => line.includes("the lock \"a\" is taken while \"b\" is held")), 2)
+    }))
+
+  it.effect("the warning of the order looks past a later key that has been released", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const { lines } = yield* logged(provide(Lock.scoped(Effect.gen(function*() {
+        yield* (yield* withLock("d")).release
+        yield* withLock("c")
+        yield* Lock.withLocks(["a", "b"])
+      }))))
+      assert.match(lines.join(), /^the lock "a" is taken while "c" is held/)
     }))
 
   it.effect("all keys share one wait, and a caller that gives up releases the earlier keys at once", () =>

@@ -82,6 +82,12 @@ describe("the warning of a caller that waits for itself", () => {
     ),
     "a second read lock behind a writer": Effect.all([Lock.withReadLock("k"), writerComes, Lock.withReadLock("k")]),
     "a second permit behind a writer": Effect.all([permits.takeScoped(1), writerComes, permits.takeScoped(1)]),
+    "a second permit behind a writer that is not first in the queue": Effect.all([
+      permits.takeScoped(1),
+      Effect.forkScoped(Lock.detached(permits.withPermits(3)(Effect.void)), immediately),
+      writerComes,
+      permits.takeScoped(1)
+    ]),
     "a call after one under Effect.timeout": Effect.andThen(Effect.timeout(withLock("k"), "1 second"), withLock("k")),
     "a flight of the caller's key": Effect.andThen(
       withLock("k"),

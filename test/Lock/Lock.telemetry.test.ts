@@ -2,6 +2,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Fiber, Logger, Metric, Option, References, Schedule, Scope, type Tracer } from "effect"
 import {
   Fence,
+  Flight,
   Job,
   Leader,
   Lock,
@@ -143,6 +144,35 @@ describe("the telemetry of the modules built on locks", () => {
       yield* Effect.forEach(Array.from({ length: 5 }), () => TestClock.adjust("1 minute"))
       assert.deepStrictEqual(yield* readValues, [[0], [1], [before!]])
     }).pipe(freshMetrics))
+
+  it.effect("a caller of several keys that would wait for itself counts as contended once", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      yield* Effect.flip(provide(Lock.guard(Effect.scoped(Lock.withLockOfAny(["a"])), "a")))
+      assert.include(yield* measured("effect_lock.contended"), { Self: 1 })
+    }).pipe(freshMetrics))
+
+  for (
+    const [how, result, count] of [["finds the value", Option.some(1), 0], ["gives up", Option.none(), 1]] as const
+  ) {
+    it.effect(`a waiting flight that ${how} counts as contended ${count} times`, () =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* backend()
+        yield* hold(real, "k", "other")
+        let stored = Option.none<number>()
+        const flight = yield* provide(Flight.make({
+          read: () => Effect.sync(() => stored),
+          compute: () => Effect.succeed(2),
+          write: () => Effect.void,
+          wait: "10 seconds"
+        }))
+        const caller = yield* Effect.forkChild(provide(flight.get("k")), immediately)
+        yield* TestClock.adjust("1 second")
+        stored = result
+        yield* Effect.andThen(TestClock.adjust("1 minute"), Fiber.await(caller))
+        assert.strictEqual((yield* measured("effect_lock.contended")).WaitOver ?? 0, count)
+      }).pipe(freshMetrics))
+  }
 })
 
 /** `effect` until `duration` has passed, with its spans. */
@@ -588,5 +618,15 @@ describe("log lines", () => {
         `could not release lock "k"; it expires after its ttl, unless a retry in the background gets through `
         + "(Unreachable: ECONNRESET)"
       ])
+    }))
+
+  it.effect("the lines about the order of keys, a wait for oneself and a long wait are annotated with the key", () =>
+    Effect.gen(function*() {
+      const log = listening()
+      const { provide } = yield* backend()
+      const inner = Effect.andThen(Lock.withLocks(["a"]), Effect.scoped(withLock("a")))
+      const fiber = yield* Effect.forkChild(Lock.guard(inner, "b").pipe(provide, log.provide), immediately)
+      yield* Effect.andThen(TestClock.adjust("1 minute"), Fiber.interrupt(fiber))
+      assert.deepStrictEqual(log.annotations.map((each) => each["effect_lock.key"]), ["a", "a", "a"])
     }))
 })

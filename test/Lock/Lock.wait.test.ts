@@ -60,3 +60,17 @@ describe("a silent server", () => {
       ])
     }))
 })
+
+describe("the error of a wait that is over", () => {
+  for (const [way, take] of Object.entries(ways)) {
+    it.effect(`says for how long a caller of ${way} has waited`, () =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* pooled({ roundTrip: 0 })
+        yield* hold(real, "k", "other")
+        yield* TestClock.adjust("1 minute")
+        const caller = yield* fork(Effect.flip(provide(take({ wait: "3 seconds" }))))
+        yield* TestClock.adjust("1 minute")
+        assert.include(String(yield* Fiber.join(caller)), "Gave up after 3s")
+      }))
+  }
+})

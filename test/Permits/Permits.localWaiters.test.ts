@@ -1,12 +1,13 @@
 /** Permit callers and readers try in parallel while there is room. Their server is 20 ms away, in virtual time. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Effect, Fiber, Schedule } from "effect"
+import { Clock, Effect, Fiber, Option, Schedule } from "effect"
 import { Lock, LockBackendError, Permits } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { traces } from "../support/interruptions.ts"
 import { log, many, pooled, timed } from "../support/pooledBackend.ts"
 import { backend, hold, unreachable } from "../support/stubBackend.ts"
+import { stallingClock } from "../support/wrongClocks.ts"
 
 const fork = Effect.forkChild(immediately)
 
@@ -163,6 +164,38 @@ describe("local waiters that attempt in parallel", () => {
       yield* TestClock.adjust("1 minute")
       for (const { error } of yield* Fiber.join(readers)) assert.instanceOf(error, LockBackendError)
     }))
+
+  it.effect("no waiter attempts in parallel beyond the smallest limit of those before it", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* pooled({})
+      const limits = [10, 2, 10, 10]
+      const callers = yield* fork(many(4, (n) => Permits.make("k", limits[n]!).withPermit(Effect.void)).pipe(provide))
+      yield* TestClock.adjust(1)
+      const atFirst = count("acquire")
+      yield* Effect.andThen(TestClock.adjust("1 minute"), Fiber.join(callers))
+      assert.strictEqual(atFirst, 2)
+    }))
+
+  it.effect("a reader that does not wait never passes a writer that queues behind other readers", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({})
+      const reader = provide(Lock.guardRead(Effect.sleep(400), "k"))
+      yield* fork(many(2, () => reader))
+      yield* TestClock.adjust(100)
+      yield* Effect.andThen(fork(reader), fork(provide(Lock.guard(Effect.void, "k"))))
+      const late = yield* fork(provide(Effect.scoped(Lock.withReadLockIfAvailable("k"))))
+      yield* TestClock.adjust("1 minute")
+      assert.isTrue(Option.isNone(yield* Fiber.join(late)))
+    }))
+
+  it.effect("a waiter that has no retries still gets the very last permit", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({})
+      const permits = Permits.make("k", 200, { schedule: Schedule.recurs(0) })
+      const callers = yield* fork(many(200, () => permits.withPermit(Effect.sleep(400))).pipe(provide))
+      yield* TestClock.adjust("1 minute")
+      assert.lengthOf(yield* Fiber.join(callers), 200)
+    }))
 })
 
 describe("many readers with a short wait", () => {
@@ -196,4 +229,15 @@ describe("many readers with a short wait", () => {
         assert.deepStrictEqual([...new Set(errors)], ["wait" in options ? "WaitOver" : "ScheduleOver"])
       }))
   }
+
+  it.effect("readers get a free lock although a stall has used up their wait before their turn", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* pooled({})
+      const { onClock, stall } = yield* stallingClock
+      const reader = Lock.guardRead(Effect.sleep(400), "k", { wait: 100 })
+      const readers = yield* fork(many(200, () => reader).pipe(provide, onClock))
+      yield* Effect.andThen(TestClock.adjust(1), stall(200))
+      yield* TestClock.adjust("1 minute")
+      assert.lengthOf(yield* Fiber.join(readers), 200)
+    }))
 })

@@ -309,7 +309,8 @@ describe("readers", () => {
 
   it.effect("a reader has no fencing token, and ignores a default restFor", () =>
     Effect.gen(function*() {
-      const { holder, provide } = yield* backend()
+      // Without cooldowns in the backend, the process itself would keep the lock for `restFor`.
+      const { holder, provide } = yield* backend((real) => ({ capabilities: { ...real.capabilities, closes: false } }))
       const read = Effect.provideService(Lock.guardRead(Lock.current("k"), "k"), LockDefaults, { restFor: "1 hour" })
       assert.deepStrictEqual(Option.getOrThrow(yield* provide(read)).fencingToken, Option.none())
       assert.isUndefined(yield* holder("k"))
@@ -458,6 +459,13 @@ describe("a reader that does not wait", () => {
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(reader)
     }))
+
+  it.effect("is refused without a request while its own process has the whole lock", () =>
+    Effect.gen(function*() {
+      const { count, provide } = yield* backend()
+      yield* provide(withLock("k"))
+      assert.deepStrictEqual([yield* provide(Lock.withReadLockIfAvailable("k")), count("acquire")], [Option.none(), 1])
+    }))
 })
 
 describe("checks before a request is sent", () => {
@@ -476,6 +484,17 @@ describe("checks before a request is sent", () => {
         assert.include(yield* Effect.flip(provide(call)), { _tag: "InvalidLockRequest", field })
       }
       assert.isEmpty(sent)
+    }))
+
+  it.effect("the refusal says what is allowed", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const calls = [
+        [Permits.make("k", 0).takeScoped(1), "from 1 to 1000000"],
+        [Permits.make("k", 5).takeScoped(6), "from 1 to the limit, 5"],
+        [Permits.make("k", 5, { restFor: 1 } as object).takeScoped(1), "only a whole lock can stay closed"]
+      ] as const
+      for (const [call, text] of calls) assert.include((yield* Effect.flip(provide(call))).message, text)
     }))
 
   it.effect("a backend without parts fails with Misconfigured, and the error names an alternative", () =>

@@ -24,6 +24,19 @@ export const settableClock = (
   }
 }
 
+/** A clock whose wall time and monotonic time jump at each `stall` while no timer fires, as in a blocked process. */
+export const stallingClock = Effect.map(Clock.Clock, (real) => {
+  let ahead = 0
+  const clock: Clock.Clock = Object.assign(Object.create(real), {
+    currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + ahead,
+    monotonicTimeNanosUnsafe: () => real.monotonicTimeNanosUnsafe() + BigInt(ahead) * 1_000_000n
+  })
+  return {
+    onClock: Effect.provideService(Clock.Clock, clock),
+    stall: (millis: number) => Effect.sync(() => void (ahead += millis))
+  }
+})
+
 /** Runs an effect with the wall clock so many milliseconds ahead. */
 export const withClockAhead = (millis: number) => <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.clockWith((real) => {
