@@ -213,6 +213,33 @@ describe("a job behind another caller's failed release in its process", () => {
     }
   }
 
+  it.effect("Job.guard sends the release that blocks it as an awaited one, which is not sent again", () =>
+    Effect.gen(function*() {
+      const answered: Array<boolean | undefined> = []
+      const { provide } = yield* backend((real) =>
+        failingReleasesUntil(10)({
+          ...real,
+          release: (request) =>
+            Effect.tap(real.release(request), () => Effect.sync(() => answered.push(request.inBackground)))
+        })
+      )
+      yield* Effect.forkChild(provide(callers["a plain lock"]))
+      yield* toSecond(10)
+      yield* Effect.andThen(provide(guard()), toSecond(20))
+      // The second release is that of the job's own run.
+      assert.deepStrictEqual(answered, [false, undefined])
+    }))
+
+  it.effect("Job.guard does not ask for the lock again while that release still fails", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend(failingReleasesUntil(20))
+      yield* Effect.forkChild(provide(callers["a plain lock"]))
+      yield* toSecond(10)
+      yield* Effect.forkChild(provide(guard()), immediately)
+      yield* toSecond(30)
+      assert.deepStrictEqual(sent.filter(({ at }) => at === 10_000).map(({ verb }) => verb), ["acquire", "release"])
+    }))
+
   it.effect("a tick runs if a read lock's release gets through just after its refusal", () =>
     Effect.gen(function*() {
       const { begin, begun } = yield* machines

@@ -199,6 +199,13 @@ describe("a machine that starts after the tick", () => {
     runs: [],
     logs: [/it could not be caught up in time/]
   })
+
+  check("reports nothing if a standby takes that run over a moment later", {
+    record: crashed,
+    startsAfter: 76 * second,
+    later: [{ after: 80 * second, record: { state: "done", tick: due } }],
+    runs: []
+  })
 })
 
 describe("a lock that a run holds", () => {
@@ -286,6 +293,32 @@ describe("a lock that a run holds", () => {
     ],
     runs: []
   })
+
+  check("with ifCrashed: skip, a run that keeps the record and never ends is reported", {
+    lock: running.lock,
+    record: { state: "once", tick: due },
+    options: { ifCrashed: "skip" },
+    runs: [],
+    logs: [/its run has begun, but no machine is running it/]
+  })
+
+  check("with ifCrashed: skip, a run that keeps no record is not reported for the lack of one", {
+    lock: { owner: runOf(due), ttl: 9 * second },
+    record: previousDone,
+    options: { ifCrashed: "skip" },
+    runs: []
+  })
+
+  check("a standby records the end of a run whose cooldown has begun, although its record is still open", {
+    ...running,
+    later: [{
+      after: 3 * second,
+      lock: { owner: `${running.lock.owner}2`, cooldown: 8 * second },
+      record: { ...running.record, at: due + second }
+    }],
+    runs: [],
+    ends: "ended"
+  })
 })
 
 describe("a tick that an operator wants again", () => {
@@ -306,6 +339,14 @@ describe("a tick that an operator wants again", () => {
     startsAfter: 595 * second,
     runs: ["rerun 595"],
     logs: [/again, 9m 55s late/]
+  })
+
+  check("waits for another caller's lock", {
+    lock: { owner: "manual", ttl: 69 * second },
+    record: again,
+    startsAfter: minute,
+    runs: ["rerun 70"],
+    logs: [/again, 1m 10s late/]
   })
 })
 
@@ -332,12 +373,14 @@ describe("a lock in a cooldown", () => {
     ends: "succeeded"
   })
 
-  check("the machine records the end of a tick whose own machine keeps no record", {
-    lock: { owner: runOf(due), cooldown: 5 * second },
-    record: previousDone,
-    runs: [],
-    ends: "ended"
-  })
+  for (const [which, left] of [["an old record", { record: previousDone }], ["none", {}]] as const) {
+    check(`the machine records the end of a tick whose own machine has left ${which}`, {
+      ...left,
+      lock: { owner: runOf(due), cooldown: 5 * second },
+      runs: [],
+      ends: "ended"
+    })
+  }
 
   check("the tick waits up to 40 seconds for the previous tick's default cooldown", {
     ...after("soft", 40),
