@@ -1,8 +1,18 @@
 /** The pauses between the requests of a caller in an outage, and the log lines about that outage. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Option, Random, Schedule } from "effect"
-import { Lock, LockBackendError, type LockOptions, Permits, Throttled, Unreachable } from "effect-lock"
+import {
+  Lock,
+  LockBackendError,
+  type LockOptions,
+  Permits,
+  Throttled,
+  TimedOut,
+  Unauthorized,
+  Unreachable
+} from "effect-lock"
 import { TestClock } from "effect/testing"
+import { behindBurst } from "../../src/internal/contract/burst.ts"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
 import { backend, hold, type Verb } from "../support/stubBackend.ts"
@@ -79,6 +89,14 @@ describe("the pauses in an outage", () => {
       assert.deepStrictEqual(times(), [0, 50, 150, 350])
     }))
 
+  it.effect("a caller that does not wait also retries a login that has expired", () =>
+    Effect.gen(function*() {
+      const expired = errorOf(new Unauthorized({ detail: "expired", outcome: "none", haveWorked: true }))
+      const { call, times } = yield* failing("acquire", expired, (now) => now < 100)
+      yield* call(2000, { wait: 0 })
+      assert.deepStrictEqual(times(), [0, 50, 150])
+    }))
+
   it.effect("a release is retried for two operation timeouts, and then in the background about once a second", () =>
     Effect.gen(function*() {
       const { call, times } = yield* failing("release", down)
@@ -145,6 +163,25 @@ describe("the log lines of an outage", () => {
         lines.join(),
         /^could not release lock "k"; it expires after its ttl, unless a retry in the .*refused/
       )
+    }))
+
+  it.effect("a failed release promises no retry if its lease has expired meanwhile", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(() => ({ release: () => Effect.delay(Effect.fail(down), "3 seconds") }))
+      const options = { ttl: "30 seconds", safetyMargin: "1 second", renewEvery: false } as const
+      const call = Lock.guard(Effect.sleep("28 seconds"), "k", options)
+      const fiber = yield* Effect.forkChild(logged(provide(call)), immediately)
+      yield* TestClock.adjust("1 minute")
+      assert.match((yield* Fiber.join(fiber)).lines.join(), /it expires after its ttl \(/)
+    }))
+
+  it.effect("timeouts behind a burst of this process are no outage, and are warned of once a minute", () =>
+    Effect.gen(function*() {
+      const late = errorOf(new TimedOut({ after: Duration.seconds(1), detail: behindBurst, outcome: "none" }))
+      const { call } = yield* failing("acquire", late, (now) => now % 20_000 < 100)
+      const lines = yield* Effect.replicateEffect(Effect.map(logged(call(20_000)), ({ lines }) => lines), 5)
+      assert.deepStrictEqual(lines.map(({ length }) => length), [1, 0, 0, 1, 0])
+      assert.match(lines[0]![0]!, /^memory answers, but .* held locks can be lost\. .* option connections$/)
     }))
 })
 

@@ -4,6 +4,7 @@ import { Clock, Effect, Fiber, Schedule } from "effect"
 import { Lock, type LockOptions, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
+import { traces } from "../support/interruptions.ts"
 import { logged } from "../support/logged.ts"
 import { many, timed } from "../support/pooledBackend.ts"
 import { backend, hold, unreachable } from "../support/stubBackend.ts"
@@ -98,6 +99,17 @@ describe("requests that wait for the only connection", () => {
       yield* TestClock.adjust("2 seconds")
       assert.strictEqual(order.slice(0, 10).join("").replaceAll("acquire ", ""), "ab123a4b56")
     }))
+
+  it.effect("a wake-up during a poll costs no connection", () =>
+    Effect.gen(function*() {
+      const { order, real, take } = yield* narrow
+      const other = yield* hold(real, "k", "other")
+      yield* take("k", { schedule: Schedule.spaced(100) })
+      yield* Effect.andThen(TestClock.adjust(250), other.release)
+      yield* Effect.andThen(TestClock.adjust("1 second"), take("later"))
+      yield* TestClock.adjust(100)
+      assert.deepStrictEqual(order, ["acquire k", "acquire k", "acquire later"])
+    }))
 })
 
 describe("a caller that does not wait, behind the first attempt of another", () => {
@@ -179,5 +191,35 @@ describe("readers that wait for the only connection", () => {
       yield* TestClock.adjust("1 second")
       yield* Fiber.join(readers)
       assert.deepStrictEqual([0, 10, 20].map((time) => sent.filter(({ at }) => at === time).length), [1, 128, 2])
+    }))
+
+  it.effect("share the request of the first after a wake-up, if the backend serves them together", () =>
+    Effect.gen(function*() {
+      const made = yield* backend((real) => ({
+        connections: 1,
+        capabilities: { ...real.capabilities, servesFollowers: true },
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 10)
+      }))
+      const writer = yield* hold(made.real, "k", "writer")
+      const reader = Lock.guardRead(Effect.sleep(100), "k", { schedule: Schedule.spaced("1 second") })
+      const readers = yield* Effect.forkChild(made.provide(many(3, () => reader)), immediately)
+      yield* Effect.andThen(TestClock.adjust(500), writer.release)
+      yield* Effect.andThen(TestClock.adjust("1 second"), Fiber.join(readers))
+      assert.deepStrictEqual(made.sent.filter(({ at }) => at === 500).map(({ verb }) => verb), Array(3).fill("acquire"))
+      assert.deepStrictEqual(traces(made), [0, 0, 0, 0])
+    }))
+})
+
+describe("a backend with shards", () => {
+  it.effect("each shard has its own connections, and keeps to their number", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend((real) => ({
+        connections: 1,
+        shardOf: (key) => key[0],
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 100)
+      }))
+      for (const key of ["a1", "b1", "a2", "b2"]) yield* Effect.forkChild(provide(withLock(key)), immediately)
+      yield* TestClock.adjust("1 second")
+      assert.deepStrictEqual(sent.map(({ at }) => at), [0, 0, 100, 100])
     }))
 })

@@ -177,6 +177,16 @@ describe("a caller that does not wait", () => {
         else assert.strictEqual(errorOf(exit), busy)
       }
     }))
+
+  for (
+    const [end, text] of [[Effect.interrupt, "interrupted its own call"], [Effect.die("no"), "a bug in it"]] as const
+  ) {
+    it.effect(`is told "${text}" if the backend neither answers nor fails`, () =>
+      Effect.gen(function*() {
+        const { provide } = yield* backend(() => ({ tryAcquire: () => end }))
+        assert.include((yield* Effect.flip(provide(withLock("k", { wait: 0 })))).message, text)
+      }))
+  }
 })
 
 describe("the errors of a lost lease", () => {

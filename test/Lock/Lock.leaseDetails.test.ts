@@ -41,6 +41,12 @@ describe("lease.ensure", () => {
       assert.nestedPropertyVal(yield* Effect.flip(lease.ensure("28 seconds")), "reason._tag", "Unreachable")
       assert.strictEqual(yield* lease.state, "Held")
     }))
+
+  it.effect("names its limit if it is asked for more than any renewal gives", () =>
+    Effect.gen(function*() {
+      const { lease } = yield* leased({})
+      assert.include((yield* Effect.flip(lease.ensure("30 seconds"))).message, "ttl - safetyMargin")
+    }))
 })
 
 describe("the error of a lost lease", () => {

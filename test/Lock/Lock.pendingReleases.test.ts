@@ -1,7 +1,7 @@
 /** The order in which failed releases are sent again, and what these requests tell the backend. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Metric, Random } from "effect"
-import { Lock, type LockBackendError, type LockOptions, withLock } from "effect-lock"
+import { Duration, Effect, Fiber, Metric, Option, Random } from "effect"
+import { Lock, LockBackendError, type LockOptions, Throttled, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
@@ -10,6 +10,11 @@ import { backend, type Service, unreachable } from "../support/stubBackend.ts"
 type Request = Parameters<Service["release"]>[0]
 
 const fails = () => Effect.fail(unreachable("release"))
+
+const asksForPause = (seconds: number) => () => {
+  const reason = new Throttled({ detail: "busy", retryAfter: Option.some(Duration.seconds(seconds)) })
+  return Effect.fail(new LockBackendError({ backend: "test", operation: "release", reason }))
+}
 
 /**
  * A backend on which releases end as `server.outage` does, while that is set. An attempt on a key that begins with
@@ -135,6 +140,28 @@ describe("pending releases", () => {
       yield* TestClock.adjust("1 minute")
       assert.deepStrictEqual(keys(), ["a", "a"])
     }))
+
+  it.effect("a release keeps the pause that was asked of it while another gets through, and is sent afterwards", () =>
+    Effect.gen(function*() {
+      const { keys, leave, server } = yield* outage(({ key }) => key === "a" ? asksForPause(5)() : fails())
+      yield* leave(["a", "b"])
+      server.outage = undefined
+      yield* TestClock.adjust("4 seconds")
+      assert.deepStrictEqual(keys(), ["b"])
+      yield* TestClock.adjust("2 seconds")
+      assert.deepStrictEqual(keys(), ["b", "a"])
+    }))
+
+  it.effect("a pause that the server asks of a retry is kept, up to half the time that the lease has left", () =>
+    Effect.gen(function*() {
+      const { leave, retries, server } = yield* outage()
+      yield* leave(["a"], { ttl: "30 seconds" })
+      server.outage = asksForPause(3600)
+      yield* TestClock.adjust("14 seconds")
+      assert.lengthOf(retries, 1)
+      yield* TestClock.adjust("2 seconds")
+      assert.deepStrictEqual(retries.map(({ afterSilence }) => afterSilence), [false, false])
+    }))
 })
 
 describe("the tombstone that follows a cooldown", () => {
@@ -153,5 +180,19 @@ describe("the tombstone that follows a cooldown", () => {
         releases.map(({ closedFor, inBackground, unanswered }) => [closedFor !== undefined, unanswered, inBackground]),
         [[true, false, undefined], [false, true, true]]
       )
+    }))
+
+  it.effect("is sent before the call ends if one timeout is enough, although the lease had less time left", () =>
+    Effect.gen(function*() {
+      const releases: Array<Request> = []
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => Effect.map(real.tryAcquire(request), (reply) => ({ ...reply, unanswered: true })),
+        release: (request) => Effect.delay(real.release(request), releases.push(request) === 1 ? 600 : 0)
+      }))
+      const options = { restFor: "1 minute", operationTimeout: "1 second", maxHold: "1 second" } as const
+      const call = Effect.map(provide(Lock.guard(Effect.sleep(500), "k", options)), () => releases.length)
+      const caller = yield* Effect.forkChild(call, immediately)
+      yield* TestClock.adjust("5 seconds")
+      assert.strictEqual(yield* Fiber.join(caller), 2)
     }))
 })

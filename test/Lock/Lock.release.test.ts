@@ -59,6 +59,53 @@ describe("a cooldown that the process keeps", () => {
         assert.isUndefined(yield* holder("k"))
       }))
   }
+
+  it.effect("is warned of only once, with its key and its backend", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend(withoutCooldowns)
+      const guard = (key: string) => provide(Lock.guard(Effect.void, key, { restFor: "20 seconds" }))
+      const { lines } = yield* logged(Effect.forEach(["a", "b"], guard))
+      assert.lengthOf(lines, 1)
+      assert.match(lines[0]!, /^lock "a" stays closed .*: the backend "memory" can't keep a lock closed$/)
+    }))
+
+  it.effect("does not begin after the lease is lost", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend(withoutCooldowns)
+      const { lines } = yield* logged(Effect.gen(function*() {
+        const lease = yield* provide(withLock("k", { restFor: "20 seconds" }))
+        yield* steal(real, "k")
+        yield* Effect.andThen(Effect.flip(lease.renew), lease.release)
+        assert.strictEqual(yield* lease.state, "Lost")
+      }))
+      assert.lengthOf(lines, 1)
+    }))
+
+  /** The releases fail until this time, in milliseconds. */
+  const failingUntil = (end: number) => (real: Service): Partial<Service> => ({
+    ...withoutCooldowns(real),
+    release: (request) =>
+      Effect.flatMap(
+        Clock.currentTimeMillis,
+        (now) => now < end ? Effect.fail(unreachable("release")) : real.release(request)
+      )
+  })
+
+  it.effect("ends with a release that is retried in the background", () =>
+    Effect.gen(function*() {
+      const { holder, provide } = yield* backend(failingUntil(25_000))
+      yield* logged(provide(Lock.guard(Effect.void, "k", { ttl: "10 minutes", restFor: "20 seconds" })))
+      yield* TestClock.adjust("30 seconds")
+      assert.isUndefined(yield* holder("k"))
+    }))
+
+  it.effect("is released at a shutdown although the first try fails", () =>
+    Effect.gen(function*() {
+      const { close, holder, provide } = yield* closable(failingUntil(1))
+      yield* logged(provide(Lock.guard(Effect.void, "k", { restFor: "20 seconds" })))
+      yield* Effect.all([close, TestClock.adjust("1 second")], { concurrency: 2 })
+      assert.isUndefined(yield* holder("k"))
+    }))
 })
 
 describe("a lease that has ended", () => {

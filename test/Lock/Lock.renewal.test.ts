@@ -270,6 +270,19 @@ describe("a renewal that fails", () => {
       assert.match(lines[0]!, /is unreachable \(.*ECONNRESET.*\); retrying for (19|20)/)
       assert.match(lines[1]!, /is reachable again, after it failed for 3/)
     }))
+
+  it.effect("is warned of when the jeopardy begins, and not again when it ends", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({
+        renew: (r) =>
+          Effect.flatMap(
+            Clock.currentTimeMillis,
+            (now) => now < 22_000 ? Effect.fail(unreachable("renew")) : real.renew(r)
+          )
+      }))
+      const { lines } = yield* logged(Effect.andThen(provide(withLock("k", usual)), TestClock.adjust("1 minute")))
+      assert.lengthOf(lines.filter((line) => /jeopardy|lost/.test(line)), 1)
+    }))
 })
 
 describe("a renewal that hangs", () => {

@@ -333,6 +333,17 @@ describe("spans", () => {
       const full = { all: "x".repeat(4096 - JSON.stringify({ all: "" }).length) }
       assert.deepStrictEqual(yield* readValues.pipe(Lock.guard("k", { metadata: full }), provide, traced), ["all"])
     }))
+
+  it.effect("the spans of a renewal and of a hold end without an error if the lock is released", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend()
+      const traced = recorder()
+      yield* Effect.scoped(Effect.flatMap(withLock("k"), ({ renew }) => renew)).pipe(provide, traced.provide)
+      assert.deepStrictEqual(
+        traced.spans.map(({ name, status }) => `${name} ${status._tag === "Ended" && status.exit._tag}`),
+        ["Lock.wait Success", "Lock.hold Success", "Lock.renew Success"]
+      )
+    }))
 })
 
 describe("metrics", () => {
