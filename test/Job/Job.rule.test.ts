@@ -311,6 +311,7 @@ describe("a lock that a run holds", () => {
 
   check("a standby records the end of a run whose cooldown has begun, although its record is still open", {
     ...running,
+    startsAfter: second,
     later: [{
       after: 3 * second,
       lock: { owner: `${running.lock.owner}2`, cooldown: 8 * second },
