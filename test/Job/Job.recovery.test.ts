@@ -386,4 +386,15 @@ describe("a finished tick", () => {
       yield* toSecond(110)
       assert.deepStrictEqual(yield* on(Lock.inspect("k")), [])
     }))
+
+  it.effect("gets its cooldown in the background without a record, if that cooldown outlasts the lease", () =>
+    Effect.gen(function*() {
+      const { begin } = yield* machines
+      const faults = network(({ operation, second }) =>
+        operation === "release" && second < 3615 ? "not sent" : "answered"
+      )
+      const { on } = yield* begin("a", Effect.void, {}, (real) => ({ ...faults(real), break: undefined }))
+      yield* toSecond(3700)
+      assert.lengthOf(yield* on(Lock.inspect("k")), 1)
+    }))
 })

@@ -149,6 +149,20 @@ describe("a free lock", () => {
     runs: [],
     logs: [/gives up its tick of .*: 3 runs ended in a crash/]
   })
+
+  check("a tick is caught up by its record if the lock comes too late to show that nobody has run it", {
+    replace: (real) => ({
+      tryAcquire: (request) =>
+        Effect.flatMap(
+          Clock.currentTimeMillis,
+          (now) => Effect.delay(real.tryAcquire(request), now === due ? 200 * second : 0)
+        )
+    }),
+    record: previousDone,
+    options: { catchUp: "5 minutes", ttl: "1 hour", operationTimeout: "4 minutes" },
+    runs: ["catchUp 200"],
+    logs: [/3m 20s late/]
+  })
 })
 
 describe("a machine that starts after the tick", () => {
@@ -390,6 +404,12 @@ describe("a lock in a cooldown", () => {
   })
 
   check("the tick breaks a longer one", { ...after("soft", 41), record: previousDone, runs: ["scheduled 0"] })
+
+  check("the tick also breaks it if an operator has asked too late for a rerun of the previous tick", {
+    ...after("soft", 200),
+    record: { state: "again", tick: previous },
+    runs: ["scheduled 0"]
+  })
 
   check("without a record of the previous tick's end, it waits for half the time in which it may start", {
     ...after("soft", 75),

@@ -35,6 +35,7 @@ describe("the attempts of a burst", () => {
   const cases: ReadonlyArray<[string, (round: number) => number, Array<number>, number?]> = [
     ["begin with 8, and double with each quick round trip", () => 10, [8, 8, 16, 32, 64]],
     ["never exceed the connections", () => 10, [8, 8, 16, 20, 20], 20],
+    ["become fewer at once when they are slow at that limit", (n) => n < 5 ? 10 : 201, [8, 8, 16, 20, 20, 20, 15], 20],
     ["still grow while the latency is at most a twentieth of the timeout", (n) => n < 2 ? 10 : 200, [8, 8, 16, 32]],
     ["become fewer when it is more", (n) => n < 3 ? 10 : 201, [8, 8, 16, 32, 15]],
     ["still grow while a distant server's latency at most triples", (n) => n < 2 ? 100 : 300, [8, 8, 16, 32]],
@@ -50,6 +51,19 @@ describe("the attempts of a burst", () => {
       () => Effect.map(roundsOf(rounds.length, latencyOf, connections), (sent) => assert.deepStrictEqual(sent, rounds))
     )
   }
+
+  it.effect("begin with 8 again in the next burst, although they had grown on a distant server", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend((real) => ({
+        connections: 1000,
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 1100)
+      }))
+      for (const burst of ["a", "b"]) {
+        const callers = many(60, (i) => withLock(`${burst}${i}`, { ttl: "1 hour", operationTimeout: "4 seconds" }))
+        yield* Effect.andThen(Effect.forkChild(logged(provide(callers)), immediately), TestClock.adjust("1 minute"))
+      }
+      assert.lengthOf(sent.filter(({ at }) => at === 60_000), 8)
+    }))
 })
 
 describe("requests that wait for the only connection", () => {
@@ -109,6 +123,28 @@ describe("requests that wait for the only connection", () => {
       yield* Effect.andThen(TestClock.adjust("1 second"), take("later"))
       yield* TestClock.adjust(100)
       assert.deepStrictEqual(order, ["acquire k", "acquire k", "acquire later"])
+    }))
+
+  it.effect("a caller counts as a waiter meanwhile, unless it does not wait for the lock", () =>
+    Effect.gen(function*() {
+      const { provide, take } = yield* narrow
+      yield* Effect.all([take("sent"), take("a"), take("b"), take("c", { wait: 0 })])
+      const { waiting } = yield* provide(Lock.health)
+      yield* TestClock.adjust("1 second")
+      assert.strictEqual(waiting, 2)
+    }))
+
+  it.effect("a renewal does not wait for a release that has the connection", () =>
+    Effect.gen(function*() {
+      const { order, take } = yield* narrow
+      const taken = yield* Effect.all([take("a"), take("b")])
+      yield* TestClock.adjust("1 second")
+      const [a, b] = yield* Fiber.joinAll(taken)
+      yield* Effect.andThen(a.release, TestClock.adjust(1))
+      yield* Effect.forkChild(b!.renew, immediately)
+      const sent = order.slice(2)
+      yield* TestClock.adjust("1 second")
+      assert.deepStrictEqual(sent, ["release a", "renew b"])
     }))
 })
 

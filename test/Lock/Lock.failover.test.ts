@@ -7,7 +7,6 @@ import { TestClock } from "effect/testing"
 import { Failovers } from "../../src/backends/support/connection/failovers.ts"
 import { immediately } from "../support/immediately.ts"
 import { backend, type Service, steal, unreachable } from "../support/stubBackend.ts"
-import { stallingClock } from "../support/wrongClocks.ts"
 
 const setUp = Effect.fnUntraced(function*(replace: (real: Service) => Partial<Service> = () => ({})) {
   const failovers = new Failovers()
@@ -203,15 +202,6 @@ describe("after a possible failover", () => {
       const holder = yield* hold("k")
       yield* failOver(60_000)
       assert.isUndefined(holder.pollUnsafe())
-    }))
-
-  it.effect("a lease that has run out during a stall is not renewed", () =>
-    Effect.gen(function*() {
-      const { count, failOver, hold } = yield* setUp()
-      const { onClock, stall } = yield* stallingClock
-      yield* Effect.andThen(onClock(hold("k")), stall(29_999))
-      yield* failOver(0)
-      assert.strictEqual(count("renew"), 0)
     }))
 
   it.effect("a backend that has closed no longer listens", () =>

@@ -1,7 +1,7 @@
 /** A lease that passes from one caller of this process to the next without a request. */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Exit, Fiber, Option, Scope } from "effect"
-import { Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
+import { type Lease, Lock, LockBackend, type LockOptions, Permits, withLock } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../support/immediately.ts"
@@ -608,5 +608,24 @@ describe("a waiter that has been handed a lease, and has not resumed yet", () =>
       yield* TestClock.adjust("1 minute")
       const { error, took } = yield* Fiber.join(waiter)
       assert.deepStrictEqual([error?._tag, Math.round(took)], ["LockContended", 20_000])
+    }))
+})
+
+describe("a lease of Lock.scoped", () => {
+  const verbsAfter = (end: (lease: Lease) => Effect.Effect<void>) =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const holder = Lock.scoped(Effect.flatMap(withLock("k"), (lease) => Effect.delay(end(lease), 5)))
+      const both = yield* Effect.forkChild(provide(many(2, () => holder)), immediately)
+      yield* Effect.andThen(TestClock.adjust("1 second"), Fiber.join(both))
+      return verbsOf(sent)
+    })
+
+  it.effect("is handed over when its block ends", () =>
+    Effect.map(verbsAfter(() => Effect.void), (verbs) => assert.strictEqual(verbs, "acquire release")))
+
+  it.effect("is released on the backend if its block goes on, because that work may still use the token", () =>
+    Effect.map(verbsAfter(({ release }) => release), (verbs) => {
+      assert.strictEqual(verbs, "acquire release acquire release")
     }))
 })

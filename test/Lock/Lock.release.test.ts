@@ -81,6 +81,15 @@ describe("a cooldown that the process keeps", () => {
       assert.lengthOf(lines, 1)
     }))
 
+  it.effect("is logged as lost if its renewals fail", () =>
+    Effect.gen(function*() {
+      const renew = () => Effect.fail(unreachable("renew"))
+      const { provide } = yield* backend((real) => ({ ...withoutCooldowns(real), renew }))
+      const guard = provide(Lock.guard(Effect.void, "k", { restFor: "1 hour" }))
+      const { lines } = yield* logged(Effect.andThen(guard, TestClock.adjust("1 minute")))
+      assert.match(lines.at(-1)!, /^lock "k" should have stayed closed .*, but was lost \(Expired\)$/)
+    }))
+
   /** The releases fail until this time, in milliseconds. */
   const failingUntil = (end: number) => (real: Service): Partial<Service> => ({
     ...withoutCooldowns(real),
@@ -153,6 +162,17 @@ describe("a lease that has ended", () => {
       const lease = yield* provide(withLock("k"))
       yield* lease.release
       assert.deepStrictEqual([(yield* Effect.flip(lease.renew))._tag, count("renew")], ["LockLost", 0])
+    }))
+
+  it.effect("is released only when the last of its guards has stopped", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend()
+      const lease = yield* provide(withLock("k", { maxHold: "2 seconds" }))
+      for (const millis of [3000, 4000]) {
+        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep(millis))), immediately)
+      }
+      yield* TestClock.adjust("1 minute")
+      assert.include(sent.at(-1), { verb: "release", at: 4000 })
     }))
 })
 
@@ -258,5 +278,33 @@ describe("a layer that closes", () => {
       const waiter = yield* Effect.forkChild(Effect.flip(provide(withLock("k"))), immediately)
       yield* Effect.andThen(first.release, close)
       assert.strictEqual((yield* Fiber.join(waiter))._tag, "LockBackendError")
+    }))
+
+  it.effect("releases a lock as soon as its work has stopped, and asks for no cooldown", () =>
+    Effect.gen(function*() {
+      const cooldowns: Array<unknown> = []
+      const { close, provide, sent } = yield* closable((real) => ({
+        release: (request) =>
+          Effect.andThen(Effect.sync(() => cooldowns.push(request.closedFor)), real.release(request))
+      }))
+      yield* logged(Effect.gen(function*() {
+        const lease = yield* provide(withLock("k"))
+        yield* Effect.forkChild(lease.guard(Effect.uninterruptible(Effect.sleep("1 second"))), immediately)
+        yield* Effect.all([close, TestClock.adjust("1 minute")], { concurrency: 2 })
+      }))
+      assert.deepStrictEqual([sent.at(-1)?.at, cooldowns], [1000, [undefined]])
+    }))
+
+  it.effect("fails a caller that does not wait at once, although the attempt before it is still under way", () =>
+    Effect.gen(function*() {
+      const { close, provide } = yield* closable((real) => ({
+        tryAcquire: (request) => Effect.delay(real.tryAcquire(request), 1000)
+      }))
+      yield* Effect.forkChild(provide(withLock("k")), immediately)
+      const call = Effect.andThen(Effect.flip(provide(withLockIfAvailable("k"))), Clock.currentTimeMillis)
+      const caller = yield* Effect.forkChild(call, immediately)
+      yield* Effect.forkChild(close, immediately)
+      yield* TestClock.adjust("1 minute")
+      assert.strictEqual(yield* Fiber.join(caller), 0)
     }))
 })

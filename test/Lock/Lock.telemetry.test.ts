@@ -413,6 +413,24 @@ describe("metrics", () => {
       assert.deepStrictEqual(yield* measured("effect_lock.lost"), { Expired: 0, Taken: 0, Gone: 0, BackendClosed: 0 })
       assert.lengthOf(yield* metric("backend.errors", { "effect_lock.namespace": "billing" }), 18)
     }).pipe(freshMetrics))
+
+  it.effect("an attempt and a release that fail count as backend errors, although their retries succeed", () =>
+    Effect.gen(function*() {
+      let [attempts, releases] = [0, 0]
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) => ++attempts === 1 ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request),
+        release: (request) => ++releases === 1 ? Effect.fail(unreachable("release")) : real.release(request)
+      }))
+      const fiber = yield* Effect.forkChild(provide(Lock.guard(Effect.void, "k")), immediately)
+      yield* Effect.andThen(TestClock.adjust("1 second"), Fiber.join(fiber))
+      for (const operation of ["acquire", "release"]) {
+        const errors = yield* metric("backend.errors", {
+          "effect_lock.operation": operation,
+          "error.type": "Unreachable"
+        })
+        assert.deepStrictEqual(errors, [1])
+      }
+    }).pipe(freshMetrics))
 })
 
 describe("log lines", () => {
