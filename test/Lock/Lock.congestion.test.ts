@@ -146,6 +146,24 @@ describe("requests that wait for the only connection", () => {
       yield* TestClock.adjust("1 second")
       assert.deepStrictEqual(sent, ["release a", "renew b"])
     }))
+
+  it.effect("a release that is retried in the background does not pass new callers", () =>
+    Effect.gen(function*() {
+      const order: Array<string> = []
+      const note = (what: string) => Effect.sync(() => order.push(what))
+      const { provide } = yield* backend((real) => ({
+        connections: 1,
+        tryAcquire: (r) => Effect.andThen(note(r.key), Effect.delay(real.tryAcquire(r), r.key === "k" ? 0 : 1000)),
+        release: (r) =>
+          r.key === "k" && r.inBackground !== true
+            ? Effect.fail(unreachable("release"))
+            : Effect.andThen(note("retry"), real.release(r))
+      }))
+      const callers = Effect.andThen(Lock.guard(Effect.void, "k"), many(2, (i) => withLock(`new ${i}`)))
+      yield* Effect.forkChild(logged(provide(callers)), immediately)
+      yield* TestClock.adjust("20 seconds")
+      assert.deepStrictEqual(order, ["k", "new 0", "new 1", "retry"])
+    }))
 })
 
 describe("a caller that does not wait, behind the first attempt of another", () => {

@@ -174,6 +174,20 @@ describe("a lease that has ended", () => {
       yield* TestClock.adjust("1 minute")
       assert.include(sent.at(-1), { verb: "release", at: 4000 })
     }))
+
+  it.effect("cancels its renewal before it sends the release, so that the renewal can't arrive after it", () =>
+    Effect.gen(function*() {
+      const events: Array<string> = []
+      const note = (event: string) => Effect.sync(() => events.push(event))
+      const { provide } = yield* backend((real) => ({
+        renew: () => Effect.onInterrupt(Effect.never, () => note("cancelled")),
+        release: (request) => Effect.andThen(note("release"), real.release(request))
+      }))
+      const lease = yield* provide(withLock("k"))
+      yield* Effect.forkChild(lease.renew, immediately)
+      yield* lease.release
+      assert.deepStrictEqual(events, ["cancelled", "release"])
+    }))
 })
 
 describe("a caller that does not wait, behind a release of its own process", () => {
@@ -306,5 +320,18 @@ describe("a layer that closes", () => {
       yield* Effect.forkChild(close, immediately)
       yield* TestClock.adjust("1 minute")
       assert.strictEqual(yield* Fiber.join(caller), 0)
+    }))
+
+  it.effect("ends as soon as its pending release has got through", () =>
+    Effect.gen(function*() {
+      const { close, provide } = yield* closable((real) => ({
+        release: (r) =>
+          r.inBackground === true ? Effect.delay(real.release(r), 10) : Effect.fail(unreachable("release"))
+      }))
+      const program = Effect.andThen(provide(Lock.guard(Effect.void, "k")), Effect.timed(close))
+      const fiber = yield* Effect.forkChild(logged(program), immediately)
+      yield* TestClock.adjust("1 minute")
+      const [took] = yield* Effect.fromResult((yield* Fiber.join(fiber)).result)
+      assert.closeTo(Duration.toMillis(took), 10, 0.01)
     }))
 })
