@@ -219,17 +219,20 @@ describe("a run that must not be repeated", () => {
       assert.deepStrictEqual(starts, ["a begins 10"])
     }))
 
-  it.effect("leaves the lock closed for the rest of atLeastFor if the layer closes under it", () =>
-    Effect.gen(function*() {
-      const layer = Memory.layer({ store: Memory.makeStoreUnsafe() })
-      const scope = yield* Scope.make()
-      const context = yield* Layer.buildWithScope(layer, scope)
-      const options = { atMostFor: "1 hour", atLeastFor: "5 minutes", ifCrashed: "skip" } as const
-      const job = Job.schedule(Effect.never, "k", Job.every("10 minutes"), options)
-      yield* Effect.forkChild(logged(Effect.provide(job, context)), immediately)
-      yield* TestClock.setTime(due + 20 * second)
-      yield* Scope.close(scope, Exit.void)
-      const [holder] = yield* Effect.provide(Lock.inspect("k"), layer)
-      assert.deepStrictEqual(holder?.remaining, Option.some(Duration.seconds(280)))
-    }))
+  it.effect.each([["skip", Duration.seconds(280)], ["again", undefined]] as const)(
+    "leaves the lock closed for the rest of atLeastFor if the layer closes under it, only with skip: %s",
+    ([ifCrashed, closedFor]) =>
+      Effect.gen(function*() {
+        const layer = Memory.layer({ store: Memory.makeStoreUnsafe() })
+        const scope = yield* Scope.make()
+        const context = yield* Layer.buildWithScope(layer, scope)
+        const options = { atMostFor: "1 hour", atLeastFor: "5 minutes", ifCrashed } as const
+        const job = Job.schedule(Effect.never, "k", Job.every("10 minutes"), options)
+        yield* Effect.forkChild(logged(Effect.provide(job, context)), immediately)
+        yield* TestClock.setTime(due + 20 * second)
+        yield* Scope.close(scope, Exit.void)
+        const [holder] = yield* Effect.provide(Lock.inspect("k"), layer)
+        assert.deepStrictEqual(holder?.remaining, closedFor && Option.some(closedFor))
+      })
+  )
 })

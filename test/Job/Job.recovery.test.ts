@@ -92,6 +92,19 @@ describe("Job.guard", () => {
       assert.deepStrictEqual(yield* withTimeout(16, provide(guard())), Option.some("ran"))
     }))
 
+  it.effect("is skipped after a refusal that names no holder, if only another key's release is pending", () =>
+    Effect.gen(function*() {
+      const { provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          Effect.map(real.tryAcquire(request), (reply) => reply._tag === "Held" ? { ...reply, holders: [] } : reply),
+        release: (request) => request.key === "other" ? Effect.fail(unreachable("release")) : real.release(request)
+      }))
+      yield* hold(real, "k", "another machine")
+      yield* withTimeout(12, provide(Lock.guard(Effect.void, "other", { ttl: "5 minutes" })))
+      assert.deepStrictEqual(yield* withTimeout(40, provide(guard())), Option.none())
+      yield* TestClock.adjust("5 minutes")
+    }))
+
   it.effect("fails if its leftover outlasts the outage budget, and a later call runs", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(outageAfter(isForLock, { others: 0, releases: 12 }))
