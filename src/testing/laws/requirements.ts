@@ -10,6 +10,10 @@ type Requirement = Law["inapplicable"]
 export const awaitTurn: Requirement = ({ first }) =>
   first.awaitTurn === undefined ? "the backend has no awaitTurn, so it cannot wake waiters" : undefined
 
+/** The backend lets processes take turns. */
+export const turns: Requirement = ({ first }) =>
+  first.capabilities.takesTurns === true ? undefined : "the backend does not promise that waiters take turns"
+
 /** The backend can list keys. */
 export const list: Requirement = ({ first }) => first.list === undefined ? "the backend has no list" : undefined
 

@@ -45,7 +45,7 @@ export const SkipsContentionMetric: Context.Reference<boolean> = Context.Referen
 
 /**
  * Whether the caller is on standby for leadership or a job. Such a wait is normal and endless, so it has its own gauge
- * and does not count as waiting time.
+ * and does not count as waiting time. A standby also takes no turns (`AcquireRequest.takesTurns`).
  */
 export const IsStandingBy: Context.Reference<boolean> = Context.Reference<boolean>("effect-lock/IsStandingBy", {
   defaultValue: () => false

@@ -1,6 +1,7 @@
 /**
  * One attempt to acquire: waits for a connection, sends one request, and turns a successful reply into a `Grant`.
  */
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { Stamp } from "../../../Lease.ts"
@@ -12,6 +13,7 @@ import { LocalQueue } from "../queueing/localQueue.ts"
 import { callUninterruptibly, timedOut } from "../sending/callTimeout.ts"
 import { heldByUnknown, invalidReplyError, isAcquired, isHeld } from "../sending/replyCheck.ts"
 import { isOverload, minWaitToSend } from "../sending/sendQueue.ts"
+import { IsStandingBy } from "../support/telemetry.ts"
 import { type Caller, giveUp, type Outcome, type Step } from "./caller.ts"
 import { unsentAttemptError, wasRefusedDuringCall } from "./giveUpError.ts"
 
@@ -68,13 +70,15 @@ const send = (caller: Caller, sentAt: Stamp, next: Next): Outcome => {
   }
   const hadRoom = queue.hasRoomFor(part)
   caller.onSent()
+  const willWait = caller.waitState === "waiting" && !entry.mayAttemptInParallel
   const request = {
     key,
     ownerId: caller.ownerId,
     ttl: Duration.millis(options.ttl),
     budget: Duration.millis(call.budget),
     metadata: trace?.beginAttempt() ?? options.metadata,
-    willWait: caller.waitState === "waiting" && !entry.mayAttemptInParallel,
+    willWait,
+    takesTurns: willWait && takesTurns(caller),
     follows: entry.mayAttemptInParallel,
     part
   }
@@ -93,6 +97,13 @@ const send = (caller: Caller, sentAt: Stamp, next: Next): Outcome => {
     return next(failed(error, sentAt))
   })
 }
+
+/** A caller that waits for at most this many milliseconds could never earn a reservation, so it ignores them. */
+const maxWaitWithoutTurns = 2000
+
+// Standbys take no turns: any of them may lead, and their reservations would only delay a change of leader.
+const takesTurns = ({ request: { context, options } }: Caller): boolean =>
+  options.wait > maxWaitWithoutTurns && !Context.get(context, IsStandingBy)
 
 const acceptGrant = (caller: Caller, reply: Acquired, sentAt: Stamp, next: Next): Outcome => {
   const { backendState, ownerId, entry, request: { key, timer } } = caller

@@ -30,11 +30,13 @@ export const pause = Effect.fnUntraced(function*(caller: Caller, { pollWithin, r
   // Never sleep past the expiry of the holder's lease: unless the holder renews it, the lock is free then.
   const untilExpiry = Option.isSome(retryAfter) ? Duration.toMillis(retryAfter.value) + 1 : Infinity
   // With `pollWithin`, the backend asks for an earlier retry. Ignore that if the caller set the `schedule` option,
-  // because faster polling would use up the schedule's retries early.
+  // which says exactly when to retry.
   const pollDelay = pollWithin === undefined || options.ownSchedule ? Infinity : Duration.toMillis(pollWithin)
   const wakeCause = yield* sleep(caller, Math.min(delay, untilExpiry, pollDelay), "refusal")
   // If the sleep ended early only to poll for callers further back in the queue, don't count that poll as a retry.
   if (wakeCause === "othersDue" && !isBuiltIn(options.schedule)) caller.delays.resumeDelay()
+  // Nor must the faster polls of `pollWithin` use up the retries of a layer's schedule.
+  else if (pollDelay < delay && !isBuiltIn(options.schedule)) caller.delays.repeatDelay()
   // A backend sets `pollWithin` when it briefly reserves the lock for this caller. The retry must not miss that
   // reservation, so send it with the priority of a woken waiter.
   const step = retryOrGiveUp(caller, wakeCause === "woken" || pollWithin !== undefined ? "woken" : "poll")

@@ -1,0 +1,161 @@
+/**
+ * Lets processes take turns on a backend that has neither a queue nor permits.
+ *
+ * 1. A waiter that has waited a second, and has seen the holder change, stores a reservation that expires by itself. An
+ *    older waiter replaces a younger one (`turnWaiter.ts`).
+ * 2. Other waiters leave a free, reserved lock alone. The backend finds the reservation in a reply that it gets anyway,
+ *    so a lock without waiters costs nothing more.
+ * 3. The waiter removes its reservation when it is served or leaves.
+ * 4. Standbys, and callers that wait only briefly, neither reserve nor yield. The core says so with `takesTurns`.
+ *
+ * A reservation can only turn a grant into a refusal, so exclusion does not depend on it. It may be lost, stale, or
+ * unknown to an older version. A failure to read or write one is ignored.
+ */
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { whole } from "../../internal/contract/parts.ts"
+import { monotonic, monotonicOf, stamp } from "../../Lease.ts"
+import type { Acquired, AcquireRequest, Held, ReleaseRequest, StatusRequest } from "../../LockBackend.ts"
+import { waiterOf } from "../../Status.ts"
+import { BoundedMap } from "./boundedCollections.ts"
+import type { InnerOperations } from "./buildBackend.ts"
+import type { Reservation } from "./reservation.ts"
+import { TurnWaiter } from "./turnWaiter.ts"
+
+/** An attempt. `isNext` says that the lock is reserved for this caller, as far as it knows. */
+export interface TurnRequest extends AcquireRequest {
+  readonly isNext?: boolean | undefined
+}
+
+/** Whether the backend must refuse this attempt if the lock is free but reserved, whoever has reserved it. */
+export const yields = ({ isNext, takesTurns }: TurnRequest): boolean => takesTurns === true && isNext !== true
+
+/** A refusal, with the lock's reservation if the attempt has found one. */
+export interface Refusal extends Held {
+  readonly reservation?: Reservation | undefined
+}
+
+/** Adds the reservation to a refusal, if there is one. */
+export const withReservation = (held: Held, reservation: Reservation | undefined): Refusal =>
+  reservation === undefined ? held : { ...held, reservation }
+
+/** The lock whose reservation is read or written, and the timeout of that operation. */
+export type ReservationRequest = Pick<AcquireRequest, "key" | "budget">
+
+/** How a backend stores the one reservation of each lock. */
+export interface Reservations<E> {
+  readonly read: (request: ReservationRequest) => Effect.Effect<Reservation | undefined, E>
+  /** Stores the reservation for `reservedFor` milliseconds, in place of any other. */
+  readonly write: (request: ReservationRequest, reservation: Reservation) => Effect.Effect<unknown, E>
+  /** Removes the reservation, unless another has replaced it. */
+  readonly remove: (request: ReservationRequest, reservation: Reservation) => Effect.Effect<unknown, E>
+}
+
+/** A backend's operations, whose attempts respect and report reservations. */
+export type TurnOperations<E> = Omit<InnerOperations<E>, "tryAcquire" | "status"> & {
+  readonly tryAcquire: (request: TurnRequest) => Effect.Effect<Acquired | Refusal, E>
+}
+
+/** Returns the backend's operations, with waiters that reserve the lock and a `status` that shows them. */
+export const takingTurns = <E>(reservations: Reservations<E>, operations: TurnOperations<E>): InnerOperations<E> => {
+  const { awaitTurn } = operations
+  const waiters = new BoundedMap<TurnWaiter>(maxWaiters)
+
+  // The waiter is forgotten last, so that the release after an interrupted attempt still removes its reservation.
+  const leave = (request: AcquireRequest | ReleaseRequest, startedAt: number): Effect.Effect<void> => {
+    const stored = waiters.get(request.ownerId)?.stored
+    const removed = stored === undefined
+      ? Effect.void
+      : tryFor(request, startedAt, reservations.remove(request, stored))
+    return Effect.map(removed, () => void waiters.delete(request.ownerId))
+  }
+
+  const tryAcquire = (request: AcquireRequest): Effect.Effect<Acquired | Held, E> => {
+    if (request.takesTurns !== true) return operations.tryAcquire(request)
+    return Effect.clockWith((clock) => {
+      const startedAt = monotonicOf(clock)
+      const known = waiters.get(request.ownerId)
+      const attempt = operations.tryAcquire(known?.isNext === true ? { ...request, isNext: true } : request)
+      return Effect.flatMap(attempt, (reply): Effect.Effect<Acquired | Held> => {
+        if (reply._tag === "Acquired") {
+          return known === undefined ? Effect.succeed(reply) : Effect.as(leave(request, startedAt), reply)
+        }
+        const { reservation, ...held } = reply
+        const waiter = known ?? new TurnWaiter(request.ownerId)
+        waiters.remember(request.ownerId, waiter)
+        const { pollWithin, store } = waiter.onRefused(stamp(clock), held.holders[0], reservation)
+        const stored = store === undefined
+          ? Effect.void
+          : tryFor(request, startedAt, reservations.write(request, store))
+        return Effect.as(stored, pollWithin === undefined ? held : { ...held, pollWithin })
+      })
+    })
+  }
+
+  const release = (request: ReleaseRequest) =>
+    waiters.has(request.ownerId)
+      ? Effect.flatMap(monotonic, (now) => Effect.tap(operations.release(request), () => leave(request, now)))
+      : operations.release(request)
+
+  const status = Effect.fnUntraced(function*(request: StatusRequest) {
+    const startedAt = yield* monotonic
+    const holders = yield* operations.inspect(request)
+    const found = yield* tryFor(request, startedAt, reservations.read(request))
+    if (found === undefined) return { holders }
+    const now = yield* Effect.clockWith((clock) => clock.currentTimeMillis)
+    return { holders, reservation: waiterOf({ ownerId: found.ownerId, since: found.since, part: whole }, now) }
+  })
+
+  return {
+    ...operations,
+    tryAcquire,
+    release,
+    status,
+    awaitTurn: awaitTurn && ((request) => {
+      const delay = waiters.get(request.ownerId)?.wakeUpDelay ?? 0
+      return delay === 0 ? awaitTurn(request) : Effect.delay(awaitTurn(request), delay)
+    })
+  }
+}
+
+/**
+ * Makes an attempt on a backend that needs a request of its own to find the reservation. If `attempt` gets `leavesFree`,
+ * it must refuse a free lock.
+ */
+export const readThenAttempt = <E>(
+  request: TurnRequest,
+  read: Effect.Effect<Reservation | undefined, E>,
+  attempt: (request: AcquireRequest, options: { readonly leavesFree: boolean }) => Effect.Effect<Acquired | Held, E>
+): Effect.Effect<Acquired | Refusal, E> =>
+  Effect.gen(function*() {
+    const startedAt = yield* monotonic
+    const reservation = yield* tryFor(request, startedAt, read)
+    const budget = Duration.millis(Math.max(remainingMillis(request, startedAt, yield* monotonic), 1))
+    const leavesFree = yields(request) && reservation !== undefined
+    const reply = yield* attempt({ ...request, budget }, { leavesFree })
+    return reply._tag === "Held" ? withReservation(reply, reservation) : reply
+  })
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+/** A waiter that is forgotten starts again as the youngest. */
+const maxWaiters = 4096
+
+const remainingMillis = ({ budget }: ReservationRequest, startedAt: number, now: number): number =>
+  Duration.toMillis(budget) - (now - startedAt)
+
+// Runs a request about a reservation within the operation that began at `startedAt`. It must not make that operation
+// fail, so it gets only a third of the time that is left, and its failure gives `undefined`.
+const tryFor = <A, E>(
+  request: ReservationRequest,
+  startedAt: number,
+  optional: Effect.Effect<A, E>
+): Effect.Effect<A | undefined> =>
+  Effect.flatMap(monotonic, (now) => {
+    const millis = remainingMillis(request, startedAt, now) / 3
+    if (millis < 1) return Effect.undefined
+    return Effect.map(Effect.option(Effect.timeout(optional, millis)), Option.getOrUndefined)
+  })

@@ -1,0 +1,202 @@
+/** The rules by which waiters take turns, through the core and in virtual time. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Effect, Fiber, Option, Schedule, Scheduler } from "effect"
+import { Leader, Lock, LockBackend, type LockOptions } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
+import { formatReservation, parseReservation } from "../../../src/backends/support/reservation.ts"
+import { makeTurns } from "../../support/backends/turnLocks.ts"
+import { immediately } from "../../support/immediately.ts"
+import { unreachable } from "../../support/stubBackend.ts"
+
+type Changes = Parameters<ReturnType<typeof makeTurns>["around"]>[1]
+
+const processes = Effect.gen(function*() {
+  yield* TestClock.adjust(0)
+  const [store, turns] = [Memory.makeStoreUnsafe(), makeTurns()]
+  /** The names of the holders, in order. */
+  const holds: Array<string> = []
+  const open = Effect.fnUntraced(function*(name: string, changes?: Changes, defaults?: LockOptions) {
+    const memory = yield* Memory.make({ store, defaults })
+    const operations = turns.around(memory, changes)
+    const seen = { attempts: 0 }
+    const service = yield* LockBackend.make({
+      ...memory,
+      ...operations,
+      tryAcquire: (request) => Effect.andThen(Effect.sync(() => seen.attempts++), operations.tryAcquire(request))
+    })
+    const on = Effect.provideService(LockBackend, service)
+    const hold = (millis: number, options?: LockOptions) =>
+      on(Lock.guard(Effect.andThen(Effect.sync(() => holds.push(name)), Effect.sleep(millis)), "k", options))
+    const start = (millis: number, options?: LockOptions) => Effect.forkChild(hold(millis, options), immediately)
+    const loop = (millis: number, options?: LockOptions) =>
+      Effect.forkChild(Effect.forever(hold(millis, options)), immediately)
+    return { hold, loop, on, seen, start }
+  })
+  /** Reserves the lock for a waiter that never comes. */
+  const reserveForCrashed = Effect.map(
+    Clock.currentTimeMillis,
+    (now) => turns.stored.set("k", { ownerId: "crashed", firstGrant: 0n, since: now, until: now + 5000 })
+  )
+  return { ...turns, holds, open, reserveForCrashed }
+})
+
+describe("a waiter beside a loop", () => {
+  it.effect("is served within three holds, and leaves no reservation", () =>
+    Effect.gen(function*() {
+      const { holds, open, stored } = yield* processes
+      yield* (yield* open("busy")).loop(2000)
+      yield* (yield* open("waiter")).start(1000)
+      yield* TestClock.adjust("8 seconds")
+      assert.include([2, 3], holds.indexOf("waiter"))
+      assert.strictEqual(stored.size, 0)
+    }))
+
+  it.effect("goes before a younger waiter that has reserved the lock first", () =>
+    Effect.gen(function*() {
+      const { holds, open, stored } = yield* processes
+      const busy = yield* open("busy")
+      yield* Effect.forkChild(Effect.forEach([100, 300, 10_000, 10_000], (millis) => busy.hold(millis)), immediately)
+      yield* (yield* open("older")).start(100, { schedule: Schedule.spaced(3000) })
+      yield* TestClock.adjust(200)
+      yield* (yield* open("younger")).start(100, { schedule: Schedule.spaced(110) })
+      yield* TestClock.adjust(2000)
+      const younger = stored.get("k")
+      assert.isDefined(younger)
+      yield* TestClock.adjust("20 seconds")
+      assert.deepStrictEqual(holds.slice(0, 4), ["busy", "busy", "busy", "older"])
+    }))
+
+  it.effect("shows in the status of another process, with the time that it has waited", () =>
+    Effect.gen(function*() {
+      const { open, writes } = yield* processes
+      const busy = yield* open("busy")
+      yield* Effect.forkChild(Effect.andThen(busy.hold(500), busy.hold(60_000)), immediately)
+      yield* (yield* open("waiter")).start(0)
+      yield* TestClock.adjust("30 seconds")
+      const { ownerId, waited } = Option.getOrThrow((yield* busy.on(Lock.status("k"))).reservation)
+      assert.deepStrictEqual([ownerId, String(Option.getOrThrow(waited))], [writes[0], "30000 millis"])
+    }))
+
+  it.effect("keeps the retries of its layer's schedule while it polls faster", () =>
+    Effect.gen(function*() {
+      const { holds, open } = yield* processes
+      const busy = yield* open("busy")
+      yield* Effect.forkChild(Effect.andThen(busy.hold(700), busy.hold(4300)), immediately)
+      const schedule = Schedule.max([Schedule.spaced("1 second"), Schedule.recurs(8)])
+      yield* (yield* open("waiter", {}, { schedule })).start(0)
+      yield* TestClock.adjust("8 seconds")
+      assert.deepStrictEqual(holds, ["busy", "busy", "waiter"])
+    }))
+
+  it.effect("stops reserving if its schedule sleeps through the reservation", () =>
+    Effect.gen(function*() {
+      const { open, writes } = yield* processes
+      const busy = yield* open("busy")
+      yield* Effect.forkChild(Effect.andThen(busy.hold(500), busy.hold(3_600_000)), immediately)
+      yield* (yield* open("waiter")).start(0, { schedule: Schedule.spaced("10 seconds") })
+      yield* TestClock.adjust("55 seconds")
+      assert.lengthOf(writes, 1)
+    }))
+
+  for (const [what, failure] of [["fails", Effect.fail(unreachable("acquire"))], ["hangs", Effect.never]] as const) {
+    it.effect(`is served, and a status is read, although each request about its reservation ${what}`, () =>
+      Effect.gen(function*() {
+        const { holds, open } = yield* processes
+        const busy = yield* open("busy")
+        yield* Effect.forkChild(Effect.andThen(busy.hold(500), busy.hold(6000)), immediately)
+        const waiter = yield* open("waiter", { read: () => failure, write: () => failure, remove: () => failure })
+        const call = yield* waiter.start(0)
+        const status = yield* Effect.forkChild(waiter.on(Lock.status("k")), immediately)
+        yield* TestClock.adjust("30 seconds")
+        yield* Fiber.join(call)
+        assert.lengthOf((yield* Fiber.join(status)).holders, 1)
+        assert.deepStrictEqual(holds, ["busy", "busy", "waiter"])
+      }))
+  }
+
+  it.effect("leaves neither its reservation nor the lock, wherever it is interrupted", () =>
+    Effect.gen(function*() {
+      for (const isServed of [false, true]) {
+        for (let yields = 0; yields < 150; yields++) {
+          yield* Effect.scoped(Effect.gen(function*() {
+            const { open, stored, writes } = yield* processes
+            const busy = yield* open("busy")
+            const work = Effect.andThen(busy.hold(500), busy.hold(isServed ? 1000 : 60_000))
+            const working = yield* Effect.forkChild(work, immediately)
+            const waiting = yield* (yield* open("waiter")).start(0, { schedule: Schedule.spaced(1000) }).pipe(
+              Effect.provideService(Scheduler.MaxOpsBeforeYield, 5)
+            )
+            const settle = Effect.repeat(Effect.yieldNow, { times: 150 })
+            yield* Effect.andThen(settle, TestClock.adjust(isServed ? 1000 : 0))
+            yield* settle
+            // The next poll stores the reservation, or takes the lock and removes the reservation.
+            const polling = yield* Effect.forkChild(TestClock.adjust(1000), immediately)
+            yield* Effect.repeat(Effect.yieldNow, { times: yields })
+            yield* Fiber.interruptAll([waiting, working])
+            yield* Fiber.join(polling)
+            if (isServed || yields === 149) assert.lengthOf(writes, 1)
+            assert.deepStrictEqual([stored.size, yield* busy.on(Lock.inspect("k"))], [0, []])
+          }))
+        }
+      }
+    }))
+})
+
+describe("a waiter that nobody passes", () => {
+  it.effect("reserves nothing", () =>
+    Effect.gen(function*() {
+      const { open, writes } = yield* processes
+      yield* (yield* open("holder")).start(3_600_000)
+      yield* (yield* open("waiter")).start(0)
+      yield* TestClock.adjust("2 minutes")
+      assert.deepStrictEqual(writes, [])
+    }))
+})
+
+describe("a free lock that is reserved for a crashed waiter", () => {
+  it.effect("is left alone until the reservation expires, and wakes another waiter only a few times", () =>
+    Effect.gen(function*() {
+      const { holds, open, reserveForCrashed } = yield* processes
+      yield* reserveForCrashed
+      const waiter = yield* open("waiter", { wakes: true })
+      yield* waiter.start(0)
+      yield* TestClock.adjust(4999)
+      assert.deepStrictEqual(holds, [])
+      assert.isBelow(waiter.seen.attempts, 30)
+      yield* TestClock.adjust(2001)
+      assert.deepStrictEqual(holds, ["waiter"])
+    }))
+
+  it.effect("goes at once to a caller that waits for 2 seconds or less", () =>
+    Effect.gen(function*() {
+      const { holds, open, reserveForCrashed } = yield* processes
+      yield* reserveForCrashed
+      for (const wait of [0, 2000, 2001]) {
+        yield* Effect.andThen((yield* open(`${wait}`)).start(0, { wait }), TestClock.adjust(1))
+      }
+      assert.deepStrictEqual(holds, ["0", "2000"])
+    }))
+
+  it.effect("goes at once to a leader, whose standbys reserve nothing after a change", () =>
+    Effect.gen(function*() {
+      const { holds, open, reserveForCrashed, writes } = yield* processes
+      yield* reserveForCrashed
+      for (const name of ["a", "b", "c"]) {
+        const term = Effect.andThen(Effect.sync(() => holds.push(name)), Effect.sleep("10 seconds"))
+        yield* Effect.forkChild((yield* open(name)).on(Leader.run("k", () => term)), immediately)
+        yield* TestClock.adjust(1)
+      }
+      assert.deepStrictEqual(holds, ["a"])
+      yield* TestClock.adjust("1 minute")
+      assert.sameMembers(holds, ["a", "b", "c"])
+      assert.deepStrictEqual(writes, [])
+    }))
+})
+
+it("a reservation is stored in a form that fits a file name, and other text is no reservation", () => {
+  const reservation = { ownerId: "a/B c-1", firstGrant: 64n, since: 1_800_000_000_000 }
+  assert.strictEqual(formatReservation(reservation), "64-1800000000000-a%2F%42%20c-1")
+  assert.deepStrictEqual(parseReservation(formatReservation(reservation)), reservation)
+  for (const text of [undefined, 7, "", "1-2", "1-2-", "x-2-a", "1-2-A"]) assert.isUndefined(parseReservation(text))
+})
