@@ -28,6 +28,7 @@ import * as ProcessIdentity from "../backends/file/processIdentity.ts"
 import * as Prune from "../backends/file/prune.ts"
 import * as RecentlyReleased from "../backends/file/recentlyReleased.ts"
 import * as RenewAndRelease from "../backends/file/renewAndRelease.ts"
+import { reservationsOf } from "../backends/file/reservations.ts"
 import { awaitTurn } from "../backends/file/watch.ts"
 import * as WindowsCalls from "../backends/file/windowsCalls.ts"
 import { type Backend, build, type InnerOperations } from "../backends/support/buildBackend.ts"
@@ -48,6 +49,7 @@ import { randomId } from "../backends/support/randomId.ts"
 import { stamp } from "../backends/support/stamp.ts"
 import { tokensPerGrant } from "../backends/support/tokenBlocks.ts"
 import * as Tombstones from "../backends/support/tombstones.ts"
+import { type Refusal, takingTurns, type TurnRequest } from "../backends/support/turns.ts"
 import { decode, encode, fileName } from "../internal/contract/encodedName.ts"
 import * as LockBackend from "../LockBackend.ts"
 import { backendError, type LockBackendError, type Misconfigured } from "../LockError.ts"
@@ -219,6 +221,7 @@ const capabilities = ({ durable, granularity }: FileStore): LockBackend.Capabili
         + "that were not flushed (durable: true flushes them)"
     },
   fair: false,
+  takesTurns: true,
   // A delayed acquisition can still take the lock after its owner id was released. Only the releasing process remembers
   // that id, so other processes can't refuse it.
   lateWrites: "untilTtl",
@@ -294,38 +297,39 @@ const rules: Rules.CompleteTable<Options> = {
   defaults: Rules.defaults
 }
 
-const implementation = (store: FileStore, options: Options): InnerOperations<FileFailure> => ({
-  capabilities: capabilities(store),
-  namespace: options.namespace,
-  // Node runs file calls on four threads, in arrival order. 32 concurrent operations keep those threads busy. With
-  // more, renewals would only wait longer.
-  connections: options.connections ?? 32,
-  moreConnections,
-  defaults: mergeDefaults({ handOver: "250 millis" }, options.defaults),
-  tryAcquire: (request) => tryAcquire(store, request),
-  renew: (request) =>
-    OwnerQueue.run(
-      store.queue,
-      request.ownerId,
-      (owner) => trackOutcome(owner, RenewAndRelease.renew(store, request, owner))
-    ),
-  release: (request) => release(store, request),
-  inspect: ({ key }) =>
-    directoryOf(store, key).pipe(
-      Effect.flatMap((directory) => Expiry.readLock(store, directory, key)),
-      Effect.map(({ held }) => held === undefined ? [] : [held.holder]),
-      Effect.mapError(unapplied)
-    ),
-  awaitTurn: ({ key }) => Effect.mapError(awaitTurn(store, key), unapplied),
-  list: (keyPrefix) => Stream.mapError(heldKeys(store, keyPrefix), unapplied),
-  listAllNamespaces: () => Stream.mapError(listAllNamespaces(store), unapplied),
-  break: (request) => Effect.uninterruptible(RenewAndRelease.breakLock(store, request))
-})
+const implementation = (store: FileStore, options: Options): InnerOperations<FileFailure> =>
+  takingTurns(reservationsOf(store), {
+    capabilities: capabilities(store),
+    namespace: options.namespace,
+    // Node runs file calls on four threads, in arrival order. 32 concurrent operations keep those threads busy. With
+    // more, renewals would only wait longer.
+    connections: options.connections ?? 32,
+    moreConnections,
+    defaults: mergeDefaults({ handOver: "250 millis" }, options.defaults),
+    tryAcquire: (request) => tryAcquire(store, request),
+    renew: (request) =>
+      OwnerQueue.run(
+        store.queue,
+        request.ownerId,
+        (owner) => trackOutcome(owner, RenewAndRelease.renew(store, request, owner))
+      ),
+    release: (request) => release(store, request),
+    inspect: ({ key }) =>
+      directoryOf(store, key).pipe(
+        Effect.flatMap((directory) => Expiry.readLock(store, directory, key)),
+        Effect.map(({ held }) => held === undefined ? [] : [held.holder]),
+        Effect.mapError(unapplied)
+      ),
+    awaitTurn: ({ key }) => Effect.mapError(awaitTurn(store, key), unapplied),
+    list: (keyPrefix) => Stream.mapError(heldKeys(store, keyPrefix), unapplied),
+    listAllNamespaces: () => Stream.mapError(listAllNamespaces(store), unapplied),
+    break: (request) => Effect.uninterruptible(RenewAndRelease.breakLock(store, request))
+  })
 
 const tryAcquire = (
   store: FileStore,
-  request: LockBackend.AcquireRequest
-): Effect.Effect<LockBackend.Acquired | LockBackend.Held, FileFailure> =>
+  request: TurnRequest
+): Effect.Effect<LockBackend.Acquired | Refusal, FileFailure> =>
   Effect.map(
     OwnerQueue.run(
       store.queue,

@@ -38,6 +38,7 @@ import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
 import { Misconfigured } from "../../LockError.ts"
 import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
+import { type Refusal, type TurnRequest, withReservation, yields } from "../support/turns.ts"
 import { inBackground } from "./backgroundCleanup.ts"
 import {
   create,
@@ -60,11 +61,12 @@ import * as FileNames from "./fileNames.ts"
 import type { OwnerState } from "./ownerQueue.ts"
 import * as RecentlyReleased from "./recentlyReleased.ts"
 import * as FileRecord from "./record.ts"
+import { removeReservations, reservationIn } from "./reservations.ts"
 import * as StoredObservation from "./storedObservation.ts"
 
 /** The result of one attempt. If the attempt took the lock with a new record file, `taken` is that record's number. */
 export interface Attempt {
-  readonly answer: Acquired | Held
+  readonly answer: Acquired | Refusal
   readonly taken: string | undefined
 }
 
@@ -75,7 +77,7 @@ export interface Attempt {
  */
 export const acquire = Effect.fnUntraced(function*(
   store: FileStore,
-  request: AcquireRequest,
+  request: TurnRequest,
   owner: OwnerState
 ): Effect.fn.Return<Attempt, FileFailure> {
   const { key, ownerId } = request
@@ -90,7 +92,8 @@ export const acquire = Effect.fnUntraced(function*(
       directory,
       latest: generation,
       readAt: at,
-      verdict: Expiry.released
+      verdict: Expiry.released,
+      checksReservation: yields(request)
     })
     if (attempt !== undefined) return attempt
   }
@@ -103,8 +106,11 @@ export const acquire = Effect.fnUntraced(function*(
     const query = { directory, listing, key, isAcquiring: true }
     const verdict = yield* Expiry.evaluate(store, query, ttl)
     if (verdict._tag === "Changed") continue
+    const reservation = request.takesTurns === true
+      ? reservationIn(listing, clock.currentTimeMillisUnsafe())
+      : undefined
     if (verdict._tag === "Held") {
-      lastRefusal = refusal(verdict)
+      lastRefusal = withReservation(refusal(verdict), reservation)
       const { generation, record } = verdict
       const isOurRenewableGrant = record?.ownerId === ownerId && generation === latest &&
         !listing.drained.includes(generation)
@@ -123,6 +129,7 @@ export const acquire = Effect.fnUntraced(function*(
       }
       continue
     }
+    if (reservation !== undefined && yields(request)) return refused(withReservation(heldByUnknown, reservation))
     const attempt = yield* addGeneration(store, request, owner, { directory, latest, readAt, verdict })
     if (attempt !== undefined) return attempt
     if (latest === undefined && round > maxRounds / 2) yield* checkRecordlessDirectory(store, directory)
@@ -210,6 +217,8 @@ export interface FreeLock {
   readonly latest: string | undefined
   readonly readAt: Lease.Stamp
   readonly verdict: Expiry.Free
+  /** Whether the caller has skipped the first listing, and must give the lock up if the second shows a reservation. */
+  readonly checksReservation?: boolean
 }
 
 /** Takes a free lock by creating its next record. Returns `undefined` if another contender was faster. */
@@ -286,7 +295,7 @@ const confirm = (
 const isGrant = Effect.fnUntraced(function*(
   store: FileStore,
   generation: string,
-  { directory, latest, verdict: { expiredRecord } }: FreeLock
+  { checksReservation, directory, latest, verdict: { expiredRecord } }: FreeLock
 ): Effect.fn.Return<boolean | undefined, FileFailure> {
   yield* flush(store, directory, generation)
   if (expiredRecord !== undefined) {
@@ -304,6 +313,12 @@ const isGrant = Effect.fnUntraced(function*(
     // instead of deleting it, so that the next attempt gets a higher number.
     yield* markReleased(store, pathOf(store, directory, generation))
     return undefined
+  }
+  if (listing.reservations.length > 0) {
+    const isReserved = reservationIn(listing, yield* Clock.currentTimeMillis) !== undefined
+    if (isReserved && checksReservation === true) return false
+    // The files of waiters that have crashed.
+    if (!isReserved) yield* inBackground(store, removeReservations(store, directory, listing.reservations))
   }
   const cleanUp = removeOlderGenerations(store, directory, listing)
   yield* store.durable ? cleanUp : inBackground(store, cleanUp)
@@ -324,10 +339,11 @@ const removeOlderGenerations = (
 }
 
 // Handles a lock directory that has files but no record, in which state nobody can take the lock. Deletes the harmless
-// files that `StoredObservation` leaves behind. If there are none, it fails, because somebody has deleted the records.
+// files of observations and reservations. If there are none, it fails, because somebody has deleted the records.
 const checkRecordlessDirectory = (store: FileStore, directory: string): Effect.Effect<void, FileFailure> =>
-  Effect.flatMap(list(store, directory), ({ generations, observations }) => {
+  Effect.flatMap(list(store, directory), ({ generations, observations, reservations }) => {
     if (generations.length > 0) return Effect.void
+    if (reservations.length > 0) return removeReservations(store, directory, reservations)
     if (observations.length > 0) return StoredObservation.removeObservations(store, directory, observations)
     const detail = `${directory} has entries but no record: records were deleted. Remove it.`
     return Effect.fail(new Misconfigured({ detail }))

@@ -7,11 +7,13 @@
  * - `x<generation>`: that grant is broken. An operator freed the lock at once.
  * - `t<generation>-<ttl>`: a renewal has raised that grant's ttl to this many milliseconds.
  * - `s<generation>-<mtime>.<length>`: notes since when the record has had this mtime and length (storedObservation.ts).
+ * - `w<time>-<reservation>`: the lock is reserved for a waiter until that time (reservations.ts).
  *
  * A generation has 16 digits, so names sort like numbers. The markers `b`, `x` and `t` are separate files, created
  * exclusively, because a renewal in flight could undo a flag in the record or in its mtime.
  */
 import * as Lease from "../../Lease.ts"
+import { formatReservation, parseReservation, type Reservation } from "../support/reservation.ts"
 
 /** The files in a lock's directory, grouped by kind. `generations` has the numbers of the records, highest first. */
 export interface Listing {
@@ -20,6 +22,12 @@ export interface Listing {
   readonly broken: ReadonlyArray<string>
   readonly lengthened: ReadonlyArray<TtlExtension>
   readonly observations: ReadonlyArray<Observation>
+  readonly reservations: ReadonlyArray<ReservationFile>
+}
+
+/** A waiter's reservation, and the time at which it expires, in milliseconds since 1970. */
+export interface ReservationFile extends Reservation {
+  readonly until: number
 }
 
 /** Says that a renewal has raised the ttl of the record numbered `generation` to `ttl` milliseconds. */
@@ -42,6 +50,7 @@ export interface Observation {
 export const isFresh = (readAt: Lease.Stamp, now: Lease.Stamp): boolean => Lease.elapsedForTrust(readAt, now) <= 60_000
 
 const observation = /^s(\d{16})-(-?\d{1,16})\.(\d{1,5})$/
+const reservationFile = /^w(\d{1,15})-(.+)$/
 const name = /^([gbxt])(\d{16})(?:-(\d{1,15}))?$/
 
 /** Groups names by kind. Unknown names are ignored. */
@@ -51,7 +60,11 @@ export const parse = (names: ReadonlyArray<string>): Listing => {
   const broken: Array<string> = []
   const lengthened: Array<TtlExtension> = []
   const observations: Array<Observation> = []
+  const reservations: Array<ReservationFile> = []
   for (const text of names) {
+    const [, until, reservedFor] = reservationFile.exec(text) ?? []
+    const reservation = parseReservation(reservedFor)
+    if (reservation !== undefined) reservations.push({ ...reservation, until: Number(until) })
     const [, of, mtime, length] = observation.exec(text) ?? []
     if (of !== undefined) observations.push({ generation: of, mtime: Number(mtime), length: Number(length) })
     const [, kind, generation, ttl] = name.exec(text) ?? []
@@ -62,7 +75,7 @@ export const parse = (names: ReadonlyArray<string>): Listing => {
     else if (kind === "b") drained.push(generation)
     else if (kind === "x") broken.push(generation)
   }
-  return { generations: generations.sort().reverse(), drained, broken, lengthened, observations }
+  return { generations: generations.sort().reverse(), drained, broken, lengthened, observations, reservations }
 }
 
 /** Whether an operator has used `Lock.break` on this grant, with or without `now`. */
@@ -89,6 +102,9 @@ export const drainedName = (generation: string): string => `b${generation}`
 export const brokenName = (generation: string): string => `x${generation}`
 /** The name of the marker file that stores a lease's new ttl, after a renewal has raised it. */
 export const lengthenedName = ({ generation, ttl }: TtlExtension): string => `t${generation}-${ttl}`
+
+/** The name of a reservation's file. */
+export const reservationName = (file: ReservationFile): string => `w${file.until}-${formatReservation(file)}`
 
 /** The name of the file that tells other processes since when a lock's record has had this mtime and length. */
 export const observationName = ({ generation, length, mtime }: Observation): string =>
