@@ -18,25 +18,30 @@ import type * as LockBackend from "../../LockBackend.ts"
 import { Unreachable } from "../../LockError.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 import * as Tombstones from "../support/tombstones.ts"
+import { type Refusal, type TurnRequest, withReservation, yields } from "../support/turns.ts"
 import { code, type EtcdFailure, isStatus } from "./errors.ts"
 import { type Limits, withLimits } from "./gateway.ts"
-import { leaseId, tombstoneOf, valueOf } from "./record.ts"
+import { leaseId, reservationKeyOf, tombstoneOf, valueOf } from "./record.ts"
 import { keepAliveAndVerify, retire, secondsOf } from "./renewAndRelease.ts"
 import * as Requests from "./requests.ts"
+import { readWithReservation } from "./reservations.ts"
 import type { Etcd } from "./state.ts"
 
 /** Takes the lock. If this owner id already holds it, renews it. */
 export const acquire = (
   etcd: Etcd,
-  request: LockBackend.AcquireRequest
-): Effect.Effect<LockBackend.Acquired | LockBackend.Held, EtcdFailure> =>
+  request: TurnRequest
+): Effect.Effect<LockBackend.Acquired | Refusal, EtcdFailure> =>
   withLimits(request.budget, (limits) =>
     Effect.gen(function*() {
       const { key, ownerId } = request
       const isReleased = Tombstones.has(etcd.tombstones, ownerId, yield* monotonic)
       if (isReleased || etcd.contended.has(key)) {
-        const { found } = yield* Requests.get(etcd.gateway, limits, etcd.names.locks + key)
-        if (isReleased || (found !== undefined && found.ownerId !== ownerId)) return held(found)
+        const { found, reservation } = yield* request.takesTurns === true
+          ? readWithReservation(etcd, limits, key)
+          : Requests.get(etcd.gateway, limits, etcd.names.locks + key)
+        const isRefused = found === undefined ? reservation !== undefined && yields(request) : found.ownerId !== ownerId
+        if (isReleased || isRefused) return withReservation(held(found), reservation)
       }
       return yield* Effect.ensuring(
         attempt(etcd, limits, request),
@@ -55,8 +60,8 @@ export const acquire = (
 const attempt = (
   etcd: Etcd,
   limits: Limits,
-  request: LockBackend.AcquireRequest
-): Effect.Effect<LockBackend.Acquired | LockBackend.Held, EtcdFailure> =>
+  request: TurnRequest
+): Effect.Effect<LockBackend.Acquired | Refusal, EtcdFailure> =>
   Effect.gen(function*() {
     const { gateway, names } = etcd
     const { key, ownerId, ttl } = request
@@ -64,7 +69,12 @@ const attempt = (
     const { id: ownLease, leaseTtl } = yield* ensureLease(etcd, limits, request)
     const value = valueOf({ ownerId, since: yield* Clock.currentTimeMillis, metadata: request.metadata })
     const lockWrite = { key: names.locks + key, tombstone: tombstoneOf(names, key, ownerId), lease: ownLease, value }
-    const outcome = yield* Requests.take(gateway, limits, lockWrite)
+    const outcome = yield* Requests.take(gateway, limits, {
+      ...lockWrite,
+      reservation: request.takesTurns === true
+        ? { key: reservationKeyOf(names, key), yields: yields(request) }
+        : undefined
+    })
     if (outcome._tag === "Done") {
       etcd.contended.delete(key)
       // Renew the etcd lease unless it is known to have its full ttl. A keep-alive proves that only if it was answered
@@ -75,12 +85,12 @@ const attempt = (
         ? acquired(outcome.revision, Duration.seconds(leaseTtl.seconds))
         : yield* renewOwnGrant(etcd, limits, request, outcome.revision, ownLease)
     }
-    const { found } = outcome.snapshot
+    const { found, reservation } = outcome.snapshot
     const isOurs = found !== undefined && found.ownerId === ownerId
     if (isOurs && outcome._tag === "Refused") {
       return yield* renewOwnGrant(etcd, limits, request, found.revision, found.lease)
     }
-    if (found !== undefined) etcd.contended.remember(key)
+    if (found !== undefined || reservation !== undefined) etcd.contended.remember(key)
     // A caller that will retry keeps its etcd lease for the next attempt. Otherwise the lease is revoked.
     if (!request.willWait || outcome._tag !== "Refused") {
       const { unanswered } = limits
@@ -91,7 +101,7 @@ const attempt = (
           : Requests.revoke(gateway, limits, ownLease)
       )
     }
-    return held(isOurs ? undefined : found)
+    return withReservation(held(isOurs ? undefined : found), reservation)
   })
 
 // Keeps the lease of an earlier attempt alive, or creates one. `leaseTtl` is `undefined` if etcd answered that the

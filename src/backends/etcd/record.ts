@@ -4,6 +4,8 @@
  * The lock is `effect-lock/<namespace>/locks/<key>`, attached to its holder's lease. A tombstone is
  * `effect-lock/<namespace>/dead/<lease>`, attached to a lease that nobody renews. The encoded namespace has no slash,
  * so different namespaces can't collide, and neither can locks and tombstones. `<key>` is not encoded.
+ *
+ * A waiter's reservation is `effect-lock/<namespace>/dead/next/<key>`. Among the tombstones, it needs no further right.
  */
 import * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
@@ -60,6 +62,9 @@ export const leaseId = (names: KeyPrefixes, key: string, ownerId: string, purpos
 /** The key that blocks late attempts of a released owner id. */
 export const tombstoneOf = (names: KeyPrefixes, key: string, ownerId: string): string =>
   names.dead + leaseId(names, key, ownerId)
+
+/** The key of a lock's reservation. */
+export const reservationKeyOf = (names: KeyPrefixes, key: string): string => `${names.dead}next/${key}`
 
 /** The end of the range of keys that start with `prefix`, in base64: the prefix with its last byte incremented. */
 export const endOfPrefix = (prefix: string): string => {

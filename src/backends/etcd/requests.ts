@@ -8,8 +8,10 @@
 import * as Effect from "effect/Effect"
 import * as Base64 from "effect/encoding/Base64"
 import * as Option from "effect/Option"
+import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { Misconfigured, Protocol } from "../../LockError.ts"
+import { parseReservation, type Reservation } from "../support/reservation.ts"
 import { code, type EtcdFailure, isStatus } from "./errors.ts"
 import { call, type Gateway, Header, type Limits } from "./gateway.ts"
 import { endOfPrefix, KeyValue, read, type StoredLock } from "./record.ts"
@@ -27,6 +29,8 @@ export interface KeySnapshot {
   readonly found: StoredLock | undefined
   readonly term: string | undefined
   readonly revision: bigint
+  /** The lock's reservation, if it has one and the request has read it. */
+  readonly reservation?: Reservation | undefined
 }
 
 /** Creates an etcd lease with the given id. Returns `undefined` if a lease with that id already exists. */
@@ -81,6 +85,46 @@ export const get = (gateway: Gateway, limits: Limits, key: string): Effect.Effec
     ({ header, kvs }) => toSnapshot(header, kvs)
   )
 
+/** Reads a lock's key and its reservation in one request. etcd commits nothing for a transaction that only reads. */
+export const getWithReservation = (
+  gateway: Gateway,
+  limits: Limits,
+  keys: { readonly key: string; readonly reservation: string }
+): Effect.Effect<KeySnapshot, EtcdFailure> => {
+  const success = [keys.key, keys.reservation].map((key) => ({ request_range: { key: Base64.encode(key) } }))
+  // The gateway takes every transaction for a write. With a copy of the limits, the operation does not.
+  return Effect.flatMap(
+    call(gateway, { ...limits }, "kv/txn", { success }, decodeTransaction),
+    ({ header, responses = [] }) => {
+      const [lock, reserved] = responses.map((response) => response.response_range)
+      return lock === undefined
+        ? Effect.fail(new Protocol({ detail: "kv/txn: the response is incomplete" }))
+        : toSnapshot(header, lock.kvs, reserved?.kvs)
+    }
+  )
+}
+
+/** Writes a key that is attached to `lease`. */
+export const put = (
+  gateway: Gateway,
+  limits: Limits,
+  { key, lease, text }: { readonly key: string; readonly text: string; readonly lease: string }
+): Effect.Effect<void, EtcdFailure> =>
+  Effect.asVoid(
+    call(gateway, limits, "kv/put", { key: Base64.encode(key), value: Base64.encode(text), lease }, decodeNothing)
+  )
+
+/** Deletes a key if its value is `text`. */
+export const deleteIf = (
+  gateway: Gateway,
+  limits: Limits,
+  { key, text }: { readonly key: string; readonly text: string }
+): Effect.Effect<void, EtcdFailure> =>
+  Effect.asVoid(call(gateway, limits, "kv/txn", {
+    compare: [{ target: "VALUE", result: "EQUAL", key: Base64.encode(key), value: Base64.encode(text) }],
+    success: [{ request_delete_range: { key: Base64.encode(key) } }]
+  }, decodeNothing))
+
 /** Reads up to `limit` keys that have `prefix`, starting at the key `from`. `more` says whether further keys exist. */
 export const getRange = (
   gateway: Gateway,
@@ -111,6 +155,8 @@ export interface LockWrite {
   readonly tombstone: string
   readonly lease: string
   readonly value: string
+  /** The key of the lock's reservation, which a refusal reads. With `yields`, a reservation also causes a refusal. */
+  readonly reservation?: { readonly key: string; readonly yields: boolean } | undefined
 }
 
 /**
@@ -125,15 +171,24 @@ export const take = (
   write: LockWrite
 ): Effect.Effect<Outcome, EtcdFailure> => {
   const [key, tombstone] = [Base64.encode(write.key), Base64.encode(write.tombstone)]
+  const reservation = write.reservation && Base64.encode(write.reservation.key)
   const highestRevision = gateway.revision
   return Effect.flatMap(
     call(gateway, limits, "kv/txn", {
       compare: [
         { target: "CREATE", result: "EQUAL", key, create_revision: "0" },
-        { target: "CREATE", result: "EQUAL", key: tombstone, create_revision: "0" }
+        { target: "CREATE", result: "EQUAL", key: tombstone, create_revision: "0" },
+        // This holds for a missing key too. A key without a lease would never expire, so it reserves nothing.
+        ...(write.reservation?.yields === true
+          ? [{ target: "LEASE", result: "EQUAL", key: reservation, lease: "0" }]
+          : [])
       ],
       success: [{ request_put: { key, value: write.value, lease: write.lease } }],
-      failure: [{ request_range: { key } }, { request_range: { key: tombstone, keys_only: true } }]
+      failure: [
+        { request_range: { key } },
+        { request_range: { key: tombstone, keys_only: true } },
+        ...(reservation === undefined ? [] : [{ request_range: { key: reservation } }])
+      ]
     }, decodeTransaction),
     ({ header, responses = [], succeeded = false }) => {
       const revision = BigInt(header.revision ?? 0)
@@ -143,12 +198,12 @@ export const take = (
       if (succeeded && header.revision !== undefined) {
         return Effect.succeed<Outcome>({ _tag: "Done", revision: header.revision, term: header.raft_term })
       }
-      const [lock, tombstoneRange] = responses.map((response) => response.response_range)
+      const [lock, tombstoneRange, reserved] = responses.map((response) => response.response_range)
       if (succeeded || lock === undefined || tombstoneRange === undefined) {
         return Effect.fail(new Protocol({ detail: "kv/txn: the response is incomplete" }))
       }
       const _tag = (tombstoneRange.kvs ?? []).length > 0 ? "Tombstoned" : "Refused"
-      return Effect.map(toSnapshot(header, lock.kvs), (snapshot): Outcome => ({ _tag, snapshot }))
+      return Effect.map(toSnapshot(header, lock.kvs, reserved?.kvs), (snapshot): Outcome => ({ _tag, snapshot }))
     }
   )
 }
@@ -215,9 +270,16 @@ export const putTombstone = (
 
 const toSnapshot = (
   header: typeof Header.Type,
-  kvs: ReadonlyArray<typeof KeyValue.Type> | undefined
+  kvs: ReadonlyArray<typeof KeyValue.Type> | undefined,
+  [reserved]: ReadonlyArray<typeof KeyValue.Type> = []
 ): Effect.Effect<KeySnapshot, EtcdFailure> => {
-  const common = { term: header.raft_term, revision: BigInt(header.revision ?? 0) }
+  const common = {
+    term: header.raft_term,
+    revision: BigInt(header.revision ?? 0),
+    ...(reserved?.lease !== undefined && {
+      reservation: parseReservation(Result.getOrUndefined(Base64.decodeString(reserved.value ?? "")))
+    })
+  }
   const kv = kvs?.[0]
   return kv === undefined
     ? Effect.succeed({ ...common, found: undefined })
