@@ -15,11 +15,14 @@ import * as Address from "../backends/memcached/address.ts"
 import type { Locks } from "../backends/memcached/commands.ts"
 import * as Connection from "../backends/memcached/connection.ts"
 import * as Operations from "../backends/memcached/operations.ts"
+import { reservationsOf, tryAcquire } from "../backends/memcached/reservations.ts"
+import { BoundedSet } from "../backends/support/boundedCollections.ts"
 import { type Backend, build, type InnerOperations } from "../backends/support/buildBackend.ts"
 import { checkCaCertificates } from "../backends/support/connection/caCertificates.ts"
 import { check, checkNames, fromConfig, moreConnections } from "../backends/support/options/layerOptions.ts"
 import * as Rules from "../backends/support/options/optionRules.ts"
 import { randomId } from "../backends/support/randomId.ts"
+import { takingTurns } from "../backends/support/turns.ts"
 import { raiseTimeoutOfThirds } from "../internal/contract/timeoutAdvice.ts"
 import * as LockBackend from "../LockBackend.ts"
 import type { BackendReason, LockBackendError, Misconfigured } from "../LockError.ts"
@@ -165,6 +168,7 @@ const capabilities: LockBackend.Capabilities = {
     condition: "memcached has no counter that survives a restart or an eviction"
   },
   fair: false,
+  takesTurns: true,
   lateWrites: "untilTtl",
   drain: true,
   // There is one connection, and the server answers its requests in order.
@@ -181,22 +185,22 @@ const open = (options: Options): Effect.Effect<Locks, Misconfigured, Scope.Scope
     if (typeof address.tls?.ca === "string") yield* checkCaCertificates("tls.ca", address.tls.ca)
     const id = randomId()
     const connection = yield* Connection.make(address, id)
-    return { connection, namespace: options.namespace ?? "", grants: 0 }
+    return { connection, namespace: options.namespace ?? "", mayBeReserved: new BoundedSet(4096), grants: 0 }
   })
 
-const implementation = (locks: Locks, options: Options): InnerOperations<BackendReason> => ({
-  capabilities,
-  namespace: options.namespace,
-  // There is only one socket. This option limits the requests in flight, so that a renewal never waits behind too many.
-  connections: options.connections ?? 512,
-  moreConnections,
-  defaults: options.defaults,
-  tryAcquire: (request) =>
-    Connection.withRetry(locks.connection, request, (request) => Operations.tryAcquire(locks, request)),
-  renew: (request) => Operations.renew(locks, request),
-  release: (request) => Operations.release(locks, request),
-  inspect: (request) =>
-    Connection.withRetry(locks.connection, request, (request) => Operations.inspect(locks, request)),
-  watchFailovers: locks.connection.failovers.watch,
-  break: (request) => Operations.breakLock(locks, request)
-})
+const implementation = (locks: Locks, options: Options): InnerOperations<BackendReason> =>
+  takingTurns(reservationsOf(locks), {
+    capabilities,
+    namespace: options.namespace,
+    // There is only one socket. This option limits the requests in flight, so that a renewal never waits behind too many.
+    connections: options.connections ?? 512,
+    moreConnections,
+    defaults: options.defaults,
+    tryAcquire: (request) => Connection.withRetry(locks.connection, request, (request) => tryAcquire(locks, request)),
+    renew: (request) => Operations.renew(locks, request),
+    release: (request) => Operations.release(locks, request),
+    inspect: (request) =>
+      Connection.withRetry(locks.connection, request, (request) => Operations.inspect(locks, request)),
+    watchFailovers: locks.connection.failovers.watch,
+    break: (request) => Operations.breakLock(locks, request)
+  })

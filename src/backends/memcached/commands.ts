@@ -15,6 +15,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { closedBy } from "../../LockBackend.ts"
 import { type BackendReason, Protocol } from "../../LockError.ts"
+import type { BoundedSet } from "../support/boundedCollections.ts"
 import { unapplied } from "../support/errors/errorOutcome.ts"
 import * as Connection from "./connection.ts"
 import * as Record from "./record.ts"
@@ -25,6 +26,8 @@ import type { Session } from "./session.ts"
 export interface Locks {
   readonly connection: Connection.Connection
   readonly namespace: string
+  /** The keys that a waiter may have reserved (`reservations.ts`). */
+  readonly mayBeReserved: BoundedSet
   grants: number
 }
 
@@ -37,6 +40,8 @@ export interface Item {
   readonly timeout: number
   /** Whether this operation may have changed something on the server. */
   changed: boolean
+  /** Called when a write finds that the item's cas value has changed. */
+  readonly onConflict: () => void
 }
 
 /** A held lock. `text` is its record as stored. */
@@ -60,18 +65,19 @@ export type ItemSnapshot =
 
 /** Runs an operation on one lock. If it fails before it can have changed anything, the error's outcome says so. */
 export const withItem = <A>(
-  { connection, namespace }: Locks,
+  { connection, mayBeReserved, namespace }: Locks,
   { budget, key }: { readonly budget: Duration.Duration; readonly key: string },
   use: (item: Item) => Effect.Effect<A, BackendReason>
 ): Effect.Effect<A, BackendReason> => {
   const timeout = Duration.toMillis(budget) / 3
   const name = Record.nameOf(namespace, key)
+  const onConflict = () => mayBeReserved.remember(key)
   let item: Item | undefined
   return Effect.mapError(
     Connection.withSession(
       connection,
       timeout,
-      (session) => use(item = { connection, session, name, timeout, changed: false })
+      (session) => use(item = { connection, session, name, timeout, changed: false, onConflict })
     ),
     (reason) => item?.changed === true ? reason : unapplied(reason)
   )
@@ -203,6 +209,35 @@ export const removeIf = (
   return cas === undefined ? find(maxSteps) : remove(cas, maxSteps)
 }
 
+/** Reads an item that is not a lock. */
+export const readText = (
+  item: Item
+): Effect.Effect<{ readonly text: string; readonly cas: string } | undefined, BackendReason> =>
+  Effect.flatMap(send(item, `mg ${item.name} v c\r\n`), (answer) => {
+    if (ReplyParser.codeOf(answer) === "EN") return Effect.undefined
+    const text = answer.value
+    return text === undefined ? failUnexpected(item, answer) : Effect.map(casOf(answer), (cas) => ({ text, cas }))
+  })
+
+/** Removes the item, if it is unchanged. */
+export const removeVersion = (item: Item, cas: string): Effect.Effect<boolean, BackendReason> =>
+  isApplied(item, sendWrite(item, `md ${item.name} C${cas}\r\n`))
+
+/** Gives the item a new cas value, if it is unchanged. That keeps its value and expiry, and needs no memory. */
+export const changeCas = (item: Item, cas: string): Effect.Effect<boolean, BackendReason> =>
+  isApplied(item, sendWrite(item, `md ${item.name} C${cas} I\r\n`))
+
+/** Returns whether a write was applied, and false if its condition did not hold. Fails on any other answer. */
+export const isApplied = (
+  item: Item,
+  write: Effect.Effect<ReplyParser.Reply, BackendReason>
+): Effect.Effect<boolean, BackendReason> =>
+  Effect.flatMap(write, (answer) => {
+    const code = ReplyParser.codeOf(answer)
+    if (code === "HD") return Effect.succeed(true)
+    return code === "EX" || code === "NF" ? Effect.succeed(false) : failUnexpected(item, answer)
+  })
+
 /** How many times an operation retries because the record has changed, before it gives up. */
 export const maxSteps = 8
 
@@ -240,6 +275,7 @@ const sendWrite = (item: Item, command: string): Effect.Effect<ReplyParser.Reply
   // Assume that the command changes the item, unless the connection is already closed and so can't send it.
   item.changed = hadChanged || !item.session.hasEnded
   return Effect.map(send(item, command), (answer) => {
+    if (ReplyParser.codeOf(answer) === "EX") item.onConflict()
     if (notAppliedCodes.has(ReplyParser.codeOf(answer))) item.changed = hadChanged
     return answer
   })
@@ -266,12 +302,7 @@ const writeOver = (
   { cas }: HeldLock,
   text: string,
   expiry: number
-): Effect.Effect<boolean, BackendReason> =>
-  Effect.flatMap(set(item, text, `T${expiry} MS C${cas}`), (answer) => {
-    const code = ReplyParser.codeOf(answer)
-    if (code === "HD") return Effect.succeed(true)
-    return code === "EX" || code === "NF" ? Effect.succeed(false) : failUnexpected(item, answer)
-  })
+): Effect.Effect<boolean, BackendReason> => isApplied(item, set(item, text, `T${expiry} MS C${cas}`))
 
 // Before 1.6.18, the server refuses an `mg` without a flag.
 const markerExists = (item: Item, marker: string): Effect.Effect<boolean, BackendReason> =>

@@ -12,10 +12,11 @@ import * as Commands from "./commands.ts"
 import * as Record from "./record.ts"
 import * as ReplyParser from "./replyParser.ts"
 
-/** One try to take a lock. */
+/** One try to take a lock. With `leavesFree`, it only renews a lock that the caller already holds. */
 export const tryAcquire = (
   self: Commands.Locks,
-  request: LockBackend.AcquireRequest
+  request: LockBackend.AcquireRequest,
+  { leavesFree = false } = {}
 ): Effect.Effect<LockBackend.Acquired | LockBackend.Held, BackendReason> =>
   Commands.withItem(self, request, (item) => {
     const expiry = Record.expiryOf(request.ttl)
@@ -35,7 +36,7 @@ export const tryAcquire = (
     ): Effect.Effect<Outcome, BackendReason> => {
       if (snapshot._tag === "Foreign") return Effect.fail(foreignItem)
       if (snapshot._tag === "Nothing") {
-        return remainingSteps > 0 ? take(remainingSteps - 1) : Effect.succeed(heldByUnknown)
+        return remainingSteps > 0 && !leavesFree ? take(remainingSteps - 1) : Effect.succeed(heldByUnknown)
       }
       if (snapshot._tag === "Claim") {
         return remainingSteps > 0 ? readAgain(remainingSteps) : Effect.succeed(heldByUnknown)
@@ -87,7 +88,7 @@ export const tryAcquire = (
         )
     }
 
-    return take(Commands.maxSteps)
+    return leavesFree ? read(Commands.maxSteps) : take(Commands.maxSteps)
   })
 
 /** Resets the ttl, if the grant still holds the lock. */

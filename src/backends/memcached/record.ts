@@ -49,6 +49,10 @@ export const markerNameOf = (name: string, grant: string, kind: "draining" | "cl
   return `effect-lock!${createHash("sha256").update(marked).digest("hex")}`
 }
 
+/** Names the extra item that reserves a lock for a waiter. */
+export const reservationNameOf = (name: string): string =>
+  `effect-lock!${createHash("sha256").update(`${name} reservation`).digest("hex")}`
+
 /** The text of a record. */
 export const encodeRecord = (record: MemcachedRecord): string => JSON.stringify(record)
 
