@@ -18,6 +18,7 @@ import { tokensPerGrant } from "../backends/redlock/node.ts"
 import * as Nodes from "../backends/redlock/nodeOptions.ts"
 import * as Quorum from "../backends/redlock/quorum.ts"
 import * as RenewAndRelease from "../backends/redlock/renewAndRelease.ts"
+import { reservationsOf } from "../backends/redlock/reservations.ts"
 import { type Backend, build, type InnerOperations } from "../backends/support/buildBackend.ts"
 import {
   check,
@@ -28,6 +29,7 @@ import {
   moreConnections
 } from "../backends/support/options/layerOptions.ts"
 import * as Rules from "../backends/support/options/optionRules.ts"
+import { takingTurns } from "../backends/support/turns.ts"
 import * as LockBackend from "../LockBackend.ts"
 import type { BackendReason, LockBackendError, Misconfigured } from "../LockError.ts"
 import * as LockOptions from "../LockOptions.ts"
@@ -205,6 +207,7 @@ const capabilities: LockBackend.Capabilities = {
       + "FLUSHALL, eviction); beyond that, as long as the masters' clocks differ by less than maxTtl"
   },
   fair: false,
+  takesTurns: true,
   lateWrites: "refused",
   drain: true,
   tokensPerGrant,
@@ -271,22 +274,23 @@ const listTimeout = 5000
 const implementation = (
   quorum: Quorum.Quorum,
   defaults: LockOptions.LockOptions
-): InnerOperations<BackendReason> => ({
-  capabilities,
-  defaults,
-  tryAcquire: (request) => Acquire.tryAcquire(quorum, request),
-  renew: (request) => RenewAndRelease.renew(quorum, request),
-  release: (request) => RenewAndRelease.release(quorum, request),
-  inspect: (request) => RenewAndRelease.inspect(quorum, request),
-  list: (keyPrefix) => Stream.fromIterableEffect(RenewAndRelease.list(quorum, keyPrefix, listTimeout)),
-  // Skip nodes that fail. A held lock is stored on a majority, so it is still listed as long as a majority answers. The
-  // result may also include locks that only a minority stores.
-  listAllNamespaces: () =>
-    Stream.mergeAll(
-      quorum.members.map(({ node }) =>
-        Stream.catch(node.listAllNamespaces?.(listTimeout) ?? Stream.empty, () => Stream.empty)
+): InnerOperations<BackendReason> =>
+  takingTurns(reservationsOf(quorum), {
+    capabilities,
+    defaults,
+    tryAcquire: (request) => Acquire.tryAcquire(quorum, request),
+    renew: (request) => RenewAndRelease.renew(quorum, request),
+    release: (request) => RenewAndRelease.release(quorum, request),
+    inspect: (request) => RenewAndRelease.inspect(quorum, request),
+    list: (keyPrefix) => Stream.fromIterableEffect(RenewAndRelease.list(quorum, keyPrefix, listTimeout)),
+    // Skip nodes that fail. A held lock is stored on a majority, so it is still listed as long as a majority answers. The
+    // result may also include locks that only a minority stores.
+    listAllNamespaces: () =>
+      Stream.mergeAll(
+        quorum.members.map(({ node }) =>
+          Stream.catch(node.listAllNamespaces?.(listTimeout) ?? Stream.empty, () => Stream.empty)
+        ),
+        { concurrency: "unbounded" }
       ),
-      { concurrency: "unbounded" }
-    ),
-  break: (request) => RenewAndRelease.breakLock(quorum, request)
-})
+    break: (request) => RenewAndRelease.breakLock(quorum, request)
+  })

@@ -15,10 +15,12 @@ import type * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import { rounded } from "../../Holder.ts"
 import * as Lease from "../../Lease.ts"
-import type { Acquired, AcquireRequest, Held } from "../../LockBackend.ts"
+import type { Acquired, Held } from "../../LockBackend.ts"
 import { type BackendReason, TimedOut } from "../../LockError.ts"
 import { reportingUnanswered } from "../support/connection/retryOnDeadConnection.ts"
 import { unapplied, unsent } from "../support/errors/errorOutcome.ts"
+import type { Reservation } from "../support/reservation.ts"
+import { type Refusal, type TurnRequest, withReservation, yields } from "../support/turns.ts"
 import { Claim } from "./claim.ts"
 import { decide, type Verdict } from "./countVotes.ts"
 import { failuresOf } from "./errors.ts"
@@ -32,8 +34,8 @@ import { inBackground, sendToAll, type Vote } from "./sendToAllNodes.ts"
 /** One attempt to take the lock on a majority of nodes. */
 export const tryAcquire = (
   quorum: Quorum.Quorum,
-  request: AcquireRequest
-): Effect.Effect<Acquired | Held, BackendReason> =>
+  request: TurnRequest
+): Effect.Effect<Acquired | Refusal, BackendReason> =>
   Effect.clockWith((clock) => {
     const invalid = Quorum.checkTtl(quorum, Duration.toMillis(request.ttl))
     if (invalid !== undefined) return Effect.fail(unapplied(invalid))
@@ -51,7 +53,7 @@ const maxRounds = 3
 /** One running attempt to win a majority of nodes: its rounds of voting, and the cleanup if it fails. */
 class Try {
   private readonly quorum: Quorum.Quorum
-  private readonly request: AcquireRequest
+  private readonly request: TurnRequest
   private readonly clock: Clock.Clock
   private readonly claim: Claim
   private readonly attempt: number
@@ -60,7 +62,7 @@ class Try {
   private readonly timeout: number
   private votes: ReadonlyArray<Vote<TakeReply>> = []
 
-  constructor(quorum: Quorum.Quorum, request: AcquireRequest, clock: Clock.Clock) {
+  constructor(quorum: Quorum.Quorum, request: TurnRequest, clock: Clock.Clock) {
     const { key, metadata, ownerId } = request
     this.quorum = quorum
     this.request = request
@@ -74,7 +76,7 @@ class Try {
     this.timeout = Quorum.timeoutOf(quorum, this.ttl, request.budget)
   }
 
-  get run(): Effect.Effect<Acquired | Held, BackendReason> {
+  get run(): Effect.Effect<Acquired | Refusal, BackendReason> {
     return Effect.onInterrupt(
       Effect.flatMap(this.round(1, this.proposeToken()), (verdict) => this.conclude(verdict)),
       () => this.cleanUp("interrupted")
@@ -94,7 +96,8 @@ class Try {
       fence,
       ttl: Quorum.ttlWithDrift(quorum.settings, this.ttl),
       metadata: this.request.metadata,
-      mode: number === 1 ? "propose" : "raise"
+      mode: number === 1 ? "propose" : "raise",
+      yields: this.request.takesTurns === true ? yields(this.request) : undefined
     }
     const sentOver: Array<number | undefined> = []
     const begin = (member: NodeState) => () => {
@@ -149,10 +152,12 @@ class Try {
 
   private conclude(
     verdict: Exclude<Verdict, { _tag: "Again" }>
-  ): Effect.Effect<Acquired | Held, BackendReason> {
+  ): Effect.Effect<Acquired | Refusal, BackendReason> {
     const { claim, request } = this
     if (verdict._tag === "Failed") return Effect.andThen(this.cleanUp("unknown"), this.failure(verdict.reason))
-    if (verdict._tag === "Held") return Effect.as(this.cleanUp("held"), this.held(verdict))
+    if (verdict._tag === "Held") {
+      return Effect.as(this.cleanUp("held"), withReservation(this.held(verdict), this.reservation))
+    }
     const elapsed = Lease.elapsedForTrust(this.startedAt, Lease.stamp(this.clock))
     // A concurrent call with the same owner id may have given up, and its cleanup may have released what we just won.
     if (claim.isReleased || claim.attempt !== this.attempt || elapsed > this.ttl / 2) {
@@ -185,6 +190,14 @@ class Try {
     if (missing.length === 0) return undefined
     const details = missing.map(({ reason }) => reason.detail).join("; ")
     return `${missing.length} of ${members.length} nodes did not take part: ${details}`
+  }
+
+  // The reservation that a refusing node has reported, if any.
+  private get reservation(): Reservation | undefined {
+    for (const vote of this.votes) {
+      if (vote._tag === "Answered" && "reservation" in vote.reply) return vote.reply.reservation
+    }
+    return undefined
   }
 
   private held({ freeNodes, records }: Extract<Verdict, { _tag: "Held" }>): Held {
@@ -244,7 +257,7 @@ class Try {
   // Whether the node has refused this attempt, and so has no record of it to release.
   private hasRefused(member: NodeState): boolean {
     const vote = this.votes[member.index]
-    return vote?._tag === "Answered" && (vote.reply._tag === "Held" || vote.reply._tag === "Dead")
+    return vote?._tag === "Answered" && ["Held", "Reserved", "Dead"].includes(vote.reply._tag)
   }
 
   private get hasDeadReply(): boolean {

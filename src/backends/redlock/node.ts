@@ -9,6 +9,7 @@ import type * as Stream from "effect/Stream"
 import type { HeldName } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import type { Backlog } from "../redis/connection/backlog.ts"
+import type { Reservation } from "../support/reservation.ts"
 
 /**
  * An attempt to become the holder on one node.
@@ -29,6 +30,8 @@ export interface Take {
   readonly ttl: number
   readonly metadata: Readonly<Record<string, string>>
   readonly mode: "propose" | "raise" | "join"
+  /** Whether to refuse a lock that is free but reserved. If it is absent, the node does not read the reservation. */
+  readonly yields?: boolean | undefined
 }
 
 /** What one node knows of a holder. */
@@ -52,12 +55,14 @@ export interface NodeRecord {
  * - `TooLow`: the lock is free or ours, but the token must exceed `stored`. That is the node's largest token so far, or
  *   its clock minus one second if that is larger. So even a node that has lost its data refuses old tokens.
  * - `TooHigh`: the lock is free, but the token is too far ahead of the node's clock. Storing it would block the key.
+ * - `Reserved`: the lock is free, but is reserved for a waiter.
  * - `Dead`: this try was abandoned before it arrived.
  */
 export type TakeReply =
   & (
     | { readonly _tag: "Ok"; readonly fence: number }
-    | { readonly _tag: "Held"; readonly record: NodeRecord }
+    | { readonly _tag: "Held"; readonly record: NodeRecord; readonly reservation?: Reservation }
+    | { readonly _tag: "Reserved"; readonly reservation?: Reservation }
     | { readonly _tag: "TooLow"; readonly stored: number }
     | { readonly _tag: "TooHigh" }
     | { readonly _tag: "Dead" }
@@ -134,6 +139,13 @@ export interface QuorumNode {
     keyPrefix: string,
     timeout: number
   ) => Effect.Effect<ReadonlyArray<{ readonly key: string; readonly record: NodeRecord }>, BackendReason>
+  /** The lock's reservation for a waiter. A node without this and `reserve` stores none. */
+  readonly reservation?: (key: string, timeout: number) => Effect.Effect<Reservation | undefined, BackendReason>
+  /** Stores a reservation for `ttl` milliseconds. If `ttl` is 0, removes it, unless another has replaced it. */
+  readonly reserve?: (
+    request: { readonly key: string; readonly reservation: Reservation; readonly ttl: number },
+    timeout: number
+  ) => Effect.Effect<unknown, BackendReason>
   /** The locks of all namespaces that this node has a record of. */
   readonly listAllNamespaces?: (timeout: number) => Stream.Stream<HeldName, BackendReason>
 }

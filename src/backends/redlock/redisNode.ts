@@ -14,6 +14,7 @@ import { evictingPolicy, warnOfHiddenLimit } from "../redis/evictionCheck.ts"
 import { State } from "../redis/lua/protocol.ts"
 import { scan } from "../redis/scan.ts"
 import { integerOf } from "../redis/scriptReply.ts"
+import { formatReservation, parseReservation } from "../support/reservation.ts"
 import type { NodeInfo, NodeRecord, QuorumNode, TakeReply } from "./node.ts"
 import * as Scripts from "./scripts.ts"
 
@@ -36,6 +37,8 @@ export const make = (client: RedisClient, namespace: string): QuorumNode => {
     return {
       lock: `${prefix}l:{${encoded}}`,
       token: `${prefix}f:{${encoded}}`,
+      // It lies among the tombstones, so that it needs no further right. No owner id has a `%`.
+      reservation: `${prefix}t:{${encoded}}:%next`,
       tombstonePrefix: `${prefix}t:{${encoded}}:`
     }
   })
@@ -71,12 +74,29 @@ export const make = (client: RedisClient, namespace: string): QuorumNode => {
             : Effect.fail(new Misconfigured({ detail: `${endpoint} ${hazard}` }))
         }
       ),
-    take: ({ attempt, fence, key, metadata, mode, ownerId, ttl }, timeout) => {
-      const { tombstonePrefix, lock, token } = namesOf(key)
+    take: ({ attempt, fence, key, metadata, mode, ownerId, ttl, yields }, timeout) => {
+      const { tombstonePrefix, lock, reservation, token } = namesOf(key)
       const args = [`1|${encode(ownerId)}|${attempt}`, String(fence), String(ttl), JSON.stringify(metadata)]
-      if (mode !== "propose") args.push(mode)
-      return run(Scripts.take, [lock, token, tombstonePrefix + ownerId], args, timeout, takeReplyOf)
+      if (yields === true) args.push(mode, "yields")
+      else if (mode !== "propose") args.push(mode)
+      const keys = [lock, token, tombstonePrefix + ownerId]
+      if (yields !== undefined) keys.push(reservation)
+      return run(Scripts.take, keys, args, timeout, takeReplyOf)
     },
+    // The script that reads a lock reads any string.
+    reservation: (key, timeout) =>
+      Effect.map(
+        client.run(Scripts.inspect, [namesOf(key).reservation], [], durationOf(timeout)),
+        (answer) => parseReservation(Array.isArray(answer) ? answer[1] : undefined)
+      ),
+    reserve: ({ key, reservation, ttl }, timeout) =>
+      run(
+        Scripts.reserve,
+        [namesOf(key).reservation],
+        [formatReservation(reservation), String(ttl)],
+        timeout,
+        oneOf("Ok")
+      ),
     renew: ({ fence, key, ownerId, ttl }, timeout) =>
       run(Scripts.renew, [namesOf(key).lock], [encode(ownerId), fence, String(ttl)], timeout, renewalOf),
     release: ({ attempt, tombstone, closedFor, key, ownerId }, timeout) => {
@@ -158,13 +178,15 @@ const breakOf = oneOf("Found", "NotFound")
 
 const takeReplyOf = (answer: unknown): TakeReply | undefined => {
   if (!Array.isArray(answer)) return undefined
-  const [time, verdict, tokenOrPttl, lock] = answer
+  const [time, verdict, tokenOrPttl, lock, reserved] = answer
+  const reservation = parseReservation(reserved)
   const clock = microsOf(time)
   if (clock === undefined) return undefined
   if (verdict === "Dead" || verdict === "TooHigh") return { _tag: verdict, clock }
+  if (verdict === "Reserved") return { _tag: verdict, clock, ...(reservation && { reservation }) }
   if (verdict === "Held") {
     const record = recordOf(tokenOrPttl, lock)
-    return record === undefined ? undefined : { _tag: "Held", record, clock }
+    return record === undefined ? undefined : { _tag: "Held", record, clock, ...(reservation && { reservation }) }
   }
   const token = naturalOf(tokenOrPttl)
   if (token === undefined) return undefined

@@ -5,6 +5,7 @@
  * no `|`), the number of its try, the fencing token, the time of the grant, `h` (held) or `d` (not renewable), and
  * JSON metadata. A second key stores the largest fencing token given out so far, and outlives the lock. A third key,
  * the tombstone, stores the number of an owner's last abandoned try, so that the try is refused if it arrives late.
+ * A fourth key stores a waiter's reservation (`reservations.ts`).
  *
  * All times are the server's, in the form `seconds.microseconds`. Lua holds numbers as doubles, which are exact below
  * 2^53. They are printed with `%.0f`, because the plain conversion keeps only 14 digits.
@@ -26,11 +27,16 @@ const foreignDataError = "redis.error_reply(\"FOREIGN data where a lock should b
 
 /**
  * Tries to take the lock with the token `proposed`. `recordPrefix` is `1|owner|try`, and `mode` defaults to `propose`
- * (see `Take`). Replies with the clock, the verdict, and either a token or the holder's PTTL and record.
+ * (see `Take`). Replies with the clock, the verdict, and either a token or the holder's PTTL and record. If the
+ * reservation's key is given, a refusal ends with the reservation.
  */
 export const take: RedisScript = script(`
 local lockKey, tokenKey, tombstoneKey = KEYS[1], KEYS[2], KEYS[3]
 local recordPrefix, proposed, ttl, metadata, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local reservationKey, yields = KEYS[4], ARGV[6]
+if mode == "propose" then mode = nil end
+local reservation = reservationKey and redis.pcall("GET", reservationKey)
+if type(reservation) ~= "string" then reservation = nil end
 local time = redis.call("TIME")
 local clock, micros = time[1] .. "." .. time[2], time[1] * 1000000 + time[2]
 local token = tonumber(proposed)
@@ -44,7 +50,7 @@ if record or tombstone then
     if not holder then return ${foreignDataError} end
     local remaining = redis.call("PTTL", lockKey)
     if holder ~= owner or state ~= "${State.held}" then${failOnReplica}
-      return {clock, "Held", remaining, record}
+      return {clock, "Held", remaining, record, reservation}
     end
     storedTry = tonumber(storedTry)
     if storedTry > try then return {clock, "Dead"} end
@@ -55,6 +61,7 @@ if record or tombstone then
     if remaining > tonumber(ttl) then ttl = string.format("%.0f", remaining) end
   end
 end
+if reservation and yields and not record then return {clock, "Reserved", false, false, reservation} end
 local stored = tonumber(redis.call("GET", tokenKey) or "0")
 local tokenFloor = math.max(stored, micros - ${maxTokenAgeMicros})
 if mode == "join" then tokenFloor = stored - ${tokensPerGrant} end
@@ -64,6 +71,18 @@ redis.call("PEXPIRE", tokenKey, "${counterTtl}")
 redis.call("SET", lockKey, recordPrefix .. "|" .. proposed .. "|" .. clock .. "|${State.held}|" .. metadata, "PX", ttl)
 redis.call("SET", tokenKey, string.format("%.0f", token + ${tokensPerGrant - 1}), "PX", "${counterTtl}")
 return {clock, "Ok", proposed}
+`)
+
+/** Stores a reservation for `ttl` milliseconds. If `ttl` is 0, removes it, unless another has replaced it. */
+export const reserve: RedisScript = script(`
+local reservationKey, text, ttl = KEYS[1], ARGV[1], ARGV[2]
+if ttl ~= "0" then
+  redis.call("PEXPIRE", reservationKey, ttl)
+  redis.call("SET", reservationKey, text, "PX", ttl)
+elseif redis.call("GET", reservationKey) == text then
+  redis.call("DEL", reservationKey)
+end
+return "Ok"
 `)
 
 /** Extends a lease. It never re-creates a lock. */

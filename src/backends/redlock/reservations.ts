@@ -1,0 +1,46 @@
+/**
+ * Stores a waiter's reservation (`support/turns.ts`) as a key on each node. The nodes need not agree on it: if they
+ * don't, a waiter is only passed over once more.
+ */
+import * as Effect from "effect/Effect"
+import type { BackendReason } from "../../LockError.ts"
+import { reservedFor } from "../support/permitFairness.ts"
+import type { Reservation } from "../support/reservation.ts"
+import type { ReservationRequest, Reservations } from "../support/turns.ts"
+import type { QuorumNode } from "./node.ts"
+import * as Quorum from "./quorum.ts"
+import { sendToAll } from "./sendToAllNodes.ts"
+
+/** The reservations of the locks in one namespace. */
+export const reservationsOf = (quorum: Quorum.Quorum): Reservations<BackendReason> => {
+  const reserveFor = (ttl: number) => (request: ReservationRequest, reservation: Reservation) =>
+    askMajority(quorum, request, (node, timeout) => node.reserve?.({ key: request.key, reservation, ttl }, timeout))
+  return {
+    read: (request) =>
+      Effect.map(
+        askMajority(quorum, request, (node, timeout) => node.reservation?.(request.key, timeout)),
+        (answers) => answers.find((reservation) => reservation !== undefined)
+      ),
+    write: reserveFor(reservedFor),
+    remove: reserveFor(0)
+  }
+}
+
+// Sends a request to all nodes. Returns the answers once a majority has answered, or no further answer is awaited.
+const askMajority = <A>(
+  quorum: Quorum.Quorum,
+  { budget }: ReservationRequest,
+  ask: (node: QuorumNode, timeout: number) => Effect.Effect<A | undefined, BackendReason> | undefined
+): Effect.Effect<ReadonlyArray<A | undefined>> =>
+  Effect.suspend(() => {
+    const timeout = Quorum.timeoutOf(quorum, reservedFor, budget)
+    return sendToAll<A | undefined, ReadonlyArray<A | undefined>>(quorum, {
+      members: quorum.members,
+      timeout,
+      send: ({ node, skipReason }) => skipReason ?? ask(node, Quorum.requestTimeoutOf(timeout)) ?? Effect.undefined,
+      decide: (votes, waiting) => {
+        const answers = votes.flatMap((vote) => vote._tag === "Answered" ? [vote.reply] : [])
+        return waiting === 0 || answers.length >= quorum.majority ? answers : undefined
+      }
+    })
+  })
