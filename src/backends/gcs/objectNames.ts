@@ -4,6 +4,7 @@
  * A lock's object is named `<objectPrefix>n-<namespace>/l-<key>`. `encodedName.ts` encodes namespace and key, so that
  * no two locks share an object. A name that is too long becomes a hash, and the object's metadata then holds the key.
  * Processes use a helper object, `s-<key>`, to detect that the holder has stopped renewing (`storedObservation.ts`).
+ * Another, `r-<key>`, reserves the lock for a waiter (`reservations.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -69,6 +70,10 @@ export const objectOf = (location: Location, key: string): Effect.Effect<ObjectN
 /** Returns the name of the helper object that processes use to detect that a lock's holder has stopped renewing. */
 export const observationOf = (location: Location, key: string): Effect.Effect<string> =>
   Effect.map(fileName("s", key), (name) => location.folder + name)
+
+/** Returns the name of the helper object that reserves a lock for a waiter. */
+export const reservationOf = (location: Location, key: string): Effect.Effect<string> =>
+  Effect.map(fileName("r", key), (name) => location.folder + name)
 
 /** An object's name. `hashed` says whether the name contains a hash of the key instead of the key itself. */
 export interface ObjectName {
