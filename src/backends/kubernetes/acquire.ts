@@ -17,12 +17,14 @@ import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { randomId } from "../support/randomId.ts"
 import { firstToken } from "../support/tokenBlocks.ts"
 import * as Tombstones from "../support/tombstones.ts"
+import { type Refusal, type TurnRequest, withReservation, yields } from "../support/turns.ts"
 import type * as Api from "./api.ts"
 import { type Call, call, read, write } from "./call.ts"
 import * as Errors from "./errors.ts"
 import * as Expiry from "./expiry.ts"
 import * as ReadLease from "./readLease.ts"
 import { handleOf, isServerTimeStale, leaseTimes, maxRounds, wholeSeconds, writeRenewal } from "./renew.ts"
+import { reservationIn } from "./reservations.ts"
 import type * as State from "./state.ts"
 import * as StoredObservation from "./storedObservation.ts"
 import * as WriteLease from "./writeLease.ts"
@@ -30,14 +32,14 @@ import * as WriteLease from "./writeLease.ts"
 /** Tries to take the lock. */
 export const acquire = (
   store: State.Store,
-  request: AcquireRequest
-): Effect.Effect<Acquired | Held, BackendReason> => call(store, request, (call) => attempt(call, request))
+  request: TurnRequest
+): Effect.Effect<Acquired | Refusal, BackendReason> => call(store, request, (call) => attempt(call, request))
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
-const attempt = (call: Call, request: AcquireRequest): Effect.Effect<Acquired | Held, BackendReason> =>
+const attempt = (call: Call, request: TurnRequest): Effect.Effect<Acquired | Refusal, BackendReason> =>
   Effect.gen(function*() {
     const clock = yield* Clock.Clock
     const { store } = call
@@ -53,13 +55,16 @@ const attempt = (call: Call, request: AcquireRequest): Effect.Effect<Acquired | 
       // Check after each read, because this process may have started a release for this owner id meanwhile.
       const isReleased = hasLocalTombstone(store, ownerId, clock)
       if (lease === undefined && isReleased) return heldByUnknown
-      if (lease !== undefined && (isReleased || !mayAcquire(lease, ownerId, verdict))) {
-        return refuse(store, request, lease, verdict)
+      const reservation = reservationIn(snapshot)
+      const mustYield = reservation !== undefined && !isOurs && yields(request)
+      if (lease !== undefined && (isReleased || mustYield || !mayAcquire(lease, ownerId, verdict))) {
+        return withReservation(refuse(store, request, lease, verdict), reservation)
       }
       const { highestRevision } = store
+      const keepsReservation = reservation !== undefined && reservation.ownerId !== ownerId
       const written = lease !== undefined && isOurs
         ? yield* writeRenewal(call, lease, { ttl, metadata })
-        : yield* writeGrant(call, lease, { ttl, metadata, ownerId })
+        : yield* writeGrant(call, lease, { ttl, metadata, ownerId, keepsReservation })
       if (written === undefined) continue
       const token = ReadLease.tokenOf(written.lease)
       // A new token must exceed all earlier ones. If it does not, the cluster was restored from a backup. Skip this
@@ -111,13 +116,13 @@ const evaluateLease = (
 const writeGrant = (
   call: Call,
   found: ReadLease.LeaseObject | undefined,
-  { metadata, ownerId, ttl }: Pick<AcquireRequest, "metadata" | "ownerId" | "ttl">
+  { ttl, ...fields }: Pick<AcquireRequest, "metadata" | "ownerId" | "ttl"> & { readonly keepsReservation: boolean }
 ): Effect.Effect<Api.WrittenLease | undefined, BackendReason> =>
   Effect.gen(function*() {
     const times = leaseTimes(call.store, yield* Clock.Clock, ttl, undefined)
     const written = yield* write(
       call,
-      WriteLease.take(call.target, found, { ...times, ownerId, grant: randomId(), metadata })
+      WriteLease.take(call.target, found, { ...times, ...fields, grant: randomId() })
     )
     return written === undefined || !isServerTimeStale(written)
       ? written

@@ -37,6 +37,8 @@ export const annotation = {
   draining: "effect-lock/draining",
   /** The released owner ids whose delayed attempts to acquire must be refused. Each is listed with an expiry time. */
   dead: "effect-lock/dead",
+  /** A waiter's reservation, and the API server's time at which it expires (`reservations.ts`). */
+  reservation: "effect-lock/reservation",
   /** Which version of a lock a process saw, and when. A helper Lease stores these to detect that renewals stopped. */
   seen: "effect-lock/seen",
   seenAt: "effect-lock/seen-at"

@@ -62,11 +62,14 @@ export const take = (
     readonly ownerId: string
     readonly grant: string
     readonly metadata: Readonly<Record<string, string>>
+    /** Whether another waiter's reservation is in force. Otherwise the write removes the annotation. */
+    readonly keepsReservation?: boolean
   }
 ): LeaseWrite =>
   write(target, current, {
     annotations: {
       ...withoutHolder,
+      ...(fields.keepsReservation === true ? {} : { reservation: undefined }),
       ownerId: fields.ownerId,
       grant: fields.grant,
       serverTime: formatTime(fields.serverTime),
@@ -138,6 +141,10 @@ export const startCooldown = (
 /** Marks the present grant as one that must not be renewed. */
 export const drain = (target: Target, current: LeaseObject): LeaseWrite =>
   write(target, current, { annotations: { ...keepToken(current), draining: grantOf(current) }, spec: {} })
+
+/** Stores or removes a waiter's reservation. The lock's holder stays the same. */
+export const reserve = (target: Target, current: LeaseObject, reservation: string | undefined): LeaseWrite =>
+  write(target, current, { annotations: { ...keepToken(current), reservation }, spec: {} })
 
 /** Lists an owner id as released, so that its late attempts are refused. The lock's holder stays the same. */
 export const addTombstone = (target: Target, current: LeaseObject, dead: Tombstone): LeaseWrite =>
