@@ -9,7 +9,7 @@ import type { BackendReason } from "../../LockError.ts"
 import { heldByUnknown } from "../support/heldByUnknown.ts"
 import { type Call, perform, performWithRetry, thirdOf } from "./call.ts"
 import { notUnderstood, queueTooLong } from "./errors.ts"
-import { escapeOwner } from "./keys.ts"
+import { escapeOwner, reservationOf } from "./keys.ts"
 import { AcquireReply, Flag } from "./lua/protocol.ts"
 import { holderOf, isShared, withPart } from "./record.ts"
 import { keysOf, maxQueueSteps, millis, scriptsFor, wakeRemaining } from "./scriptCalls.ts"
@@ -45,6 +45,8 @@ class Attempt {
   private inbox: Inbox | undefined
   /** How many script calls in a row stopped partway through a long queue, and replied `moreWaiters`. */
   private queueSteps = 0
+  /** Whether the attempt runs the script that respects a reservation, and reports it in a refusal. */
+  private respectsReservation: boolean
 
   constructor(state: RedisState, request: AcquireRequest, call: Call) {
     this.state = state
@@ -52,6 +54,7 @@ class Attempt {
     this.call = call
     this.owner = escapeOwner(request.ownerId)
     this.channels = call.useQueue()
+    this.respectsReservation = state.reservations.mayReserve(request.ownerId)
   }
 
   start(): Outcome {
@@ -70,7 +73,10 @@ class Attempt {
     return Effect.matchEffect(Effect.timeout(inbox.open, timeout), {
       onSuccess: () => this.sendAsWaiter(inbox),
       // Without a subscription the waiter is not queued, so it polls. Its next attempt subscribes again.
-      onFailure: () => Effect.succeed(refusal)
+      onFailure: () => {
+        this.state.reservations.setQueued(this.request, false)
+        return Effect.succeed(refusal)
+      }
     })
   }
 
@@ -87,14 +93,15 @@ class Attempt {
     const metadata = part === undefined ? jsonOf(request.metadata) : withPart(part, jsonOf(request.metadata))
     if (inbox === undefined) state.inbox?.clearWakeUp(owner)
     const member = inbox === undefined ? "" : inbox.enter(owner, ttl, metadata)
-    const onOneServer = {
+    const keys = keysOf(names, key, owner)
+    const usual = {
       script: scriptsFor(part !== undefined).acquire,
-      keys: keysOf(names, key, owner),
+      keys: request.takesTurns === true && !this.respectsReservation ? [...keys, reservationOf(keys[0]!)] : keys,
       args: [owner, ttl, metadata, member, channels],
       timeout
     }
     const resendsBefore = client.resends()
-    return call.run(reservations?.toClusterRequest(request, onOneServer) ?? onOneServer, (reply) => {
+    return call.run(this.respectsReservation ? reservations.respectingReservation(request, usual) : usual, (reply) => {
       if (client.resends() !== resendsBefore) call.hasUnanswered = true
       return Array.isArray(reply) ? this.read(reply) : notUnderstood(client)
     })
@@ -108,6 +115,8 @@ class Attempt {
         return this.onRefused(reply)
       case AcquireReply.moreWaiters:
         return this.onMoreWaiters()
+      case AcquireReply.reserved:
+        return this.onReserved()
       default:
         return notUnderstood(this.state.client)
     }
@@ -125,7 +134,7 @@ class Attempt {
       degraded: state.queues.problem ?? inbox?.problem
     })
     inbox?.delete(owner)
-    state.reservations?.onGranted(request.ownerId)
+    state.reservations.onGranted(request.ownerId)
     if (integerOf(hasMoreWaiters) !== Flag.yes) return Effect.succeed(acquired)
     return Effect.as(
       wakeRemaining(state, scriptsFor(request.part !== undefined), request.key, request.budget),
@@ -140,8 +149,18 @@ class Attempt {
     const refusal = refusalOf(record, remaining, firstExpiry)
     if (integerOf(hasNoSubscriber) === Flag.yes) inbox?.onNoSubscriber(owner)
     else inbox?.onQueued(owner, isShared(record) || refusal.holders[0]?.part !== undefined)
-    if (reservations === undefined) return Effect.succeed(this.reportingUnanswered(refusal))
+    if (inbox !== undefined) reservations.setQueued(request, integerOf(hasNoSubscriber) !== Flag.yes)
+    else if (this.channels === noChannels) reservations.setQueued(request, false)
+    if (!this.respectsReservation || !reservations.mayReserve(request.ownerId)) {
+      return Effect.succeed(this.reportingUnanswered(refusal))
+    }
     return Effect.map(reservations.onRefused(call, request, reply, refusal), (held) => this.reportingUnanswered(held))
+  }
+
+  private onReserved(): Outcome {
+    if (this.respectsReservation) return notUnderstood(this.state.client)
+    this.respectsReservation = true
+    return this.send()
   }
 
   // The script stopped partway through a long queue, so run it again. The lock may be free, so an attempt that does not

@@ -129,6 +129,7 @@ const capabilities = ({ isInOrder }: { readonly isInOrder: boolean }): LockBacke
       + "grow as long as the servers' clocks do not go back. In a split brain, each master counts on its own"
   },
   fair: isInOrder,
+  takesTurns: true,
   lateWrites: "refused",
   drain: true,
   ordered: isInOrder,

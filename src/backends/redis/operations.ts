@@ -65,9 +65,9 @@ export const release = (state: RedisState, request: ReleaseRequest): ReleaseOutc
         : closeRequest(names, release, closedFor)
       return call.run(scriptRequest, (reply) => readRelease(state, scripts, request, reply))
     })
-    if (reservations !== undefined) return reservations.aroundRelease(request, sendRelease)
+    const released = reservations.aroundRelease(request, sendRelease)
     // Forget the waiter even if the release failed. If a wake-up arrives for it later, we free the lock again.
-    return member === undefined ? sendRelease : Effect.ensuring(sendRelease, Effect.sync(() => inbox?.delete(owner)))
+    return member === undefined ? released : Effect.ensuring(released, Effect.sync(() => inbox?.delete(owner)))
   })
 
 const readRelease = (

@@ -15,8 +15,8 @@ import { wrappedScripts } from "./lua/foreignKeyScripts.ts"
 import { reservedFor } from "./lua/lockScripts.ts"
 import { State } from "./lua/protocol.ts"
 import { releaseRequest, scriptsFor } from "./scriptCalls.ts"
-import { ClusterReservations } from "./waiting/clusterReservations.ts"
 import { QueueRights } from "./waiting/queueRights.ts"
+import { Reservations } from "./waiting/reservations.ts"
 import { Inbox } from "./waiting/wakeUps.ts"
 
 /** The state of one Redis backend. */
@@ -24,8 +24,8 @@ export interface RedisState extends Server {
   readonly check: EvictionCheck
   /** Receives the messages that wake this backend's waiters. `undefined` on a cluster, where waiters poll. */
   readonly inbox: Inbox | undefined
-  /** Lets a waiter reserve a lock on a cluster, which has no queue of waiters. `undefined` on a single server. */
-  readonly reservations: ClusterReservations | undefined
+  /** Lets a waiter that can't be queued reserve a lock. */
+  readonly reservations: Reservations
   /** Names the locks' foreign keys. `undefined` without the option `alsoLock`. */
   readonly foreignKeys?: ForeignKeys | undefined
   /** The layer's scope. Background work ends with it. */
@@ -61,7 +61,7 @@ export const make = (
     check,
     foreignKeys,
     inbox: client.kind === "cluster" ? undefined : new Inbox(client, names.channels, context, decline),
-    reservations: client.kind === "cluster" ? new ClusterReservations(server) : undefined,
+    reservations: new Reservations(server),
     scope: Context.get(context, Scope.Scope)
   }
 }

@@ -31,7 +31,7 @@ export const status = (state: RedisState, request: StatusRequest): Effect.Effect
 // internal
 // -----------------------------------------------------------------------------
 
-// Runs the status script. It finds waiters in the queue on a single server, and in the reservation key on a Cluster.
+// Runs the status script. It finds waiters in the queue, which a Cluster lacks, and in the reservation key.
 const read = (
   state: RedisState,
   { budget, key, ownerId = "" }: StatusRequest

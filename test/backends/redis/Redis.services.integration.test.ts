@@ -144,6 +144,35 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
     return { url, visitor, port: server.port, woken: yield* recordWakeUps(server.port) }
   })
 
+  // The subscription is on another node than the lock, so a script counts no subscriber.
+  const withoutSubscribers = (source: string) => source.replaceAll(/redis\.call\("PUBSUB", "NUMSUB", .*?\)\[2\]/g, "0")
+
+  const loops = [
+    ["a lock", {}, {}],
+    ["a permit", { part: { permits: 1, limit: 1 } }, {}],
+    ["a lock with alsoLock", {}, { alsoLock: "mutex:*" }]
+  ] as const
+  for (const [what, partOptions, options] of loops) {
+    it.live(`a waiter for ${what} that no script can queue takes turns with a process that never waited`, () =>
+      Effect.gen(function*() {
+        const url = yield* behind((yield* redisServer()).port, { script: withoutSubscribers })
+        const open = Effect.map(Redis.make({ url, ...options }), (service) => operations(service))
+        const [busy, waiter] = [yield* open, yield* open]
+        const waits = { ...partOptions, willWait: true, takesTurns: true }
+        let holds = 0
+        const hold = Effect.gen(function*() {
+          const ownerId = `busy-${++holds}`
+          const reply = yield* busy.tryAcquire(ownerId, waits)
+          if (reply._tag === "Acquired") yield* waiter.queue("waiter", waits)
+          yield* busy.release(ownerId, reply._tag === "Acquired" ? reply.handle : undefined, partOptions)
+          return reply._tag
+        })
+        yield* until("the busy process yields", hold, (reply) => reply === "Held", { pause: "100 millis" })
+        yield* waiter.acquire("waiter", waits)
+        assert.isUndefined((yield* busy.backend.status!({ key: "k", budget })).reservation)
+      }))
+  }
+
   const ways = {
     "a URL": (url: string) => Redis.make({ url }),
     "Effect's Redis": (url: string) =>

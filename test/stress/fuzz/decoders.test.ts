@@ -23,6 +23,7 @@ import * as redisLocks from "../../../src/backends/redis/operations.ts"
 import * as redisRecord from "../../../src/backends/redis/record.ts"
 import { status as redisStatus } from "../../../src/backends/redis/status.ts"
 import { QueueRights } from "../../../src/backends/redis/waiting/queueRights.ts"
+import { Reservations } from "../../../src/backends/redis/waiting/reservations.ts"
 import * as quorumHolder from "../../../src/backends/redlock/holder.ts"
 import * as redlockNode from "../../../src/backends/redlock/redisNode.ts"
 import { isPart } from "../../../src/internal/contract/parts.ts"
@@ -198,14 +199,17 @@ describe("redis: replies to scripts", () => {
   const names = redisKeys.make("", "")
   const callWith = (answer: unknown) => {
     const given = client(() => answer)
-    const self = {
+    const server = {
       client: given,
       names,
-      check: new EvictionCheck(given, true),
       queues: new QueueRights(given),
-      clock: Context.get(Context.empty(), Clock.Clock),
+      clock: Context.get(Context.empty(), Clock.Clock)
+    }
+    const self = {
+      ...server,
+      check: new EvictionCheck(given, true),
       inbox: undefined,
-      reservations: undefined,
+      reservations: new Reservations(server),
       scope: Scope.makeUnsafe()
     }
     const about = { key: "k", ownerId: "o", budget: Duration.seconds(1), ttl: Duration.seconds(1) }

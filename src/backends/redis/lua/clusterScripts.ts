@@ -3,7 +3,8 @@
  *
  * **Waiters.** A Cluster has no queue: a node can't count other nodes' subscribers, so it can't tell which waiters are
  * alive. Instead, one waiter can reserve the lock, by the rule of `permitFairness.ts`. The key `…:r` stores that
- * reservation as `owner|firstGrant|permits|limit`. It affects only fairness, never a lease.
+ * reservation as `owner|firstGrant|permits|limit`. It affects only fairness, never a lease. On one server, waiters that
+ * can't be queued use the scripts `acquire`, `acquirePart`, `reserve` and `unreserve` too.
  *
  * **Slot migration.** A slot's keys move to the new node one by one. Meanwhile Redis runs a script with several
  * declared keys only on a node that has them all. An undeclared key may look missing because it is on the other node.
@@ -14,7 +15,7 @@
  */
 import { reservedFor } from "../../support/permitFairness.ts"
 import { type RedisScript, script, scriptWithUndeclaredKeys } from "../connection/client.ts"
-import { acquireInputs, claimOrServeQueue, counterTtl, grantOrRefuse, renewWith } from "./lockScripts.ts"
+import { acquireInputs, claimOrServeQueue, counterTtl, enqueue, grantOrRefuse, renewWith } from "./lockScripts.ts"
 import { acquirePartIf, recordHelpers, renewPartWith, setTtlMargin } from "./partScripts.ts"
 import { AcquireReply, Flag, noSuchKey, RenewReply, State } from "./protocol.ts"
 import { withWakeUps } from "./wakingScript.ts"
@@ -36,8 +37,8 @@ local reply = attempt()
 local verdict = reply[1]
 if verdict == ${AcquireReply.granted} and reservedBy == owner then redis.call("DEL", reservationKey) end
 if verdict ~= ${AcquireReply.refused} or not willWait then return reply end
-local remaining, record, firstExpiry = reply[2], reply[3], reply[5]
-return {verdict, remaining, record, ${Flag.no}, firstExpiry or -1,
+local remaining, record, hasNoSubscriber, firstExpiry = reply[2], reply[3], reply[4], reply[5]
+return {verdict, remaining, record, hasNoSubscriber, firstExpiry or -1,
   redis.call("GET", fenceKey) or "0", redis.call("GET", reservationKey), redis.call("PTTL", reservationKey)}
 `)
 
@@ -47,7 +48,10 @@ return {verdict, remaining, record, ${Flag.no}, firstExpiry or -1,
  */
 export const acquire: RedisScript = script(withReservation(`
 if mustYield and willWait and redis.call("EXISTS", recordKey) == 0 then
-  return {${AcquireReply.refused}, ${noSuchKey}, false}
+  local hasNoSubscriber = ${Flag.no}
+  if member ~= "" and redis.call("EXISTS", tombstoneKey) == 0 then${enqueue}
+  end
+  return {${AcquireReply.refused}, ${noSuchKey}, false, hasNoSubscriber}
 end${grantOrRefuse}${claimOrServeQueue}`))
 
 /** Acquires permits or a read lock. Permits that are reserved for an earlier waiter count as taken. */

@@ -13,6 +13,7 @@
  */
 import { foreignKeyField, foreignOwner } from "../../../internal/contract/foreignHolder.ts"
 import { type RedisScript, script } from "../connection/client.ts"
+import * as ClusterScripts from "./clusterScripts.ts"
 import * as LockScripts from "./lockScripts.ts"
 import * as PartScripts from "./partScripts.ts"
 import { AcquireReply, Flag, noSuchKey, RenewReply, State } from "./protocol.ts"
@@ -28,6 +29,7 @@ export const wrappedScripts = (): ReadonlyMap<RedisScript, RedisScript> => {
     scripts.map((inner) => [inner, wrap(inner, wrapper)] as const)
   return new Map([
     ...wrapAll(aroundAttempt, [LockScripts.acquire, PartScripts.acquirePart]),
+    ...wrapAll(aroundAttempt, [ClusterScripts.acquire, ClusterScripts.acquirePart]),
     ...wrapAll(aroundRenewal, [LockScripts.renew, PartScripts.renewPart]),
     ...wrapAll(aroundRelease, [LockScripts.release, LockScripts.close, PartScripts.releasePart]),
     ...wrapAll(aroundRelease, [LockScripts.breakLock, PartScripts.breakPart]),

@@ -148,6 +148,10 @@ end`
 export const acquireInputs = `${lockKeysAndTombstone}
 local owner, ttl, metadata, member, channels = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]`
 
+/** Lua that ends an attempt if the key of the lock's reservation is given, and exists. */
+export const stopIfReserved = `
+if KEYS[5] and redis.call("EXISTS", KEYS[5]) == 1 then return {${AcquireReply.reserved}} end`
+
 /** The first half of `acquire`. It grants a free lock that has no waiters, and refuses one that another owner holds. */
 export const grantOrRefuse = `
 local value, firstWaiter
@@ -215,9 +219,11 @@ return {${AcquireReply.granted}, fence, ${Flag.no}}
  * - `{refused, remaining ms, record, hasNoSubscriber}`. `record` is false if the lock is free, but this owner id was
  *   already released. `hasNoSubscriber` says that the caller was not queued, because its wake-up channel has no
  *   subscriber on this server.
- * - `{moreWaiters}`.
+ * - `{moreWaiters}` or `{reserved}`.
  */
-export const acquire: RedisScript = script(acquireInputs + grantOrRefuse + withWakeUps(claimOrServeQueue))
+export const acquire: RedisScript = script(
+  acquireInputs + stopIfReserved + grantOrRefuse + withWakeUps(claimOrServeQueue)
+)
 
 /** Lua that names the keys of a renewal on a standalone server. */
 export const renewKeys = `

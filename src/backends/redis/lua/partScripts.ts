@@ -38,6 +38,7 @@ import {
   renewKeys,
   replyToRelease,
   reservedFor,
+  stopIfReserved,
   subscriberCount
 } from "./lockScripts.ts"
 import { AcquireReply, BreakReply, Flag, RenewReply, State, WakeNextReply } from "./protocol.ts"
@@ -314,7 +315,7 @@ return {${AcquireReply.refused}, remaining, redis.call("GET", recordKey), hasNoS
  * refusal, it is the milliseconds until the earliest lease expires.
  */
 export const acquirePart: RedisScript = scriptWithUndeclaredKeys(
-  withWakeUps(acquireInputs + acquirePartIf("fits(permits, limit)"))
+  withWakeUps(acquireInputs + stopIfReserved + acquirePartIf("fits(permits, limit)"))
 )
 
 /** Returns the Lua body of `renewPart`. The Lua in `check` runs before the script reads the holder's own key. */

@@ -24,7 +24,9 @@ export const AcquireReply = {
   refused: 0,
   granted: 1,
   /** The script stopped after skipping `maxSkipped` dead waiters in the queue, so the caller must send it again. */
-  moreWaiters: 2
+  moreWaiters: 2,
+  /** The script did nothing, because a waiter outside the queue has a reservation. See `waiting/reservations.ts`. */
+  reserved: 3
 } as const
 
 /** The reply to a renewal. `taken`: another owner holds the lock. `gone`: the lease expired or was ended by force. */

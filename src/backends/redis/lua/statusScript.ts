@@ -28,7 +28,7 @@ const pageSize = 500
  *   or if there are too many expired holders to count.
  * - `queue`: `{now, count, member, arrival, member, arrival, …}`, with times in microseconds. `count` is -1 if the
  *   queue is too long. False if the user may not read the queue.
- * - `reservation`: the stored text that reserves the lock for a waiter on a Cluster, or false.
+ * - `reservation`: the stored text that reserves the lock for a waiter outside the queue, or false.
  */
 export const status: RedisScript = scriptWithUndeclaredKeys(`
 local recordKey, queueKey, reservationKey = KEYS[1], KEYS[2], KEYS[3]

@@ -1,6 +1,10 @@
 /**
- * Keeps this process's waiters from starving on a Cluster, where they poll because there is no queue. One waiter per
- * lock can reserve the lock, or the permits that it needs. `permitFairness.ts` decides when it does.
+ * Keeps this process's waiters from starving if they poll, because they can't be queued. One waiter per lock can reserve
+ * the lock, or the permits that it needs. `permitFairness.ts` decides when it does.
+ *
+ * A Cluster has no queue, so every attempt there runs a script that respects reservations. On one server, a waiter is
+ * not queued if a script can't count its subscription, as behind the one address of a Cluster. Those scripts are slower,
+ * so only such a waiter starts with them. Any other switches to them if the usual script replies `reserved`.
  */
 import * as Effect from "effect/Effect"
 import { shared, sumsOf, whole } from "../../../internal/contract/parts.ts"
@@ -12,18 +16,34 @@ import { escapeOwner, reservationOf } from "../keys.ts"
 import * as ClusterScripts from "../lua/clusterScripts.ts"
 import { integerOf } from "../scriptReply.ts"
 
-/** Tracks one backend's waiters on a Cluster, and reserves locks for them so that later callers can't overtake them. */
-export class ClusterReservations {
+/** Tracks one backend's polling waiters, and reserves locks for them so that later callers can't overtake them. */
+export class Reservations {
   private readonly server: Server
   /** The current waiters, by owner id. `hasReserved` says whether the waiter has ever tried to reserve the lock. */
   private readonly waiters = new Map<string, { readonly waiter: Waiter; hasReserved: boolean }>()
+  /** On one server: the owner ids of the waiters whose last attempt could not queue them. */
+  private readonly unqueued = new Set<string>()
 
   constructor(server: Server) {
     this.server = server
   }
 
-  /** Converts a single-server acquire request to its Cluster variant, which respects another waiter's reservation. */
-  toClusterRequest({ ownerId, part, willWait }: AcquireRequest, { args, keys, timeout }: ScriptRequest): ScriptRequest {
+  /** Whether this caller may reserve the lock, so that its attempts must go through `respectingReservation`. */
+  mayReserve(ownerId: string): boolean {
+    return this.server.client.kind === "cluster" || this.unqueued.has(ownerId)
+  }
+
+  /** Records whether a refusal on one server has queued the caller. */
+  setQueued({ ownerId, takesTurns }: AcquireRequest, isQueued: boolean): void {
+    if (isQueued) this.unqueued.delete(ownerId)
+    else if (takesTurns === true) this.unqueued.add(ownerId)
+  }
+
+  /** Converts the usual request of an attempt to its variant that respects another waiter's reservation. */
+  respectingReservation(
+    { ownerId, part, willWait }: AcquireRequest,
+    { args, keys, timeout }: ScriptRequest
+  ): ScriptRequest {
     const firstGrant = willWait ? String(this.waiters.get(ownerId)?.waiter.firstGrant ?? "new") : ""
     const script = part === undefined ? ClusterScripts.acquire : ClusterScripts.acquirePart
     return { script, keys: [...keys, reservationOf(keys[0]!)], args: [...args, firstGrant], timeout }
@@ -65,6 +85,7 @@ export class ClusterReservations {
   /** Forgets a waiter that got the lock. The acquire script has already deleted its reservation. */
   onGranted(ownerId: string): void {
     this.waiters.delete(ownerId)
+    this.unqueued.delete(ownerId)
   }
 
   /**
@@ -74,6 +95,7 @@ export class ClusterReservations {
   aroundRelease<A, E>({ budget, key, ownerId }: ReleaseRequest, release: Effect.Effect<A, E>): Effect.Effect<A, E> {
     const hasReserved = this.waiters.get(ownerId)?.hasReserved === true
     this.waiters.delete(ownerId)
+    this.unqueued.delete(ownerId)
     if (!hasReserved) return release
     const keys = [reservationOf(this.server.names.keysOf(key).record)]
     const request = { script: ClusterScripts.unreserve, keys, args: [escapeOwner(ownerId)] }
