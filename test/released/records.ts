@@ -21,6 +21,7 @@ import {
 } from "./jobRecords.ts"
 import { type Callers, captureParts, checkParts, maxTries, reserved } from "./partRecords.ts"
 import { moved, reservationsIn, secondsSince } from "./times.ts"
+import { captureTurn, complaintsAboutTurn, waiterWithTurn, withTurn } from "./turnRecords.ts"
 import { captureWaiters, checkWaiter, type State, type Waiting } from "./waiterRecords.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 
@@ -102,7 +103,12 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
       yield* send("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
     }
     const parts = can.parts ? { parts: yield* captureParts(version, url) } : {}
+    // Last, because a reservation lasts only seconds.
+    if (can.turns) locks[withTurn] = yield* captureTurn(version, version, url, long)
     const [at, stored] = [yield* Effect.sync(Date.now), yield* read]
+    if (can.turns && !JSON.stringify(stored).includes(waiterWithTurn)) {
+      throw new Error(`${url}: the reservation is gone`)
+    }
     const waiters = can.parts && can.status ? { waiters: yield* captureWaiters(version, store) } : {}
     return { at, locks, ...parts, ...job, ...success, hasClock, hasWriterTime: can.writerTime, stored, ...waiters }
   })
@@ -218,6 +224,7 @@ export const complaintsAbout = (
     const { url, write } = store
     // It loads its driver first, so that no lease runs out meanwhile.
     const can = yield* version.send("can", { url })
+    const loadedAt = performance.now()
     yield* write(moved(prolonged(stored), secondsSince(at)))
     const refresh = (key: string) =>
       Effect.suspend(() => write(moved(reservationsIn(stored, key), secondsSince(at) + 4)))
@@ -294,6 +301,7 @@ export const complaintsAbout = (
           yield* follow("given up")
         }),
       [alsoLocked]: (known) => noted(complaintsAboutAlsoLocked(version, store, known)),
+      [withTurn]: (known) => noted(complaintsAboutTurn(version, url, known, loadedAt)),
       fence: ({ ownerId, token = "" }) =>
         Effect.gen(function*() {
           const claim = (ownerId: string, token: string) =>

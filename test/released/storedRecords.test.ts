@@ -8,8 +8,11 @@ import { testbeds } from "../support/released/stores.ts"
 import { present, released, startVersion } from "../support/released/versions.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
+import { until } from "../support/until.ts"
 import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
 import { captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
+import { moved, secondsSince } from "./times.ts"
+import { captureTurn, complaintsAboutTurn, reserve, schemesWithTurns, waiterWithTurn } from "./turnRecords.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
@@ -91,3 +94,30 @@ it.live.skipIf(!isInstalled("redis-server"))(
       assert.include(yield* complaints(changed), "also locked: its holder's renewal is answered with Lost")
     })
 )
+
+describe("a reservation that this version has stored", { concurrent: true }, () => {
+  for (const { isInstalled, scheme, store } of testbeds.filter(({ scheme }) => schemesWithTurns.includes(scheme))) {
+    it.live.skipIf(!isInstalled)(
+      `is read on ${scheme}, and a change to that form is detected`,
+      () =>
+        Effect.gen(function*() {
+          const [ours, written] = [yield* version, yield* store]
+          const lease = yield* captureTurn(ours, ours, written.url, 240_000)
+          const saved = Effect.andThen(reserve(ours, written.url), Effect.map(written.read, JSON.stringify))
+          const text = yield* until("the data has the reservation", saved, (text) => text.includes(waiterWithTurn))
+          const at = Date.now()
+          const complaints = (text: string) =>
+            Effect.scoped(Effect.gen(function*() {
+              const { url, write } = yield* store
+              const loadedAt = performance.now()
+              yield* write(moved(JSON.parse(text), secondsSince(at)))
+              return yield* complaintsAboutTurn(ours, url, lease, loadedAt)
+            }))
+          assert.deepStrictEqual(yield* complaints(text), [])
+          // A check that was too slow has no complaint.
+          const changed = complaints(text.replaceAll(`-${waiterWithTurn}`, `+${waiterWithTurn}`))
+          yield* until("the change is detected", changed, (found) => found.join().includes("the status has"))
+        })
+    )
+  }
+})

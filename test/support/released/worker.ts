@@ -6,9 +6,11 @@
  * }`. The tests send a version only commands that it supports.
  */
 import type * as HttpClient from "@effect/platform-node/NodeHttpClient"
+import type * as NodeServices from "@effect/platform-node/NodeServices"
 import type * as Effects from "effect"
 import type * as Package from "effect-lock"
 import type * as FromUrl from "effect-lock/fromUrl"
+import type * as File from "effect-lock/layers/File"
 import type * as Kubernetes from "effect-lock/layers/Kubernetes"
 import type * as Redis from "effect-lock/layers/Redis"
 import type * as Ioredis from "ioredis"
@@ -166,6 +168,12 @@ const orders: Answering<keyof Commands> = {
       if (Option.isSome(listed)) return listed.value.map(({ key }) => key)
     }
   },
+  prune: async (options) => {
+    const { prune } = await load<Partial<typeof File>>("effect-lock/layers/File")
+    if (prune === undefined) return "can't"
+    const { layer } = await load<typeof NodeServices>("@effect/platform-node/NodeServices")
+    return Effect.runPromise(Effect.provide(prune({ ...options, olderThan: "10 minutes" }), layer))
+  },
   break: async ({ key, now, ownerId, url }) => {
     const locks = await locksOf(url)
     const { drain } = (await locks.runPromise(LockBackend)).capabilities
@@ -181,14 +189,27 @@ const orders: Answering<keyof Commands> = {
     const pause = Job?.pause !== undefined
     // A version without the option refuses the URL.
     const alsoLock = url.startsWith("redis:") && await locksOf(withAlsoLock(url)).then(() => true, () => false)
-    return { close: closes, drain, refuseLateWrites, parts, status, rerun, writerTime, lastSuccess, pause, alsoLock }
+    const turns = capabilities.takesTurns === true && !parts
+    return {
+      close: closes,
+      drain,
+      refuseLateWrites,
+      parts,
+      status,
+      rerun,
+      writerTime,
+      lastSuccess,
+      pause,
+      alsoLock,
+      turns
+    }
   },
   awaitTurn: async ({ key, millis, ownerId, part, url }) => {
     const locks = await locksOf(url)
     const { awaitTurn } = await locks.runPromise(LockBackend)
     await locks.runPromise(Effect.timeoutOption(awaitTurn!({ key, ownerId, part }), millis))
   },
-  verb: async ({ key, ownerId, part, url, verb, willWait = false, ...rest }) => {
+  verb: async ({ key, ownerId, part, url, verb, takesTurns, willWait = false, ...rest }) => {
     const locks = await locksOf(url)
     const backend = await locks.runPromise(LockBackend)
     const budget = Duration.seconds(20)
@@ -197,7 +218,7 @@ const orders: Answering<keyof Commands> = {
       case "tryAcquire": {
         const metadata = { job: "books" }
         const reply = await locks.runPromise(
-          withRetries(backend.tryAcquire({ key, ownerId, ttl, budget, metadata, part, willWait }))
+          withRetries(backend.tryAcquire({ key, ownerId, ttl, budget, metadata, part, willWait, takesTurns }))
         )
         return reply._tag === "Acquired"
           ? { said: reply._tag, handle: reply.handle, token: digits(reply.fencingToken) }

@@ -45,6 +45,8 @@ export interface Commands {
   readonly inspect: OnLock
   readonly status: OnLock
   readonly list: { readonly url: string }
+  /** Removes the file locks that have been idle for ten minutes. */
+  readonly prune: { readonly directory: string; readonly namespace: string }
   /** Where the backend can't drain, the lock is free at once. */
   readonly break: OnLock & { readonly ownerId: string; readonly now: boolean }
   /** Returns the backend's capabilities, and whether the version has `Lock.status` and `Job.rerun`. */
@@ -59,6 +61,7 @@ export interface Commands {
     readonly closedFor?: number
     readonly part?: Part | undefined
     readonly willWait?: boolean
+    readonly takesTurns?: boolean
   }
   /** Lets a caller that `verb` has queued await its turn for this long, as the core does between two attempts. */
   readonly awaitTurn: OnLock & { readonly ownerId: string; readonly part: Part | undefined; readonly millis: number }
@@ -131,6 +134,7 @@ export interface Answers {
   readonly inspect: ReadonlyArray<Holder>
   readonly status: { readonly waiters: ReadonlyArray<Waiter>; readonly reservations: ReadonlyArray<Waiter> }
   readonly list: ReadonlyArray<string> | "can't"
+  readonly prune: number | "can't"
   readonly break: void
   readonly can: {
     readonly close: boolean
@@ -143,6 +147,8 @@ export interface Answers {
     readonly lastSuccess: boolean
     readonly pause: boolean
     readonly alsoLock: boolean
+    /** Whether it reserves whole locks on a backend without permits. */
+    readonly turns: boolean
   }
   readonly verb: {
     readonly said: string
