@@ -49,11 +49,11 @@ export const Waiter = Schema.Struct({
  * **Details**
  *
  * Callers of one process queue in that process, and only the first of them waits at the server. So a server's queue has
- * one waiter for each waiting process. `waitingHere` counts this process's remaining callers.
+ * one waiter for each waiting process. `waitingHere` counts this process's remaining callers. No server knows the
+ * callers that wait in a holder's own process, so only a status that is read there counts them.
  *
- * Redis without Cluster has a queue, and so has PostgreSQL for waiters with `wakeUp: "listen"`. Redis Cluster, other
- * SQL, S3, DynamoDB, MongoDB, NATS, Azure Blob Storage and memory know only the one waiter for which they reserve the
- * lock or permits (`reservation`). The other backends know no waiters.
+ * Redis without Cluster has a queue, and so has PostgreSQL for waiters with `wakeUp: "listen"`. The other backends know
+ * only the one waiter for which they reserve the lock or permits (`reservation`).
  *
  * A waiter that has crashed still shows for some seconds. Some waiters keep leaving and rejoining the queue, so they
  * can be missing, or show too short a wait. These are callers of `withLockOfAny`, machines that wait to take over a

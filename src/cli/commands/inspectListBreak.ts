@@ -54,6 +54,7 @@ const lockLines = (
       `lock ${name} is held by ${summary}`,
       ...holders.flatMap((holder) => [...lines(holder), ""]),
       ...statusLines(status),
+      localWaitersUnknown,
       ...drain("one of them", "OWNER-ID"),
       `If one of them is known to be dead: ${breakCommand(backendArgs, key, "OWNER-ID")}`
     ]
@@ -81,10 +82,14 @@ const lockLines = (
     `lock ${name} ${rests ? "stays closed after its last run" : "is held"}`,
     ...holders.flatMap(lines),
     ...statusLines(status),
+    ...rests ? [] : [localWaitersUnknown],
     ...first.ownerId === foreignOwner ? [] : drain("that holder", first.ownerId),
     `${rests ? "To open it early" : "If that holder is known to be dead"}: ${howToFree(backendArgs, key, first)}`
   ]
 }
+
+/** Callers that wait behind a holder of their own process send no request, so no server knows them. */
+const localWaitersUnknown = "Callers that wait in a holder's own process are not shown."
 
 /** Whether the output needs the full status. `--quiet` and the JSON lines of `--watch` need only the holders. */
 const showsStatus = ({ json, quiet, watch }: Readonly<Record<"json" | "quiet" | "watch", boolean>>): boolean =>

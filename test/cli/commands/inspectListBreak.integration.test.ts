@@ -42,6 +42,7 @@ describe("inspect, list and break", { concurrent: true }, () => {
         `effect-lock break --url ${env.EFFECT_LOCK_URL} --namespace '' --now 'a b' ${ownerId}\n`
       )
       assert.include(words.stdout, "\nstatus: held; the backend does not know how many processes wait\n")
+      assert.include(words.stdout, "\nCallers that wait in a holder's own process are not shown.\n")
       assert.match(words.stdout, /stop and let go: effect-lock break (?!.*--now).*\nIf that holder is known to be dead/)
       const holder = JSON.parse(json.stdout).holders[0]
       assert.deepStrictEqual([holder.ownerId, holder.metadata.job], [ownerId, "x"])
