@@ -424,7 +424,7 @@ export class LocalQueue {
 
   /**
    * Returns the next waiter to consider for a hand-over. Skips waiters that are already asking the backend for the same
-   * permits or read lock.
+   * permits or read lock. That includes the head: it has this process's place at the backend, and would lose it.
    */
   nextFor(part: Part | undefined): QueueEntry | undefined {
     let entry = this.first
