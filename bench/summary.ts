@@ -6,12 +6,17 @@ import type { Row, Table } from "./harness/Table.ts"
 export const summary = (tables: ReadonlyArray<Table>): ReadonlyArray<ReadonlyArray<string>> => [
   ["Shape", "effect-lock", "Best peer", "Its result", "Ratio", "Longest wait, ours / its"],
   ...tables.flatMap((table) => {
-    const ours = withDefaults.map((name) => table.rows.find((row) => row.name === name)).find(Boolean)
+    const [ours, listening] = withDefaults.flatMap((name) => table.rows.filter((row) => row.name === name))
     const [best] = table.rows.filter((row) => row.role === "peer" && (row.violations ?? 0) === 0 && speed(row) > 0)
       .sort((a, b) => speed(b) - speed(a))
     if (ours === undefined || best === undefined) return []
-    const ratio = (ours.violations ?? 0) > 0 ? "VIOLATED" : format(speed(ours) / speed(best), 2)
-    return [[table.title, result(ours), best.name, result(best), ratio, longestWaits([ours, best])]]
+    const line = (title: string, row: Row) => {
+      const ratio = (row.violations ?? 0) > 0 ? "VIOLATED" : format(speed(row) / speed(best), 2)
+      return [title, result(row), best.name, result(best), ratio, longestWaits([row, best])]
+    }
+    // Listening matters only where callers wait for each other.
+    const showsListening = listening !== undefined && median(listening, "longest") !== undefined
+    return [line(table.title, ours), ...showsListening ? [line(`${table.title}, \`wakeUp: "listen"\``, listening)] : []]
   })
 ]
 
@@ -19,7 +24,7 @@ export const summary = (tables: ReadonlyArray<Table>): ReadonlyArray<ReadonlyArr
 // internal
 // -----------------------------------------------------------------------------
 
-/** On PostgreSQL the default is to poll. */
+/** On PostgreSQL the default is to poll, and the contestant "effect-lock" listens. */
 const withDefaults = ["effect-lock, polls", "effect-lock"]
 
 const median = (row: Row, column: string): number | undefined => row.values[column]?.median

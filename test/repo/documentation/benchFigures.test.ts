@@ -17,7 +17,8 @@ const shapes: Readonly<Record<string, string>> = {
   "Redis, 80 callers in 8 processes, one lock": "Redis, 1 ms away: 8 processes × 10 waiters",
   "Redis, 200 callers in 8 processes, 50 permits": "Permits on Redis, 1 ms away: 200 callers for 50 permits",
   "PostgreSQL, one caller, a free lock": "PostgreSQL, 1 ms away: one caller after another",
-  "PostgreSQL, 80 callers in 8 processes, one lock": "PostgreSQL, 1 ms away: 8 processes × 10 waiters"
+  "PostgreSQL, 80 callers in 8 processes, one lock": "PostgreSQL, 1 ms away: 8 processes × 10 waiters",
+  "the same with `wakeUp: \"listen\"`": "PostgreSQL, 1 ms away: 8 processes × 10 waiters, `wakeUp: \"listen\"`"
 }
 
 /** The README has the units in its headings. */
