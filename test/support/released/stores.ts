@@ -161,7 +161,8 @@ const memcached = (url: string): Store => {
         keys,
         (key) =>
           Effect.map(say(`mg ${key} t v\r\n`, /^(VA \d+ .*\r\n[^]*|EN)\r\n$/), (output) => {
-            const [, ttl, value = ""] = /^VA \d+ t(-?\d+)\r\n([^]*)\r\n$/.exec(output) ?? []
+            // An item whose cas value a waiter has changed has further flags.
+            const [, ttl, value = ""] = /^VA \d+ t(-?\d+).*\r\n([^]*)\r\n$/.exec(output) ?? []
             return [key, Number(ttl), value]
           })
       )
