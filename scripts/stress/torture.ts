@@ -5,8 +5,8 @@
 //   --backend redis,etcd       only these; redis-evicting, redis-clock, redis-broken and forgotten-jobs run only if named
 //   --seed S                   repeats the same faults at the same times
 //   --workers 3 --keys 4
+//   --beside NAME              adds a process of the version in this folder of test/released
 //   --permits 4                permits, readers and writers on one key, on each backend that has parts, one at a time
-//     --beside NAME            adds a process of the version in this folder of test/released
 //     --flaw generous|lasting  a control that must fail: one permit too many, or parts that end late
 import { Effect } from "effect"
 import { flaws } from "../../test/stress/torture/messages.ts"
@@ -41,7 +41,7 @@ const main = async (): Promise<number> => {
   const [refusal] = [
     permits !== undefined && !/^([2-9]|[1-4]\d|50)$/.test(values.permits!) &&
     "--permits is a whole number from 2 to 50",
-    permits === undefined && (beside ?? values.flaw) !== undefined && "--beside and --flaw need --permits",
+    permits === undefined && values.flaw !== undefined && "--flaw needs --permits",
     beside !== undefined && !commits.includes(beside) && `--beside is one of: ${commits.join(", ")}`,
     flaw !== values.flaw && `--flaw is one of: ${flaws.join(", ")}`
   ].filter((each) => each !== false)
@@ -50,9 +50,8 @@ const main = async (): Promise<number> => {
     return 2
   }
   const suits = ({ freesPartsIn, hasNewOption, name }: Testbed) =>
-    permits === undefined
-    || freesPartsIn !== undefined && (beside === undefined || hasNewOption !== true) &&
-      (beside === undefined || !isEarly(beside) || stores.every((store) => store.name !== name))
+    (permits === undefined || freesPartsIn !== undefined) && (beside === undefined || hasNewOption !== true) &&
+    (beside === undefined || !isEarly(beside) || stores.every((store) => store.name !== name))
   const usual = (values.short === true ? testbeds : [...testbeds, ...furtherTestbeds]).filter(suits)
   const names = values.backend?.split(",") ?? usual.map(({ name }) => name)
   const all = [...testbeds, ...furtherTestbeds, ...separateTestbeds].filter(suits)

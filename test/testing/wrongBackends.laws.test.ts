@@ -673,6 +673,14 @@ const mutants: ReadonlyArray<Mutant> = [
     })
   },
   {
+    name: "it promises turns, but reserves nothing",
+    caughtBy: ["waiting/beside-a-loop"],
+    mutate: (inner) => ({
+      capabilities: withCapabilities(inner, { takesTurns: true }),
+      tryAcquire: (request) => inner.tryAcquire({ ...request, willWait: false })
+    })
+  },
+  {
     name: "awaitTurn misses a release that came before it",
     caughtBy: ["waiting/level-triggered"],
     mutate: (inner) => ({

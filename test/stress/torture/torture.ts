@@ -75,7 +75,8 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     const workers = options.workers + (beside === undefined ? 0 : 1)
     const isBeside = (worker: number) => worker === options.workers
     const takesAll = (worker: number) =>
-      beside !== undefined && (isEarly(beside) || testbed.hasNoPartsIn === beside) && isBeside(worker)
+      permits !== undefined && beside !== undefined && (isEarly(beside) || testbed.hasNoPartsIn === beside) &&
+      isBeside(worker)
     const rules: ReadonlyArray<Rule> = permits === undefined ? testbed.rules : [...testbed.rules, "P1", "P2", "P3"]
     const plain = Array.from({ length: options.keys }, (_, index): Lane => ({ work: "lock", keys: [`key ${index}`] }))
     const lanes = permits === undefined ? testbed.lanes ?? plain : Parts.lanesOf(permits, true)

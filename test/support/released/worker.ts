@@ -22,6 +22,7 @@ import { answeringAsync } from "./workerAsync.ts"
 import { answeringNotes } from "./workerFencesAndMarks.ts"
 import { answeringJobs } from "./workerJobs.ts"
 import { type Answering, type Answers, type Commands, type Order, type Reply, withAlsoLock } from "./workerProtocol.ts"
+import { layerWithoutUrls } from "./workerWithoutUrls.ts"
 
 const [folder = "."] = process.argv.slice(2)
 const found = createRequire(path.join(path.resolve(folder), "package.json"))
@@ -46,6 +47,8 @@ const layerOf = async (url: string): Promise<Effects.Layer.Layer<Package.LockBac
     return (await load<typeof Redis>("effect-lock/layers/Redis")).layer({ client })
   }
   if (!url.startsWith("http:")) {
+    // URLs came with the same version as `Job`.
+    if (Job === undefined) return layerWithoutUrls(url, load)
     return (await load<typeof FromUrl>("effect-lock/fromUrl")).layer(url as FromUrl.LockUrl)
   }
   const { layer } = await load<typeof Kubernetes>("effect-lock/layers/Kubernetes")
