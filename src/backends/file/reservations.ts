@@ -5,7 +5,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { reservedFor } from "../support/permitFairness.ts"
-import type { Reservation } from "../support/reservation.ts"
+import { mayReplace, type Reservation } from "../support/reservation.ts"
 import type { Reservations } from "../support/turns.ts"
 import { createMarker, directoryOf, type FileStore, joinPath, list, remove } from "./disk.ts"
 import type { FileFailure } from "./errors.ts"
@@ -18,12 +18,13 @@ export const reservationsOf = (store: FileStore): Reservations<FileFailure> => (
   }),
   write: Effect.fnUntraced(function*({ key }, reservation) {
     const directory = yield* directoryOf(store, key)
-    const { generations, reservations } = yield* list(store, directory)
+    const listing = yield* list(store, directory)
+    const now = Math.floor(yield* Clock.currentTimeMillis)
     // A file in a directory without a record would keep everybody from creating the first record.
-    if (generations.length === 0) return
-    const until = Math.floor(yield* Clock.currentTimeMillis) + reservedFor
+    if (listing.generations.length === 0 || !mayReplace(reservation, reservationIn(listing, now))) return
+    const until = now + reservedFor
     yield* createMarker(store, joinPath(store, directory, FileNames.reservationName({ ...reservation, until })))
-    yield* removeReservations(store, directory, reservations)
+    yield* removeReservations(store, directory, listing.reservations)
   }),
   remove: Effect.fnUntraced(function*({ key }, { ownerId }) {
     const directory = yield* directoryOf(store, key)

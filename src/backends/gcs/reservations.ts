@@ -13,7 +13,7 @@ import type { BackendReason } from "../../LockError.ts"
 import { BoundedMap } from "../support/boundedCollections.ts"
 import { withBudget } from "../support/budget.ts"
 import { reservedFor } from "../support/permitFairness.ts"
-import { formatReservation, parseReservation, type Reservation } from "../support/reservation.ts"
+import { formatReservation, mayReplace, parseReservation, type Reservation } from "../support/reservation.ts"
 import {
   readThenAttempt,
   type Refusal,
@@ -71,10 +71,9 @@ export class GcsReservations implements Reservations<BackendReason> {
       const { location, service } = this.store
       // The waiter's attempt may not have read the reservation, so it may not know of an older waiter.
       const found = yield* this.readObject(request)
-      const rival = found?.reservation?.ownerId === reservation.ownerId ? undefined : found?.reservation
       const at = yield* monotonic
-      if (rival !== undefined && rival.firstGrant <= reservation.firstGrant) {
-        return this.known.remember(request.key, { reservation: rival, at })
+      if (!mayReplace(reservation, found?.reservation)) {
+        return this.known.remember(request.key, { reservation: found?.reservation, at })
       }
       const name = yield* reservationOf(location, request.key)
       const [condition, metadata] = [

@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import type { Acquired } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
 import { reservedFor } from "../support/permitFairness.ts"
-import { formatReservation, parseReservation } from "../support/reservation.ts"
+import { formatReservation, mayReplace, parseReservation } from "../support/reservation.ts"
 import { readThenAttempt, type Refusal, type Reservations, type TurnRequest } from "../support/turns.ts"
 import * as Commands from "./commands.ts"
 import * as Operations from "./operations.ts"
@@ -23,9 +23,7 @@ export const reservationsOf = (locks: Commands.Locks): Reservations<BackendReaso
       Effect.gen(function*() {
         locks.mayBeReserved.remember(request.key)
         // The waiter's attempt may not have read the reservation, so it may not know of an older waiter.
-        const rival = (yield* read(item))?.reservation
-        const isOther = rival !== undefined && rival.ownerId !== reservation.ownerId
-        if (isOther && rival.firstGrant <= reservation.firstGrant) return
+        if (!mayReplace(reservation, (yield* read(item))?.reservation)) return
         const write = Commands.set(itemOf(item), formatReservation(reservation), `T${reservedFor / 1000}`)
         yield* Commands.isApplied(item, write)
         yield* alertHolder(item)

@@ -74,7 +74,7 @@ class Attempt {
       onSuccess: () => this.sendAsWaiter(inbox),
       // Without a subscription the waiter is not queued, so it polls. Its next attempt subscribes again.
       onFailure: () => {
-        this.state.reservations.setQueued(this.request, false)
+        this.state.reservations.setQueueable(this.request, inbox.problem === undefined)
         return Effect.succeed(refusal)
       }
     })
@@ -149,8 +149,9 @@ class Attempt {
     const refusal = refusalOf(record, remaining, firstExpiry)
     if (integerOf(hasNoSubscriber) === Flag.yes) inbox?.onNoSubscriber(owner)
     else inbox?.onQueued(owner, isShared(record) || refusal.holders[0]?.part !== undefined)
-    if (inbox !== undefined) reservations.setQueued(request, integerOf(hasNoSubscriber) !== Flag.yes)
-    else if (this.channels === noChannels) reservations.setQueued(request, false)
+    // A subscription that is only missing for a moment, as in a failover, is no reason to reserve the lock.
+    if (inbox !== undefined) reservations.setQueueable(request, inbox.problem === undefined)
+    else if (this.channels === noChannels) reservations.setQueueable(request, false)
     if (!this.respectsReservation || !reservations.mayReserve(request.ownerId)) {
       return Effect.succeed(this.reportingUnanswered(refusal))
     }

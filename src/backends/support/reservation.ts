@@ -13,6 +13,10 @@ export interface Reservation {
   readonly since: number
 }
 
+/** Whether `reservation` may replace the one that is `stored`: its own waiter's, or a younger waiter's. */
+export const mayReplace = (reservation: Reservation, stored: Reservation | undefined): boolean =>
+  stored === undefined || stored.ownerId === reservation.ownerId || reservation.firstGrant < stored.firstGrant
+
 /** The stored text of a reservation. */
 export const formatReservation = ({ firstGrant, ownerId, since }: Reservation): string =>
   `${firstGrant}-${since}-${encode(ownerId)}`

@@ -46,7 +46,7 @@ export type ReservationRequest = Pick<AcquireRequest, "key" | "budget">
 /** How a backend stores the one reservation of each lock. */
 export interface Reservations<E> {
   readonly read: (request: ReservationRequest) => Effect.Effect<Reservation | undefined, E>
-  /** Stores the reservation for `reservedFor` milliseconds, in place of any other. */
+  /** Stores the reservation for `reservedFor` milliseconds. It may keep an older waiter's instead. */
   readonly write: (request: ReservationRequest, reservation: Reservation) => Effect.Effect<unknown, E>
   /** Removes the reservation, unless another has replaced it. */
   readonly remove: (request: ReservationRequest, reservation: Reservation) => Effect.Effect<unknown, E>

@@ -40,7 +40,7 @@ const layerAndOptionsOf = (url: string): readonly [name: string, options: object
         customEndpoint: true,
         authClient: { getRequestHeaders: () => ({}) }
       }
-      return ["Gcs", { bucket: host, objectPrefix: `${pathname.slice(1)}/`, storage }]
+      return ["Gcs", { bucket: host, objectPrefix: pathname.slice(1), storage }]
     }
     default:
       return ["Redis", { url: url.replace(/\?.*/, ""), namespace: searchParams.get("namespace") }]

@@ -21,7 +21,7 @@ export class Reservations {
   private readonly server: Server
   /** The current waiters, by owner id. `hasReserved` says whether the waiter has ever tried to reserve the lock. */
   private readonly waiters = new Map<string, { readonly waiter: Waiter; hasReserved: boolean }>()
-  /** On one server: the owner ids of the waiters whose last attempt could not queue them. */
+  /** On one server: the owner ids of the waiters that can't be queued. */
   private readonly unqueued = new Set<string>()
 
   constructor(server: Server) {
@@ -33,9 +33,9 @@ export class Reservations {
     return this.server.client.kind === "cluster" || this.unqueued.has(ownerId)
   }
 
-  /** Records whether a refusal on one server has queued the caller. */
-  setQueued({ ownerId, takesTurns }: AcquireRequest, isQueued: boolean): void {
-    if (isQueued) this.unqueued.delete(ownerId)
+  /** Records, after a refusal on one server, whether the caller can be queued. */
+  setQueueable({ ownerId, takesTurns }: AcquireRequest, isQueueable: boolean): void {
+    if (isQueueable) this.unqueued.delete(ownerId)
     else if (takesTurns === true) this.unqueued.add(ownerId)
   }
 

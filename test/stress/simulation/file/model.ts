@@ -109,6 +109,13 @@ export const fileModel =
         grants.push({ ownerId, fence, expiresAt: Infinity, from: world.now, until: Infinity })
         return
       }
+      // A reservation is contention too, for as long as the directory shows it.
+      if (entry.startsWith("w")) {
+        if (method === "write") {
+          grants.push({ ownerId: entry, fence: 0, expiresAt: Infinity, from: world.now, until: Infinity })
+        } else for (const grant of grants) if (grant.ownerId === entry) grant.until = Math.min(grant.until, world.now)
+        return
+      }
       // NaN for an observation, of which there is no grant.
       const fence = tokenOf(entry)
       const isOver = (method === "write" && entry.startsWith("x")) || method === "release" || method === "remove"

@@ -3,6 +3,7 @@
  */
 import * as Scripts from "../../../../../src/backends/redis/lua/lockScripts.ts"
 import * as PartScripts from "../../../../../src/backends/redis/lua/partScripts.ts"
+import { AcquireReply } from "../../../../../src/backends/redis/lua/protocol.ts"
 import { confirmQueueEntry } from "../../../../../src/backends/redis/lua/queueExpiry.ts"
 import { isSamePart } from "../../../../../src/internal/contract/parts.ts"
 import type { Oracle } from "../../../../../src/testing/simulation/Invariants.ts"
@@ -122,9 +123,12 @@ const confirmationAddsNothing: Rule = ({ after, before, granted, script }) =>
   (granted.length > 0 || after.queue.some((each) => !before.queue.some(({ ownerId }) => ownerId === each.ownerId))) &&
   "it has made a holder or a place"
 
+// The script has found a reservation and done nothing. The caller goes on with the script that respects it.
+const isSentAgain = (answer: Reply): boolean => listOf(answer)[0] === AcquireReply.reserved
+
 // A caller that asks is alive, and keeps its queue entry even without a subscriber.
-const noRoomIsIdle: Rule = ({ after, args, hasSubscriber, isReordered, script }) => {
-  if (!serves.includes(script) || isReordered) return undefined
+const noRoomIsIdle: Rule = ({ after, answer, args, hasSubscriber, isReordered, script }) => {
+  if (!serves.includes(script) || isReordered || isSentAgain(answer)) return undefined
   const first = after.queue.find((each) =>
     hasSubscriber(each) || (acquires.includes(script) && each.ownerId === args[0])
   )
@@ -132,7 +136,7 @@ const noRoomIsIdle: Rule = ({ after, args, hasSubscriber, isReordered, script })
 }
 
 const noNeedlessRefusal: Rule = ({ after, answer, args: [ownerId, , metadata = ""], isDead, script }) => {
-  if (script !== PartScripts.acquirePart || listOf(answer)[0] === 1 || isDead) return undefined
+  if (script !== PartScripts.acquirePart || listOf(answer)[0] === 1 || isDead || isSentAgain(answer)) return undefined
   const isExcused = after.queue.some((each) => each.ownerId !== ownerId) ||
     after.holders.some((held) => held.ownerId === ownerId && held.state === "d")
   return !isExcused && fits(partOf(metadata), after.holders) && `it has refused ${metadata}, which has room`
