@@ -21,7 +21,7 @@ import {
 } from "./jobRecords.ts"
 import { type Callers, captureParts, checkParts, maxTries, reserved } from "./partRecords.ts"
 import { moved, reservationsIn, secondsSince } from "./times.ts"
-import { captureTurn, complaintsAboutTurn, waiterWithTurn, withTurn } from "./turnRecords.ts"
+import { captureTurn, complaintsAboutTurn, whileReserved, withTurn } from "./turnRecords.ts"
 import { captureWaiters, checkWaiter, type State, type Waiting } from "./waiterRecords.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 
@@ -105,10 +105,8 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
     const parts = can.parts ? { parts: yield* captureParts(version, url) } : {}
     // Last, because a reservation lasts only seconds.
     if (can.turns) locks[withTurn] = yield* captureTurn(version, version, url, long)
-    const [at, stored] = [yield* Effect.sync(Date.now), yield* read]
-    if (can.turns && !JSON.stringify(stored).includes(waiterWithTurn)) {
-      throw new Error(`${url}: the reservation is gone`)
-    }
+    const snapshot = Effect.all([Effect.sync(Date.now), read])
+    const [at, stored] = yield* can.turns ? whileReserved(version, url, snapshot) : snapshot
     const waiters = can.parts && can.status ? { waiters: yield* captureWaiters(version, store) } : {}
     return { at, locks, ...parts, ...job, ...success, hasClock, hasWriterTime: can.writerTime, stored, ...waiters }
   })

@@ -12,7 +12,7 @@ import { until } from "../support/until.ts"
 import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
 import { captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
 import { moved, secondsSince } from "./times.ts"
-import { captureTurn, complaintsAboutTurn, reserve, schemesWithTurns, waiterWithTurn } from "./turnRecords.ts"
+import { captureTurn, complaintsAboutTurn, schemesWithTurns, waiterWithTurn, whileReserved } from "./turnRecords.ts"
 import { captureCrashed, complaintsAboutCrashed } from "./writerTime.ts"
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
@@ -103,8 +103,7 @@ describe("a reservation that this version has stored", { concurrent: true }, () 
         Effect.gen(function*() {
           const [ours, written] = [yield* version, yield* store]
           const lease = yield* captureTurn(ours, ours, written.url, 240_000)
-          const saved = Effect.andThen(reserve(ours, written.url), Effect.map(written.read, JSON.stringify))
-          const text = yield* until("the data has the reservation", saved, (text) => text.includes(waiterWithTurn))
+          const text = JSON.stringify(yield* whileReserved(ours, written.url, written.read))
           const at = Date.now()
           const complaints = (text: string) =>
             Effect.scoped(Effect.gen(function*() {

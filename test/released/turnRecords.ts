@@ -12,6 +12,8 @@ export const waiterWithTurn = "waiter-with-turn"
 /** The backends that store such a reservation. */
 export const schemesWithTurns = ["file", "etcd", "memcached", "redlock", "gs", "k8s"]
 
+const holder = `${withTurn}-by`
+
 interface Lease {
   readonly ownerId: string
   readonly handle?: string
@@ -24,6 +26,17 @@ export const reserve = ({ send }: Version, url: string): Effect.Effect<unknown> 
     Effect.andThen(poll({ send }, url), send("status", { url, key: withTurn })),
     ({ reservations }) => reservations[0]?.ownerId === waiterWithTurn,
     { pause: "200 millis" }
+  )
+
+/**
+ * Reads the server's data until it has the reservation and its lock. The reservation may expire before a busy machine has
+ * read it, and a listing of Memcached may miss an item that was just used.
+ */
+export const whileReserved = <A>(version: Version, url: string, read: Effect.Effect<A>): Effect.Effect<A> =>
+  until(
+    "the data has the reservation",
+    Effect.andThen(reserve(version, url), read),
+    (data) => [waiterWithTurn, holder].every((ownerId) => JSON.stringify(data).includes(ownerId))
   )
 
 /** One attempt of the waiter. */
@@ -41,7 +54,7 @@ export const captureTurn = (busy: Version, waiting: Version, url: string, ttl: n
     const first = yield* take(`${withTurn}-first`)
     yield* poll(waiting, url)
     yield* busy.send("verb", { url, key: withTurn, verb: "release", ...first })
-    const lease = yield* take(`${withTurn}-by`)
+    const lease = yield* take(holder)
     yield* reserve(waiting, url)
     return lease
   })
@@ -66,9 +79,9 @@ export const complaintsAboutTurn = (
       if (!isShown) complaints.push(`${withTurn}: the status has the reservations ${JSON.stringify(reservations)}`)
     }
     const steps = [
-      ["another caller's attempt", { verb: "tryAcquire", ownerId: "other 1" }, "Held"],
+      ["another caller's attempt", { verb: "tryAcquire", ownerId: `${withTurn}-refused` }, "Held"],
       ["its holder's release", { verb: "release", ...lease }, "Released"],
-      ["an attempt that does not wait", { verb: "tryAcquire", ownerId: "other 2" }, "Acquired"]
+      ["an attempt that does not wait", { verb: "tryAcquire", ownerId: `${withTurn}-next` }, "Acquired"]
     ] as const
     for (const [what, request, expected] of steps) {
       const { said } = yield* send("verb", { ...at, ...request })
