@@ -59,7 +59,7 @@ export class GcsReservations implements Reservations<BackendReason> {
   /** Releases the lock, and remembers when. */
   release(request: ReleaseRequest): Effect.Effect<"Released" | "NotHeld", BackendReason> {
     const remember = Effect.map(monotonic, (now) => this.releasedAt.remember(request.key, now))
-    return Effect.tap(release(this.store, request), () => request.handle._tag === "Some" ? remember : Effect.void)
+    return Effect.tap(release(this.store, request), (reply) => reply === "Released" ? remember : Effect.void)
   }
 
   read(request: ReservationRequest): Effect.Effect<Reservation | undefined, BackendReason> {

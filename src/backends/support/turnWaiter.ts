@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import type { Holder } from "../../Holder.ts"
 import { whole } from "../../internal/contract/parts.ts"
 import type { Stamp } from "../../Lease.ts"
-import { reservedFor, tallyOf, Waiter } from "./permitFairness.ts"
+import { tallyOf, Waiter } from "./permitFairness.ts"
 import type { Reservation } from "./reservation.ts"
 
 /** What a waiter does after a refusal. */
@@ -36,7 +36,6 @@ export class TurnWaiter {
   private reservingSince: number | undefined
   /** Since when each refusal has found the lock free, but reserved for another waiter. */
   private yieldingSince: number | undefined
-  private sleepsTooLong = false
 
   constructor(ownerId: string) {
     this.ownerId = ownerId
@@ -47,8 +46,6 @@ export class TurnWaiter {
     const isOwn = found?.ownerId === this.ownerId
     const rival = isOwn ? undefined : found
     this.yieldingSince = holder === undefined && rival !== undefined ? this.yieldingSince ?? now : undefined
-    // A waiter that has slept through its reservation would only keep the lock idle by reserving it again.
-    this.sleepsTooLong = (this.sleepsTooLong || this.isNext) && now - this.refusedAt > reservedFor
     this.refusedAt = now
 
     const grant = holder && grantNumberOf(holder)
@@ -61,10 +58,9 @@ export class TurnWaiter {
     if (rule === undefined) return {}
     // The rule needs a number that grows with each holder. Times of grants may not, because they are from many clocks.
     const lastGrant = rule.firstGrant + this.holderChanges
-    const isStarving = isOwn
+    const reserves = isOwn
       ? rule.keepsReservation(oneHolder, whole, now, lastGrant)
       : rule.takesReservation(oneHolder, whole, now, lastGrant, rival)
-    const reserves = isStarving && !this.sleepsTooLong
     this.isNext = isOwn || reserves
     this.reservingSince = reserves ? this.reservingSince ?? now : undefined
     if (this.reservingSince === undefined) return {}

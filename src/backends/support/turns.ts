@@ -6,7 +6,8 @@
  * 2. Other waiters leave a free, reserved lock alone. The backend finds the reservation in a reply that it gets anyway,
  *    so a lock without waiters costs nothing more.
  * 3. The waiter removes its reservation when it is served or leaves.
- * 4. Standbys, and callers that wait only briefly, neither reserve nor yield. The core says so with `takesTurns`.
+ * 4. Standbys, and callers that wait only briefly or ask only rarely, neither reserve nor yield. The core says so with
+ *    `takesTurns`.
  *
  * A reservation can only turn a grant into a refusal, so exclusion does not depend on it. It may be lost, stale, or
  * unknown to an older version. A failure to read or write one is ignored.

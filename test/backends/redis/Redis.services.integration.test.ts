@@ -173,6 +173,33 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
       }))
   }
 
+  it.live("a waiter that no script can queue goes before a process that has yielded to it in the queue", () =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer()
+      // Both change their scripts, so that neither finds the other's in the server's cache.
+      const busy = operations(yield* Redis.make({ url: yield* behind(port, { script: (source) => `${source}\n` }) }))
+      // The waiter's scripts count the other's subscription, but not its own.
+      const script = (source: string) =>
+        source.replaceAll(/redis\.call\("PUBSUB", "NUMSUB", [^\n]*?member.*?\)\[2\]/g, "0")
+      const waiter = operations(yield* Redis.make({ url: yield* behind(port, { script }) }))
+      const waits = { willWait: true, takesTurns: true }
+      let holds = 0
+      const hold = Effect.gen(function*() {
+        const ownerId = `busy-${++holds}`
+        const reply = yield* busy.tryAcquire(ownerId, waits)
+        if (reply._tag === "Held") {
+          yield* busy.queue(ownerId, waits)
+          return yield* waiter.attemptOutcome("waiter", waits)
+        }
+        yield* waiter.queue("waiter", waits)
+        return yield* busy.release(ownerId, reply.handle)
+      })
+      const turn = yield* until("the busy process yields", hold, (reply) => reply !== "Released", {
+        pause: "100 millis"
+      })
+      assert.strictEqual(turn, "Acquired")
+    }))
+
   const ways = {
     "a URL": (url: string) => Redis.make({ url }),
     "Effect's Redis": (url: string) =>

@@ -57,14 +57,23 @@ describe("a waiter beside a loop", () => {
       const { holds, open, stored } = yield* processes
       const busy = yield* open("busy")
       yield* Effect.forkChild(Effect.forEach([100, 300, 10_000, 10_000], (millis) => busy.hold(millis)), immediately)
-      yield* (yield* open("older")).start(100, { schedule: Schedule.spaced(3000) })
+      yield* (yield* open("older")).start(100, { schedule: Schedule.spaced(2000) })
       yield* TestClock.adjust(200)
       yield* (yield* open("younger")).start(100, { schedule: Schedule.spaced(110) })
-      yield* TestClock.adjust(2000)
+      yield* TestClock.adjust(1500)
       const younger = stored.get("k")
       assert.isDefined(younger)
       yield* TestClock.adjust("20 seconds")
       assert.deepStrictEqual(holds.slice(0, 4), ["busy", "busy", "busy", "older"])
+    }))
+
+  it.effect("reserves nothing if its own schedule would leave the lock idle", () =>
+    Effect.gen(function*() {
+      const { open, writes } = yield* processes
+      yield* (yield* open("busy")).loop(300)
+      yield* (yield* open("slow")).start(0, { schedule: Schedule.spaced("4 seconds") })
+      yield* TestClock.adjust("20 seconds")
+      assert.deepStrictEqual(writes, [])
     }))
 
   it.effect("shows in the status of another process, with the time that it has waited", () =>
@@ -87,16 +96,6 @@ describe("a waiter beside a loop", () => {
       yield* (yield* open("waiter", {}, { schedule })).start(0)
       yield* TestClock.adjust("8 seconds")
       assert.deepStrictEqual(holds, ["busy", "busy", "waiter"])
-    }))
-
-  it.effect("stops reserving if its schedule sleeps through the reservation", () =>
-    Effect.gen(function*() {
-      const { open, writes } = yield* processes
-      const busy = yield* open("busy")
-      yield* Effect.forkChild(Effect.andThen(busy.hold(500), busy.hold(3_600_000)), immediately)
-      yield* (yield* open("waiter")).start(0, { schedule: Schedule.spaced("10 seconds") })
-      yield* TestClock.adjust("55 seconds")
-      assert.lengthOf(writes, 1)
     }))
 
   for (const [what, failure] of [["fails", Effect.fail(unreachable("acquire"))], ["hangs", Effect.never]] as const) {

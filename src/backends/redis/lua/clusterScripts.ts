@@ -52,7 +52,9 @@ if mustYield and willWait and redis.call("EXISTS", recordKey) == 0 then
   if member ~= "" and redis.call("EXISTS", tombstoneKey) == 0 then${enqueue}
   end
   return {${AcquireReply.refused}, ${noSuchKey}, false, hasNoSubscriber}
-end${grantOrRefuse}${claimOrServeQueue}`))
+end
+-- The waiter with the reservation passes the queue. Those who have yielded to it wait there.
+local channels = reservedBy == owner and "" or channels${grantOrRefuse}${claimOrServeQueue}`))
 
 /** Acquires permits or a read lock. Permits that are reserved for an earlier waiter count as taken. */
 export const acquirePart: RedisScript = scriptWithUndeclaredKeys(withReservation(acquirePartIf(

@@ -101,9 +101,13 @@ const send = (caller: Caller, sentAt: Stamp, next: Next): Outcome => {
 /** A caller that waits for at most this many milliseconds could never earn a reservation, so it ignores them. */
 const maxWaitWithoutTurns = 2000
 
+/** A caller whose own schedule pauses for longer than this would leave its reserved lock idle, and keep others out. */
+const maxPauseWithTurns = 2000
+
 // Standbys take no turns: any of them may lead, and their reservations would only delay a change of leader.
-const takesTurns = ({ request: { context, options } }: Caller): boolean =>
-  options.wait > maxWaitWithoutTurns && !Context.get(context, IsStandingBy)
+const takesTurns = ({ delays, request: { context, options } }: Caller): boolean =>
+  options.wait > maxWaitWithoutTurns && !Context.get(context, IsStandingBy) &&
+  !(options.ownSchedule && delays.last > maxPauseWithTurns)
 
 const acceptGrant = (caller: Caller, reply: Acquired, sentAt: Stamp, next: Next): Outcome => {
   const { backendState, ownerId, entry, request: { key, timer } } = caller
