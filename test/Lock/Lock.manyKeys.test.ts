@@ -260,6 +260,18 @@ describe("the locks of all keys", () => {
 })
 
 describe("the lock of any key", () => {
+  for (const [held, free, warnings] of [[16, 0, 0], [17, 0, 1], [0, 100, 0]] as const) {
+    it.effect(`${held} held keys and ${free} free ones give ${warnings} warnings, however many rounds it takes`, () =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* backend()
+        const keys = Array.from({ length: held + free }, (_, nth) => `k${nth}`)
+        yield* Effect.forEach(keys.slice(0, held), (key) => hold(real, key, "other"))
+        const caller = Lock.withLockOfAny(keys, { wait: "5 seconds" }).pipe(Effect.scoped, provide, logged)
+        const [{ lines }] = yield* Effect.all([caller, TestClock.adjust("6 seconds")], { concurrency: 2 })
+        assert.lengthOf(lines.filter((line) => line.includes("more than 16 of its keys held")), warnings)
+      }))
+  }
+
   it.effect("an outage ends the call after its outageBudget, and not after a second one", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend(() => ({ tryAcquire: () => Effect.fail(unreachable("acquire")) }))

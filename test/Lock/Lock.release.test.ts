@@ -56,6 +56,7 @@ describe("a cooldown that the process keeps", () => {
         const { lines } = yield* logged(Effect.all([guard, TestClock.adjust(millis), close]))
         assert.lengthOf(lines, 1)
         assert.include(lines[0]!, "stays closed for 20s only while this process is running")
+        assert.include(lines[0]!, "expiry: \"serverDate\"")
         assert.isUndefined(yield* holder("k"))
       }))
   }
@@ -66,7 +67,7 @@ describe("a cooldown that the process keeps", () => {
       const guard = (key: string) => provide(Lock.guard(Effect.void, key, { restFor: "20 seconds" }))
       const { lines } = yield* logged(Effect.forEach(["a", "b"], guard))
       assert.lengthOf(lines, 1)
-      assert.match(lines[0]!, /^lock "a" stays closed .*: the backend "memory" can't keep a lock closed$/)
+      assert.match(lines[0]!, /^lock "a" stays closed .*: the backend "memory" can't keep a lock closed\. /)
     }))
 
   it.effect("does not begin after the lease is lost", () =>

@@ -460,7 +460,8 @@ export class Grant implements LeaseGrant, TimerEntry {
       client.hasWarnedOfCooldown = true
       this.warn(
         `${this.label} stays closed for ${rounded(Duration.millis(cooldown))} only while this process is running: `
-          + `the backend ${JSON.stringify(client.backend.name)} can't keep a lock closed`
+          + `the backend ${JSON.stringify(client.backend.name)} can't keep a lock closed. On Kubernetes and Cloud `
+          + `Storage, set its option expiry: "serverDate"`
       )
     }
     return Effect.void

@@ -12,6 +12,7 @@ import { type Lease, monotonic as now, roundOff } from "../../../Lease.ts"
 import { invalid, InvalidLockRequest, LockContended } from "../../../LockError.ts"
 import { isBuiltIn, type LockOptions, type ResolvedOptions, resolveDuration } from "../../../LockOptions.ts"
 import { invalidKey } from "../../contract/names.ts"
+import { warning } from "../../contract/optionWarnings.ts"
 import { isOverload } from "../sending/sendQueue.ts"
 import { SkipsContentionMetric } from "../support/telemetry.ts"
 import type { AcquireError } from "./caller.ts"
@@ -111,6 +112,7 @@ export const takeAny = <R>(
     while (true) {
       // First try each key without waiting.
       const shuffled = yield* Random.shuffle(names)
+      const refusalsBeforeRound = refusals
       for (const key of shuffled) {
         const result = yield* attempt(key, lockOptions, { ifAvailable: true })
         if (Result.isFailure(result)) {
@@ -119,7 +121,7 @@ export const takeAny = <R>(
           break
         }
         if (result.success !== undefined) return result.success
-        refusals++
+        if (++refusals - refusalsBeforeRound === manyHeldKeys + 1) yield* warning((warn) => warn(triesManyKeys))
       }
 
       // No key was free, so wait for one random key, for one time slice.
@@ -152,6 +154,12 @@ export const takeAny = <R>(
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+/** `takeAny` warns if it finds more keys than this held in one round, because each of them costs a request. */
+const manyHeldKeys = 16
+
+const triesManyKeys = `withLockOfAny has found more than ${manyHeldKeys} of its keys held. It asks for one key after `
+  + "another, so it gets slow and loads the server. Give it fewer keys, or use Permits to let n callers run at once"
 
 /**
  * Returns for how many milliseconds `takeAny` waits for a single key: `usual`, or `retryDelay` if that is longer. An
