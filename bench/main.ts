@@ -36,11 +36,11 @@ const root = fileURLToPath(new URL("../", import.meta.url))
 /** In the order in which they run. */
 const names = [
   ...["memory", "file", "redis", "permits", "redlock", "etcd", "memcached", "postgres"],
-  ...["distance", "fairness", "requests", "stores", "renewal", "cost"]
+  ...["distance", "fairness", "requests", "stores", "renewal", "cost", "cold"]
 ]
 
 /** The distance does not affect these suites. */
-const local = ["memory", "file", "requests", "stores", "cost"]
+const local = ["memory", "file", "requests", "stores", "cost", "cold"]
 
 const options = flagsOf(import.meta.filename, {
   quick: { type: "boolean", default: false },

@@ -2,11 +2,11 @@
 import { Effect } from "effect"
 import { spawnSync } from "node:child_process"
 import { existsSync, readdirSync, readFileSync, statSync } from "node:fs"
-import { createRequire } from "node:module"
 import * as path from "node:path"
-import { fileURLToPath, pathToFileURL } from "node:url"
+import { fileURLToPath } from "node:url"
 import { gzipSync } from "node:zlib"
 import type { Role } from "../harness/Contestant.ts"
+import { type Bundle, bundler } from "../harness/esbuild.ts"
 import { exactly, measure } from "../harness/statistics.ts"
 import { type Row, type Table, values } from "../harness/Table.ts"
 import { starts } from "./starts.ts"
@@ -185,31 +185,6 @@ const sizes = ({ folder, package: name }: Subject): { own: number; all: number; 
 // -----------------------------------------------------------------------------
 // bundles
 // -----------------------------------------------------------------------------
-
-type Bundle = (contents: string, folder: string, external: ReadonlyArray<string>) => Promise<Buffer>
-
-/** Undefined if the bundler is not installed. */
-const bundler = async (): Promise<Bundle | undefined> => {
-  const require = createRequire(path.join(peers, "package.json"))
-  let file: string
-  try {
-    file = require.resolve("esbuild")
-  } catch {
-    return undefined
-  }
-  const { default: esbuild } = await import(pathToFileURL(file).href)
-  return async (contents, folder, external) => {
-    const { outputFiles } = await esbuild.build({
-      stdin: { contents, resolveDir: folder, sourcefile: "entry.js" },
-      ...{ bundle: true, minify: true, write: false, logLevel: "silent" },
-      ...{ format: "esm", platform: "node", target: "node22", external, legalComments: "none", conditions }
-    })
-    return Buffer.from(outputFiles[0].contents)
-  }
-}
-
-/** The export conditions of this process. */
-const conditions = process.execArgv.flatMap((arg) => /^--conditions=(.+)/.exec(arg)?.slice(1) ?? [])
 
 const drivers = ["ioredis", "redis", "@valkey/valkey-glide"]
 
