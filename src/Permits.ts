@@ -153,8 +153,11 @@ export const on = <I>(tag: Context.Key<I, LockBackend["Service"]>): PermitsOn<I>
  * - Semaphores and locks share their keys: `Lock.guard` on a semaphore's key takes all its permits.
  * - A backend without permits fails with `Misconfigured`. `Lock.withLockOfAny` works on every backend. Its locks don't
  *   count as permits, so twice as many callers can run while you switch from one to the other.
- * - On S3, DynamoDB, MongoDB, NATS and Azure Blob Storage, all holders write one record. With more than about 20 busy
- *   processes, callers can fail with `Throttled`, and holders can miss their renewals. Spread them over several keys.
+ * - On S3, DynamoDB, MongoDB, NATS and Azure Blob Storage, all holders write one record. Plan for at most 20 processes,
+ *   each of which keeps its permit for 10 seconds or longer. Beyond that, callers can fail with `Throttled`, and holders
+ *   can miss their renewals, so spread them over several keys.
+ * - On SQL, all holders share one row, and every change rewrites their list. So give 100 holders a `ttl` of 10 seconds
+ *   or more, and 500 holders a minute.
  * - On a distant PostgreSQL, keep the default polling for many permits. With `wakeUp: "listen"`, waiters get them one
  *   after another, about one for every two round trips.
  *

@@ -5,7 +5,7 @@
  *     curl --json '{"amount": 5}' 127.0.0.1:3000/accounts/7/deposits
  */
 import { NodeHttpServer, NodeRuntime } from "@effect/platform-node"
-import { Effect, Layer, Schema } from "effect"
+import { Config, Effect, Layer, Schema } from "effect"
 import { isLockError, Lock, type LockError } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { HttpRouter } from "effect/http"
@@ -13,11 +13,11 @@ import { HttpApi, HttpApiBuilder, HttpApiEndpoint, HttpApiError, HttpApiGroup } 
 import { createServer } from "node:http"
 import { deposit } from "../fastify/accounts.ts"
 
-const { PORT = 3000, REDIS_URL = "", WAIT_MILLIS = 2000 } = process.env
+const { PORT = 3000, WAIT_MILLIS = 2000 } = process.env
 
-const locks = RedisLock.layer({
-  url: REDIS_URL,
-  defaults: { wait: Number(WAIT_MILLIS), operationTimeout: "500 millis" }
+const locks = RedisLock.layerConfig({
+  url: Config.Redacted("REDIS_URL"),
+  defaults: { wait: Config.succeed(Number(WAIT_MILLIS)), operationTimeout: Config.succeed("500 millis") }
 })
 
 // Never send a lock's error: its message names hosts and holders.

@@ -30,7 +30,10 @@ export interface Options extends StoreLayer.Options {
   readonly container: string
   /** The start of the blobs' names, such as `"locks/"`. Default `""`. */
   readonly objectPrefix?: string | undefined
-  /** The storage account's connection string, with its key or a shared access signature. */
+  /**
+   * The storage account's connection string, with its key or a shared access signature. The layer reads it once. For
+   * credentials that expire while the program runs, pass a `client` that renews them.
+   */
   readonly connectionString?: StoreLayer.Secret | undefined
   /**
    * Your own `BlobServiceClient`, instead of `connectionString`; for example for Microsoft Entra ID.

@@ -91,6 +91,8 @@ export interface Options {
    * How many operations are sent at once. Further operations wait in the process, where renewals go first, so that a
    * burst of callers can't make a held lock expire. Default: no limit. Despite its name, this option opens no
    * connections.
+   *
+   * Set it, for example to 256, if a process asks for thousands of keys at once.
    */
   readonly connections?: number | undefined
   /** Default options for every lock of this backend. A call's own options and `LockDefaults` override them. */

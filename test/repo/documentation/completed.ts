@@ -2,10 +2,10 @@
 import { strictEqual } from "node:assert"
 import { type CodeBlock, isTest, isWhole } from "../../support/pages/CodeBlock.ts"
 
-/** Each ending follows the one block that has its text. */
+/** Each ending follows the one block that has its text, and replaces its line with `runMain`. */
 const endings: Readonly<Record<string, string>> = {
   // With a free lock, a lock that is taken, and a server that is down.
-  "Effect.provide(handled, locks)": `
+  "handled.pipe(Effect.provide(locks)": `
     import { Fiber, Layer, Logger } from "effect"
     import * as MemoryLock from "effect-lock/layers/Memory"
     import { Doubles, FaultyBackend } from "effect-lock/testing"
@@ -23,12 +23,12 @@ const endings: Readonly<Record<string, string>> = {
         console.log(yield* Fiber.join(fiber))
       }).pipe(Effect.provide(layer), Effect.provide([infos, TestClock.layer()]), Effect.runPromise)
 
-    await show(handled, MemoryLock.layer()) // prints: closing the books
+    await show(handled, MemoryLock.layer())
     // prints: done
     await show(handled, Doubles.alwaysContended()) // prints: the lock is taken
     // prints: done
     await show(handled, down) // prints: the server failed
-    // prints: done
+    // prints: LockBackendError
   `,
   "await testLaws(\"four operations\"": `
     import { store } from "../../examples/custom-backend/twoFunctions.ts"
@@ -41,7 +41,8 @@ export const completed = (blocks: ReadonlyArray<CodeBlock>): ReadonlyArray<CodeB
   Object.entries(endings).reduce((blocks, [text, ending]) => {
     const found = blocks.filter(({ code }) => code.includes(text))
     strictEqual(found.length, 1, `blocks with ${text}`)
-    return blocks.map((block) => block === found[0] ? { ...block, info: "ts", code: block.code + ending } : block)
+    const code = found[0]!.code.replace(/^.*\brunMain\b.*$/m, "") + ending
+    return blocks.map((block) => block === found[0] ? { ...block, info: "ts", code } : block)
   }, blocks)
 
 /** The laws need vitest, so their block only compiles. examples.integration.test.ts makes the same two calls. */

@@ -1,4 +1,4 @@
-/** Runs the whole programs of the pages on real servers: those for Redis in `test:faults`, and all in `test:full`. */
+/** Runs the whole programs of the pages on real servers: the README's and Redis's in `test:faults`, all in `test:full`. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as path from "node:path"
@@ -9,7 +9,8 @@ import { complaintsAboutWhole, hasServersFor } from "./wholePrograms.ts"
 
 describe("whole programs", () => {
   const code = codeOf(path.join(import.meta.dirname, "../../.."))
-  const all = sized({ whole: code, sample: code.filter(({ file }) => file === "docs/backends/redis.md") })
+  const sample = code.filter(({ file }) => file === "README.md" || file === "docs/backends/redis.md")
+  const all = sized({ whole: code, sample })
   const pages = Map.groupBy(all.filter((block) => isWhole(block) && !needsStore(block)), ({ file }) => file)
   for (const [page, programs] of pages) {
     it.live.skipIf(!hasServersFor(programs))(

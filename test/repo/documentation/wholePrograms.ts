@@ -43,6 +43,7 @@ const redisUrl = Effect.map(redisServer(), ({ url }) => url)
 
 const servers: ReadonlyArray<Server> = [
   variable("REDIS_URL", isInstalled("redis-server"), redisUrl),
+  variable("EFFECT_LOCK_URL", isInstalled("redis-server"), redisUrl),
   variable("PORT", true, Effect.map(freePort, String)),
   variable("REDLOCK_NODES", isInstalled("redis-server"), Effect.map(Effect.replicateEffect(redisUrl, 3), String)),
   variable(

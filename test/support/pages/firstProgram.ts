@@ -33,8 +33,12 @@ export const onRedis = (readme: ReadonlyArray<CodeBlock>): FirstProgram => {
   const first = firstProgramOf(readme)
   const lines = readme.flatMap(({ code }) => code.split("\n")).filter((line) => line.includes("RedisLock"))
   const code = first.program.code.replace(/^const locks = .*$/m, () => lines.join("\n"))
-  if (!code.includes(localRedis)) throw new Error("the README has no line for Redis that fits its first program")
-  return { ...first, program: { ...first.program, code } }
+  if (!code.includes("REDIS_URL")) throw new Error("the README has no line for Redis that fits its first program")
+  return {
+    ...first,
+    program: { ...first.program, code: `import { Config } from "effect"\n${code}` },
+    start: { ...first.start, code: `export REDIS_URL=${localRedis}\n${first.start.code}` }
+  }
 }
 
 const localRedis = "redis://127.0.0.1:6379"
