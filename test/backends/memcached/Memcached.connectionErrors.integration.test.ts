@@ -6,6 +6,7 @@ import {
   type Address,
   cutsOnRequest,
   hasNoAddress,
+  outcomeAfterCut,
   outcomeAfterHandshake,
   outcomeOfOneAttempt,
   refuses,
@@ -49,7 +50,7 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
     greeting((socket) => socket.resetAndDestroy()),
     "Unreachable, unknown, release logged",
     // The release is retried for twice the timeout.
-    outcomeAfterHandshake
+    outcomeAfterCut
   ],
   ["does not answer an attempt", greeting(() => {}), "TimedOut, unknown, release logged", outcomeAfterHandshake]
 ]

@@ -6,6 +6,7 @@ import {
   type Address,
   cutsOnRequest,
   hasNoAddress,
+  outcomeAfterCut,
   outcomeAfterHandshake,
   outcomeOfOneAttempt,
   refuses,
@@ -52,7 +53,7 @@ const stages: ReadonlyArray<readonly [stage: string, at: Stage, expected: string
     "cuts the connection when it is asked for a lock",
     greeting(undefined),
     "Unreachable, unknown, release logged",
-    outcomeAfterHandshake
+    outcomeAfterCut
   ],
   ["does not answer an attempt", greeting(""), "TimedOut, unknown, release logged", outcomeAfterHandshake]
 ]

@@ -93,3 +93,14 @@ export const outcomeAfterHandshake = <E extends LockBackendError>(
     (outcome) => !outcome.endsWith(", none") || at.gotRequest!() || millis > 30_000,
     () => outcomeAfterHandshake(backend, at, 2 * millis)
   )
+
+/**
+ * The same for a server that cuts the connection after the handshake. On a busy machine the timeout can end before the
+ * cut is noticed, so an attempt that times out is repeated with twice the timeout.
+ */
+export const outcomeAfterCut: typeof outcomeAfterHandshake = (backend, at, millis = 1000) =>
+  Effect.filterOrElse(
+    outcomeAfterHandshake(backend, at, millis),
+    (outcome) => !outcome.startsWith("TimedOut") || millis > 30_000,
+    () => outcomeAfterCut(backend, at, 2 * millis)
+  )
