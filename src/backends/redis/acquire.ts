@@ -54,7 +54,7 @@ class Attempt {
     this.call = call
     this.owner = escapeOwner(request.ownerId)
     this.channels = call.useQueue()
-    this.respectsReservation = state.reservations.mayReserve(request.ownerId)
+    this.respectsReservation = state.reservations.mayReserve(request)
   }
 
   start(): Outcome {
@@ -134,7 +134,8 @@ class Attempt {
       degraded: state.queues.problem ?? inbox?.problem
     })
     inbox?.delete(owner)
-    state.reservations.onGranted(request.ownerId)
+    // The usual script leaves the caller's own reservation, if it has one. Its release then deletes that.
+    if (this.respectsReservation) state.reservations.onGranted(request.ownerId)
     if (integerOf(hasMoreWaiters) !== Flag.yes) return Effect.succeed(acquired)
     return Effect.as(
       wakeRemaining(state, scriptsFor(request.part !== undefined), request.key, request.budget),
@@ -146,13 +147,15 @@ class Attempt {
     const { call, inbox, state: { client, reservations }, owner, request } = this
     const [, remaining, record, hasNoSubscriber, firstExpiry] = reply
     if (integerOf(remaining) === undefined) return notUnderstood(client)
-    const refusal = refusalOf(record, remaining, firstExpiry)
+    const found = refusalOf(record, remaining, firstExpiry)
+    const yielded = this.respectsReservation && client.kind !== "cluster" && found.holders.length === 0
+    const refusal = yielded ? { ...found, yielded } : found
     if (integerOf(hasNoSubscriber) === Flag.yes) inbox?.onNoSubscriber(owner)
     else inbox?.onQueued(owner, isShared(record) || refusal.holders[0]?.part !== undefined)
     // A subscription that is only missing for a moment, as in a failover, is no reason to reserve the lock.
     if (inbox !== undefined) reservations.setQueueable(request, inbox.problem === undefined)
     else if (this.channels === noChannels) reservations.setQueueable(request, false)
-    if (!this.respectsReservation || !reservations.mayReserve(request.ownerId)) {
+    if (!this.respectsReservation || !reservations.mayReserve(request)) {
       return Effect.succeed(this.reportingUnanswered(refusal))
     }
     return Effect.map(reservations.onRefused(call, request, reply, refusal), (held) => this.reportingUnanswered(held))

@@ -8,6 +8,8 @@
  * 3. The waiter removes its reservation when it is served or leaves.
  * 4. Standbys, and callers that wait only briefly or ask only rarely, neither reserve nor yield. The core says so with
  *    `takesTurns`.
+ * 5. Nobody gives up on a free lock, because its reservation may be a crashed waiter's. After a refusal with `yielded`,
+ *    a caller whose wait or schedule has ended makes a last attempt without `takesTurns`.
  *
  * A reservation can only turn a grant into a refusal, so exclusion does not depend on it. It may be lost, stale, or
  * unknown to an older version. A failure to read or write one is ignored.
@@ -77,7 +79,8 @@ export const takingTurns = <E>(reservations: Reservations<E>, operations: TurnOp
     return Effect.clockWith((clock) => {
       const startedAt = monotonicOf(clock)
       const known = waiters.get(request.ownerId)
-      const attempt = operations.tryAcquire(known?.isNext === true ? { ...request, isNext: true } : request)
+      const isNext = known?.isNext === true
+      const attempt = operations.tryAcquire(isNext ? { ...request, isNext } : request)
       return Effect.flatMap(attempt, (reply): Effect.Effect<Acquired | Held> => {
         if (reply._tag === "Acquired") {
           return known === undefined ? Effect.succeed(reply) : Effect.as(leave(request, startedAt), reply)
@@ -89,7 +92,8 @@ export const takingTurns = <E>(reservations: Reservations<E>, operations: TurnOp
         const stored = store === undefined
           ? Effect.void
           : tryFor(request, startedAt, reservations.write(request, store))
-        return Effect.as(stored, pollWithin === undefined ? held : { ...held, pollWithin })
+        const yielded = !isNext && reservation !== undefined && held.holders.length === 0
+        return Effect.as(stored, { ...held, ...pollWithin && { pollWithin }, ...yielded && { yielded } })
       })
     })
   }

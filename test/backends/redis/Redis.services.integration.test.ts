@@ -173,6 +173,23 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
       }))
   }
 
+  it.live("a waiter that has yielded is told so, and gets the free lock once it takes no turns", () =>
+    Effect.gen(function*() {
+      const url = yield* behind((yield* redisServer()).port, { script: withoutSubscribers })
+      const [busy, crashed] = [operations(yield* Redis.make({ url })), operations(yield* Redis.make({ url }))]
+      const waits = { willWait: true, takesTurns: true }
+      let holds = 0
+      const hold = Effect.gen(function*() {
+        const ownerId = `busy-${++holds}`
+        const reply = yield* busy.tryAcquire(ownerId, waits)
+        if (reply._tag === "Held") return [reply.yielded, yield* busy.attemptOutcome(ownerId, { willWait: true })]
+        assert.isUndefined((yield* crashed.queue("crashed", waits)).yielded)
+        return yield* Effect.as(busy.release(ownerId, reply.handle), [])
+      })
+      const last = yield* until("the busy process yields", hold, ({ length }) => length > 0, { pause: "100 millis" })
+      assert.deepStrictEqual(last, [true, "Acquired"])
+    }))
+
   it.live("a waiter that no script can queue goes before a process that has yielded to it in the queue", () =>
     Effect.gen(function*() {
       const { port } = yield* redisServer()

@@ -75,6 +75,14 @@ for (const backend of backends.filter(({ name }) => names.includes(name))) {
           return [yield* busy.renewalOutcome("standby", handle), yield* reservedFor(busy)]
         }), ["Renewed", "older"]))
 
+    it.effect("a refusal says whether the lock was only left free for another waiter", () =>
+      expectHistory(({ busy, older, release }) =>
+        Effect.gen(function*() {
+          const whileHeld = yield* older.queue("older", waits)
+          yield* release
+          return [whileHeld.yielded, (yield* busy.queue("busy-4", waits)).yielded]
+        }), [undefined, true]))
+
     it.effect("a waiter that leaves removes its reservation", () =>
       expectHistory(({ busy, older, release }) =>
         Effect.all([

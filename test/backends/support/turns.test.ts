@@ -167,6 +167,34 @@ describe("a free lock that is reserved for a crashed waiter", () => {
       assert.deepStrictEqual(holds, ["waiter"])
     }))
 
+  const impatient = [
+    ["wait", { wait: 3000 }, "WaitOver"],
+    ["schedule", { schedule: Schedule.max([Schedule.spaced(1000), Schedule.recurs(3)]) }, "ScheduleOver"]
+  ] as const
+  for (const [limit, options, reason] of impatient) {
+    it.effect(`goes to a caller at the end of its ${limit}`, () =>
+      Effect.gen(function*() {
+        const { holds, open, reserveForCrashed } = yield* processes
+        yield* reserveForCrashed
+        yield* (yield* open("caller")).start(0, options)
+        yield* TestClock.adjust(2999)
+        assert.deepStrictEqual(holds, [])
+        yield* TestClock.adjust(1)
+        assert.deepStrictEqual(holds, ["caller"])
+      }))
+
+    it.effect(`goes to only one of two callers at the end of their ${limit}, and the other gives up`, () =>
+      Effect.gen(function*() {
+        const { holds, open, reserveForCrashed } = yield* processes
+        yield* reserveForCrashed
+        yield* (yield* open("first")).start(60_000, options)
+        const second = yield* Effect.forkChild(Effect.flip((yield* open("second")).hold(0, options)), immediately)
+        yield* TestClock.adjust(3000)
+        assert.deepInclude(yield* Fiber.join(second), { _tag: "LockContended", reason })
+        assert.deepStrictEqual(holds, ["first"])
+      }))
+  }
+
   it.effect("goes at once to a caller that waits for 2 seconds or less", () =>
     Effect.gen(function*() {
       const { holds, open, reserveForCrashed } = yield* processes

@@ -29,8 +29,8 @@ export class Reservations {
   }
 
   /** Whether this caller may reserve the lock, so that its attempts must go through `respectingReservation`. */
-  mayReserve(ownerId: string): boolean {
-    return this.server.client.kind === "cluster" || this.unqueued.has(ownerId)
+  mayReserve({ ownerId, takesTurns }: AcquireRequest): boolean {
+    return this.server.client.kind === "cluster" || (takesTurns === true && this.unqueued.has(ownerId))
   }
 
   /** Records, after a refusal on one server, whether the caller can be queued. */

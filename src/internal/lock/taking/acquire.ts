@@ -20,7 +20,7 @@ import type { Restore } from "../support/waitForCallback.ts"
 import { attempt, type AttemptResult, type Failed } from "./attempt.ts"
 import { type Caller, CallerState, giveUp, type Outcome, type Step } from "./caller.ts"
 import { waitOverError } from "./giveUpError.ts"
-import { backOff, pause } from "./pause.ts"
+import { backOff, lastAttempt, pause } from "./pause.ts"
 import { arrive, awaitHeadOutcome, awaitRelease, rejoin, waitInQueue } from "./waitInQueue.ts"
 
 /**
@@ -69,12 +69,13 @@ const decide = (caller: Caller, result: AttemptResult): Step => {
 const afterRefusal = (caller: Caller, reply: Held): Step => {
   const { entry, queue, request } = caller
   const now = caller.now()
-  caller.countRefusal()
+  caller.onRefused(reply)
   request.trace?.onHeld(reply.holders)
   queue.onHeld(reply.holders, now)
   if (entry.mayAttemptInParallel) return { _tag: "Rejoin" }
   if (request.ifAvailable) return { _tag: "Done", lease: undefined }
-  if (caller.isWaitOver(now)) return giveUp(waitOverError(caller))
+  if (caller.lastAttemptReason !== undefined) return giveUp(caller.contended(caller.lastAttemptReason))
+  if (caller.isWaitOver(now)) return lastAttempt(caller, "WaitOver") ?? giveUp(waitOverError(caller))
   caller.startWaiting()
   return { _tag: "Pause", reply }
 }

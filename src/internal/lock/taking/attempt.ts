@@ -105,8 +105,8 @@ const maxWaitWithoutTurns = 2000
 const maxPauseWithTurns = 2000
 
 // Standbys take no turns: any of them may lead, and their reservations would only delay a change of leader.
-const takesTurns = ({ delays, request: { context, options } }: Caller): boolean =>
-  options.wait > maxWaitWithoutTurns && !Context.get(context, IsStandingBy) &&
+const takesTurns = ({ delays, lastAttemptReason, request: { context, options } }: Caller): boolean =>
+  lastAttemptReason === undefined && options.wait > maxWaitWithoutTurns && !Context.get(context, IsStandingBy) &&
   !(options.ownSchedule && delays.last > maxPauseWithTurns)
 
 const acceptGrant = (caller: Caller, reply: Acquired, sentAt: Stamp, next: Next): Outcome => {

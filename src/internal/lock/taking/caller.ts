@@ -71,6 +71,10 @@ export class CallerState implements LocalWaiter {
   pendingCleanup: "none" | "attempt" | "stored" | "unanswered" = "none"
   /** The error of the latest attempt that failed but may still have taken the lock, such as one that timed out. */
   unansweredAttempt: LockBackendError | undefined
+  /** Whether the latest attempt has left the lock free, because it is reserved for another waiter. */
+  hasYielded = false
+  /** Why the caller gives up at its next refusal. It is set for the last attempt, which ignores reservations. */
+  lastAttemptReason: "WaitOver" | "ScheduleOver" | undefined
   received: HeldLease | undefined
   ticket: Ticket | undefined
   /** The value of `queue.partsEnded` at the last attempt. If it has grown, permits or a read lock were freed. */
@@ -141,6 +145,15 @@ export class CallerState implements LocalWaiter {
     this.refusals++
   }
 
+  onRefused({ yielded }: Held): void {
+    this.countRefusal()
+    this.hasYielded = yielded === true
+  }
+
+  beginLastAttempt(reason: "WaitOver" | "ScheduleOver"): void {
+    this.lastAttemptReason = reason
+  }
+
   /** Counts a failed attempt, and returns the number of earlier failures. */
   countFailure(): number {
     return this.failures++
@@ -188,6 +201,7 @@ export class CallerState implements LocalWaiter {
   onSent(): void {
     if (this.pendingCleanup === "none") this.pendingCleanup = "attempt"
     this.partsEnded = this.queue.partsEnded
+    this.hasYielded = false
   }
 
   onReply(isStored: boolean, copyMayArrive: boolean): void {

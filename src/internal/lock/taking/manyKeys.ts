@@ -159,7 +159,7 @@ export const takeAny = <R>(
 const manyHeldKeys = 16
 
 const triesManyKeys = `withLockOfAny has found more than ${manyHeldKeys} of its keys held. It asks for one key after `
-  + "another, so it gets slow and loads the server. Give it fewer keys, or use Permits to let n callers run at once"
+  + "another, so it gets slow and loads the server. Give it fewer keys, or use Permits if the backend has them"
 
 /**
  * Returns for how many milliseconds `takeAny` waits for a single key: `usual`, or `retryDelay` if that is longer. An

@@ -25,7 +25,7 @@ const minPollIntervalForOthers = 2000
  */
 export const pause = Effect.fnUntraced(function*(caller: Caller, { pollWithin, retryAfter }: Held) {
   const delay = yield* caller.nextDelay()
-  if (delay === undefined) return giveUp(caller.contended("ScheduleOver"))
+  if (delay === undefined) return lastAttempt(caller, "ScheduleOver") ?? giveUp(caller.contended("ScheduleOver"))
   const { isDone, options, timer } = caller.request
   // Never sleep past the expiry of the holder's lease: unless the holder renews it, the lock is free then.
   const untilExpiry = Option.isSome(retryAfter) ? Duration.toMillis(retryAfter.value) + 1 : Infinity
@@ -63,7 +63,18 @@ export const attemptNow = ({ request }: Caller, at: Stamp = request.timer.now())
 /** Returns the step that makes another attempt, or gives up if the caller's wait is over. */
 export const retryOrGiveUp = (caller: Caller, retry?: RetryReason): Step => {
   const at = caller.request.timer.now()
-  return caller.isWaitOver(at.monotonic) ? giveUp(waitOverError(caller)) : { _tag: "Attempt", at, retry }
+  if (!caller.isWaitOver(at.monotonic)) return { _tag: "Attempt", at, retry }
+  return lastAttempt(caller, "WaitOver") ?? giveUp(waitOverError(caller))
+}
+
+/**
+ * Returns an attempt that ignores reservations, if the caller would otherwise give up on a lock that it has left free
+ * for another waiter. That waiter may have crashed.
+ */
+export const lastAttempt = (caller: Caller, reason: "WaitOver" | "ScheduleOver"): Step | undefined => {
+  if (!caller.hasYielded) return undefined
+  caller.beginLastAttempt(reason)
+  return attemptNow(caller)
 }
 
 // -----------------------------------------------------------------------------
