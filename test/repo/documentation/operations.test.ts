@@ -39,7 +39,7 @@ const remedies = [
   "Write the namespace as ?namespace=",
   "Pass the option to the backend instead",
   "set its option expiry",
-  "Give it fewer keys, or use Permits",
+  "Give it fewer keys",
   "Choose another directory, in all processes together",
   "Set maxmemory-policy noeviction",
   "run migrate as the table's owner",

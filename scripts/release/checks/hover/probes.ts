@@ -48,7 +48,7 @@ export const writeProbes = (file: string, subpaths: ReadonlyArray<string>): Read
   const passFields = (name: string, type: ts.Type, around: (literal: string) => string): void => {
     const variants = variantsOf(checker.getNonNullableType(type))
     // With a value of the type `any`, the compiler could not tell the forms of a union apart.
-    const value = variants.length > 1 ? "something()" : "anything"
+    const value = variants.filter(isMadeByUsers).length > 1 ? "something()" : "anything"
     for (const variant of variants) {
       if (checker.isArrayType(variant)) {
         passFields(name, checker.getTypeArguments(variant as ts.TypeReference)[0]!, (it) => around(`[${it}]`))
