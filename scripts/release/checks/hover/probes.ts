@@ -47,8 +47,9 @@ export const writeProbes = (file: string, subpaths: ReadonlyArray<string>): Read
   /** Each field of `type`, and of the objects in it, in a literal that `around` puts in its place. */
   const passFields = (name: string, type: ts.Type, around: (literal: string) => string): void => {
     const variants = variantsOf(checker.getNonNullableType(type))
+    if (isHeldOrLease(variants)) return
     // With a value of the type `any`, the compiler could not tell the forms of a union apart.
-    const value = variants.filter(isMadeByUsers).length > 1 ? "something()" : "anything"
+    const value = variants.length > 1 ? "something()" : "anything"
     for (const variant of variants) {
       if (checker.isArrayType(variant)) {
         passFields(name, checker.getTypeArguments(variant as ts.TypeReference)[0]!, (it) => around(`[${it}]`))
@@ -175,6 +176,10 @@ const isOpaque = (type: ts.Type): boolean =>
 /** Users never write an error, a lease or a driver's client as a literal. */
 const isMadeByUsers = (type: ts.Type): boolean =>
   !type.isClass() && !/^(Lease|StorageClient9?)$/.test(type.getSymbol()?.name ?? "")
+
+/** A parameter of the type `Held | Lease` takes only what a lock call has returned, and refuses a literal. */
+const isHeldOrLease = (variants: ReadonlyArray<ts.Type>): boolean =>
+  variants.map((variant) => variant.getSymbol()?.name ?? "").sort().join() === "Held,Lease"
 
 /** If the compiler resolves a call to another overload, the intended one stays unchecked. */
 const assertOverloads = (
