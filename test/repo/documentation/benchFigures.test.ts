@@ -43,3 +43,11 @@ it("the README's processor times are those of bench/results", () => {
       + `where redis-semaphore takes ${time("redis-semaphore", "cpu")} and ${time("redis-semaphore", "serverCpu")}`
   )
 })
+
+it("the cold starts on the page about deploying are those of bench/results", () => {
+  const { tables: [table] }: Results = JSON.parse(read("bench/results/cold.json"))
+  const names = ["effect-lock", "effect-lock, bundled", "redis-semaphore", "redis-semaphore, bundled"]
+  const times = names.map((name) => Math.round(table!.rows.find((row) => row.name === name)!.values["cpu"]!.median))
+  const [paragraph = ""] = /^.*Up to its first lock.*$/m.exec(read("docs/deploying.md")) ?? []
+  assert.deepStrictEqual(paragraph.match(/\d+ ms/g), times.map((time) => `${time} ms`))
+})
