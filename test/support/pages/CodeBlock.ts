@@ -11,7 +11,7 @@
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { parseSync } from "oxc-parser"
-import { toInstall } from "../../../src/backends/support/drivers/versions.ts"
+import { supported, toInstall } from "../../../src/backends/support/drivers/versions.ts"
 import { run } from "../command.ts"
 import type { Source } from "./Source.ts"
 
@@ -182,6 +182,8 @@ const complaintsAboutCommands = (code: string): ReadonlyArray<string> => {
     `../${name}/${name}-*.tgz`,
     ...Object.keys(peerDependencies),
     ...Object.keys(peerDependencies).map(toInstall),
+    // On an old Node.js, npm prefers an old version of a driver unless the range starts at a supported one.
+    ...Object.entries(supported).map(([driver, { oldest }]) => `"${driver}@^${oldest.replace(/\.0$/, "")}"`),
     ...Object.keys(devDependencies)
   ])
   const works = (command: string): boolean => {
