@@ -77,7 +77,7 @@ export const canMatchOwnKey = (prefix: string, suffix: string): boolean =>
 /** The key of the tombstone that refuses late attempts of a released owner id. */
 export const tombstoneOf = (record: string, owner: string): string => `${record}:d:${owner}`
 
-/** The key that stores which waiter has reserved the lock, or some of its permits. Only a Cluster uses it. */
+/** The key that stores which waiter has reserved the lock, or some of its permits. */
 export const reservationOf = (record: string): string => `${record}:r`
 
 /**

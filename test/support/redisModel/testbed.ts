@@ -6,6 +6,7 @@ import { implementation } from "../../../src/backends/redis/backend.ts"
 import type { RedisScript } from "../../../src/backends/redis/connection/client.ts"
 import { EvictionCheck } from "../../../src/backends/redis/evictionCheck.ts"
 import * as Keys from "../../../src/backends/redis/keys.ts"
+import * as ClusterScripts from "../../../src/backends/redis/lua/clusterScripts.ts"
 import * as Scripts from "../../../src/backends/redis/lua/lockScripts.ts"
 import * as PartScripts from "../../../src/backends/redis/lua/partScripts.ts"
 import * as QueueExpiry from "../../../src/backends/redis/lua/queueExpiry.ts"
@@ -30,9 +31,17 @@ export const names = Keys.make("", "")
 /** Replacements for the texts of scripts, by the scripts' names. */
 export type ScriptTexts = Readonly<Record<string, string>>
 
+/** The scripts of a Cluster that one server runs too, for waiters that can't be queued. */
+const reservationScripts = {
+  acquireWithReservation: ClusterScripts.acquire,
+  acquirePartWithReservation: ClusterScripts.acquirePart,
+  reserve: ClusterScripts.reserve,
+  unreserve: ClusterScripts.unreserve
+}
+
 /** Every script of the backend, and what it is called. */
 export const scriptNames: ReadonlyMap<RedisScript, string> = new Map(
-  Object.entries({ ...Scripts, ...PartScripts, ...QueueExpiry }).flatMap(([name, script]) =>
+  Object.entries({ ...Scripts, ...PartScripts, ...QueueExpiry, ...reservationScripts }).flatMap(([name, script]) =>
     typeof script === "object" ? [[script, name] as const] : []
   )
 )

@@ -21,7 +21,7 @@ import { type Arrival, names, scriptNames, type ScriptTexts, Testbed } from "../
 import { QueueConfirmations } from "./queueConfirmations.ts"
 import { QueueOutages } from "./queueOutages.ts"
 import { rules } from "./scriptRules.ts"
-import { fits, type Held, type State, stateOf, type Waiting, words } from "./state.ts"
+import { fits, type Held, reservedBy, type State, stateOf, type Waiting, words } from "./state.ts"
 
 /** The one lock of a history. */
 export const key = "lock"
@@ -96,6 +96,7 @@ export class Checker implements Truth {
     const [ownerId = "", which = "", member = ""] = args
     const name = scriptNames.get(script)
     messages.length = 0
+    const hasReservation = reservedBy(master, key) === ownerId
     const answer = this.answerOf(run, name)
     const after = stateOf(master, key)
     const granted = this.note(after)
@@ -111,6 +112,7 @@ export class Checker implements Truth {
       window: Math.min(life, Scripts.reservedFor),
       hasSubscriber: this.hasSubscriber,
       mayLapse: (waiting: Waiting) => this.confirmations.mayLapse(waiting, after.millis),
+      hasReservation,
       isDead: master.data.entries.has(names.tombstone(key, ownerId)),
       isReordered: this.isReordered
     }

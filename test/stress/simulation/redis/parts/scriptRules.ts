@@ -1,6 +1,7 @@
 /**
  * What one script may do to a lock, and what it may answer: checked against the state before it and after it.
  */
+import * as ClusterScripts from "../../../../../src/backends/redis/lua/clusterScripts.ts"
 import * as Scripts from "../../../../../src/backends/redis/lua/lockScripts.ts"
 import * as PartScripts from "../../../../../src/backends/redis/lua/partScripts.ts"
 import { AcquireReply } from "../../../../../src/backends/redis/lua/protocol.ts"
@@ -28,6 +29,8 @@ export interface Step extends Pick<Arrival, "script" | "args"> {
   readonly hasSubscriber: (waiting: Waiting) => boolean
   /** Whether the master has had no confirmation of this queue entry for so long that it may lapse. */
   readonly mayLapse: (waiting: Waiting) => boolean
+  /** Whether the lock was reserved for the owner id that the script is about. */
+  readonly hasReservation: boolean
   /** Whether the owner id that the script is about was given up with a tombstone. */
   readonly isDead: boolean
   /** The server's clock was set back, so a newcomer may stand before others. The next script lets it in. */
@@ -101,9 +104,11 @@ const stillWaits = ({ after, args, hasSubscriber, mayLapse, script }: Step, wait
   !(waiting.ownerId === args[0] && frees.includes(script)) &&
   !after.holders.some(({ ownerId }) => ownerId === waiting.ownerId) && hasSubscriber(waiting)
 
+// Only a waiter that could not be queued, and has reserved the lock instead, may pass the queue.
 const nobodyOvertakes: Rule = (step) => {
-  const { before, granted } = step
+  const { args, before, granted, hasReservation, script } = step
   for (const { ownerId } of granted) {
+    if (script === ClusterScripts.acquire && hasReservation && ownerId === args[0]) continue
     const position = before.queue.findIndex((each) => each.ownerId === ownerId)
     const passed = before.queue.slice(0, position < 0 ? undefined : position).find((each) => stillWaits(step, each))
     if (passed !== undefined) return `it has let ${ownerId} in before ${passed.ownerId}`

@@ -1,6 +1,7 @@
 /**
  * What the modelled master has of one lock, read off its keys.
  */
+import { reservationOf } from "../../../../../src/backends/redis/keys.ts"
 import { type Part, summaryOf, whole } from "../../../../../src/internal/contract/parts.ts"
 import type { RedisServer } from "../../../../support/redisModel/server.ts"
 import { names } from "../../../../support/redisModel/testbed.ts"
@@ -71,6 +72,14 @@ export const stateOf = (server: RedisServer, key: string): State => {
     return setEnds < record.expiresAt || setEnds === Infinity ? `the set ends at ${setEnds}` : undefined
   }
   return { millis, holders, queue, flaw: flawOf() }
+}
+
+/** The owner id of the waiter that has reserved the lock, as of the server's last command. */
+export const reservedBy = ({ data }: RedisServer, key: string): string | undefined => {
+  const reservation = data.entries.get(reservationOf(names.keysOf(key).record))
+  return reservation === undefined || reservation.expiresAt < data.millis
+    ? undefined
+    : String(reservation.value).split("|")[0]
 }
 
 /** The rule: whether `part` has room beside these holders. */
