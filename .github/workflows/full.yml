@@ -10,8 +10,8 @@ permissions: {}
 jobs:
   run:
     runs-on: ubuntu-24.04
-    # The run takes up to about two hours on 2 cores. GitHub allows six.
-    timeout-minutes: 300
+    # The run can take several hours on 2 cores. GitHub allows six.
+    timeout-minutes: 360
     permissions:
       contents: read
     steps:

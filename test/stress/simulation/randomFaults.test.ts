@@ -22,6 +22,8 @@ const shapes = sized({
   ]
 })
 const replays = sized({ whole: 200, sample: 6 })
+// At full size a mix of jobs computes for about ten minutes. Beside other files, that can outlast the usual timeout.
+const timeout = sized({ whole: 3_600_000, sample: 900_000 })
 
 const { everything } = Simulation.mixes
 
@@ -55,7 +57,7 @@ describe("random histories", () => {
 
   for (const [name, { isSampled = true, minWrites = 1, share }] of Object.entries(simulations)) {
     if (!sized({ whole: true, sample: isSampled })) continue
-    it(`locks keep their promises under the mix ${name}`, async () => {
+    it(`locks keep their promises under the mix ${name}`, { timeout }, async () => {
       const total = { histories: 0, acquired: 0, trustedWrites: 0 }
       const pieces = shapes.flatMap(({ maxSeedsPerPiece, processes, rounds, seeds }) =>
         split({ name, processes, rounds, from: 0, to: Math.ceil(seeds * share) }, maxSeedsPerPiece)
