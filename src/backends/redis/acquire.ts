@@ -134,7 +134,8 @@ class Attempt {
       degraded: state.queues.problem ?? inbox?.problem
     })
     inbox?.delete(owner)
-    // The usual script leaves the caller's own reservation, if it has one. Its release then deletes that.
+    // Only a script that respects reservations deletes the caller's own at a grant. After any other script, keep
+    // tracking the caller, so that releasing the lock deletes its reservation.
     if (this.respectsReservation) state.reservations.onGranted(request.ownerId)
     if (integerOf(hasMoreWaiters) !== Flag.yes) return Effect.succeed(acquired)
     return Effect.as(

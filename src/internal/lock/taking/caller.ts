@@ -71,9 +71,12 @@ export class CallerState implements LocalWaiter {
   pendingCleanup: "none" | "attempt" | "stored" | "unanswered" = "none"
   /** The error of the latest attempt that failed but may still have taken the lock, such as one that timed out. */
   unansweredAttempt: LockBackendError | undefined
-  /** Whether the latest attempt has left the lock free, because it is reserved for another waiter. */
+  /** Whether the latest attempt was refused although the lock was free, because another waiter had reserved it. */
   hasYielded = false
-  /** Why the caller gives up at its next refusal. It is set for the last attempt, which ignores reservations. */
+  /**
+   * Set when the caller's wait or schedule has ended, and it makes one last attempt that ignores reservations. If that
+   * attempt is refused, this becomes the `reason` of `LockContended`.
+   */
   lastAttemptReason: "WaitOver" | "ScheduleOver" | undefined
   received: HeldLease | undefined
   ticket: Ticket | undefined
