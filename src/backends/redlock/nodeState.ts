@@ -190,7 +190,8 @@ export class NodeState {
     return Effect.flatMap(node.take(take, timeout), (reply): Effect.Effect<TakeReply, BackendReason> => {
       this.clock = { micros: reply.clock, at: Lease.stamp(clock).monotonic }
       this.lastVoteConnection = node.connections()
-      if (this.info?.connection === node.connections()) return Effect.succeed(reply)
+      // Compare with our own `info`. If our request was resent, another caller may have updated `this.info` since.
+      if (info.connection === node.connections()) return Effect.succeed(reply)
       return Effect.fail(new Unreachable({ detail: `${node.name} has reconnected; its vote does not count` }))
     })
   }

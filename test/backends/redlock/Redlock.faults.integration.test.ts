@@ -15,6 +15,7 @@ import {
   backendOn,
   grantOnAll,
   type Master,
+  master,
   masters,
   mastersIn,
   operations,
@@ -222,6 +223,26 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
         assert.isAbove(Number(Option.getOrThrow(twice.fencingToken)), Number(handle))
       })
   )
+
+  it.live("a vote that the user's client resends to a restarted master does not count, also beside another caller", () =>
+    Effect.gen(function*() {
+      const { client, kill, signal, start } = yield* master()
+      const backend = yield* Redlock.make({ nodes: [{ client }], ...patient, perNodeTimeout: "1 minute" })
+      const locks = operations(backend)
+      yield* locks.acquire("a", { key: "first" })
+      client.options.maxRetriesPerRequest = null
+      yield* signal("SIGSTOP")
+      const attempt = yield* Effect.forkChild(reasonOf(locks.tryAcquire("b")), immediately)
+      // The resent vote gets NOSCRIPT, so it is sent once more, behind the other caller's check of the master.
+      const reconnected = Effect.callback<void>((resume) => void client.once("ready", () => resume(Effect.void)))
+      const other = yield* Effect.forkChild(
+        Effect.andThen(reconnected, locks.acquire("c", { key: "other" })),
+        immediately
+      )
+      yield* Effect.andThen(kill, start)
+      assert.match((yield* Fiber.join(attempt)).detail, /has reconnected; its vote does not count/)
+      yield* Fiber.join(other)
+    }))
 
   it.live("an acquisition that is interrupted at any point leaves no lock on any master", () =>
     Effect.gen(function*() {

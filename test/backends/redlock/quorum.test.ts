@@ -1,6 +1,6 @@
 /** The rules of the quorum, one by one, on fake nodes. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Deferred, Duration, Effect, Fiber, Option, Scope } from "effect"
+import { Clock, Deferred, Duration, Effect, Fiber, Latch, Option, Scope } from "effect"
 import { TestClock } from "effect/testing"
 import * as Acquire from "../../../src/backends/redlock/acquire.ts"
 import { notReached, QuorumNotReached } from "../../../src/backends/redlock/errors.ts"
@@ -414,6 +414,23 @@ describe("restarted masters", () => {
       state.life++
       state.uptime = 0
       assert.strictEqual(yield* outcomeOf(quorum), "Throttled")
+    }))
+
+  it.effect("a resent vote of a restarted master does not count after another caller has checked that master", () =>
+    Effect.gen(function*() {
+      const { node, state } = nodeOf("n0", "ok")
+      const resent = Latch.makeUnsafe(true)
+      const quorum = yield* Quorum.make(
+        [{ ...node, take: (take, timeout) => resent.whenOpen(Effect.suspend(() => node.take(take, timeout))) }],
+        settings
+      )
+      yield* tryAcquire(quorum, "before")
+      yield* resent.close
+      const attempt = yield* Effect.forkChild(Effect.flip(tryAcquire(quorum)), immediately)
+      Object.assign(state, { connections: 2, life: 2, uptime: 0 })
+      assert.strictEqual((yield* Effect.flip(tryAcquire(quorum, "other")))._tag, "Throttled")
+      yield* resent.open
+      assert.match((yield* Fiber.join(attempt)).detail, /its vote does not count/)
     }))
 
   it.effect("if a master reports an impossible uptime, only the time since it was first seen counts", () =>
