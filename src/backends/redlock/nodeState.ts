@@ -2,6 +2,7 @@
  * What this process knows of one node: whether it answers, whether it may vote, and what its clock says.
  */
 import type * as Clock from "effect/Clock"
+import * as Deferred from "effect/Deferred"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -23,6 +24,13 @@ interface Identification extends NodeInfo {
   readonly since: Lease.Stamp
   /** When the server process with this `identity` last answered, in monotonic milliseconds. */
   lastAnswerAt: number
+}
+
+/** A request for a node's identity that is in flight. `timeout` is in milliseconds. */
+interface PendingIdentification {
+  readonly connection: number
+  readonly timeout: number
+  readonly result: Deferred.Deferred<Identification, BackendReason>
 }
 
 /**
@@ -50,6 +58,7 @@ export class NodeState {
   /** The connection over which the last vote came. */
   private lastVoteConnection = -1
   private info: Identification | undefined
+  private pendingInfo: PendingIdentification | undefined
   private clock: { readonly micros: number; readonly at: number } | undefined
   /** The error to report while the node is down. It is valid only while `node.connections()` equals `after`. */
   private down: { readonly after: number; readonly reason: BackendReason } | undefined
@@ -158,10 +167,37 @@ export class NodeState {
   ): Effect.Effect<TakeReply, BackendReason> {
     const { info, node } = this
     if (info?.connection === node.connections()) return this.requestVote(info, take, timeout, begin, clock)
-    return Effect.flatMap(Effect.mapError(node.identify(timeout), unapplied), (answer) => {
-      const info = this.identificationOf(answer, Lease.stamp(clock))
-      this.info = info
-      return this.requestVote(info, take, timeout, begin, clock)
+    return Effect.flatMap(
+      Effect.mapError(this.identify(timeout, clock), unapplied),
+      (info) => this.requestVote(info, take, timeout, begin, clock)
+    )
+  }
+
+  /**
+   * Asks the node for its identity and uptime. Concurrent callers share one request, because the answer has several
+   * kilobytes, and one for each caller of a burst would hold up the connection.
+   *
+   * A caller sends its own request if the pending one has a shorter timeout, or was lost with an earlier connection.
+   */
+  identify(timeout: number, clock: Clock.Clock): Effect.Effect<Identification, BackendReason> {
+    return Effect.suspend(() => {
+      const { node, pendingInfo } = this
+      const connection = node.connections()
+      if (pendingInfo?.connection === connection && pendingInfo.timeout >= timeout) {
+        return Deferred.await(pendingInfo.result)
+      }
+      const result = Deferred.makeUnsafe<Identification, BackendReason>()
+      this.pendingInfo = { connection, timeout, result }
+      return node.identify(timeout).pipe(
+        Effect.map((answer) => {
+          this.info = this.identificationOf(answer, Lease.stamp(clock))
+          return this.info
+        }),
+        Effect.onExit((exit) => {
+          if (this.pendingInfo?.result === result) this.pendingInfo = undefined
+          return Deferred.done(result, exit)
+        })
+      )
     })
   }
 

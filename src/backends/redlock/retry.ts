@@ -39,7 +39,7 @@ export const withRetry = <A>(
       }
       // Stop waiting just before `budget` runs out. The generic timeout error would not name the failed nodes.
       return Effect.flatMap(
-        awaitMajority(quorum, remainingMillis() - Math.min(remainingMillis() / 10, 20)),
+        awaitMajority(quorum, remainingMillis() - Math.min(remainingMillis() / 10, 20), clock),
         (hasMajority) => {
           if (!hasMajority) quorumsInOutage.add(quorum)
           if (!hasMajority || remainingMillis() <= 1) return Effect.fail(reason)
@@ -55,11 +55,11 @@ export const withRetry = <A>(
 const quorumsInOutage = new WeakSet<Quorum>()
 
 // Returns whether a majority answers. Each node gets one retry, because the first request may hit a dead connection.
-const awaitMajority = (quorum: Quorum, timeout: number): Effect.Effect<boolean> =>
+const awaitMajority = (quorum: Quorum, timeout: number, clock: Clock.Clock): Effect.Effect<boolean> =>
   sendToAll(quorum, {
     members: quorum.members,
     timeout,
-    send: ({ node }) => Effect.retry(node.identify(timeout), { times: 1 }),
+    send: (member) => Effect.retry(member.identify(timeout, clock), { times: 1 }),
     decide: (votes, waiting) => {
       const hasMajority = votes.filter(({ _tag }) => _tag === "Answered").length >= quorum.majority
       return hasMajority || waiting === 0 ? hasMajority : undefined
