@@ -97,6 +97,13 @@ export const timedOut = (
       outcome: "none"
     })
 
+/** Adds to a timeout error that the user's client may be stuck on a dead connection. Other errors stay as they are. */
+export const withSocketTimeoutAdvice = (reason: BackendReason): BackendReason => {
+  if (reason._tag !== "TimedOut" || reason.detail.includes(socketTimeoutAdvice)) return reason
+  const { after, detail, outcome } = reason
+  return new TimedOut({ after, detail: `${detail}. ${socketTimeoutAdvice}`, ...(outcome && { outcome }) })
+}
+
 /** The reason for a closed connection. `hint` suggests what else may be wrong. */
 export const closed = (endpoint: string, sent: Sent = "once", hint = ""): BackendReason =>
   sent === "never"
@@ -158,6 +165,8 @@ export const isClientRejected = (error: unknown): boolean =>
 // -----------------------------------------------------------------------------
 
 const serverCode = /^([A-Z][A-Z]+)(?: |$)/
+
+const socketTimeoutAdvice = "To replace a dead connection, the client that was passed needs the option socketTimeout"
 
 const refusedLogins = new WeakSet<BackendReason>()
 

@@ -70,7 +70,7 @@ export const failuresOf = (
       return []
     }
     const reason = vote._tag === "Failed" ? vote.reason : member.noAnswerError
-    return [{ node: member.node.name, reason: member.node.backlog?.explain(reason) ?? reason }]
+    return [{ node: member.node.name, reason: member.node.explain?.(reason) ?? reason }]
   })
 
 /**

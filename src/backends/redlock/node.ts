@@ -8,7 +8,6 @@ import type * as Effect from "effect/Effect"
 import type * as Stream from "effect/Stream"
 import type { HeldName } from "../../LockBackend.ts"
 import type { BackendReason } from "../../LockError.ts"
-import type { Backlog } from "../redis/connection/backlog.ts"
 import type { Reservation } from "../support/reservation.ts"
 
 /**
@@ -118,7 +117,8 @@ export interface NodeInfo {
  * long as a connection lives, requests take effect in the order in which they were sent.
  */
 export interface QuorumNode {
-  readonly backlog?: Backlog | undefined
+  /** Adds the likely cause to a timeout error, if the node's client knows one. */
+  readonly explain?: (reason: BackendReason) => BackendReason
   /** The node's name in error messages. It never contains credentials. */
   readonly name: string
   /** Whether the connection can take a request now. */

@@ -57,7 +57,7 @@ export const make = (client: RedisClient, namespace: string): QuorumNode => {
 
   return {
     name: endpoint,
-    backlog: client.backlog,
+    explain: (reason) => client.explain?.(reason) ?? reason,
     isReady: () => client.isReady(),
     connections: () => client.connections(),
     identify: (timeout) =>

@@ -7,7 +7,6 @@ import type * as Scope from "effect/Scope"
 import { createHash } from "node:crypto"
 import type { BackendReason } from "../../../LockError.ts"
 import type { Failovers } from "../../support/connection/failovers.ts"
-import type { Backlog } from "./backlog.ts"
 
 /** A script and its hash. */
 export interface RedisScript {
@@ -43,7 +42,8 @@ export interface RedisClient {
   readonly kind: "standalone" | "cluster"
   /** What the client puts before every key (ioredis `keyPrefix`), but not before channels or patterns. */
   readonly keyPrefix: string
-  readonly backlog?: Backlog
+  /** Adds the likely cause to a timeout error, if the client knows one. */
+  readonly explain?: (reason: BackendReason) => BackendReason
   /** Reports when commands may go to another server than before, or to one that has restarted. */
   readonly failovers?: Failovers
   /** Whether the connection can take a command now. */

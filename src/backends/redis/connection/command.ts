@@ -8,12 +8,12 @@ import type { TimedRequest } from "../../support/deadlines.ts"
 import { classifyAuthFailure, type CredentialHistory } from "../../support/errors/credentialLapses.ts"
 import { isRefusedLogin, timedOut } from "../errors.ts"
 import { millisOf } from "../millis.ts"
-import type { Backlog } from "./backlog.ts"
 
 /** The client that sends commands. */
 export interface Sender extends CredentialHistory {
   readonly endpoint: string
-  readonly backlog: Backlog
+  /** Adds the likely cause to the error of a command that has timed out at `deadline`. */
+  readonly explain: (reason: BackendReason, deadline: number) => BackendReason
   /** Whether the connection uses TLS. */
   readonly isEncrypted: boolean
   /** Returns the name of a blocking command, such as BLPOP, with which other code occupies the connection, if any. */
@@ -72,10 +72,10 @@ export class Command implements TimedRequest {
   expire(): void {
     if (this.hasEnded) return
     const { resendsAtFirstWrite, sender, timeout } = this
-    const { backlog, endpoint, isEncrypted } = sender
+    const { endpoint, isEncrypted } = sender
     this.abandon()
     const reason = timedOut(endpoint, timeout, resendsAtFirstWrite !== undefined, sender.blockedBy(), isEncrypted)
-    this.resume(Effect.fail(backlog.explain(reason, this.deadline)))
+    this.resume(Effect.fail(sender.explain(reason, this.deadline)))
   }
 
   /** Called when the caller times out or is interrupted before the answer arrives. */

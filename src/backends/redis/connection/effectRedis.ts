@@ -54,7 +54,7 @@ class ServiceClient implements RedisClient {
   readonly kind = "standalone"
   readonly keyPrefix = ""
   readonly failovers = new Failovers()
-  readonly backlog = new Backlog(() => this.now())
+  private readonly backlog = new Backlog(() => this.now())
   subscriptionError: string | undefined
   private readonly redis: Redis.Redis["Service"]
   /** The layer's context. Background work ends with its scope. */

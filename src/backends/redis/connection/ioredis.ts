@@ -13,7 +13,7 @@ import type { Cluster, Redis } from "ioredis"
 import { type BackendReason, Misconfigured } from "../../../LockError.ts"
 import { Failovers } from "../../support/connection/failovers.ts"
 import { Deadlines } from "../../support/deadlines.ts"
-import { closed, inTransaction, isNoScript, reasonOf } from "../errors.ts"
+import { closed, inTransaction, isNoScript, reasonOf, withSocketTimeoutAdvice } from "../errors.ts"
 import { Backlog } from "./backlog.ts"
 import { maxSilence, type RedisClient, type RedisScript } from "./client.ts"
 import { Command, type Sender } from "./command.ts"
@@ -90,7 +90,6 @@ const open = (
 class IoredisClient implements RedisClient, ConnectionUser, Sender {
   hasWorked = false
   readonly failovers = new Failovers()
-  readonly backlog = new Backlog(() => this.deadlines.now())
   readonly isEncrypted: boolean
   readonly kind: "standalone" | "cluster"
   readonly keyPrefix: string
@@ -98,6 +97,7 @@ class IoredisClient implements RedisClient, ConnectionUser, Sender {
   /** The name for CLIENT SETNAME; `undefined` if the driver is the user's. */
   private readonly name: string | undefined
   private readonly deadlines: Deadlines<Command>
+  private readonly backlog = new Backlog(() => this.deadlines.now())
   private readonly waiting = new Set<Command>()
   private subscriber: Subscriber | undefined
   private readonly connection: CommandConnection
@@ -298,7 +298,20 @@ class IoredisClient implements RedisClient, ConnectionUser, Sender {
     // Don't use `silentSince` here: in a cluster, replies from healthy nodes reset it and would hide a dead node.
     if (now >= Math.min(deadline, startedAt + maxSilence)) this.connection.checkForFailover()
     // Ignore any time past the deadline: our event loop was blocked then, so replies may be waiting unread.
-    if ((this.silentSince ?? Infinity) + maxSilence <= Math.min(now, deadline)) this.connection.drop()
+    if (this.isSilentAt(Math.min(now, deadline))) this.connection.drop()
+  }
+
+  // We must not replace the connection of the user's client, because other code may have commands in flight on it.
+  explain(reason: BackendReason, deadline = this.deadlines.now()): BackendReason {
+    const { driver } = this
+    const keepsDeadConnection = this.isUserClient && !isCluster(driver) && driver.options.socketTimeout === undefined
+    return keepsDeadConnection && this.isSilentAt(deadline) && this.blockedBy() === undefined
+      ? withSocketTimeoutAdvice(reason)
+      : this.backlog.explain(reason, deadline)
+  }
+
+  private isSilentAt(time: number): boolean {
+    return (this.silentSince ?? Infinity) + maxSilence <= time
   }
 
   blockedBy(): string | undefined {
