@@ -9,6 +9,7 @@
  */
 import { Deferred, Effect, Exit, type Scope, Semaphore } from "effect"
 import { type ChildProcess, spawn } from "node:child_process"
+import { createSocket } from "node:dgram"
 import { existsSync, mkdtempSync, rmSync } from "node:fs"
 import { createServer } from "node:net"
 import { tmpdir } from "node:os"
@@ -69,11 +70,29 @@ export const isInstalled = (name: string): boolean => pathOf(name) !== ""
 /**
  * A loopback port that is free now. It is below the ephemeral ports, so that another test's connection can't take it
  * before the server does.
+ *
+ * No other test gets the port until the scope closes. Otherwise the clients of a killed server could reach that test's.
  */
-export const freePort: Effect.Effect<number> = Effect.suspend(() => {
-  const port = 10_000 + Math.floor(Math.random() * 22_000)
-  return Effect.flatMap(isFree(port), (free) => free ? Effect.succeed(port) : freePort)
+export const freePort: Effect.Effect<number, never, Scope.Scope> = Effect.gen(function*() {
+  while (true) {
+    const port = 10_000 + Math.floor(Math.random() * 22_000)
+    if ((yield* reserve(port)) && (yield* isFree(port))) return port
+  }
 })
+
+// Binds the UDP port of the same number. Tests in other processes see that, and it leaves the TCP port to the server.
+const reserve = (port: number): Effect.Effect<boolean, never, Scope.Scope> =>
+  Effect.flatMap(
+    Effect.acquireRelease(
+      Effect.sync(() => createSocket("udp4").unref()),
+      (socket) => Effect.callback<void>((resume) => void socket.close(() => resume(Effect.void)))
+    ),
+    (socket) =>
+      Effect.callback((resume) => {
+        socket.once("error", () => resume(Effect.succeed(false)))
+        socket.bind(port, "127.0.0.1", () => resume(Effect.succeed(true)))
+      })
+  )
 
 const isFree = (port: number): Effect.Effect<boolean> =>
   Effect.callback((resume) => {
