@@ -192,7 +192,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
 
   it.live("a waiter that no script can queue goes before a process that has yielded to it in the queue", () =>
     Effect.gen(function*() {
-      const { port } = yield* redisServer()
+      const { server: { port }, visitor } = yield* start()
       // Both change their scripts, so that neither finds the other's in the server's cache.
       const busy = operations(yield* Redis.make({ url: yield* behind(port, { script: (source) => `${source}\n` }) }))
       // The waiter's scripts count the other's subscription, but not its own.
@@ -209,6 +209,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("a Cluster behind one a
           return yield* waiter.attemptOutcome("waiter", waits)
         }
         yield* waiter.queue("waiter", waits)
+        // The waiter's reservation, once it has one, must outlast a stall of the machine.
+        yield* visitor.call("EXPIRE", "lock::{k}:r", 600)
         return yield* busy.release(ownerId, reply.handle)
       })
       const turn = yield* until("the busy process yields", hold, (reply) => reply !== "Released", {
