@@ -86,8 +86,8 @@ const misbehavingWorkOn = (backend: Program["backend"]): Simulated => ({
 const jobsUnder = (mix: Mix): Simulated => ({
   mix: {},
   share: 0.11,
-  // If all machines may be down, many ticks are rightly missed.
-  minWrites: mix.isCovered ? 1 : 0.5,
+  // If all machines may be down, many ticks are rightly missed. Operators pause or stop some of the others.
+  minWrites: mix.isCovered ? 1 : mix.hasOperators ? 0.25 : 0.5,
   isSampled: false,
   simulate: (seed, { keepHistory }) => {
     const { history: { runs, world }, violations } = simulateJob(seed, mix, { core, records }, keepHistory)

@@ -114,11 +114,11 @@ const rules: Record<string, (history: History, tick: number) => string | undefin
   },
   "a machine that was up in a pause does not catch up its ticks": (history, tick) => {
     const pause = history.pauses.find((each) => covers(each, tick, 2 * skew))
-    return pause === undefined || history.mix.hasOutages ?
-      undefined :
-      history.runsOf(tick).find(({ machine }) =>
-        isPresent(machine) && !machine.wasFrozen && machine.startedAt < pause.until - 5 * second
-      )?.machine.name
+    // A machine that has started after the pause may catch the tick up. Then any other may take over that run.
+    const machine = history.runsOf(tick)[0]?.machine
+    if (pause === undefined || machine === undefined || history.mix.hasOutages) return undefined
+    const wasUp = isPresent(machine) && !machine.wasFrozen && machine.startedAt < pause.until - 5 * second
+    return wasUp ? machine.name : undefined
   },
   "a stopped tick does not begin again": (history, tick) => {
     const stoppedAt = history.stops.find((stop) => stop.tick === tick && stop.confirmedAt !== undefined)?.confirmedAt
