@@ -21,6 +21,7 @@ import {
   Unauthorized,
   Unreachable
 } from "../../LockError.ts"
+import { withTimeoutAdvice } from "../support/budget.ts"
 import { quotableTextOf } from "../support/errors/quotableText.ts"
 import { explainSocketError, isTlsError } from "../support/errors/socketErrors.ts"
 
@@ -97,12 +98,9 @@ export const timedOut = (
       outcome: "none"
     })
 
-/** Adds to a timeout error that the user's client may be stuck on a dead connection. Other errors stay as they are. */
-export const withSocketTimeoutAdvice = (reason: BackendReason): BackendReason => {
-  if (reason._tag !== "TimedOut" || reason.detail.includes(socketTimeoutAdvice)) return reason
-  const { after, detail, outcome } = reason
-  return new TimedOut({ after, detail: `${detail}. ${socketTimeoutAdvice}`, ...(outcome && { outcome }) })
-}
+/** Appends the advice to set ioredis's `socketTimeout` to a timeout error, unless the error already has it. */
+export const withSocketTimeoutAdvice = (reason: BackendReason): BackendReason =>
+  reason.detail.includes(socketTimeoutAdvice) ? reason : withTimeoutAdvice(reason, socketTimeoutAdvice)
 
 /** The reason for a closed connection. `hint` suggests what else may be wrong. */
 export const closed = (endpoint: string, sent: Sent = "once", hint = ""): BackendReason =>

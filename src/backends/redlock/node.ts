@@ -117,7 +117,7 @@ export interface NodeInfo {
  * long as a connection lives, requests take effect in the order in which they were sent.
  */
 export interface QuorumNode {
-  /** Adds the likely cause to a timeout error, if the node's client knows one. */
+  /** Adds a hint to a timeout error if the likely cause is a burst of our own requests, or a dead connection. */
   readonly explain?: (reason: BackendReason) => BackendReason
   /** The node's name in error messages. It never contains credentials. */
   readonly name: string

@@ -26,7 +26,7 @@ interface Identification extends NodeInfo {
   lastAnswerAt: number
 }
 
-/** A request for a node's identity that is in flight. `timeout` is in milliseconds. */
+/** An unanswered request for a node's identity, which other callers can share. `timeout` is in milliseconds. */
 interface PendingIdentification {
   readonly connection: number
   readonly timeout: number
@@ -226,7 +226,8 @@ export class NodeState {
     return Effect.flatMap(node.take(take, timeout), (reply): Effect.Effect<TakeReply, BackendReason> => {
       this.clock = { micros: reply.clock, at: Lease.stamp(clock).monotonic }
       this.lastVoteConnection = node.connections()
-      // Compare with our own `info`. If our request was resent, another caller may have updated `this.info` since.
+      // The vote counts only on the connection whose node passed the restart guard. After a reconnect, the driver may
+      // have resent it to a restarted node. Don't use `this.info`: another caller may have set it for that connection.
       if (info.connection === node.connections()) return Effect.succeed(reply)
       return Effect.fail(new Unreachable({ detail: `${node.name} has reconnected; its vote does not count` }))
     })

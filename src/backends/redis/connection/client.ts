@@ -42,7 +42,7 @@ export interface RedisClient {
   readonly kind: "standalone" | "cluster"
   /** What the client puts before every key (ioredis `keyPrefix`), but not before channels or patterns. */
   readonly keyPrefix: string
-  /** Adds the likely cause to a timeout error, if the client knows one. */
+  /** Adds a hint to a timeout error if the likely cause is a burst of our own commands, or a dead connection. */
   readonly explain?: (reason: BackendReason) => BackendReason
   /** Reports when commands may go to another server than before, or to one that has restarted. */
   readonly failovers?: Failovers

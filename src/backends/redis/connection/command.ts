@@ -12,7 +12,7 @@ import { millisOf } from "../millis.ts"
 /** The client that sends commands. */
 export interface Sender extends CredentialHistory {
   readonly endpoint: string
-  /** Adds the likely cause to the error of a command that has timed out at `deadline`. */
+  /** Adds a hint to a timeout error if, at the command's `deadline`, the connection was overloaded or silent. */
   readonly explain: (reason: BackendReason, deadline: number) => BackendReason
   /** Whether the connection uses TLS. */
   readonly isEncrypted: boolean

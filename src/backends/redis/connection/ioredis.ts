@@ -301,7 +301,10 @@ class IoredisClient implements RedisClient, ConnectionUser, Sender {
     if (this.isSilentAt(Math.min(now, deadline))) this.connection.drop()
   }
 
-  // We must not replace the connection of the user's client, because other code may have commands in flight on it.
+  /**
+   * Adds a hint to a timeout error. We never replace a silent connection of the user's client, because other code may
+   * have commands in flight on it. So in that case, the hint names the option with which ioredis replaces it.
+   */
   explain(reason: BackendReason, deadline = this.deadlines.now()): BackendReason {
     const { driver } = this
     const keepsDeadConnection = this.isUserClient && !isCluster(driver) && driver.options.socketTimeout === undefined
