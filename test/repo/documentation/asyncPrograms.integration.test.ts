@@ -19,7 +19,7 @@ db.query = (text, values) => {
   if (text.includes("SET balance")) execFileSync(process.execPath, ["second.mts"])
   return query(text, values)
 }
-// prints: the write was refused
+// prints: the write was rejected
 await withdraw(7, 99).catch((error) => console.warn("failed with", error._tag)) // prints: failed with LockLost
 console.warn("balance", (await query("SELECT balance FROM accounts")).rows[0].balance) // prints: balance 70`
 

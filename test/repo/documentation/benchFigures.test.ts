@@ -12,11 +12,11 @@ const tableOf = (page: string, heading: string): ReadonlyMap<string, ReadonlyArr
 
 /** The README's name for each shape of the results. */
 const shapes: Readonly<Record<string, string>> = {
-  "Redis, one caller, a free lock": "Redis, 1 ms away: one caller after another",
-  "Redis, 100 callers, a free lock each": "Redis, 1 ms away: 100 keys at once",
+  "Redis, one caller, uncontended": "Redis, 1 ms away: one caller after another",
+  "Redis, 100 callers, uncontended": "Redis, 1 ms away: 100 keys at once",
   "Redis, 80 callers in 8 processes, one lock": "Redis, 1 ms away: 8 processes × 10 waiters",
   "Redis, 200 callers in 8 processes, 50 permits": "Permits on Redis, 1 ms away: 200 callers for 50 permits",
-  "PostgreSQL, one caller, a free lock": "PostgreSQL, 1 ms away: one caller after another",
+  "PostgreSQL, one caller, uncontended": "PostgreSQL, 1 ms away: one caller after another",
   "PostgreSQL, 80 callers in 8 processes, one lock": "PostgreSQL, 1 ms away: 8 processes × 10 waiters",
   "the same with `wakeUp: \"listen\"`": "PostgreSQL, 1 ms away: 8 processes × 10 waiters, `wakeUp: \"listen\"`"
 }
@@ -32,7 +32,7 @@ it("the README's figures are those of bench/results", () => {
   )
 })
 
-it("the README's processor times are those of bench/results", () => {
+it("the README's CPU times are those of bench/results", () => {
   const { tables }: Results = JSON.parse(read("bench/results/distance.json"))
   const { rows } = tables.find(({ id }) => id === "distance-redis-keys-1ms")!
   const time = (contestant: string, column: string): string =>

@@ -8,7 +8,8 @@ import { released } from "./versions.ts"
 
 const file = "rights.json"
 
-const json = /(?<=\n## Rights\n[^#]*```json\n)[^`]*/
+// Checkouts up to 0.7 have the heading "Rights".
+const json = /(?<=\n## (?:Permissions|Rights)\n[^#]*```json\n)[^`]*/
 
 const rules = {
   redis: { layer: "Redis", rule: /^ACL SETUSER .*$/m },

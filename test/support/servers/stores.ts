@@ -38,7 +38,7 @@ const login = (password = secret) => `${user}:${encodeURIComponent(password)}`
 export const pageOf = (backend: string): string =>
   readFileSync(path.join(import.meta.dirname, `../../../docs/backends/${backend}.md`), "utf8")
 
-export const rightsOf = (backend: string) => JSON.parse(/## Rights[^]*?```json([^`]*)/.exec(pageOf(backend))![1]!)
+export const rightsOf = (backend: string) => JSON.parse(/## Permissions[^]*?```json([^`]*)/.exec(pageOf(backend))![1]!)
 
 const speaksHttp = (port: number) =>
   Effect.map(tcpAnswer(port, "GET / HTTP/1.0\r\n\r\n"), (answer) => /^HTTP\S+ [234]/.test(answer))
