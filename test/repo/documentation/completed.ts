@@ -25,7 +25,7 @@ const endings: Readonly<Record<string, string>> = {
 
     await show(handled, MemoryLock.layer())
     // prints: done
-    await show(handled, Doubles.alwaysContended()) // prints: the lock is taken
+    await show(handled, Doubles.alwaysContended()) // prints: the lock is held
     // prints: done
     await show(handled, down) // prints: the server failed
     // prints: LockBackendError
