@@ -9,6 +9,7 @@ import * as path from "node:path"
 import { type Browser, chromium, type Page } from "playwright-core"
 import { findBrowser } from "../scripts/setup/browser.mjs"
 import { oldAddresses, read } from "./pages.ts"
+import { searches } from "./searches.ts"
 
 const dist = path.join(import.meta.dirname, "build/dist")
 const site = `http://site.localhost${process.env["SITE_BASE"] ?? "/"}`
@@ -18,16 +19,6 @@ const asked = process.argv.slice(2).filter((argument) => argument !== "--check")
 /** These pages are also checked in the dark scheme, and get screenshots. */
 const main = (asked.length > 0 ? asked : ["index", "locks", "backends/redis", "examples/index", "api/Lock"])
   .map((name) => `${name}.html`)
-
-/** A search, and the page that must be among its first three results. */
-const searches = [
-  ["semaphore", "permits.html"],
-  ["stuck lock", "operations.html#a-lock-is-stuck"],
-  ["nightly job", "job.html"],
-  ["S3", "backends/s3.html"],
-  ["fencing token", "fencing.html"],
-  ["withLockIfAvailable", "api/Lock.html"]
-] as const
 
 const faults = new Set<string>()
 

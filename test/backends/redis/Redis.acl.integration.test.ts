@@ -111,7 +111,7 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
   // From 6.2 on, servers check channels unless all channels are allowed by default.
   it.live("the shorter rule for Redis 6.0 is enough on a server that does not check channels", () =>
     Effect.gen(function*() {
-      const [, omitted = ""] = /Redis 6\.0 takes the rule without `(.*?)`/.exec(page) ?? []
+      const [, omitted = ""] = /On Redis 6\.0, omit `(.*?)`/.exec(page) ?? []
       assert.include(documented, ` ${omitted} `)
       const rest = documented.replace(` ${omitted} `, " ")
       assert.notMatch(rest, /channels|&/)

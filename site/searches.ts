@@ -1,0 +1,28 @@
+/** Terms that readers search for, each with the page or section that must be among the first three results. */
+export const searches: ReadonlyArray<readonly [term: string, address: string]> = [
+  ["acquire", "locks.html"],
+  ["mutex", "locks.html"],
+  ["mutual exclusion", "locks.html"],
+  ["fairness", "backends/index.html#fairness"],
+  ["FIFO", "backends/index.html#fairness"],
+  ["starvation", "backends/index.html#starvation"],
+  ["semaphore", "permits.html"],
+  ["read-write lock", "permits.html"],
+  ["leader election", "leader.html"],
+  ["idempotent", "job.html"],
+  ["reentrant", "locks.html"],
+  ["deadlock", "locks.html"],
+  ["stream", "locks.html"],
+  ["transaction", "backends/sql.html"],
+  ["graceful shutdown", "deploying.html#graceful-shutdown"],
+  ["clock skew", "locks.html#clock-skew"],
+  ["network partition", "backends/redis.html#failover-and-network-partitions"],
+  ["permissions", "backends/index.html#permissions"],
+  ["daylight saving", "job.html"],
+  ["breaking changes", "upgrading.html"],
+  ["stuck lock", "operations.html#a-lock-is-stuck"],
+  ["nightly job", "job.html"],
+  ["S3", "backends/s3.html"],
+  ["fencing token", "fencing.html"],
+  ["withLockIfAvailable", "api/Lock.html"]
+]
