@@ -39,5 +39,5 @@ body:
     attributes:
       label: Before
       options:
-        - label: I have read "What can lose a lock" on the backend's page
+        - label: I have read about the known failure modes on the backend's page
           required: true
