@@ -5,7 +5,7 @@ import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { setTimeout } from "node:timers/promises"
 
-/** Returns the new balance. Two calls for one account at once lose a deposit. */
+/** Returns the new balance. Two concurrent calls for one account lose a deposit. */
 export const deposit = async (id: number, amount: number, signal: AbortSignal): Promise<number> => {
   const file = path.join(process.env["ACCOUNTS"] ?? tmpdir(), `account-${id}`)
   const balance = (existsSync(file) ? Number(await readFile(file, "utf8")) : 0) + amount

@@ -1,5 +1,5 @@
 /**
- * An `HttpApi` service. Any number of its processes take deposits, and each account has its lock.
+ * An `HttpApi` service. Any number of instances accept deposits, with one lock per account.
  *
  *     REDIS_URL=redis://127.0.0.1 PORT=3000 node --conditions=effect-lock-source examples/http-api/main.ts
  *     curl --json '{"amount": 5}' 127.0.0.1:3000/accounts/7/deposits

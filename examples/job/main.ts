@@ -1,5 +1,5 @@
 /**
- * Three machines schedule the same nightly report, and only one sends it. Three nights pass in virtual time.
+ * Three instances schedule the same nightly report, and only one sends it. Three nights pass in virtual time.
  *
  *     node --conditions=effect-lock-source examples/job/main.ts
  */
@@ -11,9 +11,9 @@ import { TestClock } from "effect/testing"
 const program = Effect.gen(function*() {
   const store = yield* MemoryLock.makeStore()
 
-  for (let machine = 0; machine < 3; machine++) {
+  for (let instance = 0; instance < 3; instance++) {
     const report = Effect.gen(function*() {
-      yield* Console.log(`${DateTime.formatIso(yield* DateTime.now)}: one machine sends the report`)
+      yield* Console.log(`${DateTime.formatIso(yield* DateTime.now)}: one instance sends the report`)
       yield* Effect.sleep("2 seconds")
     })
     yield* report.pipe(
@@ -30,6 +30,6 @@ const program = Effect.gen(function*() {
 })
 
 await Effect.runPromise(program.pipe(Effect.provide(TestClock.layer()), Effect.scoped))
-// prints: 1970-01-01T02:00:00.000Z: one machine sends the report
-// prints: 1970-01-02T02:00:00.000Z: one machine sends the report
-// prints: 1970-01-03T02:00:00.000Z: one machine sends the report
+// prints: 1970-01-01T02:00:00.000Z: one instance sends the report
+// prints: 1970-01-02T02:00:00.000Z: one instance sends the report
+// prints: 1970-01-03T02:00:00.000Z: one instance sends the report

@@ -2,7 +2,7 @@
  * Four processes increment one counter under one lock. One is killed while it holds the lock, and one is paused. A verdict
  * is then computed from what was recorded.
  *
- *     npm start                       with the lock: all promises hold, exit code 0
+ *     npm start                       with the lock: all guarantees hold, exit code 0
  *     npm start -- --without-lock     without it: increments are lost, exit code 1
  *
  * The counter server, the record and the checker are those of `effect-lock drill`, in `src/cli/drill`.

@@ -1,5 +1,5 @@
 /**
- * Interrupting `Effect.promise` ends the effect at once, but not the work behind the promise. Here the same work is
+ * Interrupting `Effect.promise` ends the effect immediately, but not the work behind the promise. Here the same work is
  * written in three ways and interrupted halfway. Each time, the next leader checks whether it is still running.
  *
  *     node --conditions=effect-lock-source examples/leader/stopping.ts

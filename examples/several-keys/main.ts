@@ -1,6 +1,6 @@
 /**
- * Taking all of several locks: money moves between accounts in all directions at once, without a deadlock.
- * Taking any one of several locks: five renderings share two graphics cards.
+ * Acquiring all of several locks: concurrent transfers move money between accounts in all directions, without deadlock.
+ * Acquiring any one of several locks: five renderings share two graphics cards.
  *
  *     node --conditions=effect-lock-source examples/several-keys/main.ts
  */
