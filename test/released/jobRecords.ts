@@ -28,9 +28,12 @@ export const captureJobStates = ({ send }: Version): Effect.Effect<JobStates> =>
     const third = yield* record(second, 14, hangs)
     const success = yield* record([], -61)
     const canPause = (yield* send("can", { url: "memory:" })).pause
+    const paused = canPause ? yield* left([], -1, { finally: "pause" }) : undefined
     return {
-      ...canPause && {
-        paused: yield* left([], -1, { finally: "pause" }),
+      ...paused && {
+        paused,
+        resumed: yield* left(paused, 5, { finally: "resume" }),
+        stopping: yield* left([], -1, { ...hangs, finally: "stop without draining" }),
         stopped: yield* record([], -1, { ...hangs, finally: "stop" }),
         "stopped after the next tick": yield* record([], -1, { ...hangs, until: 71, finally: "stop" })
       },
@@ -99,6 +102,40 @@ export const complaintsAboutHealth = ({ send }: Version, states: JobStates): Eff
     return complaints
   })
 
+/** Lets a version's operator act on the states that another's has left. Returns what went wrong. */
+export const complaintsAboutOperators = ({ send }: Version, states: JobStates): Effect.Effect<ReadonlyArray<string>> =>
+  Effect.gen(function*() {
+    const complaints: Array<string> = []
+    const onlyOperator = { from: 20, until: 20, closedFor: 0.5, catchUp: false }
+    for (const [state, call, wanted] of operatorAnswers) {
+      const { answer } = yield* send("machine", { ...onlyOperator, found: states[state]!, finally: call })
+      if (answer !== wanted) complaints.push(`job, ${state}: a ${call} is answered with ${answer}, not ${wanted}`)
+    }
+    return complaints
+  })
+
+/** Lets a version finish a tick on a server and pause the job. Returns the job's key. */
+export const capturePause = (version: Version, url: string): Effect.Effect<string> =>
+  Effect.gen(function*() {
+    const key = yield* captureJob(version, url, "paused job")
+    const said = yield* version.send("pause", { url, key })
+    return said === "NoJob" ? yield* Effect.die(new Error(`${url}: the job to pause is not found`)) : key
+  })
+
+/** Lets a version find and end the pause that `capturePause` has left, and returns what went wrong. */
+export const complaintsAboutPause = (
+  { send }: Version,
+  url: string,
+  key: string
+): Effect.Effect<ReadonlyArray<string>> =>
+  Effect.map(
+    Effect.forEach(["pause", "resume", "resume"] as const, (call) => send(call, { url, key })),
+    (said) =>
+      `${said}` === "AlreadyPaused,Resumed,NotPaused"
+        ? []
+        : [`paused job: a pause and two resumes are answered with ${said}`]
+  )
+
 /** A job whose record carries an earlier run's success. `at` is in milliseconds since 1970. */
 export interface Success {
   readonly key: string
@@ -165,6 +202,14 @@ const lastSuccesses: Readonly<Record<string, number | undefined>> = {
 
 const healths: Readonly<Record<string, string>> = { done: "ok", paused: "paused", stopped: "failed" }
 
+const operatorAnswers = [
+  ["paused", "pause", "AlreadyPaused"],
+  ["paused", "resume", "Resumed"],
+  ["resumed", "resume", "NotPaused"],
+  ["stopping", "stop", "Stopping"],
+  ["stopped", "stop", "NotRunning"]
+] as const
+
 // Without a record a machine catches up nothing. So each state has a tick that must run.
 const isOver: Meaning = [[20, []], [65, [60]], [20, [0], { rerun: true }]]
 // It was written at minute 10. Without `catchUp`, only a fresh record is evidence.
@@ -183,6 +228,8 @@ const meanings: Readonly<Record<string, Meaning>> = {
   "failed, after a success": isOver,
   once: isOver,
   over: isOver,
+  resumed: isOver,
+  stopping: [[20, [], { closedFor: 0.5 }], [59, []], [59, [60], { closedFor: 0.5 }]],
   stopped: isOver,
   "stopped after the next tick": [[75, []], [125, [120]]],
   // Not even a rerun ends a pause. In the last case, it ends just before the tick.

@@ -7,13 +7,17 @@ import type { Store, Stored } from "../support/released/stores.ts"
 import type { Version } from "../support/released/versions.ts"
 import { checkAnAge, complaintsAboutClock } from "./clockRecord.ts"
 import { alsoLocked, captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
+import { captureGuarded, complaintsAboutGuarded, guarded } from "./guardRecords.ts"
 import {
   captureJob,
   captureJobStates,
+  capturePause,
   captureSuccess,
   complaintsAboutHealth,
   complaintsAboutJob,
   complaintsAboutJobStates,
+  complaintsAboutOperators,
+  complaintsAboutPause,
   complaintsAboutSuccess,
   complaintsAboutSuccesses,
   type JobStates,
@@ -43,6 +47,8 @@ export interface Records {
   readonly job?: string
   /** Another job, whose record has its last success. */
   readonly success?: Success
+  /** The key of a job that an operator has paused. */
+  readonly paused?: string
   /** Whether the record `clock` is among the data. */
   readonly hasClock?: boolean
   /** Whether a lock with its writer's time is among the data. */
@@ -76,6 +82,7 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
     yield* Effect.sleep("15 seconds")
     const job = can.close && can.rerun ? { job: yield* captureJob(version, url) } : {}
     const success = can.close && can.lastSuccess ? { success: yield* captureSuccess(version, url) } : {}
+    const paused = can.close && can.pause ? { paused: yield* capturePause(version, url) } : {}
     const hasClock = can.status && isRecordStore(url)
     if (hasClock) yield* checkAnAge(version, store)
     if (can.writerTime) yield* captureCrashed(version, store)
@@ -98,6 +105,7 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
       yield* send("verb", { url, key: "given up", verb: "release", ownerId: "given up-by", unanswered: true })
     }
     if (can.alsoLock) locks[alsoLocked] = yield* captureAlsoLocked(version, store, long)
+    if (can.assertHeld) locks[guarded] = yield* captureGuarded(version, url)
     // A fixed token, so that the reader knows a larger and a smaller one.
     if (hasFence(url)) {
       yield* send("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
@@ -108,7 +116,18 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
     const snapshot = Effect.all([Effect.sync(Date.now), read])
     const [at, stored] = yield* can.turns ? whileReserved(version, url, snapshot) : snapshot
     const waiters = can.parts && can.status ? { waiters: yield* captureWaiters(version, store) } : {}
-    return { at, locks, ...parts, ...job, ...success, hasClock, hasWriterTime: can.writerTime, stored, ...waiters }
+    return {
+      at,
+      locks,
+      ...parts,
+      ...job,
+      ...success,
+      ...paused,
+      hasClock,
+      hasWriterTime: can.writerTime,
+      stored,
+      ...waiters
+    }
   })
 
 const isRecordStore = (url: string): boolean => /^(s3|dynamodb|mongodb|nats|azblob):/.test(url)
@@ -195,7 +214,10 @@ export const complaintsAboutNotes = (
     const can = yield* send("can", { url: "memory:" })
     if (jobStates === undefined || !can.rerun) return complaints
     if (hasLastSuccess && can.lastSuccess) complaints.push(...yield* complaintsAboutSuccesses(version, jobStates))
-    if ("paused" in jobStates && can.pause) complaints.push(...yield* complaintsAboutHealth(version, jobStates))
+    if ("paused" in jobStates && can.pause) {
+      complaints.push(...yield* complaintsAboutHealth(version, jobStates))
+      complaints.push(...yield* complaintsAboutOperators(version, jobStates))
+    }
     return [...complaints, ...yield* complaintsAboutJobStates(version, jobStates)]
   })
 
@@ -216,7 +238,8 @@ const prolonged = (stored: Stored): Stored =>
 export const complaintsAbout = (
   version: Version,
   store: Store,
-  { at, hasClock = false, hasWriterTime = false, job, locks, parts = {}, stored, success, waiters = {} }: Records
+  { at, hasClock = false, hasWriterTime = false, job, locks, parts = {}, paused, stored, success, waiters = {} }:
+    Records
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
     const { url, write } = store
@@ -299,6 +322,7 @@ export const complaintsAbout = (
           yield* follow("given up")
         }),
       [alsoLocked]: (known) => noted(complaintsAboutAlsoLocked(version, store, known)),
+      [guarded]: (known) => noted(complaintsAboutGuarded(version, url, known)),
       [withTurn]: (known) => noted(complaintsAboutTurn(version, url, known, loadedAt)),
       fence: ({ ownerId, token = "" }) =>
         Effect.gen(function*() {
@@ -321,6 +345,9 @@ export const complaintsAbout = (
         [state, Effect.scoped(checkWaiter(version, store, state as State, waiting, check))] as const
       ),
       ...job !== undefined && can.rerun ? [["job", noted(complaintsAboutJob(version, url, job))] as const] : [],
+      ...paused !== undefined && can.pause
+        ? [["paused job", noted(complaintsAboutPause(version, url, paused))] as const]
+        : [],
       ...success !== undefined && can.lastSuccess
         ? [["last success", noted(complaintsAboutSuccess(version, url, success))] as const]
         : []

@@ -10,8 +10,9 @@ import { moved, reservationsIn, secondsSince } from "./times.ts"
 /**
  * In a queue, a waiter is alive (`placed`), has stopped to confirm its queue entry (`silent`), or Redis has noticed that
  * (`doubted`). Without a queue, it has reserved permits (`reserving`), or was passed over for the whole lock (`passed`).
+ * One Redis server has that last state only for a waiter that it can't queue (`unqueued`).
  */
-export type State = "placed" | "silent" | "doubted" | "reserving" | "passed"
+export type State = "placed" | "silent" | "doubted" | "reserving" | "passed" | "unqueued"
 
 /** A lock with one holder and one waiter. It has data of its own, because a waiter's traces last only seconds. */
 export interface Waiting {
@@ -25,13 +26,15 @@ export interface Waiting {
 
 /** Brings a lock into each state that a waiter can have on this server. */
 export const captureWaiters = (version: Version, store: Store): Effect.Effect<Partial<Record<State, Waiting>>> =>
-  Effect.map(
-    Effect.forEach(
-      statesOn(store.url),
-      (state) => Effect.map(captureState(version, store, state), (waiting) => [state, waiting] as const)
-    ),
-    Object.fromEntries
-  )
+  Effect.gen(function*() {
+    const waiters: Partial<Record<State, Waiting>> = {}
+    for (const state of statesOn(store.url)) waiters[state] = yield* captureState(version, store, state)
+    if ((yield* version.send("can", { url: store.url })).reserveUnqueued) {
+      yield* addPollingUser(store)
+      waiters.unqueued = yield* captureState(version, store, "unqueued")
+    }
+    return waiters
+  })
 
 /** Loads a lock with a waiter, lets a version use it, and passes each check to `report`. */
 export const checkWaiter = (
@@ -42,6 +45,10 @@ export const checkWaiter = (
   report: (isTrue: boolean, complaint: string) => void
 ): Effect.Effect<void, never, Scope.Scope> =>
   Effect.gen(function*() {
+    if (state === "unqueued") {
+      if (!(yield* version.send("can", { url: store.url })).reserveUnqueued) return
+      yield* addPollingUser(store)
+    }
     const { holder, other, url, verb, waiter, waits } = callersOf(version, store, state, key)
     const check = (isTrue: boolean, complaint: string) => report(isTrue, `${state}: ${complaint}`)
     const status = version.send("status", { url, key })
@@ -57,9 +64,9 @@ export const checkWaiter = (
       Effect.map(status, ({ [where]: found }) => {
         const [{ ownerId, part, since } = {}] = found
         const { limit, permits } = waiter.part ?? whole
-        // Redis has a queue entry's arrival in microseconds, which do not move. A Cluster stores no time.
+        // Redis has a queue entry's arrival in microseconds, which do not move. Its reservations store no time.
         const began = (since ?? NaN) - (url.startsWith("redis:") ? 0 : shift * 1000)
-        const isInTime = url.startsWith("redis+cluster:") || (began >= from - 1 && began <= at + 1)
+        const isInTime = (url.startsWith("redis") && where === "reservations") || (began >= from - 1 && began <= at + 1)
         const isShown = found.length === 1 && ownerId === waiter.ownerId && isInTime &&
           part?.permits === permits && part.limit === limit
         return [isShown, `the status has the ${where} ${JSON.stringify(found)}`] as const
@@ -129,19 +136,37 @@ const statesOn = (url: string): ReadonlyArray<State> =>
     ? ["placed", "silent", "doubted"]
     : [...url.startsWith("postgres:") ? ["placed", "silent"] as const : [], "reserving", "passed"]
 
+/** Adds a Redis user who may not subscribe to wake-ups, and whose waiters therefore can't be queued. */
+const addPollingUser = ({ write }: Store): Effect.Effect<void> =>
+  write([["ACL", "SETUSER", "polling", "on", "nopass", "~*", "+@all", "resetchannels"]])
+
+const urlFor = (state: State, url: string): string => {
+  if (state === "unqueued") return url.replace("//:", "//polling:")
+  return state === "reserving" || state === "passed" ? url.replace("wakeUp=listen", "wakeUp=poll") : url
+}
+
+const isOvertaken = (state: State): boolean => state === "passed" || state === "unqueued"
+
 interface Caller {
   readonly ownerId: string
   readonly part: Part | undefined
 }
 
 const callersOf = ({ send }: Version, store: Store, state: State, key: string) => {
-  const isPolling = state === "reserving" || state === "passed"
-  const url = isPolling ? store.url.replace("wakeUp=listen", "wakeUp=poll") : store.url
+  const url = urlFor(state, store.url)
   const other = (role: string, part: Part | undefined): Caller => ({ ownerId: `${role}-of-${key}`, part })
-  const asked = state === "passed" || state === "doubted" ? undefined : { permits: 2, limit: 3 }
+  const asked = isOvertaken(state) || state === "doubted" ? undefined : { permits: 2, limit: 3 }
   const [holder, waiter] = [other("holder", state === "doubted" ? reader : asked), other("waiter", asked)]
   const verb = (verb: Commands["verb"]["verb"], caller: Caller, more?: Partial<Commands["verb"]>) =>
-    send("verb", { url, key, verb, ttl, ...caller, ...more })
+    send("verb", {
+      url,
+      key,
+      verb,
+      ttl,
+      takesTurns: state === "unqueued" && more?.willWait === true,
+      ...caller,
+      ...more
+    })
   return { url, holder, waiter, other, verb, waits: verb("tryAcquire", waiter, { willWait: true }) }
 }
 
@@ -158,16 +183,18 @@ const captureState = (version: Version, store: Store, state: State, round = 1): 
     const key = `line-${state}-${round}`
     const { holder, other, url, verb, waiter, waits } = callersOf(version, store, state, key)
     const from = yield* Effect.sync(Date.now)
-    if (state === "passed") {
+    if (isOvertaken(state)) {
       const first = other("first", undefined)
       const { handle = "" } = yield* verb("tryAcquire", first)
+      // The first refusal only shows that the waiter can't be queued.
+      if (state === "unqueued") yield* waits
       yield* Effect.andThen(waits, Effect.sleep("1100 millis"))
       yield* verb("release", first, { handle })
     }
     const { handle } = yield* verb("tryAcquire", holder)
     // Twice: the first refusal only opens the connection for wake-ups.
     yield* Effect.andThen(waits, Effect.delay(waits, "500 millis"))
-    const hasSign = url.startsWith("redis:") && state !== "silent"
+    const hasSign = url.startsWith("redis:") && (state === "placed" || state === "doubted")
     if (hasSign && state === "placed") yield* version.send("awaitTurn", { url, key, ...waiter, millis: 3000 })
     if (state === "doubted") yield* Effect.delay(verb("tryAcquire", other("doubter", reader)), "3 seconds")
     const stored = (yield* store.read).filter((item) => JSON.stringify(item).includes(key))

@@ -213,7 +213,10 @@ const etcd = (url: string): Store => {
     write: (stored) =>
       Effect.gen(function*() {
         const keys = stored as ReadonlyArray<EtcdKey>
-        for (const { lease, ttl } of keys) if (lease !== "0") yield* call("lease/grant", { TTL: ttl, ID: lease })
+        for (const { lease, ttl } of keys) {
+          // A reservation's lease lasts only seconds, so on a busy machine it would expire before its key is written.
+          if (lease !== "0") yield* call("lease/grant", { TTL: Math.max(ttl, 120), ID: lease })
+        }
         const last = Math.max(...keys.map(({ changed }) => changed))
         for (let revision = 2; revision <= last; revision++) {
           const { key, lease, value } = keys.find((each) => each.created === revision || each.changed === revision) ??

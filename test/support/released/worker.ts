@@ -20,7 +20,8 @@ import { createInterface } from "node:readline"
 import { pathToFileURL } from "node:url"
 import { answeringAsync } from "./workerAsync.ts"
 import { answeringNotes } from "./workerFencesAndMarks.ts"
-import { answeringJobs } from "./workerJobs.ts"
+import { answeringGuards } from "./workerGuards.ts"
+import { answeringJobs, type RunOn } from "./workerJobs.ts"
 import { type Answering, type Answers, type Commands, type Order, type Reply, withAlsoLock } from "./workerProtocol.ts"
 import { layerWithoutUrls } from "./workerWithoutUrls.ts"
 
@@ -80,6 +81,8 @@ const locksOf = (url: string): Promise<Locks> => {
   return locks
 }
 
+const runOn: RunOn = async (url, self) => (await locksOf(url)).runPromise(self)
+
 /** Retries calls that the library sends only once, because they may time out on a busy machine. */
 const withRetries = <A, R>(
   self: Effects.Effect.Effect<A, Package.InvalidLockRequest | Package.LockBackendError, R>
@@ -138,7 +141,10 @@ const take = async (request: Commands["take"]): Promise<Answers["take"]> => {
 const orders: Answering<keyof Commands> = {
   ...answeringAsync(load),
   ...await answeringNotes(load),
-  ...await answeringJobs(load, async (url, self) => (await locksOf(url)).runPromise(self)),
+  ...await answeringJobs(load, runOn),
+  ...await answeringGuards(load, runOn),
+  pause: ({ key, url }) => runOn(url, withRetries(Job.pause(key, "1 day"))),
+  resume: ({ key, url }) => runOn(url, withRetries(Job.resume(key))),
   rerun: async ({ key, url }) => (await locksOf(url)).runPromise(withRetries(Job.rerun(key))),
   lastSuccess: async ({ key, url }) => {
     const { lastSuccess } = await (await locksOf(url)).runPromise(withRetries(Job.status(key)))
@@ -193,6 +199,9 @@ const orders: Answering<keyof Commands> = {
     // A version without the option refuses the URL.
     const alsoLock = url.startsWith("redis:") && await locksOf(withAlsoLock(url)).then(() => true, () => false)
     const turns = capabilities.takesTurns === true && !parts
+    const reserveUnqueued = url.startsWith("redis:") && capabilities.takesTurns === true
+    const assertHeld = /^(postgres|mysql|sqlite):/.test(url) &&
+      await load("effect-lock/promises/sql").then(() => true, () => false)
     return {
       close: closes,
       drain,
@@ -204,7 +213,9 @@ const orders: Answering<keyof Commands> = {
       lastSuccess,
       pause,
       alsoLock,
-      turns
+      turns,
+      reserveUnqueued,
+      assertHeld
     }
   },
   awaitTurn: async ({ key, millis, ownerId, part, url }) => {

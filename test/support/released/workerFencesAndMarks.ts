@@ -16,10 +16,27 @@ import type { Answering, Shown } from "./workerProtocol.ts"
 /** Imports a module of the version that the process has. */
 export type Load = <Module>(name: string) => Promise<Module>
 
+/** The version's SQL client for the database at a URL of locks. */
+export const clientOf = async (load: Load, url: string): Promise<Effects.Layer.Layer<Sql.SqlClient, unknown>> => {
+  const { Redacted } = await load<typeof Effects>("effect")
+  const { pathname, protocol } = new URL(url)
+  const plain = Redacted.make(url.replace(/\?.*/, ""))
+  switch (protocol) {
+    case "sqlite:":
+      return (await load<typeof Sqlite>("@effect/sql-sqlite-node")).SqliteClient.layer({
+        filename: pathname
+      })
+    case "mysql:":
+      return (await load<typeof Mysql>("@effect/sql-mysql2")).MysqlClient.layer({ url: plain })
+    default:
+      return (await load<typeof Postgres>("@effect/sql-pg")).PgClient.layer({ url: plain })
+  }
+}
+
 export const answeringNotes = async (
   load: Load
 ): Promise<Answering<"claim" | "claimBeside" | "request" | "serve" | "step">> => {
-  const { Effect, Layer, Option, Redacted } = await load<typeof Effects>("effect")
+  const { Effect, Layer, Option } = await load<typeof Effects>("effect")
   const { Fence, Once } = await load<typeof Package>("effect-lock")
   const Memory = await load<typeof MemoryLock>("effect-lock/layers/Memory")
 
@@ -30,21 +47,6 @@ export const answeringNotes = async (
   const said = <A, E extends { readonly _tag: string }>(self: Effects.Effect.Effect<A, E>) =>
     Effect.runPromise(Effect.match(self, { onFailure: ({ _tag }) => _tag, onSuccess: () => "accepted" }))
 
-  const clientOf = async (url: string): Promise<Effects.Layer.Layer<Sql.SqlClient, unknown>> => {
-    const { pathname, protocol } = new URL(url)
-    const plain = Redacted.make(url.replace(/\?.*/, ""))
-    switch (protocol) {
-      case "sqlite:":
-        return (await load<typeof Sqlite>("@effect/sql-sqlite-node")).SqliteClient.layer({
-          filename: pathname
-        })
-      case "mysql:":
-        return (await load<typeof Mysql>("@effect/sql-mysql2")).MysqlClient.layer({ url: plain })
-      default:
-        return (await load<typeof Postgres>("@effect/sql-pg")).PgClient.layer({ url: plain })
-    }
-  }
-
   return {
     claim: async ({ resource, url, ...shown }) => {
       if (url.startsWith("redis:")) {
@@ -54,7 +56,7 @@ export const answeringNotes = async (
         return said(claim(driver, leaseOf(shown), resource)).finally(() => driver.disconnect())
       }
       const { layer } = await load<typeof SqlFence>("effect-lock/fences/Sql")
-      const register = Layer.provide(layer(), Layer.orDie(await clientOf(url)))
+      const register = Layer.provide(layer(), Layer.orDie(await clientOf(load, url)))
       return said(Fence.claim(leaseOf(shown), resource).pipe(Effect.provide(register)))
     },
     claimBeside: async ({ found, ...shown }) => {

@@ -7,7 +7,7 @@ import type { Load } from "./workerFencesAndMarks.ts"
 import type { Answering, Answers, Commands } from "./workerProtocol.ts"
 
 /** Runs an effect on the locks at a URL. */
-type RunOn = <A, E>(url: string, self: Effects.Effect.Effect<A, E, Package.LockBackend>) => Promise<A>
+export type RunOn = <A, E>(url: string, self: Effects.Effect.Effect<A, E, Package.LockBackend>) => Promise<A>
 
 interface Scheduled {
   readonly fiber: Effects.Fiber.Fiber<unknown, unknown>
@@ -123,8 +123,18 @@ export const answeringJobs = async (
         }
         const withinAMinute = <A, E>(request: Effects.Effect.Effect<A, E, Package.LockBackend>) =>
           Effect.map(Effect.all([request, TestClock.adjust(minute)], { concurrency: 2 }), ([answer]) => answer)
-        if (operation === "pause") yield* withinAMinute(Job.pause(key, "1 day"))
-        if (operation === "stop") yield* withinAMinute(Job.stopRun(key))
+        let answer: string | undefined
+        if (operation === "pause") answer = yield* withinAMinute(Job.pause(key, "1 day"))
+        if (operation === "resume") answer = yield* withinAMinute(Job.resume(key))
+        if (operation === "stop") answer = yield* withinAMinute(Job.stopRun(key))
+        if (operation === "stop without draining") {
+          const cannotDrain = LockBackend.make({ ...backend, capabilities: { ...backend.capabilities, drain: false } })
+          // This stop's cooldown is over when the call returns, so the locks are read before that.
+          yield* Effect.forkChild(
+            Effect.scoped(Effect.provideServiceEffect(Job.stopRun(key), LockBackend, cannotDrain))
+          )
+          yield* TestClock.adjust("5 seconds")
+        }
         const jobs = until === from && Job.list !== undefined ? yield* withinAMinute(Job.list()) : undefined
         const listed = jobs?.map(({ health, key }) => `${key} ${health}`).join()
         const left = (yield* Stream.runCollect(backend.list!(""))).flatMap(({ holders, key }) =>
@@ -134,7 +144,7 @@ export const answeringJobs = async (
         )
         const success = Job.status === undefined ? Option.none() : (yield* Job.status(key)).lastSuccess
         const lastSuccess = Option.getOrUndefined(Option.map(success, (at) => (at.epochMilliseconds - zero) / minute))
-        return { runs: [...runs], left, lastSuccess, listed }
+        return { runs: [...runs], left, lastSuccess, listed, answer }
       }))
   }
 }

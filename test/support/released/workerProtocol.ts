@@ -74,6 +74,9 @@ export interface Commands {
   /** Runs a job's tick in memory and in virtual time. The owner id `found` holds the lock at first, and ends early. */
   readonly tick: { readonly due: number; readonly found?: string }
   readonly rerun: OnLock
+  /** Pauses a job for a day. */
+  readonly pause: OnLock
+  readonly resume: OnLock
   readonly lastSuccess: OnLock
   /** Tries a lock once through the entry for async code, and releases it. */
   readonly tryAsync: OnLock
@@ -107,8 +110,12 @@ export interface Commands {
     readonly work?: "fails" | "hangs" | "overruns"
     readonly rerun?: boolean
     /** What an operator does at `until`. */
-    readonly finally?: "pause" | "stop"
+    readonly finally?: "pause" | "resume" | "stop" | "stop without draining"
   }
+  /** Acquires a SQL lock through a hand-over, guards one transaction with it, and keeps holding it. */
+  readonly guardAfterHandOver: OnLock
+  /** Guards a transaction with the fields of another process's lease. */
+  readonly guard: OnLock & Shown
   /** Claims a resource with a token, at the fence in a database or in Redis. */
   readonly claim: Shown & { readonly url: string; readonly resource: string }
   /** Claims at a store that keeps a mark beside the value. `found` is the existing mark. */
@@ -149,6 +156,10 @@ export interface Answers {
     readonly alsoLock: boolean
     /** Whether it reserves whole locks on a backend without permits. */
     readonly turns: boolean
+    /** Whether a waiter that can't be queued on one Redis server reserves the lock. */
+    readonly reserveUnqueued: boolean
+    /** Whether the locks are in a SQL database, and the version has `effect-lock/promises/sql`. */
+    readonly assertHeld: boolean
   }
   readonly verb: {
     readonly said: string
@@ -164,6 +175,8 @@ export interface Answers {
   /** The owner id of each run. */
   readonly tick: ReadonlyArray<string>
   readonly rerun: string
+  readonly pause: string
+  readonly resume: string
   /** Milliseconds since 1970. */
   readonly lastSuccess: number | undefined
   /** Whether it got the lock. */
@@ -185,7 +198,12 @@ export interface Answers {
     readonly lastSuccess: number | undefined
     /** Each job's key and health, if the version has `Job.list` and the machine has not started. */
     readonly listed: string | undefined
+    /** The result of the operator's call, if it has returned. */
+    readonly answer: string | undefined
   }
+  readonly guardAfterHandOver: Shown
+  /** `"accepted"`, or the tag of the error. */
+  readonly guard: string
   /** `"accepted"`, or the tag of the error. */
   readonly claim: string
   readonly claimBeside: { readonly said: string; readonly left: string }
