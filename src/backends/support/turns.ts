@@ -9,7 +9,8 @@
  * 4. Standbys, and callers that wait only briefly or ask only rarely, neither reserve nor yield. The core says so with
  *    `takesTurns`.
  * 5. Nobody gives up on a free lock, because its reservation may be a crashed waiter's. After a refusal with `yielded`,
- *    a caller whose wait or schedule has ended makes a last attempt without `takesTurns`.
+ *    a caller whose wait or schedule has ended makes a last attempt without `takesTurns`. With `unclaimedFor`, the
+ *    core makes such an attempt earlier, so that the callers behind the first are served too.
  *
  * A reservation can only turn a grant into a refusal, so exclusion does not depend on it. It may be lost, stale, or
  * unknown to an older version. A failure to read or write one is ignored.
@@ -23,6 +24,7 @@ import type { Acquired, AcquireRequest, Held, ReleaseRequest, StatusRequest } fr
 import { waiterOf } from "../../Status.ts"
 import { BoundedMap } from "./boundedCollections.ts"
 import type { InnerOperations } from "./buildBackend.ts"
+import { reservedFor } from "./permitFairness.ts"
 import type { Reservation } from "./reservation.ts"
 import { TurnWaiter } from "./turnWaiter.ts"
 
@@ -64,6 +66,16 @@ export type TurnOperations<E> = Omit<InnerOperations<E>, "tryAcquire" | "status"
 export const takingTurns = <E>(reservations: Reservations<E>, operations: TurnOperations<E>): InnerOperations<E> => {
   const { awaitTurn } = operations
   const waiters = new BoundedMap<TurnWaiter>(maxWaiters)
+  /** For each key, the waiter that this process last yielded to, and since when, in monotonic milliseconds. */
+  const yieldedTo = new BoundedMap<{ readonly ownerId: string; readonly since: number }>(maxWaiters)
+
+  // A reservation that outlasts `reservedFor` was renewed. Its waiter is only slow, and more bypasses could starve it.
+  const yieldTo = (key: string, { ownerId }: Reservation, now: number): Pick<Held, "yielded" | "unclaimedFor"> => {
+    const last = yieldedTo.get(key)
+    const since = last?.ownerId === ownerId ? last.since : now
+    yieldedTo.remember(key, { ownerId, since })
+    return now - since < reservedFor ? { yielded: true, unclaimedFor: now - since } : { yielded: true }
+  }
 
   // The waiter is forgotten last, so that the release after an interrupted attempt still removes its reservation.
   const leave = (request: AcquireRequest | ReleaseRequest, startedAt: number): Effect.Effect<void> => {
@@ -88,12 +100,14 @@ export const takingTurns = <E>(reservations: Reservations<E>, operations: TurnOp
         const { reservation, ...held } = reply
         const waiter = known ?? new TurnWaiter(request.ownerId)
         waiters.remember(request.ownerId, waiter)
-        const { pollWithin, store } = waiter.onRefused(stamp(clock), held.holders[0], reservation)
+        const now = stamp(clock)
+        const { pollWithin, store } = waiter.onRefused(now, held.holders[0], reservation)
         const stored = store === undefined
           ? Effect.void
           : tryFor(request, startedAt, reservations.write(request, store))
-        const yielded = !isNext && reservation !== undefined && held.holders.length === 0
-        return Effect.as(stored, { ...held, ...pollWithin && { pollWithin }, ...yielded && { yielded } })
+        const hasYielded = !isNext && reservation !== undefined && held.holders.length === 0
+        const yielded = hasYielded ? yieldTo(request.key, reservation, now.monotonic) : undefined
+        return Effect.as(stored, { ...held, ...pollWithin && { pollWithin }, ...yielded })
       })
     })
   }

@@ -52,6 +52,19 @@ describe("a waiter beside a loop", () => {
       assert.strictEqual(stored.size, 0)
     }))
 
+  for (const loops of [1, 8]) {
+    it.effect(`is served although it polls slowly, and a loop with a concurrency of ${loops} may bypass its reservation`, () =>
+      Effect.gen(function*() {
+        const { holds, open } = yield* processes
+        const busy = yield* open("busy")
+        const loop = Effect.forever(Effect.ignore(busy.hold(370, { wait: 3000 })))
+        yield* Effect.replicateEffect(Effect.forkChild(loop, immediately), loops)
+        yield* (yield* open("waiter")).start(0, { schedule: Schedule.spaced(2000) })
+        yield* TestClock.adjust("20 seconds")
+        assert.include(holds, "waiter")
+      }))
+  }
+
   it.effect("goes before a younger waiter that has reserved the lock first", () =>
     Effect.gen(function*() {
       const { holds, open, stored } = yield* processes
@@ -168,32 +181,74 @@ describe("a free lock that is reserved for a crashed waiter", () => {
     }))
 
   const impatient = [
-    ["wait", { wait: 3000 }, "WaitOver"],
-    ["schedule", { schedule: Schedule.max([Schedule.spaced(1000), Schedule.recurs(3)]) }, "ScheduleOver"]
+    ["wait", { wait: 3000 }, "WaitOver", 1500],
+    ["schedule", { schedule: Schedule.max([Schedule.spaced(1000), Schedule.recurs(3)]) }, "ScheduleOver", 3000]
   ] as const
-  for (const [limit, options, reason] of impatient) {
-    it.effect(`goes to a caller at the end of its ${limit}`, () =>
+  for (const [limit, options, reason, servedAt] of impatient) {
+    it.effect(`goes after ${servedAt} ms to a caller whose ${limit} lasts 3 seconds`, () =>
       Effect.gen(function*() {
         const { holds, open, reserveForCrashed } = yield* processes
         yield* reserveForCrashed
         yield* (yield* open("caller")).start(0, options)
-        yield* TestClock.adjust(2999)
+        yield* TestClock.adjust(servedAt - 1)
         assert.deepStrictEqual(holds, [])
         yield* TestClock.adjust(1)
         assert.deepStrictEqual(holds, ["caller"])
       }))
 
-    it.effect(`goes to only one of two callers at the end of their ${limit}, and the other gives up`, () =>
+    it.effect(`goes to only one of two callers, and the other gives up at the end of its ${limit}`, () =>
       Effect.gen(function*() {
         const { holds, open, reserveForCrashed } = yield* processes
         yield* reserveForCrashed
         yield* (yield* open("first")).start(60_000, options)
+        yield* TestClock.adjust(1)
         const second = yield* Effect.forkChild(Effect.flip((yield* open("second")).hold(0, options)), immediately)
         yield* TestClock.adjust(3000)
         assert.deepInclude(yield* Fiber.join(second), { _tag: "LockContended", reason })
         assert.deepStrictEqual(holds, ["first"])
       }))
   }
+
+  it.effect("goes to a caller at the end of its wait, if the lock was held for most of it", () =>
+    Effect.gen(function*() {
+      const { holds, open, reserveForCrashed } = yield* processes
+      yield* (yield* open("holder")).start(2500)
+      yield* reserveForCrashed
+      yield* (yield* open("caller", { wakes: true })).start(0, { wait: 3000 })
+      yield* TestClock.adjust(2999)
+      assert.deepStrictEqual(holds, ["holder"])
+      yield* TestClock.adjust(1)
+      assert.deepStrictEqual(holds, ["holder", "caller"])
+    }))
+
+  const queues: Record<string, readonly [first: LockOptions, others: LockOptions]> = {
+    "with the same wait": [{ wait: 3000 }, { wait: 3000 }],
+    "without hand-overs": [{ wait: 3000, handOver: 0 }, { wait: 3000, handOver: 0 }],
+    "behind one without a deadline": [{}, { wait: 3000 }]
+  }
+  for (const [title, [first, others]] of Object.entries(queues)) {
+    it.effect(`goes to all callers of a process ${title}`, () =>
+      Effect.gen(function*() {
+        const { holds, open, reserveForCrashed } = yield* processes
+        yield* reserveForCrashed
+        const { start } = yield* open("caller")
+        for (const options of [first, others, others, others, others]) yield* start(200, options)
+        yield* TestClock.adjust(3000)
+        assert.lengthOf(holds, 5)
+      }))
+  }
+
+  it.effect("is left alone again for the next waiter that reserves it", () =>
+    Effect.gen(function*() {
+      const { holds, open, reserveForCrashed, stored } = yield* processes
+      yield* reserveForCrashed
+      const { start } = yield* open("caller")
+      yield* Effect.replicateEffect(start(100, { wait: 3000, handOver: 0 }), 2)
+      yield* TestClock.adjust(1500)
+      stored.set("k", { ...stored.get("k")!, ownerId: "next" })
+      yield* TestClock.adjust(1000)
+      assert.lengthOf(holds, 1)
+    }))
 
   it.effect("goes at once to a caller that waits for 2 seconds or less", () =>
     Effect.gen(function*() {
