@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Schedule } from "effect"
 import { Lock, type LockOptions, withLock } from "effect-lock"
 import { TestClock } from "effect/testing"
+import { timedOut } from "../../src/internal/lock/sending/callTimeout.ts"
 import { immediately } from "../support/immediately.ts"
 import { traces } from "../support/interruptions.ts"
 import { logged } from "../support/logged.ts"
@@ -63,6 +64,52 @@ describe("the attempts of a burst", () => {
         yield* Effect.andThen(Effect.forkChild(logged(provide(callers)), immediately), TestClock.adjust("1 minute"))
       }
       assert.lengthOf(sent.filter(({ at }) => at === 60_000), 8)
+    }))
+})
+
+describe("a burst on a backend without a connection limit", () => {
+  /** Like Redis, the server answers in order, and also works on requests that have timed out. Each takes 50 ms. */
+  const pipelined = backend((real) => {
+    let busyUntil = 0
+    const inOrder = <A, E>(request: Effect.Effect<A, E>) =>
+      Effect.flatMap(Clock.currentTimeMillis, (now) => {
+        busyUntil = Math.max(busyUntil, now) + 50
+        return Effect.delay(request, busyUntil - now)
+      })
+    return {
+      tryAcquire: (request) => inOrder(real.tryAcquire(request)),
+      renew: (request) => inOrder(real.renew(request))
+    }
+  })
+
+  it.effect("is sent at once, and its retries queue, so that all are served and a held lock is kept", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* pipelined
+      const holder = yield* Effect.forkChild(provide(Lock.guard(Effect.never, "held")), immediately)
+      const calls = many(300, (i) => Lock.guard(Effect.void, `k${i}`))
+      const burst = yield* Effect.forkChild(logged(provide(calls)), immediately)
+      yield* TestClock.adjust("1 minute")
+      assert.lengthOf(sent.filter(({ at }) => at === 0), 301)
+      assert.isUndefined(holder.pollUnsafe())
+      assert.strictEqual(burst.pollUnsafe()?._tag, "Success")
+    }))
+
+  it.effect("sends no queued retry after its caller's wait, or after an interruption", () =>
+    Effect.gen(function*() {
+      for (const wait of [1500, Infinity]) {
+        const since = yield* Clock.currentTimeMillis
+        const { provide, sent } = yield* backend(() => ({
+          tryAcquire: ({ key }) =>
+            Effect.delay(Effect.fail(timedOut({ backend: "test", operation: "acquire", key, budget: 1000 })), 1000)
+        }))
+        const calls = many(30, (i) => Effect.ignore(withLock(`k${i}`, { wait })))
+        const burst = yield* Effect.forkChild(logged(provide(calls)), immediately)
+        yield* TestClock.adjust(1500)
+        if (wait === Infinity) burst.interruptUnsafe()
+        yield* TestClock.adjust("1 minute")
+        assert.lengthOf(sent.filter(({ at, verb }) => verb === "acquire" && at > since), 8)
+        assert.lengthOf(sent.filter(({ verb }) => verb === "release"), 30)
+      }
     }))
 })
 

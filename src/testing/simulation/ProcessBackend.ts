@@ -73,7 +73,7 @@ export class ProcessBackend {
       const { backend, process } = this
       const { oracles } = this.of
       this.isClosing = true
-      const answers = () => instanceOf(backend)?.sendQueue?.answers ?? 0
+      const answers = () => instanceOf(backend)?.sendQueue.answers ?? 0
       const [since, answersBefore] = [process.active, answers()]
       yield* Scope.close(this.scope, Exit.void)
       const took = process.active - since
