@@ -2,11 +2,17 @@
  * A caller that gives up reports contention as contention and an outage as an outage, whenever its wait ends.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Fiber, Option } from "effect"
 import * as core from "effect-lock"
 import * as memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
 import { checkSeed } from "../support/giveUpHistories.ts"
+import { immediately } from "../support/immediately.ts"
+import { logged } from "../support/logged.ts"
 import { sized } from "../support/size.ts"
+import { backend, hold, unreachable } from "../support/stubBackend.ts"
+
+const { Lock, LockBackendError, Throttled } = core
 
 describe("the error of a caller that gives up", () => {
   it.effect("a caller that gives up gets the error that matches the cause", () =>
@@ -20,4 +26,79 @@ describe("the error of a caller that gives up", () => {
       }
       for (const [what, count] of Object.entries(counts)) assert.isAbove(count, histories / 10, what)
     }))
+})
+
+describe("callers behind their own process's release", () => {
+  const reset = Effect.fail(unreachable("release"))
+  const reason = new Throttled({ detail: "busy", retryAfter: Option.none() })
+  const throttled = Effect.fail(new LockBackendError({ backend: "test", operation: "release", reason }))
+
+  /** The outcomes of two callers that try once and one that waits. `fault` precedes each request of the release. */
+  const outcomesBehind = Effect.fnUntraced(function*(
+    fault: (nth: number) => Effect.Effect<void, core.LockBackendError>,
+    holder: core.LockOptions = {}
+  ) {
+    let releases = 0
+    const { provide } = yield* backend((real) => ({
+      capabilities: { ...real.capabilities, ordered: false },
+      release: (request) => Effect.andThen(fault(releases++), real.release(request))
+    }))
+    yield* Effect.forkChild(logged(provide(Lock.guard(Effect.void, "k", holder))), immediately)
+    yield* TestClock.adjust("1 second")
+    const tryOnce = Effect.map(Lock.guardIfAvailable(Effect.void, "k", { operationTimeout: 500 }), ({ _tag }) => _tag)
+    const calls = [tryOnce, tryOnce, Lock.guard(Effect.succeed("ran"), "k", { wait: "2 seconds" })]
+    const outcomes = Effect.forEach(
+      calls,
+      (call: Effect.Effect<string, { readonly _tag: string }, core.LockBackend>) =>
+        Effect.catch(call, ({ _tag }) => Effect.succeed(_tag)),
+      { concurrency: "unbounded" }
+    )
+    const fiber = yield* Effect.forkChild(provide(outcomes), immediately)
+    yield* TestClock.adjust("1 minute")
+    return yield* Fiber.join(fiber)
+  })
+
+  it.effect("get its error once it has failed", () =>
+    Effect.gen(function*() {
+      assert.deepStrictEqual(yield* outcomesBehind(() => reset), Array(3).fill("LockBackendError"))
+    }))
+
+  const withoutOutage = {
+    "is only slow": outcomesBehind(() => Effect.sleep("4 seconds")),
+    "is throttled": outcomesBehind(() => throttled),
+    "is throttled after an outage": outcomesBehind((nth) => nth === 0 ? reset : throttled),
+    "would have begun a cooldown": outcomesBehind(() => reset, { restFor: "20 seconds" })
+  }
+  for (const [title, outcomes] of Object.entries(withoutOutage)) {
+    it.effect(`find the lock held if it ${title}`, () =>
+      Effect.map(outcomes, (seen) => assert.deepStrictEqual(seen, ["None", "None", "LockContended"])))
+  }
+})
+
+describe("a caller that has seen a holder", () => {
+  const options = { wait: "10 seconds" } as const
+  const calls = {
+    "one key": core.withLock("k", options),
+    "any key": Lock.withLockOfAny(["k"], { ...options, slice: "10 seconds" })
+  }
+  for (const [name, call] of Object.entries(calls)) {
+    const messageIf = Effect.fnUntraced(function*(fails: (attempt: number) => boolean) {
+      let attempts = 0
+      const { provide, real } = yield* backend((real) => ({
+        tryAcquire: (request) => fails(attempts++) ? Effect.fail(unreachable("acquire")) : real.tryAcquire(request)
+      }))
+      yield* hold(real, "k", "other")
+      const fiber = yield* Effect.forkChild(Effect.flip(provide(call)), immediately)
+      yield* TestClock.adjust("1 minute")
+      const error = yield* Fiber.join(fiber)
+      assert.strictEqual(error._tag, "LockContended")
+      return error.message
+    })
+
+    it.effect(`of ${name} is told of a later outage, unless it has ended`, () =>
+      Effect.gen(function*() {
+        assert.match(yield* messageIf((attempt) => attempt >= 2), /server failed \(Unreachable: ECONNRESET\)$/)
+        assert.include(yield* messageIf((attempt) => attempt === 2), "Wait longer")
+      }))
+  }
 })

@@ -123,6 +123,8 @@ export class Oracles {
   private readonly revokedUntil = new Map<string, number>()
   /** Owner ids whose lock an operator wanted to break. */
   private readonly breakTargets = new Set<string>()
+  /** For each process and key, the process's `troubles` when its latest holder began to work. */
+  private readonly troublesAtBody = new Map<string, number>()
 
   constructor(world: World, truthOf: (key: string) => Truth) {
     this.world = world
@@ -206,6 +208,7 @@ export class Oracles {
 
   /** Monitors work that runs under `lease`. Call the returned function when the work has ended. */
   onBody(process: Process, lease: HeldLease): () => void {
+    this.troublesAtBody.set(`${process.id}/${lease.grant.key}`, process.troubles)
     let isStopped = false
     let endedAt = -1
     const watch = () => {
@@ -260,9 +263,12 @@ export class Oracles {
       counts.outages++
       // A call may rightly time out while a request is still in flight, even if no fault has been counted yet.
       const isInFlight = error.reason._tag === "TimedOut" && process.open > 0
+      // The release of the previous local holder may have failed before this call began.
+      const isBehindFailedRelease = error.operation === "release" &&
+        process.troubles > (this.troublesAtBody.get(`${process.id}/${key}`) ?? 0)
       if (error.reason._tag === "Misconfigured") {
         if (!isClosed) this.violated("error", `${name} reported that the backend is closed, but it was open`)
-      } else if (!before.isOut && process.troubles === before.troubles && !isInFlight) {
+      } else if (!before.isOut && process.troubles === before.troubles && !isInFlight && !isBehindFailedRelease) {
         this.violated("error", `${name} reported an outage (${error.reason._tag}), but there was none`)
       }
     } else if (error._tag === "LockLost") {
