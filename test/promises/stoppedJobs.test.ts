@@ -14,6 +14,11 @@ useMachines()
 
 const warnings = () => log.lines.filter((line) => !line.startsWith("info"))
 const namingTheTick = (words: string) => warnings().filter((line) => line.includes(firstTick) && line.includes(words))
+/** The levels of the log lines which say that the stopped job's tick counts as finished. */
+const levelsOfFinished = () =>
+  log.lines
+    .filter((line) => line.includes("job \"k\" was stopped") && line.includes(`${firstTick} counts as finished`))
+    .map((line) => line.split(/\W/)[0])
 const lastTick = async () => (await jobStatus(machine(), "k")).lastTick
 
 /** A machine whose requests take 20 ms. */
@@ -51,7 +56,7 @@ const doneOnThree = async (lastStep: (own: Own, run: Run) => unknown): Promise<n
 describe("a run that ends its own job as its last step", () => {
   const lastSteps: Readonly<Record<string, (own: Own) => unknown>> = {
     "by stop()": ({ job }) => void job.stop(),
-    "by close()": ({ locks }) => void locks.close(),
+    "by stop() and then close()": ({ job, locks }) => void [job.stop(), locks.close()],
     "inside detached()": ({ job }) => void detached(() => job.stop()),
     "under another lock": ({ job, locks }) => locks.withLock("a", () => locks.withLock("b", () => void job.stop())),
     "before it releases a handle": async ({ job, locks }) => {
@@ -67,8 +72,15 @@ describe("a run that ends its own job as its last step", () => {
     it(`${name} is finished, without a warning`, async () => {
       assert.strictEqual(await doneOnThree(lastStep), 1)
       assert.deepStrictEqual([(await lastTick())?.state, warnings()], ["succeeded", []])
+      assert.deepStrictEqual(levelsOfFinished(), ["info"])
     })
   }
+
+  it("by close() is finished, with a warning", async () => {
+    assert.strictEqual(await doneOnThree(({ locks }) => void locks.close()), 1)
+    assert.deepStrictEqual([(await lastTick())?.state, levelsOfFinished()], ["succeeded", ["warn"]])
+    assert.lengthOf(warnings(), 1)
+  })
 })
 
 describe("a run that stops its own job and goes on", () => {
@@ -155,6 +167,19 @@ describe("a run at a deployment", () => {
 
   it("is restarted if it returns early after a handler's stop()", async () => {
     assert.deepStrictEqual(await handled(({ job }, shutdown) => [shutdown.abort(), job.stop()]), ["restart"])
+    assert.deepStrictEqual(levelsOfFinished(), [])
+  })
+
+  it.each([
+    ["close()", "warn"],
+    ["stop()", "info"]
+  ])("is logged as finished if it returns early after an async handler's %s", async (call, level) => {
+    const kinds = await handled(async ({ job, locks }, shutdown) => {
+      await sleep(1)
+      shutdown.abort()
+      await (call === "close()" ? locks.close() : job.stop())
+    })
+    assert.deepStrictEqual([kinds, levelsOfFinished()], [[], [level]])
   })
 
   it("is restarted if it returns early after the shutdown of a crash handler that awaits something first", async () => {
