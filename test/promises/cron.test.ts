@@ -2,10 +2,12 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Cron, Duration, Effect, Result, Schedule } from "effect"
 import { InvalidLockRequest } from "effect-lock/promises"
-import { schedule } from "effect-lock/promises/jobs"
+import { type JobOptions, schedule } from "effect-lock/promises/jobs"
+import { vi } from "vitest"
 import { cronSchedule } from "../../src/promises/internal/cron.ts"
 import { chance } from "../../src/testing/simulation/World.ts"
-import { log, machine, pass, useMachines } from "./machines.ts"
+import { failure } from "./calls.ts"
+import { log, machine, nightly, pass, useMachines } from "./machines.ts"
 
 /** The first ticks after `from`, without the seconds if those are 0. */
 const ticksOf = (cron: string, count: number, from = "2031-01-30T12:00Z", timeZone = "UTC"): ReadonlyArray<string> => {
@@ -115,4 +117,67 @@ describe("a job with a translated expression", () => {
     await pass(600)
     assert.deepStrictEqual([runs, log.lines], [["2030-01-01T01:00:00.000Z"], []])
   })
+})
+
+describe("a job in the night when daylight saving time ends", () => {
+  useMachines()
+
+  // On this last day of a month, Berlin's clocks show 02:00 at both 00:00 and 01:00 UTC.
+  it.each(
+    [
+      ["*/30 * * * *", undefined, ["00:00", "00:30", "02:00"]],
+      ["*/30 * * * *", "earlier", ["00:00", "00:30", "02:00"]],
+      ["*/30 * * * *", "later", ["01:00", "01:30", "02:00"]],
+      ["*/30 * * * *", "both", ["00:00", "00:30", "01:00", "01:30", "02:00"]],
+      ["@hourly", "both", ["00:00", "01:00", "02:00"]],
+      ["30 2 L * *", undefined, ["00:30"]],
+      ["30 2 L * *", "later", ["01:30"]],
+      ["30 2 L * *", "both", ["00:30", "01:30"]]
+    ] as const
+  )("%s with onDstOverlap %s runs at %j UTC", async (cron, onDstOverlap, expected) => {
+    vi.setSystemTime("2032-10-30T23:55Z")
+    const runs: Array<string> = []
+    for (const locks of [machine(), machine()]) {
+      await schedule(locks, "k", { ...nightly, cron, onDstOverlap }, ({ due }) => runs.push(due.toJSON().slice(11, 16)))
+    }
+    await pass(130 * 60)
+    assert.deepStrictEqual([runs, log.lines], [[...expected], []])
+  })
+
+  it.each([
+    { ...nightly, onDstOverlap: "twice" },
+    { ...nightly, onDstOverlap: null },
+    { every: "5m", atMostFor: "1m", onDstOverlap: "both" }
+  ])("is rejected with %j", async (options) => {
+    const error = await failure(schedule(machine(), "k", options as JobOptions, () => {}))
+    assert(error instanceof InvalidLockRequest)
+    assert.include(error.field, "onDstOverlap")
+  })
+})
+
+describe("the warning about a day and a weekday", () => {
+  useMachines()
+
+  const linesOfTwoJobs = async (cron: string): Promise<ReadonlyArray<string>> => {
+    for (const key of ["a", "b"]) await schedule(machine(), key, { ...nightly, cron }, () => {})
+    return log.lines
+  }
+
+  it.each([
+    ["0 9 1-7 * 1", "either", "2031-02-01T09:00"],
+    [" 0 0 9 L * Monday ", "either", "2031-01-31T09:00"],
+    ["0 9 */2 * 1", "both", "2031-02-03T09:00"],
+    ["0 9 3-9 * */2", "both", "2031-02-04T09:00"]
+  ])("is logged once for %j, and says that a date must match %s", async (cron, matching, firstTick) => {
+    const lines = await linesOfTwoJobs(cron)
+    assert.lengthOf(lines, 1)
+    assert.match(lines[0]!, new RegExp(`^warn.* days that match ${matching}`))
+    assert.include(lines[0], cron)
+    assert.deepStrictEqual(ticksOf(cron, 1), [firstTick])
+  })
+
+  it.each(["0 9 * 1 1", "0 9 1-7 1 *", "0 0 9 ? * MON", "0 9 */1 * 1", "@weekly"])(
+    "is not logged for %s",
+    async (cron) => assert.deepStrictEqual(await linesOfTwoJobs(cron), [])
+  )
 })
