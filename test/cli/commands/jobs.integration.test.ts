@@ -45,15 +45,17 @@ describe("a job on the command line", () => {
         [runJobs("inspect", "a job"), runJobs("inspect", "--json", "a job"), runJobs("list", "--json")],
         { concurrency: 3 }
       )
-      assert.include(words.stdout, `${tick} failed at ${due.toISOString().slice(0, 15)}`)
-      assert.include(words.stdout, `again: effect-lock rerun --url ${env.EFFECT_LOCK_URL} --namespace '' 'a job'\n`)
+      const [result, success, advice, , lock] = words.stdout.split("\n")
+      assert.include(result, `${tick} failed at ${due.toISOString().slice(0, 15)}`)
+      assert.include(advice, `again: effect-lock rerun --url ${env.EFFECT_LOCK_URL} --namespace '' 'a job'`)
+      assert.deepStrictEqual([words.code, lock], [0, "lock \"a job\" stays closed after its last run"])
       assert.include(JSON.parse(json.stdout).job, {
         tick: due.toISOString(),
         state: "failed",
         starts: 1,
         lastSuccess: null
       })
-      assert.include(words.stdout, "No success is recorded")
+      assert.strictEqual(success, "No success is recorded")
       assert.strictEqual(JSON.parse(list.stdout).key, "a job")
       const rerun = yield* runJobs("rerun", "--json", "a job")
       assert.deepStrictEqual([rerun.code, JSON.parse(rerun.stdout)], [0, { key: "a job", answer: "Requested" }])
@@ -69,7 +71,7 @@ describe("a job on the command line", () => {
         assert.include(running.stdout, `${tick} is running since`)
         assert.deepStrictEqual([refused.code, refused.stdout], [1, "job \"a job\" is running: nothing was done\n"])
       }))
-      assert.include((yield* runJobs("inspect", "a job")).stdout, `is free\n${tick} was cut short`)
+      assert.match((yield* runJobs("inspect", "a job")).stdout, new RegExp(`^${tick} was cut short[^]* is free\n`))
 
       yield* runJobs("rerun", "a job")
       const job = Effect.map(runJobs("inspect", "--json", "a job"), ({ stdout }) => JSON.parse(stdout).job)

@@ -77,6 +77,7 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
       const command = (start: string) => paste(inlineCode("docs/job.md", `effect-lock ${start}`))
       assert.match(yield* paste(lineWith("docs/cli.md", "effect-lock jobs")), /^nightly-report +ok /m)
       assert.match(yield* command("jobs --max-age"), /^nightly-report +ok /m)
+      assert.match(yield* command("inspect"), /^job "nightly-report": its tick of /)
       assert.include(yield* command("pause"), "is paused until")
       assert.include(yield* command("resume"), "runs again")
       assert.include(yield* command("rerun"), "again")
