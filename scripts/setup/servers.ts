@@ -37,6 +37,9 @@ const stores: ReadonlyArray<Program> = [
   }
 ]
 
+/** Evaluates the alerting rules of docs/operations.md in `npm run test:full`. It needs no running Prometheus. */
+export const promtool: Program = { program: "promtool", apt: "prometheus", brew: "prometheus" }
+
 export const serversAndStores: ReadonlyArray<Program> = [
   ...servers,
   ...stores.filter(({ program }) => !isOnPath(program))

@@ -28,7 +28,7 @@ import { constants } from "node:os"
 import { argumentsOf, exitWithHelp } from "../flags.ts"
 import { adviceFor, installPrograms, isCi } from "../setup/programs.ts"
 import { type Choice, installReleasedVersions } from "../setup/releasedVersions.ts"
-import { servers, serversAndStores } from "../setup/servers.ts"
+import { promtool, servers, serversAndStores } from "../setup/servers.ts"
 import { build, check, finish, type Results, sum } from "../steps.ts"
 import { besideBusyProcesses } from "./busy.ts"
 import { type Command, filesOf, kindOf, kindsOf } from "./kinds.ts"
@@ -102,7 +102,7 @@ const rest: Run = { ...run, files: files.filter((file) => !isFirst(file)) }
 
 const ofUnitTests = first.files.length === 0 ? [] : [await unitTests(first)]
 
-const programs = [...isFullSize ? serversAndStores : servers, ...newestServers.map(programOf)]
+const programs = [...isFullSize ? [...serversAndStores, promtool] : servers, ...newestServers.map(programOf)]
 const missing = rest.files.length === 0 ? [] : await installPrograms(programs)
 
 const runTests = async (): Promise<Results> => {
