@@ -102,7 +102,11 @@ const rest: Run = { ...run, files: files.filter((file) => !isFirst(file)) }
 
 const ofUnitTests = first.files.length === 0 ? [] : [await unitTests(first)]
 
-const programs = [...isFullSize ? [...serversAndStores, promtool] : servers, ...newestServers.map(programOf)]
+const programs = [
+  ...isFullSize ? serversAndStores : servers,
+  ...suite === "test:full" ? [promtool] : [],
+  ...newestServers.map(programOf)
+]
 const missing = rest.files.length === 0 ? [] : await installPrograms(programs)
 
 const runTests = async (): Promise<Results> => {
