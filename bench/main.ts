@@ -9,7 +9,7 @@
  *   npm run bench -- --table distance-redis  the tables whose names begin with this
  *   npm run bench -- --contestant effect-lock --contestant "redlock 5 beta"
  *   npm run bench -- --distance 20           adds 20 ms to each round trip; writes .tmp/bench
- *   npm run bench -- --results <folder>      writes to this folder
+ *   npm run bench -- --results <folder>      writes to this folder; with --table, keeps its other tables
  *   npm run bench -- --no-build              measures dist as it is
  *   npm run bench -- --no-install            installs neither other libraries nor servers
  *   npm run bench -- --report                only draws tables and charts again, from the saved results
@@ -26,7 +26,7 @@ import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { isAtDistance, setDistance, takeDistances } from "./harness/distance.ts"
 import { efforts } from "./harness/Effort.ts"
 import { machine, versions } from "./harness/machine.ts"
-import type { Results } from "./harness/Table.ts"
+import { type Conditions, type Results, withTables } from "./harness/Table.ts"
 import { installPeers } from "./install.ts"
 import { charts, markdown, text } from "./report.ts"
 import { only, onlyTables, type Suite } from "./suites/Suite.ts"
@@ -62,7 +62,7 @@ if (!/^\d{1,4}$/.test(options.distance)) {
 setDistance(Number(options.distance))
 
 const effort = efforts[options.tiny ? "tiny" : options.quick ? "quick" : "full"]
-/** Only the results of whole suites go into the repository. */
+/** By default, only the results of whole suites go into the repository. */
 const isWhole = effort.name === "full" && options.table.length === 0 && options.contestant.length === 0 &&
   !isAtDistance()
 const folder = path.resolve(options.results ?? path.join(root, isWhole ? "bench/results" : ".tmp/bench"))
@@ -86,6 +86,11 @@ const suiteOf = async (name: string): Promise<Suite> => {
   return suite
 }
 
+const savedResults = (suite: string): Results | undefined => {
+  const file = path.join(folder, `${suite}.json`)
+  return existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : undefined
+}
+
 const runSuite = async (name: string): Promise<void> => {
   if (isAtDistance() && local.includes(name)) return log(`\n${name}: left out, a distance changes nothing there`)
   const suite = await suiteOf(name)
@@ -98,16 +103,17 @@ const runSuite = async (name: string): Promise<void> => {
   const where = machine()
   const startedAt = new Date()
   const tables = await Effect.runPromise(Effect.scoped(suite.run(effort, log)))
-  const results: Results = {
-    format: 1,
-    suite: name,
+  const conditions: Conditions = {
     startedAt: startedAt.toISOString(),
     finishedAt: new Date().toISOString(),
     effort: usesSource ? `${effort.name}, from the sources` : effort.name,
     machine: { ...where, ...takeDistances() },
-    versions: versions(),
-    tables
+    versions: versions()
   }
+  const saved = options.table.length === 0 ? undefined : savedResults(name)
+  const results: Results = saved === undefined
+    ? { format: 1, suite: name, ...conditions, tables }
+    : withTables(saved, tables, conditions)
   writeFileSync(path.join(folder, `${name}.json`), `${JSON.stringify(results, undefined, 2)}\n`)
   for (const table of tables) log(`\n${text(table, process.stdout.isTTY)}`)
   log(`\n${name} took ${((Date.now() - startedAt.getTime()) / 1000).toFixed(0)} s`)
@@ -115,8 +121,7 @@ const runSuite = async (name: string): Promise<void> => {
 
 /** Writes the tables and charts from the result files. */
 const report = (): void => {
-  const known = names.filter((name) => existsSync(path.join(folder, `${name}.json`)))
-  const all = known.map((name): Results => JSON.parse(readFileSync(path.join(folder, `${name}.json`), "utf8")))
+  const all = names.flatMap((name) => savedResults(name) ?? [])
   for (const [file, svg] of all.flatMap(charts)) writeFileSync(path.join(folder, file), svg)
   writeFileSync(path.join(folder, "README.md"), markdown(all))
   log(

@@ -1,6 +1,6 @@
 /** Results for people: Markdown beside the charts, and text for the terminal. */
 import { chart, format } from "./chart.ts"
-import type { Column, Results, Row, Table } from "./harness/Table.ts"
+import type { Column, Conditions, Results, Row, Table } from "./harness/Table.ts"
 import { summary } from "./summary.ts"
 
 /** All charts, by file name. */
@@ -55,6 +55,13 @@ const markdownTable = (table: Table): string => {
 const listed = (all: Readonly<Record<string, string | number>>): string =>
   Object.entries(all).map(([name, value]) => `${name} ${value}`).join(" · ")
 
+const conditionLines = ({ effort, finishedAt, machine, startedAt, versions }: Conditions): ReadonlyArray<string> => [
+  "",
+  `${startedAt} to ${finishedAt}, effort: ${effort}. ${listed(machine)}.`,
+  "",
+  `Versions: ${listed(versions)}.`
+]
+
 /** One page with the latest results. */
 export const markdown = (all: ReadonlyArray<Results>): string =>
   [
@@ -74,18 +81,16 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
     "Each number below is a median, with the tenth and the ninetieth percentile in brackets. **Ours** are bold, *floors* in "
     + "italics: what the server, or the platform, does at best. A ratio `× floor` of 0.9 says that 0.9 locks are taken in "
     + "the time of one of the floor's.",
-    ...all.flatMap(({ effort, finishedAt, machine, startedAt, suite, tables, versions }) => [
+    ...all.flatMap(({ suite, tables, ...conditions }) => [
       "",
       `## ${suite}`,
-      "",
-      `${startedAt} to ${finishedAt}, effort: ${effort}. ${listed(machine)}.`,
-      "",
-      `Versions: ${listed(versions)}.`,
+      ...conditionLines(conditions),
       ...tables.flatMap((table) => [
         "",
         `### ${table.title}`,
         "",
         table.about,
+        ...table.conditions === undefined ? [] : conditionLines(table.conditions),
         "",
         markdownTable(table),
         ...table.charts.flatMap(({ column }) => ["", `![${table.title}](${table.id}-${column}.svg)`])

@@ -16,7 +16,12 @@ export const summary = (tables: ReadonlyArray<Table>): ReadonlyArray<ReadonlyArr
     }
     // Listening matters only where callers wait for each other.
     const showsListening = listening !== undefined && median(listening, "longest") !== undefined
-    return [line(table.title, ours), ...showsListening ? [line(`${table.title}, \`wakeUp: "listen"\``, listening)] : []]
+    const fromAsyncCode = table.rows.find((row) => row.name === "effect-lock/promises" && speed(row) > 0)
+    return [
+      line(table.title, ours),
+      ...showsListening ? [line(`${table.title}, \`wakeUp: "listen"\``, listening)] : [],
+      ...fromAsyncCode === undefined ? [] : [line(`${table.title}, from async code`, fromAsyncCode)]
+    ]
   })
 ]
 

@@ -34,18 +34,31 @@ export interface Table {
   readonly rows: ReadonlyArray<Row>
   /** The columns that have a chart. */
   readonly charts: ReadonlyArray<{ readonly column: string; readonly scale: "linear" | "logarithmic" }>
+  /** Set if the table was measured later than the rest of its suite. */
+  readonly conditions?: Conditions
 }
 
-export interface Results {
-  readonly format: 1
-  readonly suite: string
+/** When, where and with which versions something was measured. */
+export interface Conditions {
   readonly startedAt: string
   readonly finishedAt: string
   /** How long and how often: `full`, `quick` or `tiny`. */
   readonly effort: string
   readonly machine: Readonly<Record<string, string | number>>
   readonly versions: Readonly<Record<string, string>>
+}
+
+export interface Results extends Conditions {
+  readonly format: 1
+  readonly suite: string
   readonly tables: ReadonlyArray<Table>
+}
+
+/** Replaces the saved tables that were measured again, and appends new ones. */
+export const withTables = (saved: Results, tables: ReadonlyArray<Table>, conditions: Conditions): Results => {
+  const byId = new Map(saved.tables.map((table) => [table.id, table]))
+  for (const table of tables) byId.set(table.id, { ...table, conditions })
+  return { ...saved, tables: [...byId.values()] }
 }
 
 /** Leaves out the measures that have no value. */

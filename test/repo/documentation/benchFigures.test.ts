@@ -14,6 +14,7 @@ const tableOf = (page: string, heading: string): ReadonlyMap<string, ReadonlyArr
 const shapes: Readonly<Record<string, string>> = {
   "Redis, one caller, uncontended": "Redis, 1 ms away: one caller after another",
   "Redis, 100 callers, uncontended": "Redis, 1 ms away: 100 keys at once",
+  "the same from async code": "Redis, 1 ms away: 100 keys at once, from async code",
   "Redis, 80 callers in 8 processes, one lock": "Redis, 1 ms away: 8 processes × 10 waiters",
   "Redis, 200 callers in 8 processes, 50 permits": "Permits on Redis, 1 ms away: 200 callers for 50 permits",
   "PostgreSQL, one caller, uncontended": "PostgreSQL, 1 ms away: one caller after another",
@@ -39,7 +40,8 @@ it("the README's CPU times are those of bench/results", () => {
     `${Math.round(rows.find(({ name }) => name === contestant)!.values[column]!.median)} µs`
   assert.strictEqual(
     /With 100 callers, it takes (.*)\./.exec(read("README.md"))?.[1],
-    `${time("effect-lock", "cpu")} in your process and ${time("effect-lock", "serverCpu")} in Redis, `
+    `${time("effect-lock", "cpu")} in your process (${time("effect-lock/promises", "cpu")} from async code) `
+      + `and ${time("effect-lock", "serverCpu")} in Redis, `
       + `where redis-semaphore takes ${time("redis-semaphore", "cpu")} and ${time("redis-semaphore", "serverCpu")}`
   )
 })
