@@ -6,6 +6,7 @@ import { roundOff, type Stamp } from "../../../Lease.ts"
 import type { HeldLease } from "../holding/heldLease.ts"
 import type { AttemptOutcome } from "../queueing/localQueue.ts"
 import { minWaitToSend } from "../sending/sendQueue.ts"
+import { ChurnMap } from "../support/churnMap.ts"
 import { waitForCallback } from "../support/waitForCallback.ts"
 import { type Caller, giveUp, type Step } from "./caller.ts"
 import { backendFailureFor, isLockStateUnknown, noReplyError } from "./giveUpError.ts"
@@ -111,7 +112,7 @@ const attemptAsHead = (caller: Caller, at?: Stamp): Step => {
  * gets a private `LocalQueue`, so that the reply does not change the state that the key's waiters share.
  */
 const attemptOutsideQueue = (caller: Caller, at?: Stamp): Step => {
-  caller.moveTo(new Map())
+  caller.moveTo(new ChurnMap())
   return attemptNow(caller, at)
 }
 

@@ -2,6 +2,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, type Fiber, Option, Scheduler } from "effect"
 import { Lock, LockBackendError, Unreachable } from "effect-lock"
 import { LocalQueue, QueueEntry, type WakeReason } from "../../../../src/internal/lock/queueing/localQueue.ts"
+import { ChurnMap } from "../../../../src/internal/lock/support/churnMap.ts"
 import { backend } from "../../../support/stubBackend.ts"
 
 interface Caller {
@@ -17,7 +18,7 @@ interface WaitLimits {
 }
 
 const makeQueues = Effect.map(Effect.withFiber(Effect.succeed), (fiber: Fiber.Fiber<unknown, unknown>) => {
-  const queues = new Map<string, LocalQueue>()
+  const queues = new ChurnMap<string, LocalQueue>()
   const of = (key = "k") => LocalQueue.of(queues, key)
   const caller = ({ outageBudget = 30_000, since = 0, wait = Infinity }: WaitLimits = {}): Caller => {
     const wakes: Array<WakeReason> = []
@@ -284,7 +285,7 @@ describe("the queue of a key", () => {
       queue.leave(a.entry)
       assert.strictEqual(of(), queue)
       queue.leave(b.entry)
-      assert.isFalse(queues.has("k"))
+      assert.isUndefined(queues.get("k"))
       assert.notStrictEqual(of(), queue)
     }))
 
