@@ -3,7 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber, Option } from "effect"
 import { Job } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { recordId, recordKeyOf, runPrefix, type TickRecord } from "../../src/internal/job/format.ts"
+import { recordId, recordKeyOf, runPrefix } from "../../src/internal/job/format.ts"
+import type { TickRecord } from "../../src/internal/job/recordState.ts"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
 import { backend, type Service } from "../support/stubBackend.ts"
@@ -105,18 +106,18 @@ const check = (
     }))
 
 const runOf = (tick: number, kind?: "soft" | "firm") => `${runPrefix(tick, kind)}other`
-const previousDone = { state: "done", tick: previous } as const
+const previousDone = { state: "Succeeded", tick: previous } as const
 const withoutBreak = () => ({ break: undefined })
 
 describe("a free lock", () => {
   check("the tick runs, and nothing is logged", { record: previousDone, runs: ["scheduled 0"] })
 
-  for (const state of ["done", "failed", "gaveup", "over"] as const) {
+  for (const state of ["Succeeded", "Failed", "GivenUp", "Ended"] as const) {
     check(`the tick is skipped in silence if its record says ${state}`, { record: { state, tick: due }, runs: [] })
   }
 
   check("a run that has begun and must not be repeated is reported if it never ends", {
-    record: { state: "once", tick: due },
+    record: { state: "StartedOnce", tick: due },
     runs: [],
     logs: [/its run has begun, but no machine is running it/]
   })
@@ -127,25 +128,25 @@ describe("a free lock", () => {
   })
 
   check("the tick is reported if a machine whose clock is ahead has begun the next", {
-    record: { state: "done", tick: next },
+    record: { state: "Succeeded", tick: next },
     runs: [],
     logs: [/may have missed its tick .* clock is at least 10m ahead/]
   })
 
   check("the tick is reported if a job with another schedule has begun a later one", {
-    record: { state: "done", tick: due + minute },
+    record: { state: "Succeeded", tick: due + minute },
     runs: [],
     logs: [/a later tick has begun, and no run of this one is known/]
   })
 
   check("a tick that has crashed twice is started again", {
-    record: { state: "open", tick: due, starts: 2 },
+    record: { state: "Started", tick: due, starts: 2 },
     runs: ["restart 0"],
     logs: [/runs its tick of .* again, /]
   })
 
   check("a tick that has crashed three times is given up", {
-    record: { state: "open", tick: due, starts: 3 },
+    record: { state: "Started", tick: due, starts: 3 },
     runs: [],
     logs: [/gives up its tick of .*: 3 runs ended in a crash/]
   })
@@ -166,7 +167,7 @@ describe("a free lock", () => {
 })
 
 describe("a machine that starts after the tick", () => {
-  const crashed = { state: "open", tick: due } as const
+  const crashed = { state: "Started", tick: due } as const
 
   check("restarts a run that has crashed within a quarter of the cooldown", {
     record: crashed,
@@ -217,7 +218,7 @@ describe("a machine that starts after the tick", () => {
   check("reports nothing if a standby takes that run over a moment later", {
     record: crashed,
     startsAfter: 76 * second,
-    later: [{ after: 80 * second, record: { state: "done", tick: due } }],
+    later: [{ after: 80 * second, record: { state: "Succeeded", tick: due } }],
     runs: []
   })
 })
@@ -225,7 +226,7 @@ describe("a machine that starts after the tick", () => {
 describe("a lock that a run holds", () => {
   const running = {
     lock: { owner: runOf(due, "soft"), ttl: 9 * second },
-    record: { state: "open", tick: due }
+    record: { state: "Started", tick: due }
   } as const
 
   check("a standby takes the tick over within 2 seconds of the lease's end", {
@@ -303,14 +304,14 @@ describe("a lock that a run holds", () => {
     ...running,
     later: [
       { after: 3900, lock: laterRun },
-      { after: 4100, lock: laterRun, record: { state: "open", tick: due + minute } }
+      { after: 4100, lock: laterRun, record: { state: "Started", tick: due + minute } }
     ],
     runs: []
   })
 
   check("with ifCrashed: skip, a run that keeps the record and never ends is reported", {
     lock: running.lock,
-    record: { state: "once", tick: due },
+    record: { state: "StartedOnce", tick: due },
     options: { ifCrashed: "skip" },
     runs: [],
     logs: [/its run has begun, but no machine is running it/]
@@ -337,7 +338,7 @@ describe("a lock that a run holds", () => {
 })
 
 describe("a tick that an operator wants again", () => {
-  const again = { state: "again", tick: due } as const
+  const again = { state: "RerunRequested", tick: due } as const
 
   for (const kind of ["soft", "firm"] as const) {
     check(`breaks its own ${kind} cooldown`, {
@@ -382,7 +383,7 @@ describe("a lock in a cooldown", () => {
 
   check("the tick's own cooldown costs only the refused attempt if its machine keeps the record", {
     lock: { owner: runOf(due, "soft"), cooldown: 5 * minute },
-    record: { state: "done", tick: due },
+    record: { state: "Succeeded", tick: due },
     runs: [],
     requests: 1,
     ends: "succeeded"
@@ -407,7 +408,7 @@ describe("a lock in a cooldown", () => {
 
   check("the tick also breaks it if an operator has asked too late for a rerun of the previous tick", {
     ...after("soft", 200),
-    record: { state: "again", tick: previous },
+    record: { state: "RerunRequested", tick: previous },
     runs: ["scheduled 0"]
   })
 
@@ -457,7 +458,7 @@ describe("a lock that another caller holds", () => {
 
   check("a tick that has crashed waits without catchUp", {
     ...manual(9),
-    record: { state: "open", tick: due },
+    record: { state: "Started", tick: due },
     runs: ["restart 10"],
     logs: [/again, 10s late/]
   })
@@ -494,7 +495,7 @@ describe("a lock that another caller holds", () => {
 
   check("a tick that its record shows as ended costs a refused attempt and one read", {
     lock: manual(9).lock,
-    record: { state: "done", tick: due },
+    record: { state: "Succeeded", tick: due },
     runs: [],
     requests: 2
   })

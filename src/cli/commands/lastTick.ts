@@ -1,6 +1,7 @@
 /** The latest tick that `inspect` shows for a scheduled job. */
 import * as Effect from "effect/Effect"
-import { lastSuccessOf, recordKeyOf, runOf } from "../../internal/job/format.ts"
+import { recordKeyOf, runOf } from "../../internal/job/format.ts"
+import { lastSuccessOf } from "../../internal/job/recordState.ts"
 import { progressOf, readSnapshotOn } from "../../internal/job/status.ts"
 import * as Lock from "../../Lock.ts"
 import { LockBackend } from "../../LockBackend.ts"
@@ -28,14 +29,16 @@ export const hasRecord = (key: string): Effect.Effect<boolean, never, LockBacken
 export const lastTickOf = (key: string): Effect.Effect<LastTick | undefined, never, LockBackend> =>
   Effect.map(Effect.orElseSucceed(readSnapshotOn(LockBackend, key), () => undefined), (snapshot) => {
     if (snapshot === undefined) return
-    const { holder, record } = snapshot
+    const { lock, record } = snapshot
     // The job's stored record can be stale, because not every machine updates it. Ignore the record if the lock's
     // holder belongs to a later run.
-    const run = runOf(holder)
-    if (record === undefined || (run !== undefined && (record.state === "since" || run.tick > record.tick))) return
+    const run = runOf(lock)
+    if (record === undefined || (run !== undefined && (record.state === "Placeholder" || run.tick > record.tick))) {
+      return
+    }
     const success = lastSuccessOf(record)
     return {
-      tick: record.state === "since" ? null : iso(record.tick),
+      tick: record.state === "Placeholder" ? null : iso(record.tick),
       state: progressOf(snapshot) ?? "none",
       starts: record.starts,
       recordedAt: iso(record.at),

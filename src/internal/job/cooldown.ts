@@ -8,9 +8,9 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { Holder } from "../../Holder.ts"
-import type { TickRecord } from "./format.ts"
 import { breakNow, type CallError, remainingMillisOf } from "./inspectAndBreak.ts"
 import type { Job } from "./options.ts"
+import type { TickRecord } from "./recordState.ts"
 
 /**
  * The wall-clock times at which a tick (`due`) and the following tick (`next`) are due. `atLeastFor` is how long after

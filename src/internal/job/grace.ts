@@ -6,6 +6,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import { identity } from "effect/Function"
 import * as Option from "effect/Option"
 import { endOfAnyHeld } from "../lock/guarding/leaseContext.ts"
 import type { HeldLease } from "../lock/holding/heldLease.ts"
@@ -18,7 +19,10 @@ import type { RunState } from "./runState.ts"
  * Whether the grace period also covers acquiring the lock and starting the run. With `ifCrashed: "skip"` no other
  * machine takes over, so an interruption during those steps would lose the tick.
  */
-export const graceCoversStart = (job: Job): boolean => job.gracePeriod > 0 && job.ifCrashed === "skip"
+const graceCoversStart = (job: Job): boolean => job.gracePeriod > 0 && job.ifCrashed === "skip"
+
+/** The `restore` for the steps before a run, which stay uninterruptible if the grace period covers them. */
+export const restoreBeforeRun = (job: Job, restore: Restore): Restore => graceCoversStart(job) ? identity : restore
 
 /**
  * Runs `work`. An interruption from outside, such as a shutdown, reaches `work` only after the job's grace period, or
@@ -39,11 +43,9 @@ export const withGrace = <A, E, R>(
     const isRunning = () => child.pollUnsafe() === undefined
     if (isRunning()) {
       // The work has run up to its first wait on this stack, so only it can have interrupted the job meanwhile.
-      if (!graceCoversStart(job) && Exit.isFailure(yield* Effect.exit(restore(Effect.void)))) {
-        run.stoppedBy = "side effect"
-      }
+      const isFromFirstStep = !graceCoversStart(job) && Exit.isFailure(yield* Effect.exit(restore(Effect.void)))
       const waited = yield* Effect.exit(restore(Fiber.await(child)))
-      if (Exit.isFailure(waited)) run.onJobInterrupted(Cause.interruptors(waited.cause))
+      if (Exit.isFailure(waited)) run.onJobInterrupted(Cause.interruptors(waited.cause), isFromFirstStep)
     }
     // After a stop from outside, the work gets no time to return: the same shutdown may make it return early.
     const mayReturn = run.stoppedBy !== "outside" || Option.isSome(run.result)

@@ -1,7 +1,7 @@
 /** Acquires a job's lock for `Job.guard`: a single run that is not tied to a scheduled tick. */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { format, type Holder } from "../../Holder.ts"
+import { format } from "../../Holder.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import type { HeldLease } from "../lock/holding/heldLease.ts"
 import { isOutage } from "../lock/sending/outage.ts"
@@ -9,7 +9,7 @@ import { retryThroughOutage } from "../lock/sending/retryThroughOutage.ts"
 import type { Restore } from "../lock/support/waitForCallback.ts"
 import { acquireOn } from "../lock/taking/request.ts"
 import { breakCooldown } from "./cooldown.ts"
-import { runOf } from "./format.ts"
+import { type JobLock, lockOf } from "./format.ts"
 import type { CallError } from "./inspectAndBreak.ts"
 import { acquirePastLeftovers } from "./leftovers.ts"
 import type { Job } from "./options.ts"
@@ -40,7 +40,7 @@ export const acquireForGuard = <I>(
     }
     const acquisition = Effect.catchTag(tryAcquire(0), "LockContended", (error) =>
       Effect.flatMap(
-        restore(breakDefaultCooldown(tag, job, error.holders[0])),
+        restore(breakDefaultCooldown(tag, job, lockOf(error.holders[0]))),
         (isBroken) => isBroken ? tryAcquire(waitBehindStandby) : Effect.fail(error)
       ))
     return Effect.catchTag(
@@ -57,18 +57,18 @@ export const acquireForGuard = <I>(
 const breakDefaultCooldown = <I>(
   tag: Context.Key<I, LockBackend["Service"]>,
   job: Job,
-  holder: Holder | undefined
+  lock: JobLock
 ): Effect.Effect<boolean, CallError, I> =>
   Effect.gen(function*() {
-    const run = runOf(holder)
-    if (holder === undefined || run?.isCooldown !== true || run.kind === "firm" || job.atLeastFor) return false
-    const record = run.kind === "soft" && job.backendState.backend.break
+    if (lock._tag !== "Cooldown" || lock.kind === "firm" || job.atLeastFor) return false
+    const record = lock.kind === "soft" && job.backendState.backend.break
       ? yield* new Recorder(tag, job).read
       : undefined
-    const isBroken = mayBreakCooldown(run, record) && (yield* breakCooldown(job, holder, record!).pipe(
+    const mayBreak = record !== undefined && mayBreakCooldown(lock, record)
+    const isBroken = mayBreak && (yield* breakCooldown(job, lock.holder, record).pipe(
       Effect.as(true),
       Effect.catchIf((error) => !isOutage(error), () => Effect.succeed(false))
     ))
-    if (!isBroken) yield* job.log("Warning", `job ${job.name} was skipped because of ${format(holder)}`)
+    if (!isBroken) yield* job.log("Warning", `job ${job.name} was skipped because of ${format(lock.holder)}`)
     return isBroken
   })

@@ -11,6 +11,8 @@ import type { Holder } from "../../Holder.ts"
 import type { InvalidLockRequest, LockBackendError } from "../../LockError.ts"
 import type { BackendState } from "../lock/backendState.ts"
 import { callForOperator } from "../lock/inspecting/inspectListBreak.ts"
+import { type JobLock, lockOf } from "./format.ts"
+import type { Job } from "./options.ts"
 
 /** The errors with which a call to the backend can fail. */
 export type CallError = LockBackendError | InvalidLockRequest
@@ -24,6 +26,10 @@ export const holdersOf = (backendState: BackendState, key: string): Effect.Effec
 /** Like `holdersOf`, but returns only the first holder, and `undefined` if there is none. */
 export const holderOf = (backendState: BackendState, key: string): Effect.Effect<Holder | undefined, CallError> =>
   Effect.map(holdersOf(backendState, key), ([holder]) => holder)
+
+/** Reads the state of the job's lock. */
+export const readLock = ({ backendState, key }: Job): Effect.Effect<JobLock, CallError> =>
+  Effect.map(holderOf(backendState, key), lockOf)
 
 /** Frees `key` if the given holder still has it, and returns whether it did. The backend must support `break`. */
 export const breakNow = (backendState: BackendState, key: string, holder: Holder): Effect.Effect<boolean, CallError> =>

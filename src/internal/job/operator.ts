@@ -8,7 +8,7 @@ import { unsupported } from "../lock/inspecting/inspectListBreak.ts"
 import { OwnerIds } from "../lock/support/ownerId.ts"
 import { SkipsContentionMetric } from "../lock/support/telemetry.ts"
 import { acquireOn } from "../lock/taking/request.ts"
-import { isPause, isStopping, type JobSnapshot, runOf } from "./format.ts"
+import type { JobSnapshot } from "./format.ts"
 import type { CallError } from "./inspectAndBreak.ts"
 import { type Job, jobOf } from "./options.ts"
 
@@ -33,8 +33,8 @@ export const resolveRecordedJob = (key: string, operation: "list" | "break"): Op
   )
 
 /** Whether nothing shows that the key belongs to a scheduled job. */
-export const isUnknown = ({ holder, record }: JobSnapshot): boolean =>
-  record === undefined && runOf(holder) === undefined && !isPause(holder) && !isStopping(holder)
+export const isUnknown = ({ lock, record }: JobSnapshot): boolean =>
+  record === undefined && (lock._tag === "Free" || lock._tag === "Other" || lock._tag === "OtherCooldown")
 
 /** A cooldown that an operator puts on a job's lock. Times are milliseconds. */
 interface Closing {

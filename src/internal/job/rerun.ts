@@ -2,7 +2,6 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { LockBackend } from "../../LockBackend.ts"
-import { isActiveRun } from "./format.ts"
 import type { CallError } from "./inspectAndBreak.ts"
 import { resolveJob } from "./operator.ts"
 import { Recorder } from "./record.ts"
@@ -17,11 +16,12 @@ export const rerunOn = <I>(
   Effect.gen(function*() {
     const job = yield* resolveJob(tag, key)
     if (!job.canRecord) return "NoTick"
-    const { holder, record } = yield* readSnapshotOn(tag, key)
-    if (isActiveRun(holder)) return "Running"
-    if (record === undefined || record.state === "since") return "NoTick"
+    const { lock, record } = yield* readSnapshotOn(tag, key)
+    if (lock._tag === "Run") return "Running"
+    if (record === undefined || record.state === "Placeholder") return "NoTick"
+    const request = { state: "RerunRequested", tick: record.tick, at: record.at } as const
     // The write is refused only if a later tick has begun meanwhile.
-    if (!(yield* new Recorder(tag, job).write({ state: "again", tick: record.tick, at: record.at }))) return "Running"
+    if (!(yield* new Recorder(tag, job).write(request))) return "Running"
     yield* JobState.of(job.backendState).wakeUps.wake(key)
     return "Requested"
   })

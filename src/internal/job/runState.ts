@@ -59,10 +59,10 @@ export class RunState {
    * Call this as soon as the job is interrupted by the fibers `interruptors`. If the work is further down the call
    * stack, it has caused that.
    */
-  onJobInterrupted(interruptors: ReadonlySet<number>): void {
+  onJobInterrupted(interruptors: ReadonlySet<number>, isFromFirstStep: boolean): void {
     const fibers = [...this.fibers]
     if (fibers.some(({ id }) => interruptors.has(id))) this.stoppedBy = "work"
-    else if (this.stoppedBy === "outside" && fibers.some(isOnStack)) this.stoppedBy = "side effect"
+    else if (isFromFirstStep || (this.stoppedBy === "outside" && fibers.some(isOnStack))) this.stoppedBy = "side effect"
   }
 
   /**

@@ -1,13 +1,14 @@
 /** Reads a job's record and lock for an operator, and tells from them how far its latest tick has got. */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { closed, type Holder } from "../../Holder.ts"
+import type { Holder } from "../../Holder.ts"
 import type { LockBackend } from "../../LockBackend.ts"
 import { maxTakeOverDelay } from "./cooldown.ts"
-import { isPause, isUnfinished, type JobSnapshot, pauseEndOf, recordKeyOf, recordOf, runOf } from "./format.ts"
-import { type CallError, holderOf } from "./inspectAndBreak.ts"
+import { type JobSnapshot, recordKeyOf, recordOf, runOf } from "./format.ts"
+import { type CallError, holderOf, readLock } from "./inspectAndBreak.ts"
 import { resolveJob } from "./operator.ts"
 import { readRecordDuringRun } from "./record.ts"
+import { isUnfinished, type RecordState } from "./recordState.ts"
 
 /** How far a tick has got. */
 export type Progress = "running" | "succeeded" | "failed" | "cutShort" | "givenUp" | "requested" | "ended"
@@ -21,14 +22,14 @@ export const readSnapshotOn = <I>(
   key: string
 ): Effect.Effect<JobSnapshot, CallError, I> =>
   Effect.gen(function*() {
-    const { backendState } = yield* resolveJob(tag, key)
-    const read = Effect.map(holderOf(backendState, recordKeyOf(key)), recordOf)
+    const job = yield* resolveJob(tag, key)
+    const read = Effect.map(holderOf(job.backendState, recordKeyOf(key)), recordOf)
     const record = yield* read
-    const holder = yield* holderOf(backendState, key)
+    const lock = yield* readLock(job)
     // A missing or unfinished record is read again. It may have been missing only because it was being replaced, and an
     // unfinished run may have ended between the two reads above.
-    if (record !== undefined && !isUnfinished(record)) return { holder, record }
-    return { holder, record: (yield* readRecordDuringRun(holder, read)) ?? record }
+    if (record !== undefined && !isUnfinished(record)) return { lock, record }
+    return { lock, record: (yield* readRecordDuringRun(lock, read)) ?? record }
   })
 
 /**
@@ -48,39 +49,42 @@ export const lookAgain = <E, R>(
   })
 
 /** The holder of the job's lock; `undefined` if the lock is free, in a cooldown, or taken only to store a pause. */
-export const runnerOf = ({ holder }: JobSnapshot): Holder | undefined =>
-  holder?.rests === true || holder?.ownerId.startsWith(closed) || isPause(holder) ? undefined : holder
+export const runnerOf = ({ lock: { _tag, holder } }: JobSnapshot): Holder | undefined =>
+  (_tag === "Run" || _tag === "Other") && holder.rests !== true ? holder : undefined
 
 /**
  * The progress of the latest tick; `undefined` if none has begun. A live run and a crashed run have the same record, so
  * the lock's holder tells them apart.
  */
-export const progressOf = ({ holder, record }: JobSnapshot): Progress | undefined => {
-  if (record === undefined || record.state === "since") return undefined
-  if (record.state !== "open" && record.state !== "once") return progressByState[record.state]
-  const run = runOf(holder)
-  if (run?.tick !== record.tick) return "cutShort"
-  if (!run.isCooldown) return "running"
-  return record.state === "open" ? "ended" : "cutShort"
+export const progressOf = ({ lock, record }: JobSnapshot): Progress | undefined => {
+  if (isUnfinished(record) && runOf(lock)?.tick === record.tick) {
+    if (lock._tag === "Run") return "running"
+    if (record.state === "Started") return "ended"
+  }
+  return record && progressByState[record.state]
 }
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
-const progressByState = {
-  again: "requested",
-  done: "succeeded",
-  failed: "failed",
-  gaveup: "givenUp",
-  over: "ended"
-} as const
+const progressByState: Readonly<Record<RecordState, Progress | undefined>> = {
+  Placeholder: undefined,
+  RerunRequested: "requested",
+  Started: "cutShort",
+  StartedOnce: "cutShort",
+  Stopped: "cutShort",
+  Succeeded: "succeeded",
+  Failed: "failed",
+  GivenUp: "givenUp",
+  Ended: "ended"
+}
 
 /** For how many milliseconds what the snapshot shows may be only a passing state. */
 const patienceFor = (snapshot: JobSnapshot): number => {
-  const { holder, record } = snapshot
-  if (pauseEndOf(holder) !== undefined) return 0
+  const { lock, record } = snapshot
+  if (lock._tag === "Pause") return 0
   if (record === undefined) return 2 * replacementTime
   // A standby takes over within `maxTakeOverDelay`.
-  return record.state === "open" && progressOf(snapshot) === "cutShort" ? maxTakeOverDelay : 0
+  return record.state === "Started" && progressOf(snapshot) === "cutShort" ? maxTakeOverDelay : 0
 }

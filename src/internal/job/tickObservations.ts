@@ -3,12 +3,12 @@
  * Together with the job's record, this is the input of `decide` in `rule.ts`.
  */
 import * as Effect from "effect/Effect"
-import type { Holder } from "../../Holder.ts"
 import * as Lease from "../../Lease.ts"
 import type { HeldLease } from "../lock/holding/heldLease.ts"
 import { maxObservationAgeOf, type Timing } from "./cooldown.ts"
-import { hasState, runOf, type TickRecord, withoutOverrun } from "./format.ts"
+import { type HeldBy, type JobLock, lockOf, runOf, type ScheduledRun } from "./format.ts"
 import { atLeastForOf, type Job } from "./options.ts"
+import { type TickRecord, withoutOverrun } from "./recordState.ts"
 import type { Facts } from "./rule.ts"
 import type { DueTimes } from "./schedule.ts"
 
@@ -23,49 +23,67 @@ export class TickObservations<R> {
   readonly due: number
   /** The time at which this machine woke up for the tick; `undefined` if it only found the tick later, by polling. */
   readonly arrivedAt: Lease.Stamp | undefined
-  /** When this tick and the next are due. `next` is costly to compute, so it is `Infinity` until it is needed. */
-  timing: Timing
   /** The last moment at which this machine knew that the tick was unfinished. */
-  observedAt: Lease.Stamp | undefined
-  /** The lock holder that this machine last saw running this tick. */
-  runner: Holder | undefined
+  private observedAt: Lease.Stamp | undefined
+  /** The last run of this tick that this machine has seen. */
+  private observedRun: HeldBy<ScheduledRun> | undefined
   /** This tick's start count, kept locally so that `maxStarts` still applies if the record is lost. */
   starts = 0
-  isStandingBy = false
+  private isStandingBy = false
   hasAwaitedStandbys = false
   private readonly job: Job
   private readonly times: DueTimes<unknown, unknown, R>
-  private isTimingResolved = false
+  private cachedTiming: Timing | undefined
 
   constructor(job: Job, times: DueTimes<unknown, unknown, R>, due: number, arrivedAt: Lease.Stamp | undefined) {
     this.job = job
     this.times = times
     this.due = due
     this.arrivedAt = arrivedAt
-    this.timing = { due, next: Infinity, atLeastFor: Math.min(job.atLeastFor ?? Infinity, 2 * onTimeTolerance) }
     this.observedAt = arrivedAt && { wall: due, monotonic: arrivedAt.monotonic - (arrivedAt.wall - due) }
   }
 
-  /** Builds the input of `decide` from the job's record and what this machine has seen. `asOf` defaults to now. */
-  facts(stored: TickRecord | undefined, asOf?: Lease.Stamp): Effect.Effect<Facts, never, R> {
+  /** When this tick and the next are due. Computed on first use. */
+  get timing(): Effect.Effect<Timing, never, R> {
+    const { cachedTiming, due, job, times } = this
+    if (cachedTiming !== undefined) return Effect.succeed(cachedTiming)
+    return Effect.map(
+      times.peek(due),
+      (next) => this.cachedTiming = { due, next, atLeastFor: atLeastForOf(job, next - due) }
+    )
+  }
+
+  /** Builds the input of `decide` from the job's record and what this machine has seen. */
+  facts(stored: TickRecord | undefined): Effect.Effect<Facts, never, R> {
+    return Effect.andThen(this.timing, this.factsForStart(stored))
+  }
+
+  /**
+   * Like `facts`, but while this machine is on time, the next tick counts as far away. That tick is slow to compute and
+   * does not decide whether this one starts, and hundreds of jobs may be due at once. `asOf` defaults to now.
+   */
+  factsForStart(stored: TickRecord | undefined, asOf?: Lease.Stamp): Effect.Effect<Facts, never, R> {
     return Effect.gen({ self: this }, function*() {
-      const { arrivedAt, due, job, runner, observedAt } = this
+      const { arrivedAt, due, job, observedAt, observedRun } = this
       const at = asOf ?? (yield* now)
       const age = observedAt === undefined ? Infinity : Lease.elapsedForTrust(observedAt, at)
-      if (age > onTimeTolerance || (stored !== undefined && stored.upTo > due)) yield* this.resolveTiming
+      const isOnTime = age <= onTimeTolerance && (stored === undefined || stored.upTo <= due)
+      const timing = isOnTime && this.cachedTiming === undefined
+        ? { due, next: Infinity, atLeastFor: Math.min(job.atLeastFor ?? Infinity, 2 * onTimeTolerance) }
+        : yield* this.timing
       const isOverrun = stored !== undefined && stored.tick < due && due <= stored.upTo
       const record = isOverrun && !(yield* this.times.has(stored.tick)) ? withoutOverrun(stored) : stored
-      const isLater = stored !== undefined && stored.tick > due && stored.state !== "since"
+      const isLater = stored !== undefined && stored.tick > due && stored.state !== "Placeholder"
       return {
         job,
         record,
-        timing: this.timing,
+        timing,
         now: at.wall,
         isRecordOfLaterTick: isLater && (yield* this.times.has(stored.tick)),
         lateBy: arrivedAt && arrivedAt.wall - due,
-        observedRun: runOf(runner),
-        observationValidFor: maxObservationAgeOf(this.timing) - age,
-        starts: Math.max(this.starts, hasState(record, "open", due) ? record!.starts : 0),
+        observedRun,
+        observationValidFor: maxObservationAgeOf(timing) - age,
+        starts: Math.max(this.starts, record?.state === "Started" && record.tick === due ? record.starts : 0),
         isStandingBy: this.isStandingBy,
         hasAwaitedStandbys: this.hasAwaitedStandbys
       }
@@ -73,19 +91,20 @@ export class TickObservations<R> {
   }
 
   /**
-   * Notes that this machine is waiting for `holder`, who had the lock at the time `at`. Also advances `observedAt` if
-   * the tick can't have finished by that time: either `holder` is a scheduled run, or this machine had seen the tick
+   * Notes that this machine is waiting for `lock`, which it has read at the time `at`. Also advances `observedAt` if
+   * the tick can't have finished by that time: either a scheduled run has the lock, or this machine had seen the tick
    * unfinished shortly before (`wasObservationValid`).
    */
-  standBy(holder: Holder | undefined, at: Lease.Stamp, wasObservationValid: boolean): Effect.Effect<void, never, R> {
-    const run = runOf(holder)
+  standBy(lock: JobLock, at: Lease.Stamp, wasObservationValid: boolean): Effect.Effect<void, never, R> {
+    const run = runOf(lock)
     this.isStandingBy = true
-    const isLeftover = this.job.backendState.leftovers.has(holder)
-    if (run?.tick === this.due && !isLeftover) this.runner = holder
-    if (run !== undefined || (holder !== undefined && wasObservationValid)) this.observedAt = at
+    const isLeftover = this.job.backendState.leftovers.has(lock.holder)
+    if (run?.tick === this.due && !isLeftover) this.observedRun = run
+    if (run !== undefined || (lock.holder !== undefined && wasObservationValid)) this.observedAt = at
     // If the run has lasted so long that `timing.next` is in the past, advance it to the first tick in the future.
-    if (run === undefined || at.wall < this.timing.next) return Effect.void
-    return Effect.map(this.times.peek(at.wall), (next) => void (this.timing = { ...this.timing, next }))
+    const timing = this.cachedTiming
+    if (run === undefined || timing === undefined || at.wall < timing.next) return Effect.void
+    return Effect.map(this.times.peek(at.wall), (next) => void (this.cachedTiming = { ...timing, next }))
   }
 
   /**
@@ -93,18 +112,13 @@ export class TickObservations<R> {
    * time at which the tick was known to be unfinished.
    */
   standByAfterLoss(lease: HeldLease): void {
-    this.runner = lease.describe()
+    this.observedRun = runOf(lockOf(lease.describe()))
     this.observedAt = lease.grant.renewal.trust.sentAt
     this.isStandingBy = true
   }
 
-  /** Computes the next tick's time on first use, and replaces the provisional `timing`. */
-  get resolveTiming(): Effect.Effect<void, never, R> {
-    return this.isTimingResolved ? Effect.void : Effect.map(this.times.peek(this.due), (next) => this.setNext(next))
-  }
-
-  setNext(next: number): void {
-    this.timing = { due: this.due, next, atLeastFor: atLeastForOf(this.job, next - this.due) }
-    this.isTimingResolved = true
+  /** Call this after breaking a cooldown. It has blocked every machine, so the tick was unfinished at the time `at`. */
+  onCooldownBroken(at: Lease.Stamp): void {
+    this.observedAt = at
   }
 }

@@ -14,7 +14,7 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "each machine counts only its own crashes",
     file: "internal/job/tickObservations.ts",
-    find: "record!.starts : 0",
+    find: "record.starts : 0",
     replace: "0 : 0",
     ...{ mix: "jobs/deadly", oracle: "a tick ends three machines at most" }
   },
@@ -34,16 +34,16 @@ export const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "a deployment counts as a crash",
-    file: "internal/job/tick.ts",
-    find: "run.hasStoppedItself ? facts.starts + 1 : facts.starts",
+    file: "internal/job/tickRun.ts",
+    find: "outcome === \"StoppedItself\" ? facts.starts + 1 : facts.starts",
     replace: "facts.starts + 1",
     ...{ mix: "jobs/covered", oracle: "a tick is given up only after three crashes or lost locks" }
   },
   {
     name: "the end of a run is not recorded",
-    file: "internal/job/tick.ts",
-    find: "yield* this.writeRecord({ state, tick",
-    replace: "if (false) yield* this.writeRecord({ state, tick",
+    file: "internal/job/tickRun.ts",
+    find: "yield* recorder.writeOrWarn({ state, tick",
+    replace: "if (false) yield* recorder.writeOrWarn({ state, tick",
     ...{ mix: "jobs/down-catch-up", oracle: "a finished tick does not begin again" }
   },
   {
@@ -57,7 +57,7 @@ export const mutants: ReadonlyArray<Mutant> = [
     name: "a run of the released version is not recorded by those that see it end",
     file: "internal/job/record.ts",
     find: "Effect.matchEffect(this.write(update), {",
-    replace: "Effect.matchEffect(update.state === \"over\" ? Effect.void : this.write(update), {",
+    replace: "Effect.matchEffect(update.state === \"Ended\" ? Effect.void : this.write(update), {",
     ...{ mix: "jobs/upgrade-catch-up", oracle: "a finished tick does not begin again" }
   },
   {
@@ -90,9 +90,9 @@ export const mutants: ReadonlyArray<Mutant> = [
   },
   {
     name: "an interruption from inside counts as a shutdown",
-    file: "internal/job/tick.ts",
-    find: "Exit.isSuccess(waited) ? \"failed\" : \"stopped\"",
-    replace: "\"stopped\"",
+    file: "internal/job/tickRun.ts",
+    find: "Exit.isSuccess(waited)",
+    replace: "false",
     ...{ mix: "jobs/inner-interruptions", oracle: "a run that is interrupted from inside is logged as an error" }
   }
 ]

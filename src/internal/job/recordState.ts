@@ -1,0 +1,96 @@
+/**
+ * The states of a job's record, and the transitions between them. A tick usually takes one of these paths:
+ *
+ * ```text
+ * Placeholder, or ──┬─► Started ──────┬─► Succeeded, Failed ─┬─► RerunRequested ─► Started or StartedOnce
+ * an earlier tick   └─► StartedOnce ──┼─► Stopped ───────────┤
+ *                                     └─► GivenUp, Ended ────┘
+ * ```
+ */
+import * as Equal from "effect/Equal"
+
+type Unfinished = "Started" | "StartedOnce" | "Stopped"
+export type RecordState = "Placeholder" | "RerunRequested" | Unfinished | "Succeeded" | "Failed" | "GivenUp" | "Ended"
+
+/** Maps a state to the states that may replace it for the same tick. Any state may replace a `Placeholder`. */
+const transitions: Readonly<Record<Exclude<RecordState, "Placeholder">, ReadonlyArray<RecordState>>> = {
+  // A run has begun, and is restarted if it is cut short.
+  Started: ["Started", "StartedOnce", "Stopped", "Succeeded", "Failed", "GivenUp", "Ended", "RerunRequested"],
+  // A run has begun, and is not restarted, because the job has `ifCrashed: "skip"`.
+  StartedOnce: ["Stopped", "Succeeded", "Failed", "RerunRequested"],
+  // The run may finish anyway. A stop can be repeated, because it lasts for one ttl if its writer has died halfway.
+  Stopped: ["Stopped", "Succeeded", "Failed", "RerunRequested"],
+  Succeeded: ["RerunRequested"],
+  Failed: ["RerunRequested"],
+  // Too many starts have ended in a crash or a lost lock.
+  GivenUp: ["RerunRequested"],
+  // A cooldown has shown that the run has ended, but its machine did not record the result.
+  Ended: ["RerunRequested"],
+  // `Ended` is missing, because a late report about the original run must not erase the operator's request.
+  RerunRequested: ["Started", "StartedOnce", "Stopped", "Succeeded", "Failed", "GivenUp", "RerunRequested"]
+}
+
+/** The job's record: its latest tick, and how far that tick got. */
+export interface TickRecord {
+  readonly state: RecordState
+  /** In a `Placeholder`, which stands for a job with no known run, this is the time since which no run has begun. */
+  readonly tick: number
+  /** Ticks up to this time must not run: `tick`, the end of a run that outlasted the next tick, or the time of a stop. */
+  readonly upTo: number
+  /** When the record was written. `RerunRequested` copies this from the record that it replaces. */
+  readonly at: number
+  /** How often this tick was started, not counting starts that a graceful shutdown interrupted. */
+  readonly starts: number
+  /** When an earlier run last succeeded, if known. Absent in `Succeeded`, where `at` is the last success. */
+  readonly succeededAt?: number
+}
+
+/**
+ * Whether `next` may replace `stored`, if its writer has based it on `expected`. The record must not go back to an
+ * earlier tick or state, because such a write may come from a machine that was suspended and has lost the job's lock.
+ */
+export const mayReplace = (stored: TickRecord | undefined, next: TickRecord, expected?: TickRecord): boolean => {
+  // A placeholder is never unexpected: a machine writes one if it polls while the record is being replaced.
+  if (stored === undefined || stored.state === "Placeholder") return true
+  if (expected !== undefined && !Equal.equals(withoutOverrun(stored), withoutOverrun(expected))) return false
+  if (next.tick < stored.tick) return false
+  const isListed = transitions[stored.state].includes(next.state)
+  // Only the latest tick can be rerun, and the request for that restricts later ticks too.
+  if (next.tick > stored.tick) return next.state !== "RerunRequested" && (stored.state !== "RerunRequested" || isListed)
+  const forgetsStarts = stored.state === "Started" && next.state === "Started" && next.starts < stored.starts
+  return isListed && !forgetsStarts
+}
+
+/** When a run last succeeded, if the record knows it. */
+export const lastSuccessOf = (record: TickRecord | undefined): number | undefined =>
+  record?.state === "Succeeded" ? record.at : record?.succeededAt
+
+/** Whether nothing is left to do for the tick `due`: it has ended, or a later one has begun. */
+export const isEndedOrSuperseded = (record: TickRecord | undefined, due: number): boolean => {
+  if (record === undefined || record.state === "Placeholder") return false
+  return record.state === "Started" || record.state === "RerunRequested" ? record.tick > due : record.upTo >= due
+}
+
+/** Whether the record shows a run that has begun but not ended: it is still running, or was cut short. */
+export const isUnfinished = (record: TickRecord | undefined): record is TickRecord & { readonly state: Unfinished } =>
+  record?.state === "Started" || record?.state === "StartedOnce" || record?.state === "Stopped"
+
+/**
+ * The time up to which the record's writer has reported the missed ticks. An operator who stops a run does not know the
+ * job's schedule, so the ticks that fell due during that run are left for the machines to report.
+ */
+export const reportedUpTo = (record: TickRecord | undefined): number | undefined =>
+  record?.state === "Stopped" ? record.tick : record?.upTo
+
+/**
+ * Returns a copy of the record that covers only its own tick. After a long run, `upTo` also marks the ticks during the
+ * run as skipped. That must not affect a job that uses the same key with a different schedule.
+ */
+export const withoutOverrun = (record: TickRecord): TickRecord => {
+  const state = record.state === "Stopped" ? "StartedOnce" : record.state
+  return { ...record, state, upTo: record.tick }
+}
+
+/** Whether the record is in this state for the tick `due`. */
+export const hasState = (record: TickRecord | undefined, state: RecordState, due: number): boolean =>
+  record?.state === state && record.tick === due
