@@ -26,6 +26,7 @@ const transitions: Readonly<Record<Exclude<RecordState, "Placeholder">, Readonly
   GivenUp: ["RerunRequested"],
   // A cooldown has shown that the run has ended, but its machine did not record the result.
   Ended: ["RerunRequested"],
+  // A stop withdraws the request by writing `Succeeded` or `Failed`.
   // `Ended` is missing, because a late report about the original run must not erase the operator's request.
   RerunRequested: ["Started", "StartedOnce", "Stopped", "Succeeded", "Failed", "GivenUp", "RerunRequested"]
 }

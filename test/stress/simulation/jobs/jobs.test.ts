@@ -27,12 +27,13 @@ describe("a scheduled job in random histories", () => {
     })
   }
 
-  it("the operators get to pause the job and to stop its runs", () => {
+  it("the operators get to pause the job, to stop its runs and to withdraw reruns", () => {
     const histories = Array.from(
       { length: seeds },
       (_, seed) => simulateJob(seed, jobMixes["jobs/operators"]!, { core, records }).history
     )
     assert.isNotEmpty(histories.flatMap(({ pausedAt }) => pausedAt))
+    assert.isNotEmpty(histories.flatMap(({ withdrawals }) => withdrawals))
     assert.isNotEmpty(histories.flatMap(({ stops }) => stops.filter(({ confirmedAt }) => confirmedAt !== undefined)))
   })
 

@@ -42,8 +42,8 @@ export const mutants: ReadonlyArray<Mutant> = [
   {
     name: "the end of a run is not recorded",
     file: "internal/job/tickRun.ts",
-    find: "yield* recorder.writeOrWarn({ state, tick",
-    replace: "if (false) yield* recorder.writeOrWarn({ state, tick",
+    find: "yield* recorder.writeEnd(",
+    replace: "if (false) yield* recorder.writeEnd(",
     ...{ mix: "jobs/down-catch-up", oracle: "a finished tick does not begin again" }
   },
   {
@@ -94,5 +94,12 @@ export const mutants: ReadonlyArray<Mutant> = [
     find: "Exit.isSuccess(waited)",
     replace: "false",
     ...{ mix: "jobs/inner-interruptions", oracle: "a run that is interrupted from inside is logged as an error" }
+  },
+  {
+    name: "a stop leaves a requested rerun in place",
+    file: "internal/job/stop.ts",
+    find: "yield* withdrawRerun(job, record)",
+    replace: "true",
+    ...{ mix: "jobs/operators", oracle: "a withdrawn rerun does not begin" }
   }
 ]

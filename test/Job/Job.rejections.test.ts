@@ -1,0 +1,52 @@
+/** A job with a tick every minute, whose server rejects requests. Times are seconds. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Effect, Fiber, Option } from "effect"
+import { Job, Lock, LockBackendError, Unauthorized } from "effect-lock"
+import { TestClock } from "effect/testing"
+import { isRecordKey } from "../../src/internal/job/format.ts"
+import type { Service } from "../support/stubBackend.ts"
+import { machines, pass } from "./machines.ts"
+
+const schedule = Job.every("1 minute")
+const work = Effect.sleep("1 second")
+
+const rejectingWrites = (isRejected: (time: number, key: string) => boolean) => (real: Service): Partial<Service> => {
+  const reason = new Unauthorized({ detail: "denied", outcome: "none" })
+  const wrap =
+    <Request extends { readonly key: string }, A>(send: (request: Request) => Effect.Effect<A, LockBackendError>) =>
+    (request: Request) =>
+      Effect.flatMap(Clock.currentTimeMillis, (now) =>
+        isRejected(now / 1000, request.key)
+          ? Effect.fail(new LockBackendError({ backend: "memory", operation: "acquire", key: request.key, reason }))
+          : send(request))
+  return { tryAcquire: wrap(real.tryAcquire), release: wrap(real.release), break: wrap(real.break!) }
+}
+
+describe("a run whose result the server rejects", () => {
+  it.effect("records it once the rejections end, so that the next tick runs", () =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const briefly = rejectingWrites((time) => time >= 61 && time < 62.5)
+      const { on } = yield* all.begin("a", work, { schedule, ttl: "3 minutes" }, briefly)
+      yield* TestClock.adjust("64 seconds")
+      assert.isTrue(Option.isSome((yield* on(Job.status("k"))).lastSuccess))
+      yield* pass(1)
+      assert.deepStrictEqual(all.begun(), ["a begins 1", "a begins 2"])
+    }))
+
+  it.effect.each([
+    { when: "after five seconds", from: 61, by: 66 },
+    { when: "after its outageBudget", from: 61, by: 62, outageBudget: 1000 },
+    { when: "at once if its start was rejected too", from: 60, by: 61 },
+    { when: "at once at a shutdown", from: 61, by: 61, shutsDown: true }
+  ])("gives up and begins its cooldown $when", ({ by, from, outageBudget, shutsDown }) =>
+    Effect.gen(function*() {
+      const all = yield* machines
+      const forGood = rejectingWrites((time, key) => time >= from && isRecordKey(key))
+      const { fiber, on } = yield* all.begin("a", work, { schedule, outageBudget }, forGood)
+      yield* TestClock.adjust(by * 1000 + 100)
+      if (shutsDown) yield* Fiber.interrupt(fiber)
+      assert.isTrue((yield* on(Lock.inspect("k")))[0]?.rests)
+      assert.lengthOf(all.linesWith("could not write its record"), 1)
+    }))
+})
