@@ -3,9 +3,10 @@
  * of `Locks` or `Held`.
  */
 import { abortReleasedOnRead } from "../internal/lock/guarding/abortSignal.ts"
+import { LeaseHandle } from "../internal/lock/holding/leaseHandle.ts"
 import { invalid, InvalidLockRequest } from "../LockError.ts"
 import { runDetached } from "./internal/enclosingWork.ts"
-import { extendHeld } from "./internal/held.ts"
+import { extendHeld, leasesOf } from "./internal/held.ts"
 import { internalsOf } from "./internal/internals.ts"
 import { withStack } from "./internal/stacks.ts"
 import type { Fence, Handle, Held, Holder, Locks, Options, Work } from "./Locks.ts"
@@ -83,6 +84,7 @@ export const inspect = async (locks: Locks, key: string): Promise<ReadonlyArray<
 const handleOf = async (call: (work: Work<void>) => Promise<unknown>): Promise<Handle | undefined> => {
   const [granted, released] = [Promise.withResolvers<Held>(), Promise.withResolvers<void>()]
   let ended = call((held) => {
+    for (const lease of leasesOf(held) ?? []) LeaseHandle.heldOf(lease)!.isHeldByHandle = true
     granted.resolve(held)
     return released.promise
   }).then(() => undefined)

@@ -1,5 +1,7 @@
 /** Handles, fences, `inspect`, `detached` and `loseNow`. */
 import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Lock } from "effect-lock"
 import {
   acquire,
   acquireIfAvailable,
@@ -12,7 +14,7 @@ import {
   type Work
 } from "effect-lock/promises"
 import { loseNow } from "effect-lock/promises/testing"
-import { failure, isFree, nameOf, never, watched } from "./calls.ts"
+import { failure, hold, isFree, nameOf, never, watched } from "./calls.ts"
 import { test } from "./virtualTime.ts"
 
 describe("a handle", () => {
@@ -36,6 +38,14 @@ describe("a handle", () => {
     assert.strictEqual(nameOf(await failure(lock.release())), "LockLost(Gone)")
     await lock.release()
     assert.isTrue(await isFree(locks, "b"))
+  })
+
+  test("does not keep Lock.health failing after its loss, as running work does", async (locks, { pass, run }) => {
+    const [lock, endWork] = [await acquire(locks, "handle"), await hold(locks, "work")]
+    await Promise.all([loseNow(locks, "handle"), loseNow(locks, "work")])
+    await pass(600_000)
+    assert.deepStrictEqual((await run(Effect.flip(Lock.health))).leases.map(({ key }) => key), ["work"])
+    await Promise.allSettled([lock.release(), endWork()])
   })
 
   test("waits for its own key like any other caller", async (locks, { pass }) => {

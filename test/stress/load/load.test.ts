@@ -115,6 +115,10 @@ describe("repeated acquire and release", () => {
     () => onMemory(noGrowth(rounds.memory, 800_000))
   )
   it.live(
+    "100,000 cycles under one Lock.stopOnLoss leave the heap, handles and fibers unchanged",
+    () => onMemory(Lock.stopOnLoss(noGrowth(100_000, 800_000)))
+  )
+  it.live(
     `${formatted(rounds.files)} cycles on files leave the heap, handles and fibers unchanged`,
     () => onFiles(noGrowth(rounds.files, 400_000))
   )

@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
 import * as Job from "../../../../src/Job.ts"
 import type { Lease } from "../../../../src/Lease.ts"
 import * as Lock from "../../../../src/Lock.ts"
@@ -25,9 +26,10 @@ export interface Stage {
 
 /** Where a step stands: in which scope, under which `Lock.detached`, and in which fiber that a promise has started. */
 interface StepContext {
-  readonly scope?: { readonly scope: Scope.Scope; readonly isWatched: boolean; readonly calls: Array<Call> }
+  readonly scope?: { readonly scope: Scope.Scope; readonly isLockScoped: boolean; readonly calls: Array<Call> }
   readonly detached?: symbol
   readonly fiber?: symbol
+  readonly stopsOnLoss?: boolean
 }
 
 /** A holding that has not ended: where it was taken, and where `lease.guard` runs under it. */
@@ -148,7 +150,8 @@ export class RunningCaller {
 
   private take(ask: LockRequest, stepContext: StepContext): Running {
     if (stepContext.scope === undefined) return Effect.void
-    const { calls, isWatched, scope } = stepContext.scope
+    const { calls, isLockScoped, scope } = stepContext.scope
+    const isWatched = isLockScoped || stepContext.stopsOnLoss === true
     const kept = (call: Call) =>
       Effect.uninterruptibleMask((restore) => {
         calls.push(call)
@@ -183,35 +186,47 @@ export class RunningCaller {
     if (wrapper === "Lock.tryPromise of runPromise") {
       return this.promises.through(this.run(body, inNewFiber(stepContext)))
     }
-    if (wrapper === "lease.guard") return this.underLease(body, stepContext)
+    if (wrapper === "lease.guard") return this.underLease(body, stepContext, (work, lease) => lease.guard(work))
+    if (wrapper === "Lock.guardStream") return this.underLease(body, stepContext, inGuardedStream)
+    if (wrapper === "Lock.stopOnLoss of Effect.scoped") {
+      return this.inScope(body, { ...stepContext, stopsOnLoss: true }, (work) => Lock.stopOnLoss(Effect.scoped(work)))
+    }
     if (wrapper === "2,000 nested Lock.scoped") {
       const innermost = stepContext.scope
         ? Scope.provide(this.run(body, stepContext), stepContext.scope.scope)
         : this.run(body, stepContext)
       return Array.from({ length: 2000 }).reduce<Running>((inner) => Lock.scoped(inner), innermost)
     }
-    const [isWatched, calls] = [wrapper === "Lock.scoped", [] as Array<Call>]
+    return this.inScope(body, stepContext, wrapper === "Lock.scoped" ? Lock.scoped : Effect.scoped)
+  }
+
+  private inScope(
+    body: ReadonlyArray<Step>,
+    stepContext: StepContext,
+    scoped: (work: Effect.Effect<unknown, Failure, LockBackend | Scope.Scope>) => Running
+  ): Running {
+    const [isLockScoped, calls] = [scoped === Lock.scoped, [] as Array<Call>]
     const closing = Effect.sync(() => {
       for (const { holding } of this.held) if (calls.includes(holding.call)) holding.closingAt = this.now
     })
     const inside = Effect.flatMap(
       Effect.scope,
-      (scope) => Effect.ensuring(this.run(body, { ...stepContext, scope: { scope, isWatched, calls } }), closing)
+      (scope) => Effect.ensuring(this.run(body, { ...stepContext, scope: { scope, isLockScoped, calls } }), closing)
     )
     const closed = (exit: Exit.Exit<unknown, unknown>) =>
       Effect.sync(() => {
         for (const call of calls) Object.assign(call, { scopeClosedAt: this.now, hasScopeFailed: Exit.isFailure(exit) })
       })
-    return Effect.onExit(isWatched ? Lock.scoped(inside) : Effect.scoped(inside), closed)
+    return Effect.onExit(scoped(inside), closed)
   }
 
-  private underLease(body: ReadonlyArray<Step>, stepContext: StepContext): Running {
+  private underLease(body: ReadonlyArray<Step>, stepContext: StepContext, guard: typeof inGuardedStream): Running {
     const held = this.lastTaken
     if (held === undefined) return this.run(body, stepContext)
     const time = { from: this.now, until: Infinity }
     return Effect.acquireUseRelease(
       Effect.sync(() => [held.guards.push(stepContext), held.holding.guards.push(time)]),
-      () => held.holding.lease.guard(this.run(body, stepContext)),
+      () => guard(this.run(body, stepContext), held.holding.lease),
       () => Effect.sync(() => [held.guards.pop(), time.until = this.now])
     )
   }
@@ -277,6 +292,9 @@ export class RunningCaller {
   }
 }
 
+const inGuardedStream = (work: Running, lease: Lease): Running =>
+  Stream.runDrain(Lock.guardStream(Stream.fromEffect(work), lease))
+
 const inNewFiber = ({ detached }: StepContext): StepContext => ({ ...detached && { detached }, fiber: Symbol() })
 
 const guarding = ({ ifAvailable, keys, options, part, what }: LockRequest, work: Running): Running => {
@@ -316,7 +334,10 @@ const outcomeOf = (exit: Exit.Exit<unknown, Failure>): string => {
 
 /** Code knows the leases of the guards and of the `Lock.scoped` around it, up to the next `Lock.detached`. */
 const isKnown = (held: Held, here: StepContext): boolean =>
-  isGuarded(held, here) || (held.holding.isWatched && held.stepContext.detached === here.detached)
+  isGuarded(held, here) || (isInLeaseContext(held) && held.stepContext.detached === here.detached)
+
+const isInLeaseContext = ({ holding, stepContext }: Held): boolean =>
+  holding.call.isGuard || stepContext.scope!.isLockScoped
 
 const isGuarded = ({ guards }: Held, { detached }: StepContext): boolean =>
   guards.some((each) => each.detached === detached)

@@ -40,7 +40,7 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
         .map((each) => `${nameOf(each)} was lost at ${lostAt(each)}, and its work ran until ${stoppedAt}`)
     ),
 
-  "a guard or Lock.scoped whose lease was lost does not succeed": ({ holdings }) =>
+  "a guard or a watched scope whose lease was lost does not succeed": ({ holdings }) =>
     holdings.filter((each) =>
       each.isWatched && each.hasSucceeded && each.call.hasScopeFailed !== true &&
       lostAt(each) < (each.closingAt ?? each.until) - tick
@@ -52,7 +52,7 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       if (loss === undefined) return false
       if (loss.line === undefined) return true
       const { at, text } = loss.line
-      const hasWarning = /goes on without the lock.*Lock\.scoped/.test(text)
+      const hasWarning = /goes on without the lock.*Lock\.stopOnLoss/.test(text)
       if (isWatched || guards.some(({ from, until }) => from < at && at < until)) return hasWarning
       return !hasWarning && at < until && !guards.some(({ from, until }) => from <= at && at <= until)
     }).map(nameOf),

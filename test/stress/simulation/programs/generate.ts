@@ -5,7 +5,7 @@ import { type Chance, chance } from "../../../../src/testing/simulation/World.ts
 import { allKeys, type Caller, type Event, type LockRequest, type Options, type Program, type Step } from "./program.ts"
 
 export const generate = (seed: number, backend: Program["backend"]): Program => {
-  const draw = new Draw(chance(seed, backend === "memory" ? 20 : 21), chance(seed, 23))
+  const draw = new Draw(chance(seed, backend === "memory" ? 20 : 21), chance(seed, 23), chance(seed, 25))
   return {
     seed,
     backend,
@@ -24,7 +24,7 @@ export const withPromises = (program: Program): Program => {
   const next = chance(program.seed, 24)
   const changed = (step: Step): Step => {
     // The leases of a plain scope belong to one fiber, which a promise leaves.
-    if (!("body" in step) || (step._tag === "Wrap" && step.wrapper === "Effect.scoped")) return step
+    if (!("body" in step) || (step._tag === "Wrap" && step.wrapper.endsWith("Effect.scoped"))) return step
     const body = step.body.map(changed)
     if (step._tag === "Wrap") return { ...step, body }
     if (next() < 0.5) return { ...step, ask: { ...step.ask, isPromise: true }, body }
@@ -40,12 +40,15 @@ class Draw {
   private readonly next: Chance
   /** Decides on workers and deep nesting. */
   private readonly extra: Chance
+  /** Decides on `Lock.stopOnLoss` and `Lock.guardStream`. */
+  private readonly watching: Chance
   private readonly processes: number
   private readonly keys: ReadonlyArray<string>
 
-  constructor(next: Chance, extra: Chance) {
+  constructor(next: Chance, extra: Chance, watching: Chance) {
     this.next = next
     this.extra = extra
+    this.watching = watching
     this.ttl = this.oneOf([3000, 30_000])
     this.processes = this.oneOf([1, 2, 2, 3])
     this.keys = allKeys.slice(0, this.oneOf([1, 2, 2, 3]))
@@ -93,7 +96,8 @@ class Draw {
     if (inScope && drawn > 0.92) return { _tag: "Release" }
     if (inScope && drawn > 0.84) return this.take()
     const millis = this.oneOf([0, 10, 100, this.ttls([0.1, 0.4, 0.7]), this.ttls([1.1, 1.6])])
-    return { _tag: "Work", millis, cleanup: this.oneOf([0, 0, 40, 120]) }
+    const work: Step = { _tag: "Work", millis, cleanup: this.oneOf([0, 0, 40, 120]) }
+    return inScope && this.watching() < 0.2 ? { _tag: "Wrap", wrapper: "Lock.guardStream", body: [work] } : work
   }
 
   private block(depth: number, inScope: boolean): Step {
@@ -104,7 +108,8 @@ class Draw {
     const body = wrapper === "Effect.ignore" && this.next() < 0.7
       ? [this.block(depth + 1, inScope)]
       : this.steps(depth + 1, inScope || wrapper.endsWith("scoped"))
-    return { _tag: "Wrap", wrapper, body }
+    const stopsOnLoss = wrapper === "Effect.scoped" && this.watching() < 0.4
+    return { _tag: "Wrap", wrapper: stopsOnLoss ? "Lock.stopOnLoss of Effect.scoped" : wrapper, body }
   }
 
   private take(): Step {

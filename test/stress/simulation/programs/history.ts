@@ -43,9 +43,9 @@ export interface Holding {
   /** Whether the work under it has succeeded, and whether the guard or the scope around that has. */
   hasWorked: boolean
   hasSucceeded: boolean
-  /** A guard or a `Lock.scoped` watches it for all its time. */
+  /** A guard, a `Lock.scoped` or a `Lock.stopOnLoss` watches it for all its time. */
   readonly isWatched: boolean
-  /** When its caller was in `lease.guard`. */
+  /** When its caller was in `lease.guard` or `Lock.guardStream`. */
   readonly guards: Array<{ readonly from: number; until: number }>
   loss?: { readonly reason: LockLost["reason"]; readonly line: Line | undefined }
 }

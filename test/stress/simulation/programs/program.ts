@@ -27,6 +27,8 @@ export interface LockRequest {
 export type Wrapper =
   | "Effect.scoped"
   | "Lock.scoped"
+  | "Lock.stopOnLoss of Effect.scoped"
+  | "Lock.guardStream"
   | "Lock.detached"
   | "lease.guard"
   | "Effect.ignore"
@@ -34,9 +36,9 @@ export type Wrapper =
   | "2,000 nested Lock.scoped"
 
 /**
- * `Work` takes `cleanup` more if it is interrupted. `Take` acquires into the innermost scope. `Release`, `Give` and
- * `lease.guard` mean the last lease that was taken so, and is still held and not given away. `Give` forks a worker that
- * releases it after `millis`. A step that has no such scope or lease is left out.
+ * `Work` takes `cleanup` more if it is interrupted. `Take` acquires into the innermost scope. `Release`, `Give`,
+ * `lease.guard` and `Lock.guardStream` mean the last lease that was taken so, and is still held and not given away.
+ * `Give` forks a worker that releases it after `millis`. A step that has no such scope or lease is left out.
  */
 export type Step =
   | { readonly _tag: "Work"; readonly millis: number; readonly cleanup: number }

@@ -1,0 +1,124 @@
+/**
+ * The leases that one call of `Lock.stopOnLoss` watches. They belong to many scopes, and may outlive that call.
+ */
+import type * as Scope from "effect/Scope"
+import * as Lease from "../../../Lease.ts"
+import type { LockLost } from "../../../LockError.ts"
+import { ignoreThrows } from "../support/catchThrows.ts"
+import type { Timer } from "../support/timer.ts"
+import type { ContextLease, LossSource } from "./leaseContext.ts"
+
+/** The members of `HeldLease` that a watcher needs. */
+export interface ScopedLease extends ContextLease {
+  readonly grant: { readonly timer: Timer }
+  remainingMillis(now?: Lease.Stamp): number
+  beginWatch(): void
+  endWatch(): void
+  warnOfUnguardedWork(): void
+}
+
+interface Entry {
+  readonly scope: Scope.Scope
+  unwatch?: () => void
+}
+
+/** A changing set of leases that reports its first loss. It keeps nothing for a released lease. */
+export class LossWatcher implements LossSource {
+  readonly outer: LossWatcher | undefined
+  /** How many watchers enclose this one. */
+  readonly depth: number
+  isOver = false
+  private readonly leases = new Map<ScopedLease, Entry>()
+  /**
+   * For each clock, a period in which none of the leases can expire, because a renewal never shortens a lease. Each
+   * read of an abort signal calls `loss`, so checking every lease there would take quadratic time in a large batch.
+   */
+  private readonly safePeriods = new Map<Timer, Lease.Trust>()
+  private readonly stops = new Set<() => void>()
+  private lost: ScopedLease | undefined
+
+  constructor(outer: LossWatcher | undefined) {
+    this.outer = outer
+    this.depth = outer === undefined ? 0 : outer.depth + 1
+  }
+
+  /** Watches a lease that `scope` holds. */
+  add(lease: ScopedLease, scope: Scope.Scope): void {
+    const entry: Entry = { scope }
+    this.leases.set(lease, entry)
+    lease.beginWatch()
+    this.checkExpiry(lease)
+    entry.unwatch = lease.watch(() => this.onEnded(lease))
+  }
+
+  has(lease: ContextLease): boolean {
+    return this.leases.has(lease as ScopedLease)
+  }
+
+  watch(stop: () => void): () => void {
+    if (this.loss() === undefined) this.stops.add(stop)
+    else stop()
+    return () => void this.stops.delete(stop)
+  }
+
+  loss(): LockLost | undefined {
+    if (this.lost === undefined && this.mayHaveExpired) {
+      this.safePeriods.clear()
+      for (const lease of this.leases.keys()) this.checkExpiry(lease)
+    }
+    return this.lost?.loss()
+  }
+
+  /**
+   * Stops watching. A lease whose scope is still open passes to the enclosing watcher, because other code may rely on
+   * it, such as the other users of an `RcMap`. A loss in `informedScope` does not: that scope's owner gets the error.
+   */
+  end(informedScope: Scope.Scope | undefined): void {
+    this.isOver = true
+    for (const [lease, { scope, unwatch }] of this.leases) {
+      unwatch?.()
+      const isLost = lease.ended !== undefined
+      const mayBeInUse = scope.state._tag !== "Closed" && !(isLost && scope === informedScope)
+      const successor = mayBeInUse ? this.runningOuter : undefined
+      if (mayBeInUse && isLost && successor === undefined) lease.warnOfUnguardedWork()
+      if (successor === undefined) lease.endWatch()
+      else successor.add(lease, scope)
+    }
+    this.leases.clear()
+    this.safePeriods.clear()
+  }
+
+  private get runningOuter(): LossWatcher | undefined {
+    let { outer } = this
+    while (outer?.isOver === true) outer = outer.outer
+    return outer
+  }
+
+  private get mayHaveExpired(): boolean {
+    return [...this.safePeriods].some(([timer, period]) => !Lease.isTrusted(period, timer.now()))
+  }
+
+  /** Ends `lease` if it has expired, and limits the safe period to its remaining time. */
+  private checkExpiry(lease: ScopedLease): void {
+    const { timer } = lease.grant
+    const now = timer.now()
+    const trusted = lease.remainingMillis(now)
+    const period = this.safePeriods.get(timer)
+    if (period === undefined || trusted < Lease.remainingTrust(period, now)) {
+      this.safePeriods.set(timer, { sentAt: now, trusted })
+    }
+  }
+
+  private onEnded(lease: ScopedLease): void {
+    if (lease.ended === "Released") {
+      this.leases.delete(lease)
+      if (this.leases.size === 0) this.safePeriods.clear()
+      return
+    }
+    this.lost ??= lease
+    for (const stop of this.stops) {
+      this.stops.delete(stop)
+      ignoreThrows(stop)
+    }
+  }
+}
