@@ -9,9 +9,18 @@ permissions: {}
 
 jobs:
   run:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - script: "test:full"
+            minutes: 180
+          # The simulations take several hours on 2 cores. GitHub allows a job six.
+          - script: "test:full -- test/stress/simulation"
+            minutes: 360
+    name: npm run ${{ matrix.script }}
     runs-on: ubuntu-24.04
-    # The run can take several hours on 2 cores. GitHub allows six.
-    timeout-minutes: 360
+    timeout-minutes: ${{ matrix.minutes }}
     permissions:
       contents: read
     steps:
@@ -22,4 +31,4 @@ jobs:
         with:
           node-version: 24
       - uses: ./.github/actions/micromamba
-      - run: npm run test:full
+      - run: npm run ${{ matrix.script }}

@@ -33,6 +33,9 @@ export const nameOf = (file: string): string => path.relative(root, path.resolve
 
 export const kindOf = (file: string): Kind => kinds.find((kind) => patterns[kind].test(nameOf(file)))!
 
+/** At full size the simulations take hours, so `test:full` runs them only if they are chosen. */
+export const isSimulation = (file: string): boolean => nameOf(file).startsWith("test/stress/simulation/")
+
 const allFiles = (): ReadonlyArray<string> =>
   globSync("test/**/*.test.ts", { cwd: root, exclude: ["**/node_modules"] }).map(nameOf).sort()
 

@@ -2,7 +2,8 @@
 //                         which runs beside the latest released version
 // npm run test:unit       the tests that need no server and no second process
 // npm run test:faults     *.integration.test.ts and test/stress: failovers, processes, crowds, older released versions
-// npm run test:full       the checks and every test at full size, then Redis and SQL on the newest servers
+// npm run test:full       the checks and the tests at full size, then Redis and SQL on the newest servers. It leaves out
+//                         the simulations, which take hours: `npm run test:full -- test/stress/simulation` runs them
 //
 // Each of them takes, after `--`:
 //   WORD…                 only its files that have a word in their path, without the checks
@@ -31,7 +32,7 @@ import { type Choice, installReleasedVersions } from "../setup/releasedVersions.
 import { promtool, servers, serversAndStores } from "../setup/servers.ts"
 import { build, check, finish, type Results, sum } from "../steps.ts"
 import { besideBusyProcesses } from "./busy.ts"
-import { type Command, filesOf, kindOf, kindsOf } from "./kinds.ts"
+import { type Command, filesOf, isSimulation, kindOf, kindsOf } from "./kinds.ts"
 import { onOtherServer, otherServers, programOf } from "./otherServers.ts"
 import { onPeerVersions } from "./peerVersions.ts"
 import { showSkipped, skippedInCi } from "./skipped.ts"
@@ -68,7 +69,8 @@ const newestServers = flags.server?.split(",") ?? (isFullSize && isWhole ? Objec
 for (const server of newestServers) if (!Object.hasOwn(otherServers, server)) refuse(`There is no server ${server}.`)
 
 const suite = mode !== "busy" ? command : flags.faults ? "test:faults" : "test"
-const files = words.length === 0 ? filesOf(suite) : [...new Set(words.flatMap((word) => filesOf(suite, word)))]
+const defaultFiles = filesOf(suite).filter((file) => !(isFullSize && isWhole && isSimulation(file)))
+const files = words.length === 0 ? defaultFiles : [...new Set(words.flatMap((word) => filesOf(suite, word)))]
 for (const word of words) {
   if (filesOf(suite, word).length === 0) refuse(`No file of ${suite} has "${word}" in its path.`)
 }
