@@ -1,11 +1,12 @@
-/** A released version without the option `alsoLock` runs beside this one with it, as in a deployment or a rollback. */
+/** A released version runs beside this one with the option `alsoLock`, as in a deployment or a rollback. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { holderOf } from "../support/backends/operations.ts"
 import { isInstalled, recordWakeUps, start } from "../support/backends/redisLocks.ts"
 import { testbeds } from "../support/released/stores.ts"
-import { isEarly, live, present, startVersion } from "../support/released/versions.ts"
+import { isBeforeOperators, isEarly, live, present, startVersion } from "../support/released/versions.ts"
+import { withAlsoLock } from "../support/released/workerProtocol.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { until } from "../support/until.ts"
 import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
@@ -16,24 +17,26 @@ for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
   describe.skipIf(!isInstalled("redis-server"))(`Redis with alsoLock, beside ${commit}`, { concurrent: true }, () => {
     const released = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 
-    it.live("the two versions exclude and wake each other", () =>
-      Effect.gen(function*() {
-        const { open, server: { port, url }, visitor: { call } } = yield* start()
-        const [ours, old] = [yield* open({ alsoLock: "mutex:*" }), yield* released]
-        const woken = yield* recordWakeUps(port)
-        const at = { url, key: "k" }
-        const { handle } = yield* ours.acquire("first")
-        const taken = yield* Effect.forkScoped(old.send("take", { ...at, ttl: 240_000, wait: 120_000 }))
-        yield* until("it waits", call("ZCARD", "lock::{k}:q"), (length) => length === 1)
-        yield* ours.release("first", handle)
-        const { ownerId } = yield* Fiber.join(taken)
-        assert.strictEqual(yield* call("EXISTS", "mutex:k"), 0)
-        assert.strictEqual(holderOf(yield* ours.queue("last")), ownerId)
-        yield* old.send("give", at)
-        assert.deepStrictEqual(yield* woken, [ownerId, "last"])
-        yield* ours.acquire("last", { willWait: true })
-        assert.strictEqual(yield* call("GET", "mutex:k"), "lock::{k}")
-      }))
+    for (const hasOption of isBeforeOperators(commit) ? [false] : [false, true]) {
+      it.live(`the two versions exclude and wake each other if ${hasOption ? "both set" : "one sets"} the option`, () =>
+        Effect.gen(function*() {
+          const { open, server: { port, url }, visitor: { call } } = yield* start()
+          const [ours, old] = [yield* open({ alsoLock: "mutex:*" }), yield* released]
+          const woken = yield* recordWakeUps(port)
+          const at = { url: hasOption ? withAlsoLock(url) : url, key: "k" }
+          const { handle } = yield* ours.acquire("first")
+          const taken = yield* Effect.forkScoped(old.send("take", { ...at, ttl: 240_000, wait: 120_000 }))
+          yield* until("it waits", call("ZCARD", "lock::{k}:q"), (length) => length === 1)
+          yield* ours.release("first", handle)
+          const { ownerId } = yield* Fiber.join(taken)
+          assert.strictEqual(yield* call("GET", "mutex:k"), hasOption ? "lock::{k}" : null)
+          assert.strictEqual(holderOf(yield* ours.queue("last")), ownerId)
+          yield* old.send("give", at)
+          assert.deepStrictEqual(yield* woken, [ownerId, "last"])
+          yield* ours.acquire("last", { willWait: true })
+          assert.strictEqual(yield* call("GET", "mutex:k"), "lock::{k}")
+        }))
+    }
 
     it.live("the released version reads a lock that this one has taken with the option", () =>
       Effect.gen(function*() {

@@ -13,11 +13,11 @@ export const captureGuarded = ({ send }: Version, url: string): Effect.Effect<Sh
 /** Lets a version guard transactions of both holders, and returns what went wrong. An older one only tries the lock. */
 export const complaintsAboutGuarded = (
   { send }: Version,
-  url: string,
+  { key = guarded, url }: { readonly url: string; readonly key?: string },
   { ownerId, token = "" }: { readonly ownerId: string; readonly token?: string }
 ): Effect.Effect<ReadonlyArray<string>> =>
   Effect.gen(function*() {
-    const at = { url, key: guarded }
+    const at = { url, key }
     const { said } = yield* send("verb", { ...at, verb: "tryAcquire", ownerId: "other" })
     if (said !== "Held") return [`${guarded}: another caller's attempt is answered with ${said}`]
     if (!(yield* send("can", { url })).assertHeld) return []

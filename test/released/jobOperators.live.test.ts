@@ -1,6 +1,6 @@
 /**
- * An operator of this version pauses and stops a job whose machines have a released version. Both share locks in
- * memory, in virtual time. `jobRecords.ts` has what a machine makes of a pause or a stop that it finds at its start.
+ * An operator of one version pauses, stops and reruns a job whose machines have another. Both share locks in memory, in
+ * virtual time. `jobRecords.ts` has what a machine makes of a pause or a stop that it finds at its start.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Effect, Fiber, Logger, Result, Schedule } from "effect"
@@ -11,7 +11,7 @@ import { createRequire } from "node:module"
 import * as path from "node:path"
 import { immediately } from "../support/immediately.ts"
 import { logged } from "../support/logged.ts"
-import { isEarly, live } from "../support/released/versions.ts"
+import { isBeforeOperators, isBeforeStatus, isEarly, live } from "../support/released/versions.ts"
 
 const minute = 60_000
 const hourly = Schedule.cron("0 * * * *", "UTC")
@@ -23,10 +23,18 @@ const passUntil = (minutes: number) =>
   })
 
 // The first version has no jobs.
-for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) {
-  /** Two released machines with an hourly job that takes five minutes. `events` has times in minutes. */
+const pairs = live.filter(([commit]) => commit !== "56c3c74").flatMap(([commit, folder]) => {
+  const Released: typeof Present = createRequire(path.join(folder, "package.json"))("effect-lock")
+  const title = (machines: string, operator: string) => `the machines of ${machines} beside an operator of ${operator}`
+  const oldMachines = { commit, title: title(commit, "this version"), Machine: Released, Operator: Present }
+  const oldOperator = { commit, title: title("this version", commit), Machine: Present, Operator: Released }
+  return isBeforeOperators(commit) ? [oldMachines] : [oldMachines, oldOperator]
+})
+
+for (const { Machine, Operator, commit, title } of pairs) {
+  /** Two machines with an hourly job that takes five minutes. `events` has times in minutes. */
   const fleet = Effect.gen(function*() {
-    const { Job, LockBackend }: typeof Present = createRequire(path.join(folder, "package.json"))("effect-lock")
+    const { Job, LockBackend } = Machine
     const store = Memory.makeStoreUnsafe()
     const events: Array<string> = []
     const note = (what: string) =>
@@ -41,7 +49,10 @@ for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) 
       const job = Effect.provideService(Job.schedule(work, "k", hourly, options), LockBackend, backend)
       yield* Effect.forkScoped(job, immediately)
     }
-    const operator = Effect.provideService(Present.LockBackend, yield* Memory.make({ store }))
+    const operator = Effect.provideService(
+      Operator.LockBackend,
+      yield* Operator.LockBackend.make(yield* Memory.make({ store }))
+    )
     const start = <A, E>(request: Effect.Effect<A, E, Present.LockBackend>) =>
       Effect.forkChild(operator(request), immediately)
     // Version 0.2 stores nothing that shows a job, so a machine of this version must have left a record.
@@ -57,28 +68,41 @@ for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) 
   const restarts = commit === "ec0fc1f"
   const quiet = Effect.provide(Logger.layer([]))
 
-  describe(`the machines of ${commit} beside an operator of this version`, () => {
+  describe(title, () => {
     it.effect("finish their run, skip the ticks of a pause, and run again after its end", () =>
       Effect.gen(function*() {
         const { events, start } = yield* fleet
-        const pausing = yield* start(Present.Job.pause("k", "1 day"))
+        const pausing = yield* start(Operator.Job.pause("k", "1 day"))
         yield* passUntil(190)
-        const resuming = yield* start(Present.Job.resume("k"))
+        const resuming = yield* start(Operator.Job.resume("k"))
         yield* passUntil(250)
         assert.deepStrictEqual([yield* Fiber.join(pausing), yield* Fiber.join(resuming)], ["Paused", "Resumed"])
         assert.deepStrictEqual(events, ["starts 60", "ends 65", "starts 240", "ends 245"])
       }).pipe(quiet))
 
+    // Earlier versions keep no record of a job.
+    if (!isBeforeStatus(commit)) {
+      it.effect("run a finished tick once more after a rerun", () =>
+        Effect.gen(function*() {
+          const { events, start } = yield* fleet
+          yield* passUntil(70)
+          const rerunning = yield* start(Operator.Job.rerun("k"))
+          yield* passUntil(110)
+          assert.strictEqual(yield* Fiber.join(rerunning), "Requested")
+          assert.deepStrictEqual(events.map((event) => event.split(" ")[0]), ["starts", "ends", "starts", "ends"])
+        }).pipe(quiet))
+    }
+
     it.effect("run the next tick after a stop that has closed the lock, as on etcd", () =>
       Effect.gen(function*() {
         const { events, start } = yield* fleet
         yield* start(Effect.scoped(Effect.gen(function*() {
-          const backend = yield* Present.LockBackend
-          const cannotDrain = Present.LockBackend.make({
+          const backend = yield* Operator.LockBackend
+          const cannotDrain = Operator.LockBackend.make({
             ...backend,
             capabilities: { ...backend.capabilities, drain: false }
           })
-          yield* Effect.provideServiceEffect(Present.Job.stopRun("k"), Present.LockBackend, cannotDrain)
+          yield* Effect.provideServiceEffect(Operator.Job.stopRun("k"), Operator.LockBackend, cannotDrain)
         })))
         yield* passUntil(130)
         assert.strictEqual(events[1], "is interrupted 61")
@@ -91,7 +115,7 @@ for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) 
       () =>
         Effect.gen(function*() {
           const { events, start } = yield* fleet
-          const stopping = yield* start(logged(Present.Job.stopRun("k")))
+          const stopping = yield* start(logged(Operator.Job.stopRun("k")))
           yield* passUntil(130)
           const { lines, result } = yield* Fiber.join(stopping)
           assert.deepStrictEqual(result, Result.succeed("Stopping"))

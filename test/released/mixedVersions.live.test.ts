@@ -12,6 +12,7 @@ import { databaseOf } from "../support/released/stores.ts"
 import { later } from "../support/released/tables.ts"
 import {
   has,
+  isBeforeOperators,
   isBeforeStatus,
   isEarly,
   isLatest,
@@ -27,6 +28,7 @@ import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { type ServerUrl, urls } from "../support/servers/urls.ts"
 import { sized } from "../support/size.ts"
 import { handles, jobs, leaders } from "./asyncScenarios.ts"
+import { complaintsAboutGuarded } from "./guardRecords.ts"
 import { besideParts } from "./partScenarios.ts"
 import {
   breaks,
@@ -89,6 +91,8 @@ const part = { permits: 2, limit: 3 }
 
 /** Async code has no requests of its own, so two servers are enough for it. */
 const isTriedAsync = ({ scheme }: Testbed): boolean => scheme === "redis" || scheme === "postgres"
+
+const databases = common.filter(({ scheme }) => ["sqlite", "postgres", "mysql"].includes(scheme))
 
 const startBoth = (commit: string, folder: string) =>
   Effect.all(
@@ -224,6 +228,21 @@ describe("a released version beside this one", { concurrent: true }, () => {
                 each
               ) => [each(at, one!, other!), each(at, other!, one!)])
               assert.deepStrictEqual((yield* Effect.all(played, { concurrency: "unbounded" })).flat(), [])
+            })
+        )
+      }
+
+      for (const { isInstalled, scheme, url } of isBeforeOperators(commit) ? [] : databases) {
+        it.live.skipIf(!isInstalled)(
+          `on ${scheme}, each version refuses an earlier holder after the other's assertHeld`,
+          () =>
+            Effect.gen(function*() {
+              const both = yield* versions
+              for (const [one, other] of [both, both.toReversed()]) {
+                const at = { url: yield* url, key: `guarded by ${one!.name}` }
+                const holder = yield* one!.send("guardAfterHandOver", at)
+                assert.deepStrictEqual(yield* complaintsAboutGuarded(other!, at, holder), [])
+              }
             })
         )
       }

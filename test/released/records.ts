@@ -322,7 +322,7 @@ export const complaintsAbout = (
           yield* follow("given up")
         }),
       [alsoLocked]: (known) => noted(complaintsAboutAlsoLocked(version, store, known)),
-      [guarded]: (known) => noted(complaintsAboutGuarded(version, url, known)),
+      [guarded]: (known) => noted(complaintsAboutGuarded(version, store, known)),
       [withTurn]: (known) => noted(complaintsAboutTurn(version, url, known, loadedAt)),
       fence: ({ ownerId, token = "" }) =>
         Effect.gen(function*() {

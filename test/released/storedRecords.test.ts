@@ -10,6 +10,7 @@ import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { until } from "../support/until.ts"
 import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecords.ts"
+import { captureGuarded, complaintsAboutGuarded } from "./guardRecords.ts"
 import { captureNotes, complaintsAbout, complaintsAboutNotes } from "./records.ts"
 import { moved, secondsSince } from "./times.ts"
 import { captureTurn, complaintsAboutTurn, schemesWithTurns, waiterWithTurn, whileReserved } from "./turnRecords.ts"
@@ -66,13 +67,14 @@ it.live("this version reads a job's last success that it has stored, and a chang
     ])
   }))
 
-it.live("this version reads the pause and the job's key that it has stored, and a change to these forms is detected", () =>
+it.live("this version reads the pause, the stop and the job's key that it has stored, and a change to these forms is detected", () =>
   Effect.gen(function*() {
     const notes = JSON.stringify(yield* captureNotes(yield* version))
     const complaints = Effect.fnUntraced(function*(form: string, changed: string) {
       return (yield* complaintsAboutNotes(yield* version, JSON.parse(notes.replaceAll(form, changed)))).join()
     })
     assert.include(yield* complaints("-firm-pause-", "-firm-paused-"), "job, paused: it is listed as hourly ok")
+    assert.include(yield* complaints("stopping-", "stop-"), "job, stopping: a stop is answered with NotRunning")
     assert.include(yield* complaints("{\"job\":\"hourly\"}", "{}"), "job, done: it is listed as effect-lock/tick/")
   }))
 
@@ -94,6 +96,17 @@ it.live.skipIf(!isInstalled("redis-server"))(
       assert.include(yield* complaints(changed), "also locked: its holder's renewal is answered with Lost")
     })
 )
+
+it.live("on SQLite, a change to the form in which assertHeld stores a fencing token is detected", () =>
+  Effect.gen(function*() {
+    const { store } = testbeds.find(({ scheme }) => scheme === "sqlite")!
+    const { url, write } = yield* store
+    const holder = yield* captureGuarded(yield* version, url)
+    yield* write(["UPDATE effect_lock SET metadata = rtrim(metadata)"])
+    assert.deepStrictEqual(yield* complaintsAboutGuarded(yield* version, { url }, holder), [
+      "guarded: the earlier holder's transaction is accepted"
+    ])
+  }))
 
 describe("a reservation that this version has stored", { concurrent: true }, () => {
   for (const { isInstalled, scheme, store } of testbeds.filter(({ scheme }) => schemesWithTurns.includes(scheme))) {

@@ -1,12 +1,13 @@
-/** A released version runs beside a reservation of this one. It may ignore the reservation, but not the lock. */
+/** A released version runs beside a reservation of this one. Before 0.7, it ignores the reservation, but not the lock. */
 import { NodeServices } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { globSync, utimesSync } from "node:fs"
 import * as path from "node:path"
 import { testbeds } from "../support/released/stores.ts"
-import { live, present, startVersion, type Version } from "../support/released/versions.ts"
+import { isBeforeOperators, live, present, startVersion, type Version } from "../support/released/versions.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
+import { until } from "../support/until.ts"
 import { captureTurn, poll, reserve, schemesWithTurns, waiterWithTurn, withTurn as key } from "./turnRecords.ts"
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
@@ -26,6 +27,17 @@ const expectUndisturbed = Effect.fnUntraced(function*(
   assert.strictEqual((yield* old.send("verb", { url, key, verb: "release", ...lease, handle })).said, "Released")
   assert.deepStrictEqual(yield* old.send("inspect", { url, key }), [])
 })
+
+/** Frees a lock that `waiting` has reserved. Returns the answers to a later waiter of `busy`, and then to the first. */
+const answersAfterRelease = Effect.fnUntraced(function*(busy: Version, waiting: Version, url: string) {
+  const lease = yield* captureTurn(busy, waiting, url, ttl)
+  yield* pollAsLaterWaiter(busy, url)
+  yield* busy.send("verb", { url, key, verb: "release", ...lease })
+  return [(yield* pollAsLaterWaiter(busy, url)).said, (yield* poll(waiting, url)).said]
+})
+
+const pollAsLaterWaiter = ({ send }: Version, url: string) =>
+  send("verb", { url, key, verb: "tryAcquire", ownerId: "later", willWait: true, takesTurns: true })
 
 for (const [commit, folder] of live) {
   describe(`a reservation beside ${commit}`, { concurrent: true }, () => {
@@ -47,6 +59,24 @@ for (const [commit, folder] of live) {
           assert.strictEqual((yield* attempt(old, "late")).said, "Acquired")
           assert.strictEqual((yield* poll(ours, url)).holders?.[0]?.ownerId, "late")
         }))
+
+      if (isBeforeOperators(commit)) continue
+      it.live.skipIf(!isInstalled)(
+        `on ${scheme}, each version leaves a free lock to the other's waiter`,
+        () =>
+          Effect.gen(function*() {
+            const [ours, old] = [yield* version, yield* released]
+            for (const [busy, waiting] of [[ours, old], [old, ours]] as const) {
+              // A reservation lasts only seconds, so a busy machine may need another try.
+              const answers = Effect.scoped(Effect.flatMap(store, ({ url }) => answersAfterRelease(busy, waiting, url)))
+              yield* until(
+                "the later waiter yields",
+                answers,
+                ([later, first]) => later === "Held" && first === "Acquired"
+              )
+            }
+          })
+      )
     }
 
     it.live.skipIf(!testbedOf("redis").isInstalled)(
@@ -58,6 +88,7 @@ for (const [commit, folder] of live) {
           assert.lengthOf((yield* ours.send("status", { url, key })).reservations, 1)
           const { handle = "" } = yield* old.send("verb", { url, key, verb: "tryAcquire", ownerId: "old", ttl })
           yield* expectUndisturbed({ old, ours }, url, { ownerId: "old", handle })
+          if (!isBeforeOperators(commit)) assert.strictEqual((yield* pollAsLaterWaiter(old, url)).said, "Held")
           assert.strictEqual((yield* poll(ours, url)).said, "Acquired")
           assert.strictEqual((yield* old.send("verb", { url, key, verb: "tryAcquire", ownerId: "late" })).said, "Held")
         })

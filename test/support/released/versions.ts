@@ -41,6 +41,10 @@ export const isEarly = (commit: string): boolean => ["56c3c74", "6233748"].inclu
 /** Whether a version predates parts on Redis Cluster, and waiters that confirm and describe their queue entries. */
 export const isBeforeStatus = (commit: string): boolean => isEarly(commit) || commit === "ec0fc1f"
 
+/** Whether a version predates 0.7: pausing and stopping jobs, fairness on all backends, `alsoLock`, async `assertHeld`. */
+export const isBeforeOperators = (commit: string): boolean =>
+  isBeforeStatus(commit) || ["46b5c37", "ba7c318", "dab318b"].includes(commit)
+
 /** A worker process for one version. Its failures are defects. */
 export interface Version {
   readonly send: <Name extends keyof Commands>(name: Name, request: Commands[Name]) => Effect.Effect<Answers[Name]>
