@@ -35,4 +35,4 @@ export const toggle = (name: string, description: string) =>
 export const asJson = toggle("json", "Print one JSON value per line")
 
 /** The `--quiet` flag, shared by subcommands such as `inspect` and `list`. */
-export const quiet = toggle("quiet", "Print nothing; the exit code is the answer")
+export const quiet = toggle("quiet", "Print nothing; report the result through the exit code")

@@ -35,7 +35,7 @@ export const drill = Cli.make(
   {
     json: toggle("json", "Print one JSON value per line"),
     workers: Flag.Int("workers").pipe(
-      Flag.withDescription("How many processes compete for the lock (default 8)"),
+      Flag.withDescription("How many processes contend for the lock (default 8)"),
       Flag.filter((count) => count >= 2 && count <= 64, () => "2 to 64"),
       Flag.withDefault(8)
     ),
@@ -114,9 +114,9 @@ export const drill = Cli.make(
     }).pipe(Effect.scoped)
 ).pipe(
   Cli.withDescription(
-    "Several processes compete for a lock on your server while you fail it over. The report says whether two ever held the "
-      + "lock at once, how long it had no holder, and how soon holders noticed a lost lease. The drill uses a namespace of its "
-      + "own. The exit code is 1 if two held the lock at once or a fencing token fell."
+    "Runs several processes that contend for a lock while you fail your server over. Reports any violation of mutual "
+      + "exclusion, how long the lock had no holder, and how quickly holders detected a lost lease. The drill uses a "
+      + "separate namespace. The exit code is 1 if mutual exclusion was violated or a fencing token decreased."
   ),
   Cli.withShortDescription("Test what happens to locks when your server fails over"),
   Cli.withExamples([{
