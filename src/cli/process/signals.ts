@@ -18,6 +18,9 @@ const nonTerminating = ["SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGTSTP", "SIGCONT"] 
 /** A signal that `effect-lock run` forwards to its command. */
 export type Forwarded = (typeof terminating | typeof nonTerminating)[number]
 
+/** Whether the signal asks a program to exit. */
+export const isTerminating = (signal: Forwarded): boolean => terminating.some((name) => name === signal)
+
 /** The exit code that a shell reports for a program that this signal killed. */
 export const codeOf = (signal: string): number => 128 + (constants.signals[signal as NodeJS.Signals] ?? 0)
 

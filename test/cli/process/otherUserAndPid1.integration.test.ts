@@ -110,10 +110,10 @@ describe("a key that is held by a dead command line", () => {
       const env = yield* files
       const first = yield* effectLock(["run", "a", "--", "sh", "-c", "echo $$; exec sleep 600"], { env })
       yield* until("it runs", () => first.stdout().endsWith("\n"))
-      // The signal may come before the watchdog has learnt the command's pid, and then nothing ends the command.
       yield* killAtEnd(Number(first.stdout()))
       first.signal("SIGKILL")
       assert.strictEqual((yield* run(["run", "--wait", "1m", "a", "--", "true"], { env })).code, 0)
+      assert.isFalse(isRunning(Number(first.stdout())))
     }))
 
   // Only a fencing token protects against such a process.

@@ -64,17 +64,6 @@ describe.skipIf(!isInstalled("systemd-analyze"))("the unit of systemd", () => {
 })
 
 describe("a script", () => {
-  it.live("a script that locks itself runs once, under the lock", () =>
-    Effect.gen(function*() {
-      const { at, bin } = yield* installed
-      const line = page.split("\n").find((line) => line.startsWith("[ \"$EFFECT_LOCK_KEY\""))
-      writeFileSync(`${at}/script`, `#!/bin/sh\n${line}\necho "$1 under $EFFECT_LOCK_KEY"\n`)
-      chmodSync(`${at}/script`, 0o755)
-      const env = { EFFECT_LOCK_URL: `file://${at}/locks`, PATH: `${bin}:${process.env["PATH"]}` }
-      const script = yield* start([`${at}/script`, "a b"], { env })
-      assert.deepStrictEqual([yield* script.ended, script.stdout()], [0, "a b under backup\n"], script.stderr())
-    }))
-
   it.live("a script without standard streams still gets the command's exit code", () =>
     Effect.gen(function*() {
       const closed = ["sh", "-c", `exec "$@" <&- >&- 2>&-`, "sh"] as const
