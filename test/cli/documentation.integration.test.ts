@@ -1,9 +1,11 @@
 /** The commands of docs/cli.md are run, with `true` for what they start and files for the locks. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { readFileSync } from "node:fs"
+import { chmodSync, readFileSync } from "node:fs"
 import * as path from "node:path"
-import { files, run } from "../support/commandLine.ts"
+import { files, run, start } from "../support/commandLine.ts"
+import { until } from "../support/until.ts"
+import { scriptFolder } from "./scriptFolder.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../docs/cli.md"), "utf8")
 
@@ -31,4 +33,28 @@ describe("docs/cli.md", { concurrent: true }, () => {
         assert.deepStrictEqual([code, stderr], [0, ""])
       }))
   }
+})
+
+describe("the script that locks itself", { concurrent: true }, () => {
+  const [plain, underNohup] = page.split("\n").filter((line) => line.startsWith(`[ "$EFFECT_LOCK_KEY"`))
+
+  for (const words of [["./job.sh"], ["job.sh"], ["sh", "job.sh"]] as const) {
+    it.live(`it runs once, under the lock, as ${words.join(" ")}`, () =>
+      Effect.gen(function*() {
+        const { options } = yield* scriptFolder(`${plain}\necho "$1 under $EFFECT_LOCK_KEY"`)
+        if (words[0] === "sh") chmodSync(`${options.cwd}/job.sh`, 0o600)
+        const script = yield* start([...words, "a b"], options)
+        assert.deepStrictEqual([yield* script.ended, script.stdout()], [0, "a b under backup\n"], script.stderr())
+      }))
+  }
+
+  it.live("its form for nohup survives SIGHUP", () =>
+    Effect.gen(function*() {
+      const { journal, options } = yield* scriptFolder(`${underNohup}\ntrap 'exit 7' WINCH\nwriter & wait`)
+      const script = yield* start(["nohup", "./job.sh"], options)
+      yield* until("the script runs", () => journal().length > 0)
+      script.signal("SIGHUP")
+      script.signal("SIGWINCH")
+      assert.strictEqual(yield* script.ended, 7)
+    }))
 })
