@@ -163,7 +163,7 @@ describe.skipIf(!hasPostgres)("the errors of PostgreSQL", () => {
       },
       "another table of that name (42703)": {
         reason: "Misconfigured",
-        detail: /effect_lock is missing, .* not a lock table \(42703\): run the command effect-lock migrate/,
+        detail: /effect_lock is missing, .* not a lock table \(42703\)\. .*: run the command effect-lock migrate/,
         before: [
           "CREATE ROLE other LOGIN SUPERUSER",
           "CREATE SCHEMA other",
@@ -336,7 +336,7 @@ for (const one of mysqls) {
         yield* root`CREATE DATABASE bare`
         const { message, reason } = yield* reportedErrorOf(mysqlClient(port, { database: "bare" }))
         assert.strictEqual(reason, "Misconfigured")
-        assert.match(message, /effect_lock is missing, .* \(1146\): run the command effect-lock migrate/)
+        assert.match(message, /effect_lock is missing, .* \(1146\)\. .*: run the command effect-lock migrate/)
       }))
 
     it.live("a URL with a missing database (1049) fails with Misconfigured", () =>

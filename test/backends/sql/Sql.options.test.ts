@@ -83,7 +83,7 @@ describe("the lock table", () => {
       const locks = yield* locksOn(client)
       const failure = yield* Effect.flip(Effect.scoped(withLock("k")).pipe(Effect.provideService(LockBackend, locks)))
       assert.strictEqual(failure._tag, "LockBackendError")
-      assert.match(failure.message, /effect_lock is missing, .*: run the command effect-lock migrate/)
+      assert.match(failure.message, /effect_lock is missing, .*\?table=.*: run the command effect-lock migrate/)
     }))
 
   it.live("the table can have any name, which is never read as SQL", () =>
