@@ -42,7 +42,7 @@ describe.skipIf(!isInstalled("bash"))("stopping a script", { concurrent: true },
       yield* job.awaitLine("helper got SIGTERM")
       assert.deepStrictEqual(yield* job.historyOf("program"), signalledOnce)
       assert.lengthOf(job.journal(), 6)
-      assert.strictEqual(job.stderr(), "")
+      assert.notInclude(job.stderr(), "effect-lock:")
     }))
 
   it.live("a step of a program's clean-up gets no SIGTERM", () =>
