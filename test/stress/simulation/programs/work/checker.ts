@@ -31,7 +31,7 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       // The warnings about a time without any machine need the job's record, which an outage can cost.
       const isUnknowable = begun.length === 0 &&
         history.lines.some(({ text }) => text.includes("could not write its record"))
-      const isKept = isDoneOnce || isUnknowable || linesAbout(history, key, tick).length > 0
+      const isKept = isDoneOnce || isUnknowable || linesAbout(history, key, tick).some((line) => !isAboutClose(line))
       return isKept ? [] : [`the tick ${tick} of "${key}" is done ${done.length} times`]
     }),
 
@@ -41,7 +41,10 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
       const [first] = done
       const isLastStep = ["stops", "replaces", "closes its locks"].includes(first?.task.work.lastStep ?? "")
       if (!isLastStep || !isStopAttributed(first!.task) || !isUndisturbed(history)) return []
-      return [...done.slice(1).map(nameOf), ...linesAbout(history, key, tick)]
+      // A bare `close()` looks like a shutdown that ends the run halfway, so it gets that one warning.
+      const closes = first!.task.work.lastStep === "closes its locks"
+      const unexpected = linesAbout(history, key, tick).filter((line) => !(closes && isAboutClose(line)))
+      return [...done.slice(1).map(nameOf), ...unexpected]
     }),
 
   "a tick begins at most three times if only its own runs stop the job": (history) => {
@@ -94,6 +97,9 @@ const ticksOf = ({ executions, program: { tasks } }: History) =>
       return { key, tick, begun, done: begun.filter(({ doneAt }) => doneAt !== undefined) }
     })
   )
+
+/** This warning says that its tick has finished, so it does not excuse a missed or repeated tick. */
+const isAboutClose = (line: string): boolean => line.includes("was stopped by close() from inside its run")
 
 /** The warnings and errors that name a tick, alone or in a range. */
 const linesAbout = ({ lines }: History, key: string, tick: number): ReadonlyArray<string> =>
