@@ -34,6 +34,13 @@ const programs: Record<string, readonly [warnsOf: Array<string>, (sql: SqlClient
     ["app:token", "app:account:0"],
     (sql) => sql.withTransaction(Effect.forEach(["app:token", ...numbers.map((n) => `app:account:${n}`)], guard))
   ],
+  "keys with a version, and keys with a name in the middle": [
+    ["user/a/cache", "user/aa/cache", "user/aaa/cache", "user/aaaa/cache", "v1/cache/a", "v1/account/7"],
+    (sql) =>
+      sql.withTransaction(
+        Effect.forEach([...numbers.map((n) => `user/${"a".repeat(n + 1)}/cache`), "v1/cache/a", "v1/account/7"], guard)
+      )
+  ],
   "many kinds of key": [
     numbers.slice(0, 10).map((n) => "k".repeat(n + 1)),
     (sql) => sql.withTransaction(Effect.forEach(numbers, (n) => guard("k".repeat(n + 1))))

@@ -15,5 +15,6 @@ export const isInterruptible = (fiber: Fiber.Fiber<unknown, unknown>): boolean =
  */
 export const isOnStack = (fiber: Fiber.Fiber<unknown, unknown>): boolean => Reflect.get(fiber, "_running") === true
 
-/** Whether fibers that this one has started with `forkChild` are still running. */
-export const hasChildren = (fiber: Fiber.Fiber<unknown, unknown>): boolean => Reflect.get(fiber, "_children")?.size > 0
+/** The running fibers that this one has started with `forkChild`. */
+export const childrenOf = (fiber: Fiber.Fiber<unknown, unknown>): ReadonlyArray<Fiber.Fiber<unknown, unknown>> =>
+  Array.from(Reflect.get(fiber, "_children") ?? [])
