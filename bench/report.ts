@@ -67,20 +67,20 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
   [
     "# Results",
     "",
-    "effect-lock with its default options, beside the fastest other library. A ratio above 1 means that effect-lock is "
-    + "faster. The server is on the same machine, unless the shape says how far away it is.",
+    "This table compares effect-lock, with default options, to the fastest peer. A ratio above 1 means that effect-lock is "
+    + "faster. The server is on the same machine, unless the row gives a round-trip time.",
     "",
     markdownLines(summary(all.flatMap(({ tables }) => tables))),
     "",
-    "A lock is one caller's turn, from asking to releasing. Where one process has several waiters, that includes "
-    + "hand-overs, which need no request. Without waiters, the ratio compares slices of time that ran in turns, so it can "
+    "One lock means one acquisition and its release. If a process has several waiters, the count includes "
+    + "hand-overs, which need no request. Without contention, the ratio compares alternating time slices, so it can "
     + "differ from the quotient of the two rates.",
     "",
-    "`npm run bench` writes this page from the files beside it. [The method](../README.md) says what each table measures.",
+    "`npm run bench` generates this page from the JSON files. [The method](../README.md) says what each table measures.",
     "",
     "Each number below is a median, with the tenth and the ninetieth percentile in brackets. **Ours** are bold, *floors* in "
-    + "italics: what the server, or the platform, does at best. A ratio `× floor` of 0.9 says that 0.9 locks are taken in "
-    + "the time of one of the floor's.",
+    + "italics. A floor is the best that the server or platform can do. A `× floor` ratio of 0.9 means 90% of "
+    + "the floor's throughput.",
     ...all.flatMap(({ suite, tables, ...conditions }) => [
       "",
       `## ${suite}`,

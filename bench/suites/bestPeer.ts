@@ -87,7 +87,7 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
       return { ...(name === first.name && measured), name, role, status, values: sliceValues(own, peers.map(over)) }
     })
   const best = bestPeer(rowsBeside([]))
-  const acquisitions = `All take turns in one process, in ${effort.slices} slices of ${effort.slice} ms.`
+  const acquisitions = `Contestants alternate in one process, in ${effort.slices} slices of ${effort.slice} ms.`
   return {
     ...table,
     columns: [...table.columns, ...(best?.values["serverCpu"] === undefined ? [] : [serverCpu])],

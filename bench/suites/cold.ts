@@ -127,9 +127,9 @@ export const cold: Suite = {
       const table: Table = {
         id: "cold",
         title: "Cold starts on Redis",
-        about: `Processor time from the start of a process until it holds its first lock. ${rounds} processes each, in `
-          + "turns, with the files in the system's cache. A bundle is minified by esbuild, and includes the driver.",
-        columns: [{ id: "cpu", title: "processor time", unit: "ms", digits: 0 }],
+        about: `CPU time from the start of a process until it holds its first lock. ${rounds} processes each, run `
+          + "alternately with a warm file cache. A bundle is minified by esbuild, and includes the driver.",
+        columns: [{ id: "cpu", title: "CPU time", unit: "ms", digits: 0 }],
         rows: starts.map(rowOf),
         charts: []
       }

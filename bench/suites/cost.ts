@@ -244,10 +244,9 @@ export const cost: Suite = {
       const table: Table = {
         id: "cost",
         title: "The cost of the library itself",
-        about:
-          `Imports: ${effort.imports} fresh processes each, in turns, with the files in the system's cache. Files: `
-          + "of the package, and of it with its dependencies, without its peers (effect, ioredis). Bundle: what one "
-          + "exports to take a lock with one backend, by esbuild, for Node, without the driver.",
+        about: `Imports: ${effort.imports} fresh processes each, run alternately with a warm file cache. Files: `
+          + "the package alone and with its dependencies, excluding peer dependencies (effect, ioredis). Bundle: the "
+          + "exports needed to acquire a lock on one backend, bundled by esbuild for Node, without the driver.",
         columns: [
           { id: "import", title: "import", unit: "ms", digits: 1 },
           { id: "rss", title: "memory of the import", unit: "MB", digits: 1 },

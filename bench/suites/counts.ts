@@ -11,7 +11,7 @@ import { type Column, type Row, values } from "../harness/Table.ts"
 /** How much a chunk of data adds to the count. */
 export type Count = (piece: Buffer, direction: Direction) => number
 
-/** Requests that are sent before a reply has come count as one. */
+/** Pipelined requests count as one round trip. */
 export const roundTrips = (): Count => {
   let last: Direction = "reply"
   return (_, direction) => {
@@ -26,7 +26,7 @@ export const countedLocks = 9
 export const countColumns: ReadonlyArray<Column> = [
   { id: "take", title: "to take it again", unit: "", digits: 0 },
   { id: "takeNew", title: "to take one that was never used", unit: "", digits: 0 },
-  { id: "giveBack", title: "to give it back", unit: "", digits: 0 }
+  { id: "giveBack", title: "to release", unit: "", digits: 0 }
 ]
 
 /** Far enough that requests which are sent together have all passed before the first reply. */

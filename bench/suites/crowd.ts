@@ -80,12 +80,11 @@ const measured = async (options: CrowdOptions): Promise<Table> => {
   return {
     id: options.id,
     title: options.title,
-    about: `${processes === 1 ? "One caller wants" : `${processes} processes with ${waiters} callers each want`} `
-      + `${limit === 1 ? "one lock" : `one of ${limit} permits`}; a holder has it for ${work} ms and then `
-      + `rests for up to ${rest} ms. ${
-        effort.crowd / 1000
-      } s. A hand-over is from the release that is sent to the next `
-      + `grant, where somebody waited; the spread of the rate is that of its half seconds.`,
+    about:
+      `${processes === 1 ? "One caller acquires" : `${processes} processes with ${waiters} callers each compete for`} `
+      + `${limit === 1 ? "one lock" : `one of ${limit} permits`}. Each holder keeps it for ${work} ms and then `
+      + `sleeps for up to ${rest} ms. ${effort.crowd / 1000} s. Hand-over time runs from sending a release to the next `
+      + `acquisition by a waiter. The spread of the rate is computed over half-second intervals.`,
     columns: [
       { id: "perSecond", title: "locks per second", unit: "/s", digits: 0, best: "highest" },
       { id: "handOver50", title: "hand-over p50", unit: "ms", digits: 2 },

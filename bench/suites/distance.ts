@@ -40,7 +40,7 @@ const free = (id: string, title: string, keys: number, trips: number, about: str
 })
 
 const ofKeys = (id: string, keys: number): Shape =>
-  free(id, `${keys} keys at once`, keys, 12, `${keys} callers of one process, each with a lock of its own.`)
+  free(id, `${keys} keys at once`, keys, 12, `${keys} callers of one process, each with its own lock.`)
 
 const cold: Shape = {
   id: "cold",
@@ -58,7 +58,7 @@ const crowd = (id: string, title: string, waiters: number, limit: number, work: 
   }
 })
 
-const alone = free("sequential", "one caller after another", 1, 5, "Take it and give it back, again and again.")
+const alone = free("sequential", "one caller after another", 1, 5, "Acquire and release in a loop.")
 const waiters = crowd("crowd", "8 processes × 10 waiters", 10, 1, 1)
 const ofLocks = [alone, ofKeys("keys", 100), waiters]
 const ofRedis = [alone, ofKeys("ten", 10), ofKeys("keys", 100), cold, ofKeys("thousand", 1000), waiters]
@@ -105,9 +105,8 @@ const throughRelays = (shape: Shape, run: Run, distance: number): Effect.Effect<
 
 const tripsTable: Omit<Table, "rows"> = {
   id: "distance-trips",
-  title: "Round trips of a free lock and a free permit",
-  about:
-    `Counted in the relay, for ${countedLocks} locks each. Requests that are sent before a reply has come count as one.`,
+  title: "Round trips for an uncontended lock or permit",
+  about: `Counted in the relay, for ${countedLocks} locks each. Pipelined requests count as one round trip.`,
   columns: countColumns,
   charts: []
 }

@@ -17,7 +17,7 @@ export const etcd: Suite = {
           sliced({
             id: "etcd-sequential",
             title: "etcd: one caller after another",
-            about: "Acquire and release one lock, again and again, on one member. The floor is one put.",
+            about: "Acquire and release one lock in a loop, on one member. The floor is one put.",
             ...{ all, effort, keys: 1, log, location }
           }),
           roundsTable({

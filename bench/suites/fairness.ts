@@ -140,7 +140,7 @@ export const fairness: Suite = {
   programs: [],
   run: (effort, log) =>
     Effect.gen(function*() {
-      log("A process beside a permanent queue of another")
+      log("One process competing with a busy process")
       const rows: Array<Row> = []
       for (const kind of kinds) {
         if (only.size > 0 && !only.has(kind.name)) continue
@@ -157,13 +157,12 @@ export const fairness: Suite = {
       }
       const table: Table = {
         id: "fairness",
-        title: "A process beside a permanent queue of another",
-        about:
-          `${queue} callers of one process want a lock again and again without a rest; a caller of another process `
-          + `wants it too, holds it for ${work} ms as they do, and rests for up to ${rest} ms. ${
+        title: "One process competing with a busy process",
+        about: `${queue} callers in one process acquire a lock in a tight loop. A caller in another process `
+          + `competes with them, holds it for ${work} ms as they do, and sleeps for up to ${rest} ms. ${
             effort.fairness / 1000
-          } s each. The waits are that caller's; one that had not ended counts with what it had waited. Once each holder `
-          + "of the first process gives the lock back (one by one), once it passes to the next caller of that process "
+          } s each. The table shows that caller's waits, including any unfinished one. Each holder `
+          + "in the first process either releases the lock (one by one) or passes it to the next local caller "
           + "(`handOver`, 250 ms).",
         columns: [
           { id: "wait50", title: "wait p50", unit: "ms", digits: 1 },

@@ -22,7 +22,7 @@ export const file: Suite = {
           sliced({
             id: "file-sequential",
             title: "File: one caller after another",
-            about: "Acquire and release one lock, again and again, in the system's folder for temporary files.",
+            about: "Acquire and release one lock in a loop, in the system's temporary directory.",
             ...{ all, effort, keys: 1, log, location }
           }),
           {
@@ -31,7 +31,7 @@ export const file: Suite = {
               inTurns({
                 id: "file-peers",
                 title: "File: one caller, beside proper-lockfile",
-                about: "The same, as ratios to proper-lockfile's two ways.",
+                about: "The same workload, relative to proper-lockfile's async and sync APIs.",
                 all: all.filter(({ contestant: { role } }) => role !== "floor"),
                 ...{ beside: ["proper-lockfile", "proper-lockfile, lockSync"], effort, keys: 1, log, location }
               })

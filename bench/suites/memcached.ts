@@ -17,7 +17,7 @@ export const memcached: Suite = {
           sliced({
             id: "memcached-sequential",
             title: "Memcached: one caller after another",
-            about: "Acquire and release one lock, again and again. The peers' delete does not look whose lock it is.",
+            about: "Acquire and release one lock in a loop. The peers delete the key without checking its owner.",
             ...{ all, effort, keys: 1, log, location }
           }),
           roundsTable({

@@ -13,13 +13,13 @@ export const memory: Suite = {
         sliced({
           id: "memory-sequential",
           title: "Memory: one caller after another",
-          about: "Acquire and release one lock, again and again.",
+          about: "Acquire and release one lock in a loop.",
           ...{ all, effort, keys: 1, log, location }
         }),
         sliced({
           id: "memory-keys",
           title: "Memory: 100 keys at once",
-          about: "100 callers, each with a lock of its own.",
+          about: "100 callers, each with its own lock.",
           ...{ all, effort, keys: 100, log, location }
         }),
         roundsTable({

@@ -25,7 +25,7 @@ export const permits: Suite = {
           sliced({
             id: "permits-sequential",
             title: `${limit} permits on Redis: one caller after another`,
-            about: "Take one permit and give it back, again and again, over one connection.",
+            about: "Acquire and release one permit in a loop, over one connection.",
             ...{ all: [...floors, ...all], effort, keys: 1, log, location, reset: clear }
           }),
           crowd(1, 1, "the requests of one caller"),

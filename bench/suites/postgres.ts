@@ -17,8 +17,8 @@ export const postgres: Suite = {
           sliced({
             id: "postgres-sequential",
             title: "PostgreSQL: one caller after another",
-            about: "Acquire and release one lock, again and again, without waiting for the disk. effect-lock goes "
-              + "through Effect's SqlClient, as the second floor does; the first has the bare driver.",
+            about: "Acquire and release one lock in a loop, without waiting for the disk. effect-lock goes "
+              + "through Effect's SqlClient, as does the second floor. The first uses the bare driver.",
             ...{ all, effort, keys: 1, log, location }
           }),
           roundsTable({

@@ -52,13 +52,13 @@ export const redis: Suite = {
           sliced({
             id: "redis-sequential",
             title: "Redis: one caller after another",
-            about: "Acquire and release one lock, again and again, over one connection.",
+            about: "Acquire and release one lock in a loop, over one connection.",
             ...{ all, effort, keys: 1, log, location, reset: clear, chart: 1 }
           }),
           sliced({
             id: "redis-keys",
             title: "Redis: 100 keys at once",
-            about: "100 callers of one process over one connection, each with a lock of its own.",
+            about: "100 callers of one process over one connection, each with its own lock.",
             ...{ all, effort, keys: 100, log, location, reset: clear, chart: 1 }
           }),
           roundsTable({

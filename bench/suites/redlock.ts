@@ -44,7 +44,7 @@ export const redlock: Suite = {
         const up = sliced({
           id: "redlock-sequential",
           title: "Redlock: five masters, one caller after another",
-          about: "Acquire and release one lock on five masters, again and again.",
+          about: "Acquire and release one lock on five masters, in a loop.",
           ...{ all, effort, keys: 1, log, location }
         })
         const lost = async (): Promise<Table> => {
@@ -88,13 +88,12 @@ export const redlock: Suite = {
           return {
             id: "redlock-lost",
             title,
-            about:
-              "One caller acquires and releases one lock, again and again, with clients that are connected to all five: "
+            about: "One caller acquires and releases one lock in a loop, with clients connected to all five masters: "
               + `${
                 effort.phase / 1000
-              } s with all up, as long with two killed, and (restarted) as long with two stopped `
-              + "(SIGSTOP: connected, but silent). The clients of peers have ioredis' own defaults. The longest is also of "
-              + "what had not ended by then.",
+              } s each with all running, with two killed, and (after a restart) with two paused `
+              + "(SIGSTOP: connected, but unresponsive). The peers' clients use the ioredis defaults. The longest time "
+              + "includes calls that had not finished by the end.",
             columns,
             rows,
             charts: [{ column: "longest2", scale: "logarithmic" }]

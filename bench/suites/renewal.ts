@@ -31,10 +31,12 @@ export const renewal: Suite = {
         id: "renewal",
         title: "Renewal: many leases in one process",
         about:
-          `Leases with a ttl of ${ttl / 1000} s, renewed every third of it, watched for ${effort.renewals / 1000} s. `
-          + "Lateness is how long after its due time a lease was renewed (negative: before it), seen in steps of 50 ms; its "
-          + "spread is that of single renewals. What the server saw is the renewals of each tenth of a second: even, "
-          + "if they are spread well.",
+          `Leases with a ttl of ${ttl / 1000} s, renewed three times per ttl, observed for ${
+            effort.renewals / 1000
+          } s. `
+          + "Lateness is the delay of a renewal after its due time (negative if early), sampled every 50 ms. Its "
+          + "spread is over individual renewals. The server counts renewals per 100 ms, and this count is steady "
+          + "if they are evenly distributed.",
         columns: [
           { id: "cpu", title: "CPU, of one core", unit: "%", digits: 1 },
           { id: "perSecond", title: "renewals", unit: "/s", digits: 0, best: "highest" },

@@ -85,7 +85,7 @@ export const requests: Suite = {
         id: "requests",
         title: "Cloud Storage and Kubernetes: requests and bytes per operation",
         about: "Counted between the client and an in-process server that speaks the real protocol, on connections that "
-          + "are open, with the first use of each process left out. Bytes are those of HTTP, headers included.",
+          + "are already open, excluding each process's first use. Byte counts include HTTP headers.",
         columns: [
           { id: "requests", title: "requests", unit: "", digits: 0 },
           { id: "sent", title: "sent", unit: "bytes", digits: 0 },

@@ -97,13 +97,13 @@ const measured = async (options: RoundsOptions): Promise<Table> => {
     )
   }
   const work = options.work > 0
-    ? `holds it for ${options.work} ms (a timer's, so a little more)`
-    : "gives it back at once"
+    ? `holds it for ${options.work} ms (plus timer latency)`
+    : "releases it immediately"
   return {
     id: options.id,
     title: options.title,
-    about: `${effort.waiters} callers of one process ask for one lock at once; each ${work}. `
-      + `Up to ${effort.rounds} rounds. A hand-over is from the release that is sent to the next grant.`,
+    about: `${effort.waiters} callers in one process request one lock concurrently; each ${work}. `
+      + `Up to ${effort.rounds} rounds. Hand-over time runs from sending a release to the next acquisition.`,
     columns: [
       { id: "total", title: "all served after", unit: "ms", digits: 1 },
       { id: "handOver50", title: "hand-over p50", unit: "ms", digits: 3 },

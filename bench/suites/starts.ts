@@ -44,9 +44,8 @@ export const starts = (rounds: number): Table => {
     return {
       id: "starts",
       title: "The command line",
-      about:
-        `Processor time of ${rounds} processes each, in turns, from their start to their end, with what they start.`,
-      columns: [{ id: "cpu", title: "processor time", unit: "ms", digits: 0 }],
+      about: `CPU time of ${rounds} processes each, run alternately, from start to exit, including child processes.`,
+      columns: [{ id: "cpu", title: "CPU time", unit: "ms", digits: 0 }],
       rows: subjects.map(([name, role]): Row => {
         const cpu = measure(times.get(name) ?? [])
         return cpu === undefined

@@ -1,4 +1,4 @@
-/** S3, DynamoDB, MongoDB and NATS: the requests of a free lock, beside those of other libraries. */
+/** S3, DynamoDB, MongoDB and NATS: the requests for an uncontended lock, beside those of other libraries. */
 import { Effect } from "effect"
 import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
 import { dynalite, minio, mongodb, nats } from "../../test/support/servers/stores.ts"
@@ -41,7 +41,7 @@ export const stores: Suite = {
           const alone = peers.length === 0 ? " No widely used lock for this store was found on npm." : ""
           return {
             id: `stores-${store.backend}`,
-            title: `${title}: requests of a free lock`,
+            title: `${title}: requests for an uncontended lock`,
             about: `Counted in the relay in front of ${store.name}, for ${countedLocks} locks each.${alone}`,
             ...{ columns: countColumns, rows, charts: [] }
           } satisfies Table
