@@ -46,6 +46,8 @@ export interface RedisClient {
   readonly explain?: (reason: BackendReason) => BackendReason
   /** Reports when commands may go to another server than before, or to one that has restarted. */
   readonly failovers?: Failovers
+  /** Whether so many commands are in flight that a late reply is no sign of a dead connection. */
+  readonly hasBacklog?: () => boolean
   /** Whether the connection can take a command now. */
   readonly isReady: () => boolean
   /** How many connections were made so far. A new connection may lead to a restarted server, or to another node. */

@@ -80,6 +80,10 @@ class ServiceClient implements RedisClient {
     return this.reservation !== undefined
   }
 
+  hasBacklog(): boolean {
+    return this.backlog.isLong
+  }
+
   connections(): number {
     return this.connectionCount
   }
