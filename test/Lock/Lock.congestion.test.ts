@@ -94,6 +94,20 @@ describe("a burst on a backend without a connection limit", () => {
       assert.strictEqual(burst.pollUnsafe()?._tag, "Success")
     }))
 
+  it.effect("stays queued if the connection breaks after its timeout", () =>
+    Effect.gen(function*() {
+      const { provide, sent } = yield* backend(() => ({
+        tryAcquire: () =>
+          Effect.flatMap(
+            Clock.currentTimeMillis,
+            (now) => now >= 5000 && now < 6000 ? Effect.fail(unreachable("acquire")) : Effect.never
+          )
+      }))
+      yield* Effect.forkChild(logged(provide(many(30, (i) => withLock(`k${i}`)))), immediately)
+      yield* TestClock.adjust("2 minutes")
+      assert.lengthOf(sent.filter(({ at }) => at >= 6000 && at < 11_000), 8)
+    }))
+
   it.effect("sends no queued retry after its caller's wait, or after an interruption", () =>
     Effect.gen(function*() {
       for (const wait of [1500, Infinity]) {
