@@ -27,7 +27,7 @@ import { layerWithoutUrls } from "./workerWithoutUrls.ts"
 
 const [folder = "."] = process.argv.slice(2)
 const found = createRequire(path.join(path.resolve(folder), "package.json"))
-const load = <Module>(name: string): Promise<Module> => import(pathToFileURL(found.resolve(name)).href)
+const load = async <Module>(name: string): Promise<Module> => import(pathToFileURL(found.resolve(name)).href)
 
 const effect = await load<typeof Effects>("effect")
 const { Duration, Effect, Exit, Layer, Logger, ManagedRuntime, Option, Schedule, Scope, Stream } = effect
