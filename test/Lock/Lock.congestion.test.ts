@@ -91,7 +91,8 @@ describe("a burst on a backend without a connection limit", () => {
       yield* TestClock.adjust("1 minute")
       assert.lengthOf(sent.filter(({ at }) => at === 0), 301)
       assert.isUndefined(holder.pollUnsafe())
-      assert.strictEqual(burst.pollUnsafe()?._tag, "Success")
+      assert.isDefined(burst.pollUnsafe())
+      assert.strictEqual((yield* Fiber.join(burst)).result._tag, "Success")
     }))
 
   it.effect("stays queued if the connection breaks after its timeout", () =>
@@ -106,6 +107,22 @@ describe("a burst on a backend without a connection limit", () => {
       yield* Effect.forkChild(logged(provide(many(30, (i) => withLock(`k${i}`)))), immediately)
       yield* TestClock.adjust("2 minutes")
       assert.lengthOf(sent.filter(({ at }) => at >= 6000 && at < 11_000), 8)
+    }))
+
+  it.effect("is served in time after a stall, even if a round trip takes much of the timeout", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          Effect.flatMap(
+            Clock.currentTimeMillis,
+            (now) => now === 0 ? Effect.never : Effect.delay(real.tryAcquire(request), 400)
+          )
+      }))
+      const calls = many(150, (i) => Lock.guard(Effect.void, `k${i}`, { operationTimeout: 1000, wait: 5000 }))
+      const burst = yield* Effect.forkChild(logged(provide(calls)), immediately)
+      yield* TestClock.adjust("10 seconds")
+      assert.isDefined(burst.pollUnsafe())
+      assert.strictEqual((yield* Fiber.join(burst)).result._tag, "Success")
     }))
 
   it.effect("sends no queued retry after its caller's wait, or after an interruption", () =>
