@@ -36,14 +36,14 @@ describe("callers behind their own process's release", () => {
   /** The outcomes of two callers that try once and one that waits. `fault` precedes each request of the release. */
   const outcomesBehind = Effect.fnUntraced(function*(
     fault: (nth: number) => Effect.Effect<void, core.LockBackendError>,
-    holder: core.LockOptions = {}
+    holder: Effect.Effect<unknown, unknown, core.LockBackend> = Lock.guard(Effect.void, "k")
   ) {
     let releases = 0
     const { provide } = yield* backend((real) => ({
       capabilities: { ...real.capabilities, ordered: false },
       release: (request) => Effect.andThen(fault(releases++), real.release(request))
     }))
-    yield* Effect.forkChild(logged(provide(Lock.guard(Effect.void, "k", holder))), immediately)
+    yield* Effect.forkChild(logged(provide(holder)), immediately)
     yield* TestClock.adjust("1 second")
     const tryOnce = Effect.map(Lock.guardIfAvailable(Effect.void, "k", { operationTimeout: 500 }), ({ _tag }) => _tag)
     const calls = [tryOnce, tryOnce, Lock.guard(Effect.succeed("ran"), "k", { wait: "2 seconds" })]
@@ -63,11 +63,21 @@ describe("callers behind their own process's release", () => {
       assert.deepStrictEqual(yield* outcomesBehind(() => reset), Array(3).fill("LockBackendError"))
     }))
 
+  it.effect("get the error of another key's release that delays it", () =>
+    Effect.gen(function*() {
+      const outcomes = yield* outcomesBehind(() => reset, Lock.guardAll(Effect.void, ["k", "l", "m"]))
+      assert.deepStrictEqual(outcomes, Array(3).fill("LockBackendError"))
+    }))
+
   const withoutOutage = {
     "is only slow": outcomesBehind(() => Effect.sleep("4 seconds")),
     "is throttled": outcomesBehind(() => throttled),
     "is throttled after an outage": outcomesBehind((nth) => nth === 0 ? reset : throttled),
-    "would have begun a cooldown": outcomesBehind(() => reset, { restFor: "20 seconds" })
+    "would have begun a cooldown": outcomesBehind(() => reset, Lock.guard(Effect.void, "k", { restFor: "20 seconds" })),
+    "is the early release of another key of the same call": outcomesBehind(
+      () => reset,
+      Effect.scoped(Effect.flatMap(Lock.withLocks(["k", "l"]), (leases) => leases[1]!.release))
+    )
   }
   for (const [title, outcomes] of Object.entries(withoutOutage)) {
     it.effect(`find the lock held if it ${title}`, () =>

@@ -19,7 +19,7 @@ export const mutants: ReadonlyArray<Change & { readonly name: string }> = [
   {
     name: "an outage is reported although another holder was seen",
     file: "internal/lock/taking/giveUpError.ts",
-    find: "if (grant?.isInUse === true || wasRefusedDuringCall(caller)) return undefined",
+    find: "if (grant?.isInUse === true || wasRefusedDuringCall(caller)) return grant?.earlierReleaseError",
     replace: ""
   }
 ]
