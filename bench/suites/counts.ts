@@ -24,8 +24,8 @@ export const roundTrips = (): Count => {
 export const countedLocks = 9
 
 export const countColumns: ReadonlyArray<Column> = [
-  { id: "take", title: "to take it again", unit: "", digits: 0 },
-  { id: "takeNew", title: "to take one that was never used", unit: "", digits: 0 },
+  { id: "take", title: "to reacquire", unit: "", digits: 0 },
+  { id: "takeNew", title: "to acquire a new key", unit: "", digits: 0 },
   { id: "giveBack", title: "to release", unit: "", digits: 0 }
 ]
 
