@@ -69,6 +69,21 @@ describe("callers behind their own process's release", () => {
       assert.deepStrictEqual(outcomes, Array(3).fill("LockBackendError"))
     }))
 
+  it.effect("do not skip their work because of a read lock whose release has failed", () =>
+    Effect.gen(function*() {
+      const { provide } = yield* backend((real) => ({
+        tryAcquire: (request) =>
+          request.part === undefined ? Effect.delay(Effect.fail(unreachable("acquire")), 10) : real.tryAcquire(request),
+        release: () => reset
+      }))
+      yield* Effect.forkChild(logged(provide(Lock.guardRead(Effect.void, "k"))), immediately)
+      yield* TestClock.adjust("1 second")
+      const fails = Effect.map(logged(provide(Lock.guardIfAvailable(Effect.void, "k"))), ({ result }) => result._tag)
+      const writers = yield* Effect.forkChild(Effect.all([fails, fails], { concurrency: 2 }), immediately)
+      yield* TestClock.adjust("1 minute")
+      assert.deepStrictEqual(yield* Fiber.join(writers), ["Failure", "Failure"])
+    }))
+
   const withoutOutage = {
     "is only slow": outcomesBehind(() => Effect.sleep("4 seconds")),
     "is throttled": outcomesBehind(() => throttled),
