@@ -9,7 +9,8 @@ const callers = 100
 const rounds = 5
 
 // A result of 80 KB makes a retained call stand out from the 3 KB that unoptimized ioredis code leaves behind.
-const work = (): Array<number> => new Array<number>(10_000).fill(0)
+const zeros = Array.from({ length: 10_000 }, () => 0)
+const work = (): Array<number> => zeros.slice()
 const call = async (id: number): Promise<void> => void await locks.withLock(`order/${id}`, { signal }, work)
 
 // Collecting between rounds keeps calls that are still running out of the count.
