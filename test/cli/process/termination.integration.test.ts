@@ -55,6 +55,18 @@ describe.skipIf(!isInstalled("bash"))("stopping a script", { concurrent: true },
       assert.deepStrictEqual(yield* job.historyOf("step"), spared)
     }))
 
+  it.live("a clean-up that a trap leaves in the background gets the grace period of a stop", () =>
+    Effect.gen(function*() {
+      const job = yield* inTime(Effect.gen(function*() {
+        const script = `clean() { listener clean-up & ${awaitLine("clean-up began")}; exit; }
+          trap clean TERM; writer & wait`
+        const job = yield* runScript(script, ["--at-most-for", "1s", "--grace", "3s"])
+        yield* job.ended
+        return job.journal().includes("clean-up began") ? job : undefined
+      }))
+      assert.deepStrictEqual(yield* job.historyOf("clean-up"), ["began"])
+    }))
+
   it.live("a SIGTERM that arrives during a stop is not sent again", () =>
     Effect.gen(function*() {
       const job = yield* inTime(Effect.gen(function*() {
