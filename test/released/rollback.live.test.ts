@@ -11,18 +11,24 @@ import { capture, captureNotes, complaintsAbout, complaintsAboutNotes } from "./
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
 
+// A capture waits for leases to expire, so all versions read the same one.
+const captures = sized({ whole: testbeds, sample: [] }).map((testbed) => ({
+  ...testbed,
+  captured: oncePerFile(Effect.scoped(Effect.gen(function*() {
+    return yield* capture(yield* version, yield* testbed.store)
+  })))
+}))
+
 for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
   describe(`data written by this version, read by ${commit}`, { concurrent: true }, () => {
     const old = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 
-    for (const { isInstalled, scheme, store } of sized({ whole: testbeds, sample: [] })) {
+    for (const { captured, isInstalled, scheme, store } of captures) {
       it.live.skipIf(!isInstalled)(
         `on ${scheme}, locks in every state keep their meaning`,
         () =>
           Effect.gen(function*() {
-            const records = yield* Effect.scoped(Effect.gen(function*() {
-              return yield* capture(yield* version, yield* store)
-            }))
+            const records = yield* captured
             // On a busy machine a reservation is over before it is read.
             const parts = Object.fromEntries(
               Object.entries(records.parts ?? {}).filter(([key]) => !key.includes(reserved))
