@@ -109,13 +109,13 @@ describe("a burst on a backend without a connection limit", () => {
       assert.lengthOf(sent.filter(({ at }) => at >= 6000 && at < 11_000), 8)
     }))
 
-  it.effect("is served in time after a stall, even if a round trip takes much of the timeout", () =>
+  it.effect("is served in time after a stall, even if round trips vary and take much of the timeout", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
         tryAcquire: (request) =>
           Effect.flatMap(
             Clock.currentTimeMillis,
-            (now) => now === 0 ? Effect.never : Effect.delay(real.tryAcquire(request), 400)
+            (now) => now === 0 ? Effect.never : Effect.delay(real.tryAcquire(request), request.key.endsWith("0") ? 300 : 400)
           )
       }))
       const calls = many(150, (i) => Lock.guard(Effect.void, `k${i}`, { operationTimeout: 1000, wait: 5000 }))
