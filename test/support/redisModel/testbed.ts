@@ -100,7 +100,9 @@ export class Testbed {
         const text = texts[scriptNames.get(script)!] ?? script.source
         const run = () => server.run("EVAL", text, String(keys.length), ...keys, ...args)
         pair.follow()
-        return server === pair.master ? runChecked({ script, key: names.keyOf(keys[0]!)!, args, run }) : run()
+        // A reservation's script gets the record's name with a suffix.
+        const key = names.keyOf(keys[0]!.replace(/\}.*/, "}"))!
+        return server === pair.master ? runChecked({ script, key, args, run }) : run()
       }
     }
   }
