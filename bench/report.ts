@@ -68,7 +68,8 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
     "# Results",
     "",
     "This table compares effect-lock, with default options, to the fastest peer. A ratio above 1 means that effect-lock is "
-    + "faster. The server is on the same machine, unless the row gives a round-trip time.",
+    + "faster. Async code on Redis is always compared to redis-semaphore. The server is on the same machine, unless the "
+    + "row gives a round-trip time.",
     "",
     markdownLines(summary(all.flatMap(({ tables }) => tables))),
     "",

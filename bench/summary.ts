@@ -10,17 +10,18 @@ export const summary = (tables: ReadonlyArray<Table>): ReadonlyArray<ReadonlyArr
     const [best] = table.rows.filter((row) => row.role === "peer" && (row.violations ?? 0) === 0 && speed(row) > 0)
       .sort((a, b) => speed(b) - speed(a))
     if (ours === undefined || best === undefined) return []
-    const line = (title: string, row: Row) => {
-      const ratio = (row.violations ?? 0) > 0 ? "VIOLATED" : format(speed(row) / speed(best), 2)
-      return [title, result(row), best.name, result(best), ratio, longestWaits([row, best])]
+    const line = (title: string, row: Row, peer: Row = best) => {
+      const ratio = (row.violations ?? 0) > 0 ? "VIOLATED" : format(speed(row) / speed(peer), 2)
+      return [title, result(row), peer.name, result(peer), ratio, longestWaits([row, peer])]
     }
     // Listening matters only where callers wait for each other.
     const showsListening = listening !== undefined && median(listening, "longest") !== undefined
     const fromAsyncCode = table.rows.find((row) => row.name === "effect-lock/promises" && speed(row) > 0)
+    const asyncPeer = table.rows.find((row) => row.name === "redis-semaphore")
     return [
       line(table.title, ours),
       ...showsListening ? [line(`${table.title}, \`wakeUp: "listen"\``, listening)] : [],
-      ...fromAsyncCode === undefined ? [] : [line(`${table.title}, from async code`, fromAsyncCode)]
+      ...fromAsyncCode === undefined ? [] : [line(`${table.title}, from async code`, fromAsyncCode, asyncPeer)]
     ]
   })
 ]
