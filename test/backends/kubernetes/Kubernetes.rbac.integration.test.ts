@@ -82,7 +82,10 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
 
   it.live("a Role may be limited to named locks, except for create", () =>
     Effect.gen(function*() {
-      assert.match(page, /`resourceNames`.*`NAME`, and `NAME\.seen`.*Allow `create` in a separate rule without names/)
+      assert.match(
+        page,
+        /`resourceNames`.*`NAME`, and `NAME\.seen`.*Allow `create` in a separate rule that has no resource names/
+      )
       const { name } = yield* locationOf("", "k")
       const named = role.replace(/^ +verbs:/m, `    resourceNames: [${name}, ${name}.seen]\n$&`)
       const { reason } = yield* Effect.flip((yield* yield* pod("named", named)).acquire("a"))

@@ -187,7 +187,7 @@ const complaintsAboutCommands = (code: string): ReadonlyArray<string> => {
     ...Object.keys(devDependencies)
   ])
   const works = (command: string): boolean => {
-    const [program, verb, ...rest] = command.split(/\s+/)
+    const [program, verb, ...rest] = command.replace(/^EFFECT_LOCK_URL=\S+ /, "").split(/\s+/)
     // test/cli/documentation.integration.test.ts runs these.
     if (program === name || command.includes(`exec ${name} `)) return true
     if (program === "npx") return (verb === "--no-install" ? rest[0] : verb) === name

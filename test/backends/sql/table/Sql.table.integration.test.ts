@@ -360,7 +360,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       const row = (client: SqlClient) => client`UPDATE accounts SET id = 1`
       yield* Effect.gen(function*() {
         yield* Effect.scoped(withLock("outside", { wait: "2 minutes" }))
-        yield* client.withTransaction(Effect.scoped(withLock("only looks", { wait: 0 })))
+        yield* Effect.scoped(client.withTransaction(withLock("only looks", { wait: 0 })))
         assert.deepStrictEqual(logged, [])
         yield* others.acquire("other", { key: "account" })
         // One has the lock and wants the row, the other one has the row and wants the lock.
