@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { randomUUID } from "node:crypto"
 import { findTarget } from "../../../src/cli/process/pids.ts"
+import { findProcess } from "../../../src/cli/process/procfs.ts"
 import { effectLock, inTime, isRunning, runsUntil, start } from "../../support/commandLine.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../../support/until.ts"
@@ -12,11 +13,12 @@ const patient = ["--ttl", "1h", "--grace", "10m"]
 
 const runScript = (script: string, flags: ReadonlyArray<string> = patient) =>
   Effect.gen(function*() {
-    const { finish, journal, options } = yield* scriptFolder(script)
+    const { finish, journal, note, options } = yield* scriptFolder(script)
     const running = yield* effectLock(["run", ...flags, "a", "--", "bash", "job.sh"], options)
     return {
       ...running,
       journal,
+      note,
       awaitLine: (line: string) => until(line, () => journal().includes(line)),
       /** Lets all processes exit, and returns what happened to one of them. */
       historyOf: (name: string) =>
@@ -107,6 +109,20 @@ describe.skipIf(!isInstalled("bash"))("stopping a script", { concurrent: true },
       job.signal("SIGTERM")
       assert.strictEqual(yield* job.ended, "SIGTERM")
       assert.match(job.stderr(), /^effect-lock: --grace ran out; sent SIGKILL to .*listener \(pid \d+\)/m)
+    }))
+
+  it.live("a server in another process group survives a SIGHUP that arrives just after a normal exit", () =>
+    Effect.gen(function*() {
+      const job = yield* runScript(`echo $$ >> journal; set -m; listener server & ${awaitLine("exit")}`, [])
+      yield* job.awaitLine("server began")
+      const script = Number(job.journal()[0])
+      job.signal("SIGSTOP")
+      job.note("exit")
+      yield* until("the script has exited", () => findProcess(script) === undefined)
+      job.signal("SIGHUP")
+      job.signal("SIGCONT")
+      yield* until("the command line has exited", () => !isRunning(job.pid))
+      assert.deepStrictEqual(yield* job.historyOf("server"), spared)
     }))
 
   for (
