@@ -115,7 +115,8 @@ describe("a burst on a backend without a connection limit", () => {
         tryAcquire: (request) =>
           Effect.flatMap(
             Clock.currentTimeMillis,
-            (now) => now === 0 ? Effect.never : Effect.delay(real.tryAcquire(request), request.key.endsWith("0") ? 300 : 400)
+            (now) =>
+              now === 0 ? Effect.never : Effect.delay(real.tryAcquire(request), request.key.endsWith("0") ? 300 : 400)
           )
       }))
       const calls = many(150, (i) => Lock.guard(Effect.void, `k${i}`, { operationTimeout: 1000, wait: 5000 }))
