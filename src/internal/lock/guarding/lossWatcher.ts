@@ -5,7 +5,7 @@ import type * as Scope from "effect/Scope"
 import * as Lease from "../../../Lease.ts"
 import type { LockLost } from "../../../LockError.ts"
 import { ignoreThrows } from "../support/catchThrows.ts"
-import type { Timer } from "../support/timer.ts"
+import { clockNoise, type Timer } from "../support/timer.ts"
 import type { ContextLease, LossSource } from "./leaseContext.ts"
 
 /** The members of `HeldLease` that a watcher needs. */
@@ -95,7 +95,7 @@ export class LossWatcher implements LossSource {
   }
 
   private get mayHaveExpired(): boolean {
-    return [...this.safePeriods].some(([timer, period]) => !Lease.isTrusted(period, timer.now()))
+    return [...this.safePeriods].some(([timer, period]) => remainingOf(period, timer.now()) <= 0)
   }
 
   /** Ends `lease` if it has expired, and limits the safe period to its remaining time. */
@@ -104,7 +104,7 @@ export class LossWatcher implements LossSource {
     const now = timer.now()
     const trusted = lease.remainingMillis(now)
     const period = this.safePeriods.get(timer)
-    if (period === undefined || trusted < Lease.remainingTrust(period, now)) {
+    if (period === undefined || trusted < remainingOf(period, now)) {
       this.safePeriods.set(timer, { sentAt: now, trusted })
     }
   }
@@ -121,4 +121,13 @@ export class LossWatcher implements LossSource {
       ignoreThrows(stop)
     }
   }
+}
+
+/**
+ * The milliseconds left of a safe period. A jump of the wall clock in either direction ends the period, because a step
+ * back could otherwise mask a later suspension of the machine.
+ */
+const remainingOf = (period: Lease.Trust, now: Lease.Stamp): number => {
+  const jump = (now.wall - period.sentAt.wall) - (now.monotonic - period.sentAt.monotonic)
+  return Math.abs(jump) > clockNoise ? 0 : Lease.remainingTrust(period, now)
 }
