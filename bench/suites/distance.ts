@@ -40,11 +40,11 @@ const free = (id: string, title: string, keys: number, trips: number, about: str
 })
 
 const ofKeys = (id: string, keys: number): Shape =>
-  free(id, `${keys} keys at once`, keys, 12, `${keys} callers of one process, each with its own lock.`)
+  free(id, `${keys} concurrent keys`, keys, 12, `${keys} callers of one process, each with its own lock.`)
 
 const cold: Shape = {
   id: "cold",
-  title: "100 keys at once, in a new process",
+  title: "100 concurrent keys, in a new process",
   measure: (run, distance) => ofKeys("cold", 100).measure({ ...run, effort: { ...run.effort, warmUp: 0 } }, distance)
 }
 

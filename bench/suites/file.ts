@@ -30,7 +30,7 @@ export const file: Suite = {
             measure: () =>
               inTurns({
                 id: "file-peers",
-                title: "File: one caller, beside proper-lockfile",
+                title: "File: one caller, compared with proper-lockfile",
                 about: "The same workload, relative to proper-lockfile's async and sync APIs.",
                 all: all.filter(({ contestant: { role } }) => role !== "floor"),
                 ...{ beside: ["proper-lockfile", "proper-lockfile, lockSync"], effort, keys: 1, log, location }

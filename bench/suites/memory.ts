@@ -18,7 +18,7 @@ export const memory: Suite = {
         }),
         sliced({
           id: "memory-keys",
-          title: "Memory: 100 keys at once",
+          title: "Memory: 100 concurrent keys",
           about: "100 callers, each with its own lock.",
           ...{ all, effort, keys: 100, log, location }
         }),

@@ -57,7 +57,7 @@ export const redis: Suite = {
           }),
           sliced({
             id: "redis-keys",
-            title: "Redis: 100 keys at once",
+            title: "Redis: 100 concurrent keys",
             about: "100 callers of one process over one connection, each with its own lock.",
             ...{ all, effort, keys: 100, log, location, reset: clear, chart: 1 }
           }),

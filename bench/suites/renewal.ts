@@ -45,7 +45,7 @@ export const renewal: Suite = {
           { id: "latest", title: "latest", unit: "ms", digits: 0 },
           { id: "kilobytes", title: "heap per lease", unit: "kB", digits: 2 },
           { id: "stalled", title: "longest stall of the event loop", unit: "ms", digits: 0 },
-          { id: "acquired", title: "acquired, 200 at once", unit: "/s", digits: 0, best: "highest" },
+          { id: "acquired", title: "acquired, 200 concurrently", unit: "/s", digits: 0, best: "highest" },
           { id: "lost", title: "leases lost", unit: "", digits: 0 }
         ],
         rows,

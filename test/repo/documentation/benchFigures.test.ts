@@ -13,8 +13,8 @@ const tableOf = (page: string, heading: string): ReadonlyMap<string, ReadonlyArr
 /** The README's name for each shape of the results. */
 const shapes: Readonly<Record<string, string>> = {
   "Redis, one caller, uncontended": "Redis, 1 ms away: one caller after another",
-  "Redis, 100 callers, uncontended": "Redis, 1 ms away: 100 keys at once",
-  "the same from async code": "Redis, 1 ms away: 100 keys at once, from async code",
+  "Redis, 100 callers, uncontended": "Redis, 1 ms away: 100 concurrent keys",
+  "the same from async code": "Redis, 1 ms away: 100 concurrent keys, from async code",
   "Redis, 80 callers in 8 processes, one lock": "Redis, 1 ms away: 8 processes × 10 waiters",
   "Redis, 200 callers in 8 processes, 50 permits": "Permits on Redis, 1 ms away: 200 callers for 50 permits",
   "PostgreSQL, one caller, uncontended": "PostgreSQL, 1 ms away: one caller after another",
