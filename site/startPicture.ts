@@ -11,8 +11,8 @@ const printed = execFileSync(process.execPath, demonstration, { cwd: root, encod
 const output = ["$ npm start", ...printed.replace(/ \(files in .*\)/, "").trimEnd().split("\n")]
 
 const styleOf = (line: string): string => {
-  if (/SIG(KILL|STOP)|LockLost|refuses/.test(line) && !line.startsWith("  ok")) return "fault"
-  if (line.startsWith("  ok") || line === "all promises held") return "ok"
+  if (/SIG(KILL|STOP)|LockLost|rejects/.test(line) && !line.startsWith("  ok")) return "fault"
+  if (line.startsWith("  ok") || line === "all guarantees held") return "ok"
   return line.startsWith(" ") ? "event" : "heading"
 }
 

@@ -73,7 +73,7 @@ export const play = Effect.fn(function*(locked: boolean) {
     return hold
   })
 
-  /** Sends the signal, and waits until another worker has taken the lock and written. */
+  /** Sends the signal, and waits until another worker has acquired the lock and written. */
   const replace = Effect.fn(function*(worker: typeof ann, old: Hold, signal: "SIGKILL" | "SIGSTOP", others: Workers) {
     const sentAt = hostTime()
     if (signal === "SIGKILL") kills.set(worker.name, sentAt)
@@ -89,13 +89,13 @@ export const play = Effect.fn(function*(locked: boolean) {
     const why = remainingMillis <= 0
       ? `${worker.name}'s lease has expired`
       : signal === "SIGKILL"
-      ? `${worker.name} is proven dead, ${seconds(remainingMillis)} before its lease would have ended`
+      ? `${worker.name} is proven dead, ${seconds(remainingMillis)} before its lease would have expired`
       : `but ${worker.name}'s lease had ${seconds(remainingMillis)} left`
     const takeover = `takes over ${seconds(next.grantedAt - sentAt)} later (token ${short(next.token)}): ${why}`
-    print(next.worker, locked ? takeover : "carries on: no lock keeps it out")
+    print(next.worker, locked ? takeover : "continues: no lock excludes it")
   })
 
-  chapter("Four workers take turns")
+  chapter("Four workers compete for the counter")
   yield* takeTurns(all, 4)
 
   chapter("One is killed between its read and its write")
@@ -107,21 +107,27 @@ export const play = Effect.fn(function*(locked: boolean) {
   if (locked) {
     const { deadline } = paused
     yield* waitFor("dee to renew", () => paused.deadline > deadline + 100)
-    print("dee", `renews its lease: trusted for another ${seconds(paused.deadline - hostTime())}`)
+    print("dee", `renews its lease: valid for another ${seconds(paused.deadline - hostTime())}`)
   }
   yield* replace(dee, paused, "SIGSTOP", [ann, cid])
   dee.signal("SIGCONT")
-  print("main", "SIGCONT to dee: it wakes up")
+  print("main", "SIGCONT to dee: it resumes")
   // With the lock, the loss of its lease ends the lingering.
   if (!locked) dee.send("proceed")
-  const late = yield* waitFor("a late write", () => counter.history().calls.find((c) => c.late && c.hold === paused.id))
+  const late = yield* waitFor(
+    "a stale write",
+    () => counter.history().calls.find((c) => c.late && c.hold === paused.id)
+  )
   if (paused.lost !== undefined) {
-    print("dee", `is interrupted with LockLost(${paused.lost}): trust ended ${seconds(late.at - paused.deadline)} ago`)
+    print(
+      "dee",
+      `is interrupted with LockLost(${paused.lost}): its lease expired ${seconds(late.at - paused.deadline)} ago`
+    )
   }
-  if (late.accepted) print("counter", `accepts dee's late write${locked ? "" : ": it has no token to compare"}`)
-  else print("counter", `refuses dee's late write: it has seen a newer token than ${short(late.token)}`)
+  if (late.accepted) print("counter", `accepts dee's stale write${locked ? "" : ": it has no token to compare"}`)
+  else print("counter", `rejects dee's stale write: it has seen a newer token than ${short(late.token)}`)
 
-  chapter("The others go on")
+  chapter("The others continue")
   yield* takeTurns(survivors, 3)
   for (const { send } of survivors) send("finish")
   yield* waitFor("the end", () => survivors.every(({ exit, name }) => exit() === 0 && counter.finished.has(name)))

@@ -1,4 +1,4 @@
-/** Checks each promise against the record. Pure, and the same with and without the lock. */
+/** Checks each guarantee against the record. Pure, and the same with and without the lock. */
 import * as Checker from "../../src/cli/drill/checker.ts"
 import { endOf, type History } from "../../src/cli/drill/history.ts"
 
@@ -8,9 +8,9 @@ export interface Evidence extends History {
 }
 
 export interface Finding {
-  readonly promise: string
+  readonly guarantee: string
   readonly found: string
-  /** The violations. Empty if the promise held. */
+  /** The violations. Empty if the guarantee held. */
   readonly broken: ReadonlyArray<string>
 }
 
@@ -26,7 +26,7 @@ export const check = (evidence: Evidence): ReadonlyArray<Finding> => {
   const overlaps = Checker.overlapsOf(holds)
   const tokens = holds.flatMap(({ token }) => token ?? [])
   const late = calls.filter(({ late }) => late)
-  const refused = late.filter(({ accepted }) => !accepted).length
+  const rejected = late.filter(({ accepted }) => !accepted).length
   const killed = holds.filter(({ endedAt, worker }) => endedAt === kills.get(worker)).map((hold) => ({
     name: hold.worker,
     next: holds.find(({ grantedAt, worker }) => grantedAt >= endOf(hold) && worker !== hold.worker && writesOf(worker))
@@ -46,12 +46,12 @@ export const check = (evidence: Evidence): ReadonlyArray<Finding> => {
       )
     ),
     finding(
-      "one trusted holder at a time",
+      "mutual exclusion",
       `${holds.length} holds, ${overlaps.length} overlaps`,
       overlaps.length > 0 && `${overlaps.length} overlaps of two holders`
     ),
     finding(
-      "fencing tokens grow",
+      "fencing tokens increase",
       tokens.length === 0 ? "no tokens" : `${tokens.length} grants, tokens ${tokens[0]} to ${tokens.at(-1)}`,
       tokens.length < holds.length && `${holds.length - tokens.length} of ${holds.length} holds had no fencing token`,
       ...tokens.slice(1).map((token, i) =>
@@ -59,10 +59,10 @@ export const check = (evidence: Evidence): ReadonlyArray<Finding> => {
       )
     ),
     finding(
-      "late writes are refused",
-      `${late.length} attempted, ${refused} refused`,
-      late.length === 0 && "no late write was attempted",
-      refused < late.length && `${late.length - refused} of ${late.length} late writes were accepted`,
+      "stale writes are rejected",
+      `${late.length} attempted, ${rejected} rejected`,
+      late.length === 0 && "no stale write was attempted",
+      rejected < late.length && `${late.length - rejected} of ${late.length} stale writes were accepted`,
       // Whatever the workers say, an accepted call with an older token was late.
       ...Checker.checkHistory(evidence, ["growingTokens"]).map(({ what }) => what)
     ),
@@ -73,29 +73,29 @@ export const check = (evidence: Evidence): ReadonlyArray<Finding> => {
       ...killed.map(({ name, next }) => next === undefined && `nobody took over from ${name}`)
     ),
     finding(
-      "a paused holder is told",
-      paused.map(({ lost, worker }) => `${worker}: ${lost ? `LockLost(${lost})` : "not told"}`).join(", ") ||
+      "a paused holder is notified",
+      paused.map(({ lost, worker }) => `${worker}: ${lost ? `LockLost(${lost})` : "not notified"}`).join(", ") ||
         "no pause",
-      ...paused.map(({ lost, worker }) => !lost && `${worker} was paused and not told that its time was over`)
+      ...paused.map(({ lost, worker }) => !lost && `${worker} was paused and not notified that its lease had expired`)
     )
   ]
 }
 
-const finding = (promise: string, found: string, ...broken: ReadonlyArray<string | false>): Finding => ({
-  promise,
+const finding = (guarantee: string, found: string, ...broken: ReadonlyArray<string | false>): Finding => ({
+  guarantee,
   found,
   broken: broken.filter((what) => what !== false)
 })
 
 /** The findings as a table, with a summary line. */
 export const format = (findings: ReadonlyArray<Finding>): string => {
-  const width = Math.max(...findings.map(({ promise }) => promise.length))
+  const width = Math.max(...findings.map(({ guarantee }) => guarantee.length))
   const broken = findings.flatMap((finding) => finding.broken)
   return [
-    ...findings.map(({ broken, found, promise }) =>
-      `  ${broken.length === 0 ? "ok    " : "BROKEN"}  ${promise.padEnd(width)}  ${found}`
+    ...findings.map(({ broken, found, guarantee }) =>
+      `  ${broken.length === 0 ? "ok    " : "BROKEN"}  ${guarantee.padEnd(width)}  ${found}`
     ),
     "",
-    broken.length === 0 ? "all promises held" : `BROKEN: ${broken.join("; ")}`
+    broken.length === 0 ? "all guarantees held" : `BROKEN: ${broken.join("; ")}`
   ].join("\n")
 }

@@ -41,7 +41,7 @@ const options = {
   ttl: 2000,
   // Tolerate a slow disk on a busy machine.
   outageBudget: "10 seconds",
-  // A release wakes the next waiter at once. A killed holder does not, so retry often.
+  // A release wakes the next waiter immediately. A killed holder does not, so retry often.
   schedule: Schedule.spaced("150 millis").pipe(fullJitter)
 } as const
 

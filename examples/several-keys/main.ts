@@ -34,9 +34,9 @@ const program = Effect.gen(function*() {
   yield* Effect.all(moves, { concurrency: "unbounded" })
   yield* Console.log(JSON.stringify(balance))
   yield* Effect.all(Array.from({ length: 5 }, () => render), { concurrency: "unbounded" })
-  yield* Console.log(`${peak} at once`)
+  yield* Console.log(`${peak} ran concurrently`)
 })
 
 await Effect.runPromise(program.pipe(Effect.provide(MemoryLock.layer())))
 // prints: {"ann":150,"bob":60,"cid":90}
-// prints: 2 at once
+// prints: 2 ran concurrently

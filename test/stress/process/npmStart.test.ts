@@ -9,7 +9,7 @@ import { temporaryFolder } from "../../../src/cli/drill/temporaryFolder.ts"
 import { startWorker } from "../../../src/cli/drill/workerProcess.ts"
 
 describe.concurrent("npm start", () => {
-  it.live("with the lock, the demonstration reports that all promises held and exits with 0", () =>
+  it.live("with the lock, the demonstration reports that all guarantees held and exits with 0", () =>
     Effect.gen(function*() {
       const { code, output } = yield* start([], yield* temporaryFolder("test"))
       assert.strictEqual(code, 0, output)
@@ -20,11 +20,11 @@ describe.concurrent("npm start", () => {
       assert.match(output, /SIGSTOP to dee; ann, cid wait/)
       assert.match(output, /takes over [\d.]+ s later \(token [^)]+\): dee's lease has expired/)
       assert.match(output, /dee +is interrupted with LockLost\(Expired\)/)
-      assert.match(output, /counter +refuses dee's late write/)
+      assert.match(output, /counter +rejects dee's stale write/)
       assert.match(output, /ok +no increment is lost/)
-      assert.match(output, /ok +one trusted holder at a time +\d+ holds, 0 overlaps/)
-      assert.match(output, /ok +late writes are refused +1 attempted, 1 refused/)
-      assert.match(output, /\nall promises held\n$/)
+      assert.match(output, /ok +mutual exclusion +\d+ holds, 0 overlaps/)
+      assert.match(output, /ok +stale writes are rejected +1 attempted, 1 rejected/)
+      assert.match(output, /\nall guarantees held\n$/)
     }))
 
   it.live("without the lock, the demonstration reports lost increments and exits with 1, even if TMPDIR is too long for a socket", () =>
@@ -33,9 +33,9 @@ describe.concurrent("npm start", () => {
       mkdirSync(long)
       const { code, output } = yield* start(["--without-lock"], long)
       assert.strictEqual(code, 1, output)
-      assert.match(output, /accepts dee's late write/)
+      assert.match(output, /accepts dee's stale write/)
       assert.match(output, /BROKEN +no increment is lost/)
-      assert.match(output, /BROKEN +one trusted holder at a time/)
+      assert.match(output, /BROKEN +mutual exclusion/)
       assert.match(output, /BROKEN: \d+ of \d+ increments were lost; \d+ overlaps of two holders/)
     }))
 
@@ -107,7 +107,7 @@ describe("the verdict", () => {
 
   it("the verdict accepts a valid record, in which a kill and an expired lease each end a hold", () => {
     assert.deepStrictEqual(brokenOf(inOrder), [])
-    assert.match(format(check(inOrder)), /\nall promises held$/)
+    assert.match(format(check(inOrder)), /\nall guarantees held$/)
   })
 
   const cases: ReadonlyArray<readonly [claim: string, evidence: Partial<Evidence>, broken: RegExp]> = [
@@ -124,15 +124,15 @@ describe("the verdict", () => {
     ["a token that falls", { holds: [hold("bob", 1n, 10, 20), hold("ann", 2n, 0, 10)] }, /1 was granted after 2$/],
     ["a hold without a token", { holds: [paused, hold("bob", undefined, 10, 20)] }, /^1 of 2 holds had no fencing/],
     ["a lock without tokens", { holds: [hold("ann", undefined, 0, 10)] }, /^1 of 1 holds had no fencing token$/],
-    ["an accepted late write", { calls: [{ ...late, accepted: true }] }, /^1 of 1 late writes were accepted$/],
+    ["an accepted stale write", { calls: [{ ...late, accepted: true }] }, /^1 of 1 stale writes were accepted$/],
     ["an old token that no worker called late", { calls: [...writes, write("bob", 2n)] }, /2 .* after one with 6$/],
-    ["a run without a late write", { calls: writes }, /^no late write was attempted$/],
+    ["a run without a stale write", { calls: writes }, /^no stale write was attempted$/],
     ["a kill of a worker that held nothing", { kills: new Map([["ann", 45]]) }, /^nobody was killed while holding/],
     ["a killed holder without a successor", { holds: untilKill }, /^nobody took over from bob$/],
     [
       "a paused holder that did not notice its loss",
       { holds: [{ ...paused, lost: undefined }] },
-      /^cid was paused and not told/
+      /^cid was paused and not notified/
     ]
   ]
   for (const [claim, evidence, broken] of cases) {
