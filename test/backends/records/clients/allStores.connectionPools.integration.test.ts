@@ -92,7 +92,12 @@ const bursts: ReadonlyArray<Burst> = [
     store: mongodb,
     limit: 5,
     make: (port, connections) =>
-      MongoDb.make({ url: `${mongodb.url(port)}&heartbeatFrequencyMS=600000&connectTimeoutMS=600000`, connections })
+      MongoDb.make({
+        url: `${mongodb.url(port)}&heartbeatFrequencyMS=600000&connectTimeoutMS=600000`,
+        // The driver sends its second heartbeat after this time, which is 500 ms by default.
+        options: { minHeartbeatFrequencyMS: 600_000 },
+        connections
+      })
   },
   {
     store: nats,
