@@ -4,7 +4,7 @@
  * lock.
  */
 import { NodeServices } from "@effect/platform-node"
-import { Effect, Exit, Fiber, Schedule, type Scope } from "effect"
+import { Effect, Exit, Schedule, type Scope } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as path from "node:path"
 import { type CounterServer, counterServer, type Counts } from "../../../src/cli/drill/counterServer.ts"
@@ -38,7 +38,7 @@ export interface Options {
   /** A released commit: one more process runs it. If it knows no parts, it takes all of the lock of `permits`. */
   readonly beside?: string | undefined
   readonly flaw?: Flaw | undefined
-  /** End at the first violation of this rule. */
+  /** End at the first violation of this rule. Faults then come one at a time, so they may outlast `millis`. */
   readonly untilCaught?: Rule
   readonly onProgress?: (progress: Progress) => void
 }
@@ -121,18 +121,26 @@ export const torture = (options: Options): Effect.Effect<Report, never, Scope.Sc
     )
     yield* Effect.forkScoped(Effect.repeat(reportProgress, Schedule.spaced("1 second")))
 
+    const allConnected = until(() => allWorkers.every((each) => counter.connected.has(pool.nameOf(each))), slack)
     const startAll = Effect.suspend(() => {
       for (const each of allWorkers) pool.start(each)
-      return until(() => allWorkers.every((each) => counter.connected.has(pool.nameOf(each))), slack)
+      return allConnected
     })
     yield* startAll
     phase = "injecting faults"
     const onFault = ({ fault }: PlannedFault) => faults.set(fault, (faults.get(fault) ?? 0) + 1)
-    const nemesis = yield* Effect.forkChild(inject(plannedFaults, environment, pool, testbed.ttl, onFault))
-    const isCaught = () =>
-      options.untilCaught !== undefined && checkHistory(historySoFar(), [options.untilCaught]).length > 0
-    yield* until(isCaught, millis)
-    yield* isCaught() ? Fiber.interrupt(nemesis) : Fiber.join(nemesis)
+    const injectAll = (planned: ReadonlyArray<PlannedFault>) => inject(planned, environment, pool, testbed.ttl, onFault)
+    // A control must provoke its violation. On a busy machine, faults at fixed times hit only workers that are starting.
+    const injectWhenReady = (planned: PlannedFault) =>
+      Effect.flatMap(allConnected, () => injectAll([{ ...planned, at: options.every[1] }]))
+    const { untilCaught } = options
+    const nemesis = untilCaught === undefined
+      ? injectAll(plannedFaults)
+      : Effect.forEach(plannedFaults, injectWhenReady)
+    yield* Effect.raceFirst(
+      Effect.all([nemesis, Effect.sleep(millis)], { concurrency: "unbounded" }),
+      untilCaught === undefined ? Effect.never : until(() => checkHistory(historySoFar(), [untilCaught]).length > 0)
+    )
 
     phase = "healing"
     yield* heal(environment, pool, workers)
