@@ -113,7 +113,7 @@ export interface ConfigOptions extends Options {
  * - Give the locks their own server, started with `-M`. When it is full, it refuses new locks instead of dropping held
  *   ones.
  * - An acquisition may reach the server after its caller has given up. It then holds the lock until its ttl ends.
- * - Leases end up to two seconds late, because the server counts whole seconds.
+ * - Leases end up to three seconds late, because the server counts whole seconds and sometimes skips one.
  * - Each build of the layer opens a connection. Provide it once around the whole program, or use a `ManagedRuntime`.
  *
  * @category layers

@@ -19,7 +19,7 @@ export const tryAcquire = (
   { leavesFree = false } = {}
 ): Effect.Effect<LockBackend.Acquired | LockBackend.Held, BackendReason> =>
   Commands.withItem(self, request, (item) => {
-    const expiry = Record.expiryOf(request.ttl)
+    const expiry = Record.leaseExpiryOf(request.ttl)
     if (expiry > Record.maxExpirySeconds) return Effect.fail(ttlTooLong)
     const { key, metadata, ownerId, ttl } = request
 
@@ -98,7 +98,7 @@ export const renew = (
 ): Effect.Effect<LockBackend.Renewed | LockBackend.Lost, BackendReason> =>
   Commands.withItem(self, request, (item) => {
     const handle = Record.decodeHandle(request.handle, request.ownerId)
-    const expiry = Math.max(Record.expiryOf(request.ttl), handle?.expiry ?? 0)
+    const expiry = Math.max(Record.leaseExpiryOf(request.ttl), handle?.expiry ?? 0)
     if (expiry > Record.maxExpirySeconds) return Effect.fail(ttlTooLong)
 
     const read = (remainingSteps: number): Effect.Effect<LockBackend.Renewed | LockBackend.Lost, BackendReason> =>

@@ -75,10 +75,16 @@ export const holderOf = (record: MemcachedRecord, remaining: Option.Option<Durat
 export const maxExpirySeconds = 30 * 24 * 60 * 60
 
 /**
- * Converts a ttl into an expiry in seconds. Adds one second, because the server's clock ticks once a second, so an item
- * may expire up to a second early. Never returns 0, which memcached reads as "forever".
+ * Converts a cooldown into an expiry in seconds. Adds one second, because the server's clock ticks once a second, so an
+ * item may expire up to a second early. Never returns 0, which memcached reads as "forever".
  */
-export const expiryOf = (ttl: Duration.Duration): number => Math.max(1, Math.ceil(Duration.toSeconds(ttl))) + 1
+export const expiryOf = (time: Duration.Duration): number => Math.max(1, Math.ceil(Duration.toSeconds(time))) + 1
+
+/**
+ * Converts a lease's ttl into an expiry. Adds another second, because the server's ticks drift, so its clock sometimes
+ * skips a second. Cooldowns go without it, because a longer cooldown would make a frequent job miss ticks.
+ */
+export const leaseExpiryOf = (ttl: Duration.Duration): number => expiryOf(ttl) + 1
 
 /**
  * The contents of a handle. `grant` identifies one acquisition of the lock. `text` is the stored value and `cas` its

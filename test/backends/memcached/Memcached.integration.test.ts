@@ -640,9 +640,9 @@ describe.skipIf(withoutServer)("Memcached names and values", { concurrent: true 
       yield* locks.acquire("a", { key: "invoices/2026-11", ttl: Duration.millis(599_500) })
       const received = yield* tcpAnswer(port, "mg effect-lock:billing:invoices%2F2026-11 t\r\n")
       const seconds = Number(/^HD t(\d+)\r\n$/.exec(received)?.[1])
-      assert.isAtMost(seconds, 601)
+      assert.isAtMost(seconds, 602)
       // The server's clock ticks once a second, and catches up after a stall.
-      assert.isAtLeast(seconds, 600 - Math.ceil((performance.now() - since) / 1000))
+      assert.isAtLeast(seconds, 601 - Math.ceil((performance.now() - since) / 1000))
     }))
 
   it.live("an uncontended lock costs two commands, and a refusal two", () =>

@@ -13,7 +13,7 @@ const environment = (port: number) => {
       first: yield* backend("laws"),
       second: yield* backend("laws"),
       withNamespace: backend,
-      // Expiry is rounded up to whole seconds and one more, and noticed at the next tick.
+      // Expiry is rounded up to whole seconds and two more, and noticed at the next tick.
       expirySlack: Duration.seconds(4),
       contenders: 20,
       acquisitions: 100,
