@@ -15,6 +15,7 @@ import * as Address from "../backends/memcached/address.ts"
 import type { Locks } from "../backends/memcached/commands.ts"
 import * as Connection from "../backends/memcached/connection.ts"
 import * as Operations from "../backends/memcached/operations.ts"
+import { expiryPadding } from "../backends/memcached/record.ts"
 import { reservationsOf, tryAcquire } from "../backends/memcached/reservations.ts"
 import { BoundedSet } from "../backends/support/boundedCollections.ts"
 import { type Backend, build, type InnerOperations } from "../backends/support/buildBackend.ts"
@@ -163,6 +164,7 @@ const rules: Rules.CompleteTable<Options> = {
 const capabilities: LockBackend.Capabilities = {
   minTtl: Duration.millis(limits.minTtl),
   ttlGranularity: Duration.millis(limits.granularity),
+  expiryPadding,
   fencing: {
     grade: "none",
     condition: "memcached has no counter that survives a restart or an eviction"

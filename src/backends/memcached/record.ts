@@ -81,10 +81,13 @@ export const maxExpirySeconds = 30 * 24 * 60 * 60
 export const expiryOf = (time: Duration.Duration): number => Math.max(1, Math.ceil(Duration.toSeconds(time))) + 1
 
 /**
- * Converts a lease's ttl into an expiry. Adds another second, because the server's ticks drift, so its clock sometimes
- * skips a second. Cooldowns go without it, because a longer cooldown would make a frequent job miss ticks.
+ * The extra time of a lease: the server's ticks drift, so its clock sometimes skips a second. Cooldowns go without it,
+ * because a longer cooldown would make a frequent job miss ticks.
  */
-export const leaseExpiryOf = (ttl: Duration.Duration): number => expiryOf(ttl) + 1
+export const expiryPadding: Duration.Duration = Duration.seconds(1)
+
+/** Converts a lease's ttl into an expiry in seconds. */
+export const leaseExpiryOf = (ttl: Duration.Duration): number => expiryOf(ttl) + Duration.toSeconds(expiryPadding)
 
 /**
  * The contents of a handle. `grant` identifies one acquisition of the lock. `text` is the stored value and `cas` its
