@@ -75,18 +75,21 @@ export const holderOf = (record: MemcachedRecord, remaining: Option.Option<Durat
 export const maxExpirySeconds = 30 * 24 * 60 * 60
 
 /**
- * Converts a cooldown into an expiry in seconds. Adds one second, because the server's clock ticks once a second, so an
+ * Converts a duration into an expiry in seconds. Adds one second, because the server's clock ticks once a second, so an
  * item may expire up to a second early. Never returns 0, which memcached reads as "forever".
  */
 export const expiryOf = (time: Duration.Duration): number => Math.max(1, Math.ceil(Duration.toSeconds(time))) + 1
 
 /**
- * The extra time of a lease: the server's ticks drift, so its clock sometimes skips a second. Cooldowns go without it,
- * because a longer cooldown would make a frequent job miss ticks.
+ * How much earlier still an item can expire. memcached updates its clock from a one-second timer that drifts, so an
+ * update sometimes advances the clock by two seconds.
  */
 export const expiryPadding: Duration.Duration = Duration.seconds(1)
 
-/** Converts a lease's ttl into an expiry in seconds. */
+/**
+ * Like `expiryOf`, but adds `expiryPadding`, so that a lease does not expire while its holder still relies on it.
+ * Cooldowns are not padded, because a longer cooldown would make a frequent job miss runs.
+ */
 export const leaseExpiryOf = (ttl: Duration.Duration): number => expiryOf(ttl) + Duration.toSeconds(expiryPadding)
 
 /**
