@@ -37,13 +37,16 @@ export const programsOf = (checkout: string): ReadonlyArray<CodeBlock> => {
   const blocks = codeOf(checkout)
   const { start } = firstProgramOf(blocks.filter(({ file }) => file === "README.md"))
   const examples = filesIn(checkout, "examples", ".ts").map((file) => ({
-    ...{ file, line: 1, info: "ts" },
+    file,
+    line: 1,
+    info: "ts",
     code: readFileSync(path.join(checkout, file), "utf8")
   }))
-  const folders = new Set(examples.filter(({ code }) => says.test(code)).map(({ file }) => path.dirname(file)))
+  // The demo imports private modules, which a user's program cannot.
+  const privateFolders = examples.filter(({ code }) => code.includes(`from "../`)).map(({ file }) => path.dirname(file))
   return [
     ...blocks.filter((block) => block.info === "ts" || block === start),
-    ...examples.filter(({ file }) => folders.has(path.dirname(file)))
+    ...examples.filter(({ file }) => !privateFolders.includes(path.dirname(file)))
   ]
 }
 

@@ -85,6 +85,21 @@ Run
   }
 `
 
+const privateApi = `effect-lock
+
+LockBackend
+  class LockBackend {}
+
+LockOptions
+  interface LockOptions {}
+
+Lock.inspect
+  function inspect<I>(backendOrKey: KeyOrBackend<I>): void
+
+Lock.status
+  function status<Call = never>(options: LayerConfigOptions<LockOptions, Call>): void
+`
+
 const codeOf = (listing: string): ReadonlyArray<string> => usesOf(listing).map(([, code]) => code)
 
 const [asyncUses] = codeOf(asyncApi)
@@ -92,7 +107,8 @@ const [asyncUses] = codeOf(asyncApi)
 const programs = {
   core: [...codeOf(api), ...codeOf(implemented).map((code) => doublesOf(code))],
   async: [asyncUses!, doublesOf(asyncUses!)],
-  jobs: codeOf(jobsApi)
+  jobs: codeOf(jobsApi),
+  private: codeOf(privateApi)
 }
 
 let all: ReadonlyArray<string>
@@ -132,5 +148,12 @@ describe("the check of released programs", () => {
     assert.lengthOf(complaints, 2, complaints.join("\n"))
     assert.match(complaints[0]!, /cron: string[^]*'JobOptions'/)
     assert.match(complaints[1]!, /'late' does not exist/)
+  })
+
+  it("the check covers each kind of argument that a parameter with a private type accepts", () => {
+    const complaints = complaintsOf("private")
+    assert.lengthOf(complaints, 5, complaints.join("\n"))
+    assert.match(complaints[1]!, /\(backendOrKey: LockBackend\["Service"\]\)/)
+    assert.match(complaints[3]!, /\(options: LockOptions\)/)
   })
 })

@@ -53,6 +53,20 @@ type Fits<A extends B, B> = A`,
 type Field<T, K extends T extends unknown ? keyof T : never> = T extends { readonly [_ in K]?: infer A } ? A : never`
 }
 
+/** The private types of parameters, each with the public types of the arguments that it accepts. */
+const privateParameters: ReadonlyArray<readonly [type: RegExp, accepted: ReadonlyArray<string>]> = [
+  [/KeyOrBackend<(\w+)>/, [`Context.Key<$1, LockBackend["Service"]>`, `LockBackend["Service"]`]],
+  [/LayerConfigOptions<(\w+), \w+>/, ["Config.Wrap<$1>", "$1", "{ [K in keyof $1]: $1[K] | Config.Wrap<$1[K]> }"]]
+]
+
+/** Repeats a declaration for each argument that its private parameter accepts, which would otherwise become `any`. */
+const withPublicParameters = (signature: string): string => {
+  const found = privateParameters.find(([type]) => type.test(signature))
+  if (found === undefined) return signature
+  const [type, accepted] = found
+  return accepted.map((each) => signature.replace(type, each)).join("\n")
+}
+
 const itemsOf = (api: string): ReadonlyArray<Item> => {
   const items: Array<Item> = []
   let subpath = ""
@@ -63,7 +77,7 @@ const itemsOf = (api: string): ReadonlyArray<Item> => {
     const signature = lines.join("\n").replace(/^ *const \w+/, "const it")
       .replace(/^ *function \w+([^]*)/, "const it: {$1}")
     if (lines.length === 0) subpath = name
-    else items.push({ subpath, name, source: parse(`${name}.d.ts`, signature) })
+    else items.push({ subpath, name, source: parse(`${name}.d.ts`, withPublicParameters(signature)) })
   }
   return items
 }
