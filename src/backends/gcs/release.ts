@@ -17,6 +17,7 @@ import { graceMillis, type ObjectSnapshot, remainingByDate, seemsLongExpired, tt
 import { objectOf } from "./objectNames.ts"
 import { decode, encode, freshSeq, grantNumberOf, type LockObject, type LockRecord } from "./record.ts"
 import { type Grant, maxRounds, parseHandle, tooManyConflicts, wholeTtl } from "./renew.ts"
+import { retryThrottled } from "./retryThrottled.ts"
 import { type GcsStore, readCheckingBucket, readObject } from "./state.ts"
 import { remainingByStorageClock } from "./storageClock.ts"
 
@@ -45,23 +46,37 @@ export const breakLock = (
   request: LockBackend.BreakRequest
 ): Effect.Effect<"Draining" | "Broken" | "NotHeld", BackendReason> =>
   withBudget(request.budget, (budget) =>
-    Effect.gen(function*() {
-      const { name } = yield* objectOf(store.location, request.key)
-      for (let round = 0; round < maxRounds; round++) {
-        const snapshot = yield* readCheckingBucket(store, budget, name)
-        if (snapshot === undefined || !isBreakable(store, snapshot, request.ownerId)) return "NotHeld"
-        const outcome = request.now
-          ? yield* free(store, budget, name, snapshot.object)
-          : yield* drain(store, budget, request.key, snapshot)
-        if (outcome === "Released") return "Broken"
-        if (outcome !== "Mismatch") return outcome
-      }
-      return yield* tooManyConflicts
+    retryThrottled(budget, (previous) => {
+      // After a write with an unknown outcome, `NotHeld` may be this request's own effect, so the failure stands.
+      const failure = budget.mayHaveChanged ? previous : undefined
+      return Effect.tap(
+        tryBreak(store, budget, request),
+        (outcome) => outcome === "NotHeld" && failure !== undefined ? Effect.fail(failure) : Effect.void
+      )
     }))
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+const tryBreak = (
+  store: GcsStore,
+  budget: Budget,
+  request: LockBackend.BreakRequest
+): Effect.Effect<"Draining" | "Broken" | "NotHeld", BackendReason> =>
+  Effect.gen(function*() {
+    const { name } = yield* objectOf(store.location, request.key)
+    for (let round = 0; round < maxRounds; round++) {
+      const snapshot = yield* readCheckingBucket(store, budget, name)
+      if (snapshot === undefined || !isBreakable(store, snapshot, request.ownerId)) return "NotHeld"
+      const outcome = request.now
+        ? yield* free(store, budget, name, snapshot.object)
+        : yield* drain(store, budget, request.key, snapshot)
+      if (outcome === "Released") return "Broken"
+      if (outcome !== "Mismatch") return outcome
+    }
+    return yield* tooManyConflicts
+  })
 
 const releaseGrant = (
   store: GcsStore,

@@ -69,10 +69,10 @@ export const renew = (
     }))
 
 /**
- * The result of a renewal's write: the updated object, "Mismatch" if the server has answered 412, or "Lost" if its
- * answer shows that the grant no longer holds the lock.
+ * The result of a renewal's write: the updated object, "Mismatch" if the server has answered 412, or the reason if
+ * its answer shows that the grant no longer holds the lock.
  */
-export type Extended = Effect.Effect<LockObject | "Mismatch" | "Lost", BackendReason>
+export type Extended = Effect.Effect<LockObject | "Mismatch" | LockBackend.Lost["reason"], BackendReason>
 
 /** Renews a lease for its full ttl. */
 export const extend = (store: GcsStore, budget: Budget, name: string, grant: Grant): Extended =>
@@ -92,7 +92,7 @@ export const extendWithLongerTtl = (
   Effect.gen(function*() {
     for (let round = 0; round < maxRounds; round++) {
       const snapshot = yield* readObject(store, budget, name)
-      if (snapshot === undefined || !isHeldByGrant(grant, snapshot.object)) return "Lost"
+      if (snapshot === undefined || !isHeldByGrant(grant, snapshot.object)) return lossOf(grant, snapshot?.object)
       const { generation, metageneration, record } = snapshot.object
       if (record.ttl >= ttl) return yield* extend(store, budget, name, { ...grant, metageneration })
       const lengthened = yield* patchGrant(
@@ -129,22 +129,25 @@ const confirmLoss = (
   budget: Budget,
   name: string,
   grant: Grant,
-  answer: "Mismatch" | "Lost"
+  answer: "Mismatch" | LockBackend.Lost["reason"]
 ): Effect.Effect<LockBackend.Lost, BackendReason> =>
   Effect.matchEffect(readObject(store, budget, name), {
     onFailure: (reason) => {
       if (answer === "Mismatch" && reason._tag === "Misconfigured") return Effect.fail(reason)
       // A `Protocol` error means that the object was overwritten with something that is not a lock: nobody holds it.
-      return Effect.succeed(lost(reason._tag === "Protocol" ? "Gone" : "Taken"))
+      if (reason._tag === "Protocol") return Effect.succeed(lost("Gone"))
+      return Effect.succeed(lost(answer === "Mismatch" ? "Taken" : answer))
     },
     onSuccess: (snapshot) => {
       if (snapshot === undefined) return Effect.succeed(lost("Gone"))
       const { object } = snapshot
       if (answer === "Mismatch" && isHeldByGrant(grant, object)) return Effect.fail(writesRefused(store.service.bucket))
-      const isTaken = object.record.state !== "free" && object.record.ownerId !== grant.ownerId
-      return Effect.succeed(lost(isTaken ? "Taken" : "Gone"))
+      return Effect.succeed(lost(lossOf(grant, object)))
     }
   })
+
+const lossOf = (grant: Grant, object: LockObject | undefined): LockBackend.Lost["reason"] =>
+  object === undefined || object.record.state === "free" || object.record.ownerId === grant.ownerId ? "Gone" : "Taken"
 
 const isHeldByGrant = (grant: Grant, { generation, record }: LockObject): boolean =>
   generation === grant.generation && record.ownerId === grant.ownerId && record.state === "held"
@@ -162,12 +165,12 @@ const patchGrant = (
     Effect.flatMap(
       Api.patch(service, budget, name, condition, { ...changes, seq }, decode),
       (answer): Extended => {
-        if (answer._tag !== "Found") return Effect.succeed(answer._tag === "Mismatch" ? "Mismatch" : "Lost")
+        if (answer._tag !== "Found") return Effect.succeed(answer._tag === "Mismatch" ? "Mismatch" : "Gone")
         const { object } = answer
         // The generation is not compared: some emulators create a new one with each change.
         const isOurs = object.record.ownerId === grant.ownerId && object.record.state === "held"
         if (isOurs && object.seq === seq) return Effect.succeed(object)
-        return isHeldByGrant(grant, object) ? unconfirmed : Effect.succeed("Lost")
+        return isHeldByGrant(grant, object) ? unconfirmed : Effect.succeed(lossOf(grant, object))
       }
     ))
 

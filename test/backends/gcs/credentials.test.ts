@@ -22,6 +22,37 @@ describe("credentials", () => {
       assert.deepStrictEqual(yield* Credentials.current(credentials, 100), bearer("x"))
     }))
 
+  for (const responding of [0, 1]) {
+    it.effect(`a stalled token request is sent again, and the response to request ${responding + 1} is used`, () =>
+      Effect.gen(function*() {
+        const requests: Array<PromiseWithResolvers<Credentials.Authorization>> = []
+        // Like Google's client, it makes later calls join its request in flight.
+        const storage = () => {
+          const index = requests.length
+          const getRequestHeaders = () => (requests[index] ??= Promise.withResolvers()).promise
+          return { apiEndpoint: "https://storage.invalid", authClient: { getRequestHeaders } }
+        }
+        const { credentials } = yield* fromStorage(storage(), Effect.sync(storage))
+        yield* Effect.forkChild(Effect.flip(Credentials.current(credentials, 100)), immediately)
+        yield* TestClock.adjust(Credentials.readTimeout)
+        const reading = yield* Effect.forkChild(Credentials.current(credentials, 100), immediately)
+        yield* TestClock.adjust(1)
+        assert.lengthOf(requests, 2)
+        requests[responding]!.resolve(bearer("x"))
+        assert.deepStrictEqual(yield* Fiber.join(reading), bearer("x"))
+      }))
+  }
+
+  it.effect("the error for an expired login advises logging in again", () =>
+    Effect.gen(function*() {
+      const expired = { response: { status: 400, data: { error: "invalid_grant" } } }
+      const { credentials } = yield* fromStorage({
+        apiEndpoint: "https://storage.invalid",
+        authClient: { getRequestHeaders: () => Promise.reject(expired) }
+      })
+      assert.include((yield* Effect.flip(Credentials.current(credentials, 100))).detail, "application-default login")
+    }))
+
   it.effect("concurrent callers share one read of the credentials, and a later caller reads again", () =>
     Effect.gen(function*() {
       let readings = 0
