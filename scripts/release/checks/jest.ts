@@ -1,6 +1,6 @@
 /**
- * The tests of docs/promises.md pass under Jest in a CommonJS project, with the set-up that the page gives: on the oldest
- * Jest and Node that it names, and on the newest Jest 30 with this Node.
+ * The tests of docs/promises.md pass under Jest in a CommonJS project, with both set-ups that the page gives: on the
+ * oldest Jest and Node that it names for each, and on the newest Jest 30.
  */
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
@@ -10,9 +10,22 @@ import { type Complaints, projectWith, root } from "./project.ts"
 export const jest = async (): Promise<Complaints> => {
   const blocks = blocksOf("docs/promises.md", readFileSync(path.join(root, "docs/promises.md"), "utf8"))
   const complaints: Array<string> = []
-  for (const packages of [["jest@30.4", "node@24.9.0"], ["jest@30"]]) {
+  const [manifest, config] = blocks.filter(({ info }) => info === "json").map(({ code }) => code)
+  const native = { "package.json": manifest! }
+  const transformed = {
+    "package.json": JSON.stringify({ scripts: { test: "jest" } }),
+    "jest.config.json": config!,
+    "to-cjs.cjs": blocks.find(({ info }) => info === "cjs")!.code
+  }
+  const setUps = [
+    { packages: ["jest@30.4", "node@24.9.0"], files: native },
+    { packages: ["jest@30"], files: native },
+    { packages: ["jest@29", "node@22.19.0", "esbuild"], files: transformed },
+    { packages: ["jest@30", "node@22.19.0", "esbuild"], files: transformed }
+  ]
+  for (const { files, packages } of setUps) {
     const project = await projectWith(...packages)
-    project.write("package.json", blocks.find(({ info }) => info === "json")!.code)
+    for (const [name, text] of Object.entries(files)) project.write(name, text)
     project.write("locks.test.js", forJest(blocks.find(isTest)!.code) + furtherTests)
     const { code, stderr } = await project.run("npm", ["test", "--", "--testTimeout=120000"])
     if (code !== 0 || stderr.includes("did not exit")) complaints.push(`${packages.join(" on ")}: ${stderr}`)
