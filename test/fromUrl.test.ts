@@ -1,8 +1,17 @@
 /** Locks by URL, as far as they need no server. */
 import { assert, describe, it } from "@effect/vitest"
-import { ConfigProvider, Effect, Redacted } from "effect"
-import { withLock } from "effect-lock"
+import { Config, ConfigProvider, Duration, Effect, type Layer, Option, Redacted } from "effect"
+import { Lock, type LockBackend, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
+
+const variables = ConfigProvider.fromUnknown({ NAME: "LOCKS", LOCKS: "memory:?ttl=5m", TTL: "20 seconds" })
+
+const ttlInSeconds = <E>(layer: Layer.Layer<LockBackend, E>) =>
+  Lock.guard(Lock.inspect("k"), "k").pipe(
+    Effect.map(([holder]) => Duration.toSeconds(Option.getOrThrow(holder!.remaining))),
+    Effect.provide(layer),
+    Effect.provideService(ConfigProvider.ConfigProvider, variables)
+  )
 
 describe("FromUrl", () => {
   it.effect("a memory: URL gives a working backend", () =>
@@ -25,5 +34,25 @@ describe("FromUrl", () => {
       yield* configured({ EFFECT_LOCK_URL: "memory:" }, FromUrl.layerConfig())
       yield* configured({ LOCKS: "memory:" }, FromUrl.layerConfig({ variable: "LOCKS" }))
       assert.include(String(yield* Effect.flip(configured({}, FromUrl.layerConfig()))), "EFFECT_LOCK_URL")
+    }))
+
+  it.effect("an undefined default keeps the URL's value", () =>
+    Effect.gen(function*() {
+      assert.strictEqual(yield* ttlInSeconds(FromUrl.layer("memory:?ttl=5m", { defaults: { ttl: undefined } })), 300)
+    }))
+
+  it.effect("each option of layerConfig may be a Config", () =>
+    Effect.gen(function*() {
+      const options = { variable: Config.String("NAME"), defaults: { ttl: Config.Duration("TTL") } }
+      assert.strictEqual(yield* ttlInSeconds(FromUrl.layerConfig(options)), 20)
+      assert.strictEqual(yield* ttlInSeconds(FromUrl.layerConfig(Config.succeed({ variable: "LOCKS" }))), 300)
+      const incomplete = FromUrl.layerConfig({ ...options, namespace: Config.String("STAGE") })
+      assert.include(String(yield* Effect.flip(ttlInSeconds(incomplete))), "STAGE")
+    }))
+
+  it.effect("layerConfig reads an inherited option", () =>
+    Effect.gen(function*() {
+      const options = Object.create({ variable: "LOCKS", defaults: { ttl: Config.Duration("TTL") } })
+      assert.strictEqual(yield* ttlInSeconds(FromUrl.layerConfig(options)), 20)
     }))
 })

@@ -10,12 +10,16 @@ import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { fileName } from "../internal/contract/encodedName.ts"
+import { withoutUndefined } from "../internal/contract/withoutUndefined.ts"
 import * as Records from "../layers/Records.ts"
 import { type BackendReason, type LockBackendError, shape } from "../LockError.ts"
 import * as BackendLaws from "./BackendLaws.ts"
 import { Inconclusive, type Law, LawEnvironment } from "./Law.ts"
 import { law } from "./laws/law.ts"
 import type { Check, Probe } from "./laws/probe.ts"
+
+// Loads the types of `BackendLaws`, so that a user's declaration files can name them. It emits no JavaScript.
+export type {} from "./BackendLaws.ts"
 
 /**
  * Builds the environment that `RecordLaws.all` runs against: two backends on the given store.
@@ -33,7 +37,7 @@ export const environment = (
   Effect.gen(function*() {
     const withNamespace = (namespace: string) => Records.make(store, { namespace })
     const [first, second] = [yield* withNamespace(""), yield* withNamespace("")]
-    const made = LawEnvironment.make({ withNamespace, ...options, first, second })
+    const made = LawEnvironment.make({ withNamespace, ...withoutUndefined(options), first, second })
     // If the store reports no age for its records, a caller knows that a lease has expired only after seeing it
     // unchanged for a whole ttl. Allow extra time for that.
     const watching = store.tellsAge ? Duration.zero : Duration.times(made.ttl, 3)

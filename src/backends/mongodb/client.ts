@@ -4,6 +4,7 @@
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { MongoClient, MongoClientOptions } from "mongodb"
+import { withoutUndefined } from "../../internal/contract/withoutUndefined.ts"
 import type { BackendReason } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
 import * as StoreLayer from "../records/clients/storeLayer.ts"
@@ -34,7 +35,7 @@ export const connect = Effect.fnUntraced(function*({ connections = 0, options: u
     maxConnecting: maxPoolSize
   }
   const unset = Object.entries(defaults).filter(([name]) => !new RegExp(`[?&]${name}=`, "i").test(url))
-  const options = { ...Object.fromEntries(unset), ...userOptions }
+  const options = { ...Object.fromEntries(unset), ...withoutUndefined(userOptions) }
   // Never report the driver's error, which may quote a password. Find the bad option by making clients for shortened
   // URLs instead. That is harmless, because a client connects only when it is used.
   const construct = (url: string) => Result.try(() => new MongoClient(url, options))

@@ -12,6 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
+import { withoutUndefined } from "../../internal/contract/withoutUndefined.ts"
 import type { BackendReason } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
 
@@ -179,12 +180,13 @@ const optionsFor = ({ address, advertisedBy }: Server, options: NodeConnectionOp
   return {
     timeout: 5000,
     pingInterval: 2000,
-    ...options,
+    ...withoutUndefined(options),
     ...(address !== undefined && { servers: [address] }),
     ...(advertisedBy !== undefined && { port: 0 }),
     // Copy `tls`, because its fields may be getters that reload rotated files. The driver reads the certificate and the
     // key at different moments, and could otherwise get a pair that does not match.
-    ...((options.tls || advertisedBy?.tls) && { tls: { ...(servername && { servername }), ...options.tls } }),
+    ...((options.tls || advertisedBy?.tls) &&
+      { tls: { ...(servername && { servername }), ...withoutUndefined(options.tls ?? {}) } }),
     reconnect: false,
     waitOnFirstConnect: false
   }

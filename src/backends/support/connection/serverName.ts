@@ -13,5 +13,8 @@ export const serverNameOf = (host: string): { readonly servername?: string } => 
  * Copies `tls`, with `host` as the default `servername`. Getters are copied without being called, because they may read
  * certificate files that change.
  */
-export const withServerName = (tls: ConnectionOptions, host: string): ConnectionOptions =>
-  Object.defineProperties(serverNameOf(host), Object.getOwnPropertyDescriptors(tls))
+export const withServerName = (tls: ConnectionOptions, host: string): ConnectionOptions => {
+  const properties = Object.getOwnPropertyDescriptors(tls)
+  if (tls.servername === undefined) delete properties.servername
+  return Object.defineProperties(serverNameOf(host), properties)
+}

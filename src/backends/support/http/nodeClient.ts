@@ -16,7 +16,7 @@ import * as NodeHttp from "../drivers/nodeHttp.ts"
 import { isClientCertificateError } from "../errors/socketErrors.ts"
 import * as BunClient from "./bunClient.ts"
 import * as Proxies from "./proxies.ts"
-import { hasEmptyPem, isSame, type TlsOptions, withoutUndefined } from "./tlsOptions.ts"
+import { givenSettings, hasEmptyPem, isSame, type TlsOptions } from "./tlsOptions.ts"
 
 export { isSame, type TlsOptions }
 
@@ -75,7 +75,7 @@ const makeWithUndici = (
       const last = proxyAgents.get(proxy)
       const settings = Result.getOrElse(Result.try((): TlsOptions => ({ ...tls() })), () => last?.tls ?? {})
       if (last !== undefined && (hasEmptyPem(settings) || isSame(last.tls, settings))) return last.agent
-      const requestTls = { ...withoutUndefined(settings), allowH2: false }
+      const requestTls = { ...givenSettings(settings), allowH2: false }
       const agent = track(new undici.ProxyAgent({ uri: proxy, requestTls, allowH2: false }))
       proxyAgents.set(proxy, { tls: settings, agent })
       if (last !== undefined) retire(last.agent)
@@ -131,7 +131,7 @@ const connectorOf = (
       // Reuse the connector while nothing changes, because it resumes TLS sessions.
       const current = last !== undefined && isSame(last.tls, settings) ? last : {
         tls: settings,
-        connect: build({ ...withoutUndefined(settings), allowH2: false })
+        connect: build({ ...givenSettings(settings), allowH2: false })
       }
       // Undici's connector returns its socket, although its type says that it returns nothing.
       const socket = current.connect(options, callback) as unknown as NodeJS.EventEmitter | undefined

@@ -7,6 +7,7 @@
  */
 import * as Effect from "effect/Effect"
 import { marked } from "../../../../internal/contract/reasonMarks.ts"
+import { withoutUndefined } from "../../../../internal/contract/withoutUndefined.ts"
 import type { BackendReason } from "../../../../LockError.ts"
 import { isAccepted } from "../../../support/errors/credentialLapses.ts"
 import { defaultConnections } from "../../../support/options/layerOptions.ts"
@@ -124,7 +125,7 @@ export const poolOf = <Options extends { readonly requestHandler?: unknown }>(
   const handler: HandlerOptions = Object(options.requestHandler)
   const agents = [handler.httpAgent, handler.httpsAgent].filter((agent) => agent !== undefined)
   const connections = given ?? (agents.length === 0 ? sdkSockets : Math.min(...agents.map(socketsOf)))
-  const all = { ...Credentials.clientOptions, ...options }
+  const all = { ...Credentials.clientOptions, ...withoutUndefined(options) } as Options
   if (handler.handle !== undefined || typeof handler === "function") return { connections, options: all }
   const own = { maxSockets: 3 * connections }
   const requestHandler = { ...handler, httpAgent: handler.httpAgent ?? own, httpsAgent: handler.httpsAgent ?? own }
