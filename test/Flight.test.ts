@@ -45,11 +45,12 @@ const processes = (
 describe("a flight", () => {
   it.effect("ignores a default restFor", () =>
     Effect.gen(function*() {
+      const options = { wait: 0, restFor: undefined }
       const flight = yield* Flight.make({
         read: () => Effect.succeedNone,
         compute: () => Effect.succeed("v"),
         write: () => Effect.void,
-        wait: 0
+        ...options
       })
       assert.deepStrictEqual([yield* flight.get("k"), yield* flight.get("k")], ["v", "v"])
     }).pipe(Effect.provide(Memory.layer({ defaults: { restFor: "1 hour" } }))))

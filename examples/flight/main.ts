@@ -4,17 +4,21 @@
  *
  *     node --conditions=effect-lock-source examples/flight/main.ts
  */
-import { Console, Effect, Option } from "effect"
+import { Console, Data, Effect, Option } from "effect"
 import { Flight, LockBackend } from "effect-lock"
 import * as MemoryLock from "effect-lock/layers/Memory"
 
 const cache = new Map<string, number>()
 let computed = 0
 
+class CacheError extends Data.TaggedError("CacheError")<{ readonly cause: unknown }> {}
+const onCache = <A>(request: () => A) => Effect.try({ try: request, catch: (cause) => new CacheError({ cause }) })
+
+// `get` can fail with the `CacheError` of `read` and `write`, and with the `TimeoutError` of `compute`.
 const rates = Flight.make({
-  read: (pair) => Effect.sync(() => Option.fromUndefinedOr(cache.get(pair))),
-  compute: () => Effect.delay(Effect.sync(() => 1.1 + computed++), "50 millis"),
-  write: (pair, rate) => Effect.sync(() => cache.set(pair, rate))
+  read: (pair) => onCache(() => Option.fromUndefinedOr(cache.get(pair))),
+  compute: () => Effect.sync(() => 1.1 + computed++).pipe(Effect.delay("50 millis"), Effect.timeout("1 minute")),
+  write: (pair, rate) => onCache(() => cache.set(pair, rate))
 })
 
 const program = Effect.gen(function*() {
@@ -25,7 +29,7 @@ const program = Effect.gen(function*() {
   const callers = [one, one, one, other, other, other].map((flight) => flight.get("EUR/USD"))
   const ask = Effect.all(callers, { concurrency: "unbounded" })
   yield* Console.log(`${(yield* ask).join(" ")}, computed: ${computed}`)
-  yield* other.invalidate("EUR/USD", Effect.sync(() => cache.delete("EUR/USD")))
+  yield* other.invalidate("EUR/USD", onCache(() => cache.delete("EUR/USD")))
   yield* Console.log(`${(yield* ask).join(" ")}, computed: ${computed}`)
 })
 
