@@ -80,7 +80,7 @@ for (const [name, isThere, database] of databases) {
           const migration = Effect.forEach(
             clients,
             (client) =>
-              AddedColumns.migrate(client, dialect, {
+              AddedColumns.upgrade(client, dialect, {
                 table: "effect_lock_fence",
                 make: [SqlFence.ddl(dialect)],
                 later: [later],

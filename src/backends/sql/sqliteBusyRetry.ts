@@ -23,12 +23,9 @@ export const withBusyRetries = (operations: Operations): Operations => ({
   page: operations.page
 })
 
-// -----------------------------------------------------------------------------
-// internal
-// -----------------------------------------------------------------------------
-
+/** Retries an operation for `millis` while the database is locked. */
 // This avoids `Effect.retry` for speed: that would set up a schedule for every operation, though few need a retry.
-const retryWhileLocked = <A>(
+export const retryWhileLocked = <A>(
   operation: Effect.Effect<A, Failure>,
   millis: number,
   lockedSince?: number

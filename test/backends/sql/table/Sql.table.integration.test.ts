@@ -2,7 +2,7 @@
  * The lock table on every database: creating it concurrently, migrating, finding, pruning and damaging it.
  */
 import { assert, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Fiber, Logger, Scope } from "effect"
+import { Duration, Effect, Exit, Fiber, Logger, Result, Scope } from "effect"
 import { type Lease, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Migrator from "effect/sql/Migrator"
@@ -21,6 +21,7 @@ import {
   sqliteDatabase
 } from "../../../support/backends/sqlDatabases.ts"
 import { immediately } from "../../../support/immediately.ts"
+import { logged } from "../../../support/logged.ts"
 import { later, releases } from "../../../support/released/tables.ts"
 import { hasPostgres } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
@@ -70,6 +71,31 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       assert.lengthOf(yield* migrate, 1)
       assert.lengthOf(yield* migrate, 0)
       yield* operations(yield* locksOn(root)).acquire("a")
+    }))
+
+  it.live("with migrate: true, concurrent first requests create one table, and exclude each other", () =>
+    Effect.gen(function*() {
+      const open = yield* database
+      const layers = yield* Effect.replicateEffect(process(open, { ...options, migrate: true }), 3)
+      const attempts = [...layers, ...layers].map((locks, index) => locks.tryAcquire(`owner ${index}`))
+      const { lines, result } = yield* logged(Effect.all(attempts, { concurrency: "unbounded" }))
+      assert.lengthOf(Result.getOrThrow(result).filter(({ _tag }) => _tag === "Acquired"), 1)
+      assert.match(lines.join(), /created the lock table \w+\.effect_lock/)
+    }))
+
+  it.live("migrate and migrate: true add columns to a lock table, but to no other table", () =>
+    Effect.gen(function*() {
+      const open = yield* database
+      const root = yield* open
+      yield* root`CREATE TABLE effect_lock (name TEXT)`
+      yield* root`INSERT INTO effect_lock VALUES ('mine')`
+      const locks = yield* process(open, { migrate: true })
+      assert.include((yield* failureOf(locks.tryAcquire("a"))).message, "is not a lock table, because")
+      assert.strictEqual((yield* failureOf(on(root)(Sql.migrate())))._tag, "Misconfigured")
+      assert.hasAllKeys((yield* root`SELECT * FROM effect_lock`)[0], ["name"])
+      yield* root`DROP TABLE effect_lock`
+      yield* Schema.migrate(root, dialectOf(root)!, { schema: undefined, name: "effect_lock" }, [])
+      yield* locks.acquire("a", { part: { permits: 1, limit: 2 } })
     }))
 
   for (const [version, { locks: tables }] of releases) {
@@ -227,6 +253,41 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       )
       tries.forEach(refused)
       assert.lengthOf(yield* root`SELECT 1 FROM other.effect_lock`, 0)
+    }))
+
+  it.live("migrate: true does not shadow a table on the search path, even one that is still being created", () =>
+    Effect.gen(function*() {
+      const open = yield* database
+      const [root, creator, client] = yield* Effect.all([open, open, open])
+      yield* root`CREATE SCHEMA own`
+      yield* onEveryConnection(client, "SET search_path = own, public")
+      const locks = operations(yield* locksOn(client, { migrate: true }))
+      const waits = Effect.map(root`SELECT 1 FROM pg_locks WHERE NOT granted`, (rows) => rows.length > 0)
+      const second = yield* creator.withTransaction(Effect.gen(function*() {
+        yield* on(creator)(Sql.migrate())
+        const interrupted = yield* Effect.forkChild(locks.acquire("interrupted"))
+        yield* until("the layer waits for the other migration", waits)
+        yield* Fiber.interrupt(interrupted)
+        yield* until("its statement is cancelled", Effect.map(waits, (waits) => !waits))
+        return yield* Effect.tap(Effect.forkChild(locks.acquire("a")), until("the next request waits", waits))
+      }))
+      yield* Fiber.join(second)
+      yield* (yield* process(open)).expectRefusal("b")
+    }))
+
+  it.live("migrate: true needs CREATE only for a missing table, which survives the caller's ROLLBACK", () =>
+    Effect.gen(function*() {
+      const open = yield* database
+      const [root, client] = yield* Effect.all([open, open])
+      yield* root`REVOKE CREATE ON SCHEMA public FROM PUBLIC`
+      yield* root`CREATE ROLE limited`
+      yield* onEveryConnection(client, "SET ROLE limited")
+      const limited = operations(yield* locksOn(client, { migrate: true }))
+      assert.include((yield* failureOf(limited.tryAcquire("b"))).message, "migrate needs CREATE")
+      const locks = operations(yield* locksOn(root, { migrate: true }))
+      yield* failureOf(root.withTransaction(Effect.andThen(logged(locks.acquire("a")), Effect.fail("undo"))))
+      yield* root`GRANT SELECT, INSERT, UPDATE ON effect_lock TO limited`
+      yield* limited.expectRefusal("b")
     }))
 
   it.live("migrate adds a column in the caller's transaction, keeps its lock_timeout, and needs no ownership afterwards", () =>
