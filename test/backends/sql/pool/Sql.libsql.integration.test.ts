@@ -21,6 +21,8 @@ const setUp = Effect.fnUntraced(function*(journalMode: string) {
   yield* locks.inspect()
   return {
     client,
+    file,
+    inOther,
     locks,
     /** Runs an effect while the other process has locked the file. */
     whileLocked: <A, E>(self: Effect.Effect<A, E>, mode = "IMMEDIATE") =>
@@ -39,6 +41,16 @@ describe.each(["WAL", "DELETE"])("libSQL with journal_mode %s", (journalMode) =>
       assert.strictEqual((yield* whileLocked(reasonOf(locks.release("a", handle))))._tag, "Throttled")
       assert.strictEqual(yield* locks.release("a", handle), "Released")
       assert.strictEqual(yield* storedHolders, 0)
+    }))
+
+  it.live("the application's writes on another client are stored while a lock is acquired", () =>
+    Effect.gen(function*() {
+      const { file, inOther, locks } = yield* setUp(journalMode)
+      const application = yield* libsqlClient(`file:${file}`)
+      yield* application`CREATE TABLE orders (id)`
+      const inserts = Effect.replicateEffect(application`INSERT INTO orders VALUES (1)`, 20)
+      yield* Effect.all([locks.acquire("a"), inserts], { concurrency: 2 })
+      assert.strictEqual(Number(yield* inOther("SELECT count(*) FROM orders")), 20)
     }))
 
   it.live("a permit is stored after it has found the file locked", () =>
@@ -81,5 +93,6 @@ describe("libSQL in memory", () => {
       yield* client.withTransaction(on(client)(Sql.migrate()))
       yield* locks.acquire("a")
       yield* locks.expectRefusal("b")
+      yield* operationsOf(yield* locksOn(client, { table: "other", migrate: true })).acquire("b")
     }))
 })
