@@ -1,6 +1,6 @@
 /** The rules of a fence in a database, and that it is a part of the caller's transactions. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Layer } from "effect"
+import { Clock, Duration, Effect, Fiber, Latch, Layer, Logger } from "effect"
 import { Fence } from "effect-lock"
 import * as SqlFence from "effect-lock/fences/Sql"
 import { SqlClient } from "effect/sql/SqlClient"
@@ -152,6 +152,33 @@ describe.skipIf(!hasPostgres)("a fence in PostgreSQL", () => {
       const claiming = yield* first.within("r", token(1n), writing)
       yield* Fiber.join(claiming)
       assert.deepStrictEqual(done, ["written", "claimed"])
+    }))
+
+  it.live("a claim that has waited for 30 seconds warns of a paused holder, and goes on waiting", () =>
+    Effect.gen(function*() {
+      const open = yield* databases[0][2]
+      const sql = yield* open
+      yield* on(sql)(SqlFence.migrate())
+      const [first, second] = [yield* registerOn(sql), yield* registerOn(yield* open)]
+      const [real, halfMinute] = [yield* Clock.Clock, yield* Latch.make()]
+      const clock: Clock.Clock = Object.assign(Object.create(real), {
+        sleep: (duration: Duration.Duration) =>
+          Duration.toSeconds(duration) === 30 ? halfMinute.await : real.sleep(duration)
+      })
+      const lines: Array<string> = []
+      const claim = (resource: string) =>
+        second.claim(resource, token(2n)).pipe(
+          Effect.provideService(Clock.Clock, clock),
+          Effect.provide(Logger.layer([Logger.make(({ message }) => lines.push(String(message)))]))
+        )
+      yield* claim("free")
+      const paused = Effect.forkChild(claim("r")).pipe(
+        Effect.tap(halfMinute.open),
+        Effect.tap(until("the claim warns", Effect.sync(() => lines.length > 0)))
+      )
+      yield* Fiber.join(yield* first.within("r", token(1n), paused))
+      assert.lengthOf(lines, 1)
+      assert.match(lines[0]!, /fence "r" has waited 30s.*paused.*pg_terminate_backend/)
     }))
 
   it.live("the manual's fence in a data row refuses every holder but the last that claimed", () =>
