@@ -136,6 +136,19 @@ describe.skipIf(!hasPostgres)("the errors of PostgreSQL", () => {
         client: as("reader"),
         ...none
       },
+      "row-level security (42501)": {
+        reason: "Unauthorized",
+        detail: /row-level security on effect_lock rejects this user's writes \(42501\): add a policy/,
+        before: [
+          "CREATE ROLE tenant LOGIN",
+          "CREATE SCHEMA AUTHORIZATION tenant",
+          ...Sql.ddl("pg", "tenant.effect_lock"),
+          "GRANT SELECT, INSERT, UPDATE ON tenant.effect_lock TO tenant",
+          "ALTER TABLE tenant.effect_lock ENABLE ROW LEVEL SECURITY"
+        ],
+        client: as("tenant"),
+        ...none
+      },
       "too many connections (53300)": {
         reason: "Throttled",
         detail: /short of connections, memory or disk \(53300\)/,
@@ -194,6 +207,11 @@ describe.skipIf(!hasPostgres || !isInstalled("pgbouncer"))(
         const { message, outcome, reason } = yield* errorOf({ password: Redacted.make("wrong") }, "auth_type = md5")
         assert.deepStrictEqual([reason, outcome], ["Unauthorized", "none"])
         assert.match(message, /refused the login \(08P01\)/)
+      }))
+
+    it.live("a login without a password says that PGPASSWORD is ignored", () =>
+      Effect.gen(function*() {
+        assert.match((yield* errorOf({}, "auth_type = md5")).message, /Unauthorized: .*no password\. PGPASSWORD/)
       }))
 
     it.live("a refused connection parameter fails with Misconfigured", () =>

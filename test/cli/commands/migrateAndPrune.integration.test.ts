@@ -113,6 +113,15 @@ describe("on SQL", () => {
       assert.match(yield* failed(as("plain", "app.locks"), "prune", "--older-than", "1h"), /^77 .*prune needs .*DELETE/)
     }))
 
+  it.live("with migrate=true in the URL, run creates the table, but inspect does not", () =>
+    Effect.gen(function*() {
+      const file = `${yield* folder}/db`
+      writeFileSync(file, "")
+      const url = `sqlite://${file}?migrate=true`
+      assert.match(yield* failed(url, "inspect", "k"), /^78 .*effect_lock is missing/)
+      assert.match(yield* failed(url, ...lock()), /^0 .*created the lock table main\.effect_lock/)
+    }))
+
   it.live("without a server, migrate exits with 69 and shows no password, and --print works", () =>
     Effect.gen(function*() {
       const url = `postgres://app:canary@127.0.0.1:${yield* closedPort}/app`
