@@ -4,6 +4,7 @@
 import { identity } from "effect/Function"
 import * as Mysql from "../mysql.ts"
 import type { Dialect } from "../pool/client.ts"
+import { sizeColumns } from "../postgres/plans.ts"
 import * as PostgresStatements from "../postgres/statements.ts"
 import * as Sqlite from "../sqlite.ts"
 import { sqliteNow } from "../table/row.ts"
@@ -31,6 +32,8 @@ export interface Fragments {
   /** The columns to select in the statement that reads a lock's row. */
   readonly read: string
   readonly insert: string
+  /** The columns that report the table's size to `../postgres/plans.ts`, with a leading comma. */
+  readonly tableSize: string
   readonly hasQueue: boolean
   readonly returning: string
 }
@@ -61,6 +64,7 @@ export const dialectFragments: Readonly<Record<Dialect, Fragments>> = {
       PostgresStatements.millis("turn_until - clock_timestamp()")
     } AS turn`,
     insert: `${insert("clock_timestamp()", "'epoch'")} ON CONFLICT DO NOTHING`,
+    tableSize: `, ${sizeColumns(":table")}`,
     hasQueue: true,
     returning: " RETURNING 1"
   },
@@ -77,6 +81,7 @@ export const dialectFragments: Readonly<Record<Dialect, Fragments>> = {
     padded: (number) => `CAST(LPAD(${number}, ${untilWidth}, '0') AS BINARY)`,
     read: `${Mysql.holderColumns}, ${Mysql.sessionColumns}`,
     insert: `${insert("UTC_TIMESTAMP(6)", "'1970-01-01'")} ON DUPLICATE KEY UPDATE token = token`,
+    tableSize: "",
     hasQueue: false,
     returning: ""
   },
@@ -93,6 +98,7 @@ export const dialectFragments: Readonly<Record<Dialect, Fragments>> = {
     padded: (number) => `printf('%0${untilWidth}d', ${number})`,
     read: Sqlite.holderColumns,
     insert: `${insert(sqliteNow, "0")} ON CONFLICT DO NOTHING`,
+    tableSize: "",
     hasQueue: false,
     returning: " RETURNING 1"
   }
