@@ -8,7 +8,7 @@ import { LockBackend } from "../../LockBackend.ts"
 import { iso } from "../output/format.ts"
 import { jobCommand } from "../output/shellCommands.ts"
 
-/** A job's latest scheduled run, as `inspect --json` prints it. */
+/** A job's latest scheduled run. */
 export interface LastTick {
   /** When the latest run was due, in ISO format; `null` if no run has begun yet. */
   readonly tick: string | null
@@ -37,14 +37,19 @@ export const lastTickOf = (key: string): Effect.Effect<LastTick | undefined, nev
       return
     }
     const success = lastSuccessOf(record)
+    const progress = progressOf(snapshot) ?? "none"
     return {
       tick: record.state === "Placeholder" ? null : iso(record.tick),
-      state: progressOf(snapshot) ?? "none",
+      state: progress === "cutShort" && record.state === "Stopped" ? "stopped" : progress,
       starts: record.starts,
       recordedAt: iso(record.at),
       lastSuccess: success === undefined ? null : iso(success)
     }
   })
+
+/** The latest tick for `inspect --json`. Scripts know only the states of `Job.status`, where a stop is `cutShort`. */
+export const lastTickFields = (last: LastTick): LastTick =>
+  last.state === "stopped" ? { ...last, state: "cutShort" } : last
 
 /** Describes a job's latest tick for people. `backendArgs` holds the options that select the backend. */
 export const lastTickLines = (
@@ -74,6 +79,7 @@ const stateDescriptions = {
   running: ({ recordedAt, starts }: Details) =>
     `is running since ${recordedAt}${starts > 1 ? ` (start ${starts})` : ""}`,
   cutShort: () => "was cut short, and no instance is running it",
+  stopped: () => "was stopped, and is not started again",
   requested: () => "is to run again",
   succeeded: ({ recordedAt }: Details) => `succeeded at ${recordedAt}`,
   failed: ({ recordedAt }: Details) => `failed at ${recordedAt}`,

@@ -117,6 +117,22 @@ describe("a job on the command line", () => {
       assert.match(broken.stderr, /will start this run of job "mails" again.*effect-lock stop/)
     }))
 
+  it.live("inspect names a stop, run names a pause, and rerun names its limit", () =>
+    Effect.gen(function*() {
+      const { command, job, reaches } = yield* withJob(Effect.never)
+      yield* reaches("running")
+      yield* Fiber.interrupt(job)
+      yield* command("stop", "mails")
+      assert.match((yield* command("inspect", "mails")).stdout, /^job "mails": its tick of \S+ was stopped/)
+      assert.strictEqual(JSON.parse((yield* command("inspect", "--json", "mails")).stdout).job.state, "cutShort")
+      assert.include((yield* command("rerun", "mails")).stdout, "pollEvery: Infinity")
+      yield* command("pause", "mails", "--for", "1h")
+      const { code, stderr } = yield* command("run", "--at-least-for", "12h", "mails", "--", "true")
+      assert.strictEqual(code, 75)
+      assert.match(stderr, /job "mails" is paused until .* effect-lock resume /)
+      assert.notInclude(stderr, "--at-least-for")
+    }))
+
   it.live("pause waits for the run that stop ends, and inspect and list show the pause", () =>
     Effect.gen(function*() {
       let starts = 0
