@@ -53,6 +53,19 @@ describe("an operator in async code", () => {
     assert.strictEqual(runs, 2)
   })
 
+  it("with pollEvery: Infinity, only the job's own process can start a rerun", async () => {
+    let runs = 0
+    const locks = instance()
+    await schedule(locks, "k", { ...nightly, pollEvery: Infinity }, () => runs++)
+    await pass(60)
+    await rerunJob(instance(), "k")
+    await pass(1000)
+    assert.strictEqual(runs, 1)
+    await rerunJob(locks, "k")
+    await pass(1)
+    assert.strictEqual(runs, 2)
+  })
+
   it("gives up a pause when its signal is aborted", async () => {
     const [locks, controller] = [instance(), new AbortController()]
     await schedule(locks, "k", nightly, () => sleep(60))

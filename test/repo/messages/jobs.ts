@@ -42,6 +42,7 @@ const misses: Record<Log.MissReason["_tag"], Effect.Effect<void>> = {
   Held: Effect.all(["Stopping", "Cooldown", "Other"].map(heldAs), { discard: true }),
   GivenUp: missed({ _tag: "GivenUp", starts: 3 }),
   Failure: missed({ _tag: "Failure", cause: Cause.fail(unreachable("acquire", "report")) }),
+  StandbyCutOff: missed({ _tag: "StandbyCutOff", message: unreachable("acquire", "report").message }),
   Overrun: missed({ _tag: "Overrun" }),
   NotCaughtUp: missed({ _tag: "NotCaughtUp" }),
   UnknownEnd: missed({ _tag: "UnknownEnd" }),

@@ -43,6 +43,11 @@ export class TickObservations<R> {
     this.observedAt = arrivedAt && { wall: due, monotonic: arrivedAt.monotonic - (arrivedAt.wall - due) }
   }
 
+  /** Whether this instance has seen another one run the tick, and has not run it itself. */
+  get isWatchingOtherRun(): boolean {
+    return this.observedRun !== undefined && this.starts === 0
+  }
+
   /** When this tick and the next are due. Computed on first use. */
   get timing(): Effect.Effect<Timing, never, R> {
     const { cachedTiming, due, job, times } = this
