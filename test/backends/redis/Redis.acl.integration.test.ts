@@ -72,6 +72,16 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
       yield* allOfParts(yield* open(), yield* open())
     }))
 
+  it.live("the rule allows a database other than 0, and without +select the error asks for it", () =>
+    Effect.gen(function*() {
+      const { open, server, visitor } = yield* start()
+      const options = { url: `redis://locks:secret@127.0.0.1:${server.port}/1`, namespace: "app" }
+      yield* visitor.call("ACL", "SETUSER", "locks", ...documented.split(" "))
+      yield* everything(yield* open(options), yield* open(options))
+      yield* visitor.call("ACL", "SETUSER", "locks", "-select")
+      assert.include((yield* failureOf((yield* open(options)).tryAcquire("z"))).message, "needs +select")
+    }))
+
   it.live("with alsoLock, the rule also needs the other library's keys, and nothing else", () =>
     Effect.gen(function*() {
       const { open, visitor } = yield* prepare(rule)
