@@ -180,6 +180,28 @@ describe("callers behind a local call for several keys", () => {
   it.effect("report the outage that keeps it from its next key", () =>
     Effect.map(errorBehind("the second key", 4000), ({ _tag }) => assert.strictEqual(_tag, "LockBackendError")))
 
+  it.effect.each(["a", "b"])(
+    "report its failing release after it has given up, if they want %s",
+    (key) =>
+      Effect.gen(function*() {
+        const { provide, real } = yield* backend(() => ({
+          release: ({ key }) => key === "c" ? Effect.succeed("NotHeld") : Effect.fail(unreachable("release", key))
+        }))
+        yield* hold(real, "c", "another process")
+        yield* Effect.forkChild(
+          logged(provide(Lock.guardAll(Effect.void, ["a", "b", "c"], { wait: 1000 }))),
+          immediately
+        )
+        yield* TestClock.adjust("2 seconds")
+        const second = yield* Effect.forkChild(
+          Effect.flip(provide(Lock.guard(Effect.void, key, { wait: 1000 }))),
+          immediately
+        )
+        yield* TestClock.adjust("1 minute")
+        assert.include(yield* Fiber.join(second), { _tag: "LockBackendError", operation: "release" })
+      })
+  )
+
   it.effect("report contention if it is at work, although requests for another key fail", () =>
     Effect.gen(function*() {
       const { provide } = yield* backend((real) => ({
