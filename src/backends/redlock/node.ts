@@ -128,7 +128,11 @@ export interface QuorumNode {
   readonly identify: (timeout: number) => Effect.Effect<NodeInfo, BackendReason>
   readonly take: (request: Take, timeout: number) => Effect.Effect<TakeReply, BackendReason>
   readonly renew: (request: NodeRenewal, timeout: number) => Effect.Effect<"Ok" | "Gone" | "Taken", BackendReason>
-  readonly release: (request: NodeRelease, timeout: number) => Effect.Effect<"Released" | "NotHeld", BackendReason>
+  /** `Resent` is `NotHeld` after the client may have sent the release twice, so that its first copy may have worked. */
+  readonly release: (
+    request: NodeRelease,
+    timeout: number
+  ) => Effect.Effect<"Released" | "NotHeld" | "Resent", BackendReason>
   readonly inspect: (key: string, timeout: number) => Effect.Effect<NodeRecord | undefined, BackendReason>
   readonly break: (
     request: { readonly key: string; readonly ownerId: string; readonly now: boolean },

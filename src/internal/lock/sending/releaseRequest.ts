@@ -26,7 +26,7 @@ export interface ReleaseTarget {
 /**
  * Builds a request that frees the lock, or starts a cooldown if `closedFor` is given. Times are milliseconds.
  *
- * The reply only shows that the backend has answered: it may be `Released` for a lease that had already ended.
+ * The reply may be `Released` for a lease that had already ended.
  */
 export const releaseRequest = (
   { key, ownerId, part, unanswered }: ReleaseTarget,
@@ -36,7 +36,16 @@ export const releaseRequest = (
 ): ReleaseRequest => {
   const budget = Duration.millis(timeout)
   if (closedFor !== undefined) {
-    return { key, ownerId, part, handle, unanswered: false, budget, closedFor: Duration.millis(closedFor) }
+    return {
+      key,
+      ownerId,
+      part,
+      handle,
+      unanswered: false,
+      budget,
+      closedFor: Duration.millis(closedFor),
+      ignoresReply: true
+    }
   }
   // Omit the handle after an unanswered attempt: that attempt may have arrived after the lease expired, and taken the
   // lock again under a handle that we don't know.

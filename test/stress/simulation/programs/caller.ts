@@ -39,6 +39,9 @@ interface Held {
   readonly guards: Array<StepContext>
   /** A worker will release it, so the caller's work no longer counts on it. */
   isGiven?: boolean
+  /** The work of an `Outlive` step. */
+  outliving?: Work
+  isReleasedEarly?: boolean
 }
 
 export class RunningCaller {
@@ -68,9 +71,11 @@ export class RunningCaller {
       case "Take":
         return this.take(step.ask, stepContext)
       case "Release":
-        return this.release()
+        return this.lastTaken === undefined ? Effect.void : this.release(this.lastTaken)
       case "Give":
         return this.give(step.millis)
+      case "Outlive":
+        return this.outlive(step.cleanup)
       case "Guard":
         return this.guard(step.ask, step.body, stepContext)
       case "Wrap":
@@ -79,19 +84,43 @@ export class RunningCaller {
   }
 
   private work(millis: number, cleanup: number): Effect.Effect<void> {
-    const { history: { works } } = this.stage
     const begin = Effect.sync((): Work => {
       const kept = this.held.filter(({ isGiven }) => isGiven !== true)
       const holdings = kept.map(({ holding }) => holding)
       const watched = kept.flatMap(({ guards, holding }) => holding.isWatched || guards.length > 0 ? [holding] : [])
-      const work = { from: this.now, began: works.length, ended: Infinity, stoppedAt: Infinity, holdings, watched }
-      works.push(work)
-      return work
+      return this.beginWork(holdings, watched)
     })
-    return Effect.acquireUseRelease(begin, () => millis === 0 ? Effect.void : Effect.sleep(millis), (work, exit) => {
+    return this.runWork(begin, millis === 0 ? Effect.void : Effect.sleep(millis), cleanup)
+  }
+
+  private outlive(cleanup: number): Running {
+    const held = this.lastTaken
+    if (held === undefined || held.outliving !== undefined) return Effect.void
+    const begin = Effect.sync(() => {
+      const holdings = held.isReleasedEarly === true ? [] : [held.holding]
+      return held.outliving = this.beginWork(holdings, holdings)
+    })
+    return held.holding.lease.guard(this.runWork(begin, Effect.never, cleanup)).pipe(
+      Effect.catchDefect((defect) => Effect.sync(() => this.stage.history.wrongs.push(String(defect)))),
+      Effect.forkDetach({ startImmediately: true })
+    )
+  }
+
+  private beginWork(holdings: ReadonlyArray<Holding>, watched: ReadonlyArray<Holding>): Work {
+    const { works } = this.stage.history
+    works.push({ from: this.now, began: works.length, ended: Infinity, stoppedAt: Infinity, holdings, watched })
+    return works.at(-1)!
+  }
+
+  private endWork(work: Work): void {
+    work.ended = Math.min(work.ended, this.stage.history.works.length)
+  }
+
+  private runWork(begin: Effect.Effect<Work>, body: Effect.Effect<void>, cleanup: number): Effect.Effect<void> {
+    return Effect.acquireUseRelease(begin, () => body, (work, exit) => {
       work.stoppedAt = this.now
       const finalizer = Exit.isSuccess(exit) || cleanup === 0 ? Effect.void : Effect.sleep(cleanup)
-      return Effect.map(finalizer, () => void (work.ended = works.length))
+      return Effect.map(finalizer, () => this.endWork(work))
     })
   }
 
@@ -164,20 +193,22 @@ export class RunningCaller {
     return Effect.andThen(this.call(ask, false, stepContext, kept), this.work(0, 0))
   }
 
-  private release(): Running {
-    const holding = this.lastTaken?.holding
-    if (holding === undefined) return Effect.void
-    const end = Effect.sync(() => this.end([holding], true, true))
+  private release(held: Held): Running {
+    const { holding } = held
+    const end = Effect.sync(() => {
+      // An explicit release does not wait for guards, so the lock no longer protects their work.
+      held.isReleasedEarly = true
+      if (held.outliving !== undefined) this.endWork(held.outliving)
+      this.end([holding], true, true)
+    })
     return Effect.uninterruptible(Effect.andThen(end, holding.lease.release))
   }
 
   private give(millis: number): Running {
     const held = this.lastTaken
     if (held === undefined || held.guards.length > 0) return Effect.void
-    const { holding, stepContext } = held
     held.isGiven = true
-    const release = Effect.andThen(Effect.sync(() => this.end([holding], true, true)), holding.lease.release)
-    return Effect.forkIn(Effect.delay(Effect.uninterruptible(release), millis), stepContext.scope!.scope)
+    return Effect.forkIn(Effect.delay(this.release(held), millis), held.stepContext.scope!.scope)
   }
 
   private wrap(wrapper: Wrapper, body: ReadonlyArray<Step>, stepContext: StepContext): Running {

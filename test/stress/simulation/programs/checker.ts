@@ -30,7 +30,10 @@ const rules: Readonly<Record<string, (history: History) => ReadonlyArray<string>
             each.key === key && !isBroken(history, each, from) && (watched.includes(each) || lostAt(each) > from)
           )
         )
-        return fit(counting.map(({ part }) => part)) ? [] : `at ${from}: ${counting.map(nameOf).join(" and ")}`
+        // Two fibers may work under one lease.
+        return fit([...new Set(counting)].map(({ part }) => part))
+          ? []
+          : `at ${from}: ${counting.map(nameOf).join(" and ")}`
       })
     }),
 

@@ -5,7 +5,12 @@ import { type Chance, chance } from "../../../../src/testing/simulation/World.ts
 import { allKeys, type Caller, type Event, type LockRequest, type Options, type Program, type Step } from "./program.ts"
 
 export const generate = (seed: number, backend: Program["backend"]): Program => {
-  const draw = new Draw(chance(seed, backend === "memory" ? 20 : 21), chance(seed, 23), chance(seed, 25))
+  const draw = new Draw(
+    chance(seed, backend === "memory" ? 20 : 21),
+    chance(seed, 23),
+    chance(seed, 25),
+    chance(seed, 27)
+  )
   return {
     seed,
     backend,
@@ -42,13 +47,16 @@ class Draw {
   private readonly extra: Chance
   /** Decides on `Lock.stopOnLoss` and `Lock.guardStream`. */
   private readonly watching: Chance
+  /** Decides on guards that outlive their lease's scope. */
+  private readonly outliving: Chance
   private readonly processes: number
   private readonly keys: ReadonlyArray<string>
 
-  constructor(next: Chance, extra: Chance, watching: Chance) {
+  constructor(next: Chance, extra: Chance, watching: Chance, outliving: Chance) {
     this.next = next
     this.extra = extra
     this.watching = watching
+    this.outliving = outliving
     this.ttl = this.oneOf([3000, 30_000])
     this.processes = this.oneOf([1, 2, 2, 3])
     this.keys = allKeys.slice(0, this.oneOf([1, 2, 2, 3]))
@@ -84,9 +92,12 @@ class Draw {
     const worker: ReadonlyArray<Step> = first.length > 0 && this.extra() < 0.2
       ? [{ _tag: "Give", millis: Math.round(this.ttl * this.extra() ** 3) }]
       : []
+    const guard: ReadonlyArray<Step> = first.length > 0 && this.outliving() < 0.25
+      ? [{ _tag: "Outlive", cleanup: 40 * Math.floor(4 * this.outliving()) }]
+      : []
     const rest = this.some(1, 2, () => this.step(depth, inScope))
     const isDeep = this.extra() < 0.003
-    return [...first, ...worker, ...isDeep ? [nested(rest)] : rest]
+    return [...first, ...guard, ...worker, ...isDeep ? [nested(rest)] : rest]
   }
 
   private step(depth: number, inScope: boolean): Step {

@@ -38,7 +38,9 @@ export type Wrapper =
 /**
  * `Work` takes `cleanup` more if it is interrupted. `Take` acquires into the innermost scope. `Release`, `Give`,
  * `lease.guard` and `Lock.guardStream` mean the last lease that was taken so, and is still held and not given away.
- * `Give` forks a worker that releases it after `millis`. A step that has no such scope or lease is left out.
+ * `Give` forks a worker that releases it after `millis`.
+ * `Outlive` forks endless work under its `lease.guard`, outside any scope.
+ * A step that has no such scope or lease is left out.
  */
 export type Step =
   | { readonly _tag: "Work"; readonly millis: number; readonly cleanup: number }
@@ -46,6 +48,7 @@ export type Step =
   | { readonly _tag: "Take"; readonly ask: LockRequest }
   | { readonly _tag: "Release" }
   | { readonly _tag: "Give"; readonly millis: number }
+  | { readonly _tag: "Outlive"; readonly cleanup: number }
   | { readonly _tag: "Guard"; readonly ask: LockRequest; readonly body: ReadonlyArray<Step> }
   | { readonly _tag: "Wrap"; readonly wrapper: Wrapper; readonly body: ReadonlyArray<Step> }
 
@@ -136,6 +139,8 @@ const linesOf = (body: ReadonlyArray<Step>): ReadonlyArray<string> =>
         return ["lease.release"]
       case "Give":
         return [`a worker runs lease.release after ${step.millis}`]
+      case "Outlive":
+        return [`a detached fiber works under lease.guard, with a finalizer of ${step.cleanup}`]
       default:
         return [`${step._tag === "Guard" ? callOf(step.ask, true) : step.wrapper}:`, ...linesOf(step.body)]
     }

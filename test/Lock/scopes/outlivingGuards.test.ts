@@ -1,0 +1,196 @@
+/** A scope closes while another fiber still works under `lease.guard`. The ttl is 30 s, and the timeout is 5 s. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Exit, Fiber, Latch, Scope } from "effect"
+import { type Lease, Lock, LockBackend, type LockOptions } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { TestClock } from "effect/testing"
+import { immediately } from "../../support/immediately.ts"
+import { logged } from "../../support/logged.ts"
+import { type Service, unreachable } from "../../support/stubBackend.ts"
+
+const stopsIn = (seconds: number) => Effect.ensuring(Effect.never, Effect.sleep(seconds * 1000))
+const fork = Effect.forkDetach(immediately)
+const oneWarning = /^lock "k" was not released with its scope.*$/
+
+const setUp = Effect.fnUntraced(function*(options?: LockOptions, replace?: (real: Service) => Partial<Service>) {
+  yield* TestClock.adjust(0)
+  const store = Memory.makeStoreUnsafe()
+  const [real, other] = [yield* Memory.make({ store }), Lock.on(yield* Memory.make({ store }))]
+  const [layerScope, scope] = [yield* Scope.fork(yield* Effect.scope), yield* Scope.make()]
+  const locks = Lock.on(yield* Scope.provide(LockBackend.make({ ...real, ...replace?.(real) }), layerScope))
+  const { lines, result } = yield* logged(Scope.provide(locks.withLock("k", options), scope))
+  const lease: Lease = yield* Effect.fromResult(result)
+  let state = "closing"
+  const close = Effect.map(Scope.close(scope, Exit.void), () => state = "closed")
+  return {
+    lease,
+    lines,
+    locks,
+    other,
+    close,
+    closeLayer: Scope.close(layerScope, Exit.void),
+    closeDuring: (work: Effect.Effect<unknown>) => Effect.andThen(fork(lease.guard(work)), fork(close)),
+    /** Advances the clock, and says whether another process can take the lock, and whether the scope has closed. */
+    after: Effect.fnUntraced(function*(seconds: number) {
+      yield* TestClock.adjust(seconds * 1000)
+      const taken = yield* other.guardIfAvailable(Effect.void, "k")
+      return `${taken._tag === "Some" ? "free" : "held"}, ${state}`
+    })
+  }
+})
+
+describe("a scope that closes during a guard", () => {
+  it.effect("keeps the lock until the slowest guard has stopped, even if the closing fiber is interrupted", () =>
+    Effect.gen(function*() {
+      const { after, close, lease, lines } = yield* setUp()
+      for (const seconds of [1, 3]) yield* fork(lease.guard(stopsIn(seconds)))
+      const closer = yield* fork(Effect.ensuring(Effect.never, close))
+      closer.interruptUnsafe()
+      assert.deepStrictEqual([yield* after(2), yield* after(2), lines], ["held, closing", "free, closed", []])
+    }))
+
+  it.effect.each([10, 100])("warns once if work takes %d s to stop", (seconds) =>
+    Effect.gen(function*() {
+      const { after, closeDuring, lines } = yield* setUp()
+      yield* closeDuring(stopsIn(seconds))
+      assert.deepStrictEqual([yield* after(4), lines.length], ["held, closing", 0])
+      assert.deepStrictEqual([yield* after(2), lines.length], ["held, closed", 1])
+      assert.deepStrictEqual(
+        [yield* after(Math.min(seconds, 30) - 7), yield* after(2)],
+        ["held, closed", "free, closed"]
+      )
+      assert.match(lines.join("\n"), oneWarning)
+    }))
+
+  it.effect("does not wait with awaitRelease: false, but keeps the lock and warns", () =>
+    Effect.gen(function*() {
+      const { after, closeDuring, lines } = yield* setUp({ awaitRelease: false })
+      yield* closeDuring(stopsIn(10))
+      assert.deepStrictEqual([yield* after(1), yield* after(10)], ["held, closed", "free, closed"])
+      assert.match(lines.join("\n"), oneWarning)
+    }))
+
+  it.effect("lets its own fiber wait for the lock again, without a warning of a deadlock", () =>
+    Effect.gen(function*() {
+      const { lease, locks } = yield* setUp()
+      yield* lease.release
+      const first = Effect.scoped(Effect.flatMap(locks.withLock("k"), (lease) => fork(lease.guard(stopsIn(25)))))
+      const caller = yield* fork(logged(Effect.andThen(first, locks.guard(Effect.void, "k"))))
+      yield* TestClock.adjust("1 minute")
+      const { lines, result } = yield* Fiber.join(caller)
+      assert.strictEqual(result._tag, "Success")
+      assert.notInclude(lines.join(), "holds a lease itself")
+    }))
+
+  it.effect("keeps a lock that is being drained", () =>
+    Effect.gen(function*() {
+      const { after, close, lease, other } = yield* setUp()
+      yield* fork(lease.guard(stopsIn(3)))
+      yield* other.break("k", lease.ownerId)
+      yield* Effect.flip(lease.renew)
+      yield* fork(close)
+      assert.deepStrictEqual([yield* after(2), yield* after(2)], ["held, closing", "free, closed"])
+    }))
+
+  it.effect.each([3, 100])(
+    "keeps the lock while its layer closes, if work takes %d s to stop",
+    (seconds) =>
+      Effect.gen(function*() {
+        const { after, closeDuring, closeLayer, lines } = yield* setUp()
+        yield* closeDuring(stopsIn(seconds))
+        yield* fork(closeLayer)
+        assert.strictEqual(yield* after(2), "held, closing")
+        assert.deepStrictEqual(
+          [yield* after(20), lines.length],
+          seconds === 3 ? ["free, closed", 0] : ["held, closed", 1]
+        )
+      })
+  )
+
+  it.effect("waits for the retries of the release", () =>
+    Effect.gen(function*() {
+      let isDown = true
+      const { after, closeDuring, lines } = yield* setUp({}, (real) => ({
+        release: (request) => isDown ? Effect.fail(unreachable("release")) : real.release(request)
+      }))
+      yield* closeDuring(stopsIn(1))
+      assert.strictEqual(yield* after(6), "held, closing")
+      isDown = false
+      assert.deepStrictEqual([yield* after(4), lines], ["free, closed", []])
+    }))
+
+  it.effect.each([
+    { closes: true, work: 10, cooldown: 5, freeAt: 15 },
+    { closes: true, work: 40, cooldown: 60, freeAt: 60 },
+    { closes: false, work: 10, cooldown: 5, freeAt: 10 },
+    { closes: false, work: 40, cooldown: 60, freeAt: 60 }
+  ])(
+    "keeps the lock for both the work and the cooldown: %j",
+    ({ closes, cooldown, freeAt, work }) =>
+      Effect.gen(function*() {
+        const { after, closeDuring } = yield* setUp({ restFor: cooldown * 1000 }, (real) => ({
+          capabilities: { ...real.capabilities, closes }
+        }))
+        yield* closeDuring(stopsIn(work))
+        assert.deepStrictEqual([yield* after(freeAt - 1), yield* after(2)], ["held, closed", "free, closed"])
+      })
+  )
+
+  it.effect.each(["before", "after"])(
+    "frees the lock at once on lease.release %s the close",
+    (when) =>
+      Effect.gen(function*() {
+        const { after, close, lease } = yield* setUp()
+        yield* fork(lease.guard(stopsIn(3)))
+        for (const step of when === "before" ? [lease.release, close] : [close, lease.release]) yield* fork(step)
+        assert.strictEqual(yield* after(1), "free, closed")
+      })
+  )
+
+  it.effect("frees the lock at once if the guard itself closes it", () =>
+    Effect.gen(function*() {
+      const { after, close, lease } = yield* setUp()
+      yield* fork(lease.guard(Effect.uninterruptible(Effect.andThen(close, Effect.sleep("3 seconds")))))
+      assert.strictEqual(yield* after(1), "free, closed")
+    }))
+
+  it.effect("keeps the lock if the guard's promise only wakes the fiber that closes it", () =>
+    Effect.gen(function*() {
+      const { after, close, lease } = yield* setUp()
+      const [woken, finished] = [Promise.withResolvers<() => void>(), Promise.withResolvers<void>()]
+      const started = Latch.makeUnsafe()
+      yield* fork(Effect.andThen(Effect.callback<void>((resume) => woken.resolve(() => resume(Effect.void))), close))
+      yield* fork(lease.guard(Lock.tryPromise(async () => {
+        const wake = await woken.promise
+        wake()
+        started.openUnsafe()
+        await finished.promise
+      })))
+      yield* started.await
+      const seen = yield* after(1)
+      finished.resolve()
+      assert.strictEqual(seen, "held, closing")
+    }))
+
+  it.effect("fails a finalizer that takes the same lock with Self", () =>
+    Effect.gen(function*() {
+      const { after, closeDuring, locks } = yield* setUp()
+      const errors: Array<unknown> = []
+      const cleanUp = Effect.catch(locks.guard(Effect.void, "k"), (error) => Effect.sync(() => errors.push(error)))
+      yield* closeDuring(Effect.ensuring(Effect.never, cleanUp))
+      assert.strictEqual(yield* after(1), "free, closed")
+      assert.propertyVal(errors[0], "reason", "Self")
+    }))
+
+  it.effect.each([0, 6])(
+    "releases in a teardown, if the test's clock stops after %d s",
+    (seconds) =>
+      Effect.gen(function*() {
+        const { after, closeDuring, closeLayer } = yield* setUp({}, () => ({ name: "a real server" }))
+        const closer = yield* closeDuring(stopsIn(100))
+        yield* after(seconds)
+        yield* Effect.andThen(Fiber.join(closer), closeLayer)
+        assert.strictEqual(yield* after(0), "free, closed")
+      })
+  )
+})
