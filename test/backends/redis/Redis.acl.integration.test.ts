@@ -160,7 +160,8 @@ describe.skipIf(!isInstalled("redis-server"))("the documented ACL rule", () => {
 
   // Nothing fails without the commands that only clean up or name a connection.
   const optional = ["+unsubscribe", "+client|setname"]
-  const spared = [...optional, "+subscribe", "+pubsub|numsub"]
+  // The other spared permissions have tests of their own.
+  const spared = [...optional, "+select", "+subscribe", "+pubsub|numsub"]
   const needed = rule.filter((word) => word.startsWith("+") && !spared.includes(word))
   for (const permission of needed) {
     it.live(`without ${permission}, an operation fails with Unauthorized and names the command`, () =>
