@@ -79,6 +79,20 @@ const served = (database: Database) => {
         assert.isFalse(yield* again)
         yield* others.take("second", requested)
       }))
+
+    it.live(`${name}: a waiter backs off less while it is overtaken, and least when it has just reserved the lock`, () =>
+      Effect.gen(function*() {
+        const { after, again, others } = yield* scene((yield* setUp(database)).root, held)
+        const backoffAfter = (millis: number) =>
+          Effect.map(Effect.andThen(after(millis), others.waits("waiter", requested)), (reply) => reply.maxBackoff)
+        assert.deepStrictEqual([yield* backoffAfter(0), yield* backoffAfter(100)], [undefined, undefined])
+        yield* again
+        assert.deepStrictEqual([yield* backoffAfter(100), yield* backoffAfter(300)], [100, 300])
+        yield* again
+        assert.strictEqual(yield* backoffAfter(100), 150)
+        assert.strictEqual(yield* backoffAfter(370), 30, "it wakes when it may reserve")
+        assert.deepStrictEqual([yield* backoffAfter(30), yield* backoffAfter(4000)], [5, 2000])
+      }))
   }
 }
 
