@@ -26,7 +26,7 @@ import { isInstalled } from "../test/support/servers/ServerProcess.ts"
 import { isAtDistance, setDistance, takeDistances } from "./harness/distance.ts"
 import { efforts } from "./harness/Effort.ts"
 import { machine, versions } from "./harness/machine.ts"
-import { type Conditions, type Results, withTables } from "./harness/Table.ts"
+import { type Conditions, type Results, toJson, withTables } from "./harness/Table.ts"
 import { installPeers } from "./install.ts"
 import { charts, markdown, text } from "./report.ts"
 import { only, onlyTables, type Suite } from "./suites/Suite.ts"
@@ -114,7 +114,7 @@ const runSuite = async (name: string): Promise<void> => {
   const results: Results = saved === undefined
     ? { format: 1, suite: name, ...conditions, tables }
     : withTables(saved, tables, conditions)
-  writeFileSync(path.join(folder, `${name}.json`), `${JSON.stringify(results, undefined, 2)}\n`)
+  writeFileSync(path.join(folder, `${name}.json`), toJson(results))
   for (const table of tables) log(`\n${text(table, process.stdout.isTTY)}`)
   log(`\n${name} took ${((Date.now() - startedAt.getTime()) / 1000).toFixed(0)} s`)
 }

@@ -61,6 +61,14 @@ export const withTables = (saved: Results, tables: ReadonlyArray<Table>, conditi
   return { ...saved, tables: [...byId.values()] }
 }
 
+/** Formats results as JSON with one row, column or chart on each line, so that a new measurement is a short diff. */
+export const toJson = (results: Results): string =>
+  // Those objects are the only ones at this indentation that have no name. JSON strings contain no line breaks.
+  `${JSON.stringify(results, undefined, 2)}\n`.replace(
+    /^ {8}\{$[^]*?^ {8}\}/gm,
+    (item) => `        ${JSON.stringify(JSON.parse(item))}`
+  )
+
 /** Leaves out the measures that have no value. */
 export const values = (
   all: Readonly<Record<string, Measure | undefined>>
