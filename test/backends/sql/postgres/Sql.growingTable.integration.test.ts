@@ -22,8 +22,8 @@ const scene = Effect.gen(function*() {
 const grow = (sql: SqlClient, namespace = "") =>
   sql`INSERT INTO effect_lock SELECT ${namespace}, 'row ' || n, 1, NULL, now(), now() FROM generate_series(1, 3000) n`
 
-/** PostgreSQL caches a statement's plan after five executions. */
-const cachePlans = (operation: Sent) => Effect.replicateEffect(operation, 8)
+/** PostgreSQL caches a statement's plan after five executions, and every 16th attempt reports the table's size. */
+const cachePlans = (operation: Sent) => Effect.replicateEffect(operation, 24)
 
 const assertReadsFewerThan = Effect.fnUntraced(function*(limit: number, sql: SqlClient, operation: Sent) {
   const counter = Effect.map(
@@ -60,7 +60,7 @@ describe.skipIf(!hasPostgres)("a PostgreSQL table that grows", { concurrent: fal
         for (let round = 0; round < 2; round++) {
           yield* root`DELETE FROM effect_lock WHERE name <> 'k'`
           yield* root`VACUUM FULL ANALYZE effect_lock`
-          yield* Effect.all([cachePlans(operation), grow(root), operation, cachePlans(operation)])
+          yield* Effect.all([cachePlans(operation), grow(root), cachePlans(operation)])
           yield* assertReadsFewerThan(10, root, operation)
         }
       }))
@@ -92,6 +92,7 @@ describe.skipIf(!hasPostgres)("a PostgreSQL table that grows", { concurrent: fal
         cachePlans(Effect.forEach([locks, small], (each) => Effect.flatMap(each.take("a"), each.releaseGrant))),
         root`SELECT name FROM pg_prepared_statements ORDER BY name`
       )
+      yield* prepared
       assert.deepStrictEqual(yield* prepared, yield* prepared)
     }))
 
