@@ -1,0 +1,113 @@
+/** Adapts the conformance tests of `effect-lock verify` to a real server, and above all to Cloud Storage's rate limit. */
+import * as Deferred from "effect/Deferred"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import { LockBackend } from "../LockBackend.ts"
+import type { LockBackendError } from "../LockError.ts"
+import * as BackendLaws from "../testing/BackendLaws.ts"
+import { type Law, LawEnvironment } from "../testing/Law.ts"
+
+type Backend = LockBackend["Service"]
+
+/** A run of the conformance tests that is ready to start. */
+export interface Verification {
+  readonly backend: Backend
+  /** Whether a healthy server rejects a second change of one lock within a second. */
+  readonly isRateLimited: boolean
+  readonly total: number
+  /** Fails if a rate-limited server goes down, because each remaining test would retry for minutes. */
+  readonly findings: Stream.Stream<BackendLaws.Finding, LockBackendError>
+}
+
+/** `open` builds a backend with its own client, as a separate process would. `pass` lets time pass. */
+export const prepare = Effect.fnUntraced(function*(
+  open: (namespace: string) => Effect.Effect<Backend, LockBackendError, Scope.Scope>,
+  pass?: LawEnvironment["Service"]["pass"]
+): Effect.fn.Return<Verification, LockBackendError, Scope.Scope> {
+  const backend = yield* open("")
+  // Fail early if the server is unusable, instead of reporting a hundred failed tests.
+  yield* backend.inspect({ key: "verify", budget: Duration.seconds(5) })
+  const isRateLimited = backend.name === "gcs"
+  const outage = yield* Deferred.make<never, LockBackendError>()
+  const adapt = isRateLimited ? retryingUntil(outage) : Effect.succeed<Backend>
+  const withNamespace = (namespace: string) => Effect.flatMap(open(namespace), adapt)
+  const minTtl = Duration.toMillis(backend.capabilities.minTtl)
+  const environment = LawEnvironment.make({
+    first: yield* adapt(backend),
+    second: yield* withNamespace(""),
+    withNamespace,
+    pass,
+    ttl: Duration.millis(Math.max(2000, minTtl)),
+    // Allow leases to expire late. Some backends round the ttl up, and others first wait a whole ttl for a renewal.
+    expirySlack: Duration.millis(Math.max(4000, 2.5 * minTtl)),
+    ...isRateLimited ? rateLimitedSizes : sizes
+  })
+  const laws = lawsFor(backend)
+  const findings = BackendLaws.verify(laws, { concurrency: 8 }).pipe(
+    Stream.provideService(LawEnvironment, environment),
+    Stream.interruptWhen(Deferred.await(outage))
+  )
+  return { backend, isRateLimited, total: laws.length, findings }
+})
+
+// -----------------------------------------------------------------------------
+// internal
+// -----------------------------------------------------------------------------
+
+const sizes = { contenders: 20, acquisitions: 200, positions: 40, races: 200 }
+
+/** Under the rate limit, each acquisition of a key takes two seconds. */
+const rateLimitedSizes = { contenders: 10, acquisitions: 20, positions: 10, races: 20 }
+
+/** These tests expect a process to recognize an expired lease at first sight. */
+const needServerClock = ["expiry/inspect", "expiry/one-takes-over"]
+
+const lawsFor = ({ capabilities, name }: Backend): ReadonlyArray<Law> => {
+  // Cloud Storage supports cooldowns exactly if it trusts the server's clock.
+  if (name !== "gcs" || capabilities.closes === true) return BackendLaws.all
+  const inapplicable = () => "with expiry: \"observed\", a process must first watch the lease for a whole ttl"
+  return BackendLaws.all.map((law) => needServerClock.includes(law.id) ? { ...law, inapplicable } : law)
+}
+
+const maxRetries = 8
+
+/**
+ * Makes backends retry throttled requests. The core does that for a lock, but many conformance tests call the backend
+ * directly. Fails `outage` if the server has served no request during all retries of one.
+ */
+const retryingUntil = (
+  outage: Deferred.Deferred<never, LockBackendError>
+): (backend: Backend) => Effect.Effect<Backend, never, Scope.Scope> => {
+  let served = 0
+  const retrying = <Request extends { readonly budget: Duration.Duration }, A>(
+    send: (request: Request) => Effect.Effect<A, LockBackendError>
+  ) =>
+    Effect.fnUntraced(function*(request: Request): Effect.fn.Return<A, LockBackendError> {
+      const servedBefore = served
+      for (let retries = 0;; retries++) {
+        const result = yield* Effect.result(send(request))
+        if (result._tag === "Success") {
+          served++
+          return result.success
+        }
+        const { failure, failure: { reason } } = result
+        if (reason._tag !== "Throttled" || Deferred.isDoneUnsafe(outage)) return yield* failure
+        if (retries === maxRetries) {
+          if (served === servedBefore) yield* Deferred.fail(outage, failure)
+          return yield* failure
+        }
+        // A request that got a 503 may have been applied. The tests allow for a resent request only if it was slow.
+        yield* Effect.sleep(Option.getOrElse(reason.retryAfter, () => Duration.times(request.budget, 0.35)))
+      }
+    })
+  return (backend) =>
+    LockBackend.make({
+      ...backend,
+      tryAcquire: retrying(backend.tryAcquire),
+      renew: retrying(backend.renew),
+      release: retrying(backend.release)
+    })
+}
