@@ -27,6 +27,7 @@ const setUp = Effect.fnUntraced(function*(options?: LockOptions, replace?: (real
     lines,
     locks,
     other,
+    scope,
     close,
     closeLayer: Scope.close(layerScope, Exit.void),
     closeDuring: (work: Effect.Effect<unknown>) => Effect.andThen(fork(lease.guard(work)), fork(close)),
@@ -147,12 +148,48 @@ describe("a scope that closes during a guard", () => {
       })
   )
 
-  it.effect("frees the lock at once if the guard itself closes it", () =>
-    Effect.gen(function*() {
-      const { after, close, lease } = yield* setUp()
-      yield* fork(lease.guard(Effect.uninterruptible(Effect.andThen(close, Effect.sleep("3 seconds")))))
-      assert.strictEqual(yield* after(1), "free, closed")
-    }))
+  it.effect.each([{ other: Effect.never, warnings: 0 }, { other: stopsIn(2), warnings: 1 }])(
+    "frees the lock at once if a guard closes it, and warns only if another is still stopping: $warnings",
+    ({ other, warnings }) =>
+      Effect.gen(function*() {
+        const { after, close, lease, lines } = yield* setUp()
+        yield* fork(lease.guard(other))
+        yield* fork(lease.guard(lease.guard(Effect.uninterruptible(Effect.andThen(close, Effect.sleep("3 seconds"))))))
+        assert.deepStrictEqual([yield* after(1), lines.length], ["free, closed", warnings])
+        for (const line of lines) assert.include(line, "was released while other work")
+      })
+  )
+
+  it.effect.each([3, 10, 100])(
+    "waits one timeout for all its leases, if each guard takes %d s to stop",
+    (seconds) =>
+      Effect.gen(function*() {
+        const { after, closeDuring, lines, locks, scope } = yield* setUp()
+        const group = yield* logged(Scope.provide(locks.withLocks(["l", "m"]), scope))
+        for (const lease of yield* Effect.fromResult(group.result)) yield* fork(lease.guard(stopsIn(seconds)))
+        const warnings = () => lines.length + group.lines.length
+        yield* closeDuring(stopsIn(seconds))
+        assert.deepStrictEqual([yield* after(4), yield* after(1.5), warnings()], ["held, closing", "held, closed", 1])
+        assert.deepStrictEqual([yield* after(30), warnings()], ["free, closed", seconds === 100 ? 3 : 1])
+      })
+  )
+
+  it.effect.each([0, 1000])(
+    "fails the health check from the expiry until the work has ended, with a cooldown of %d ms",
+    (restFor) =>
+      Effect.gen(function*() {
+        const { after, closeDuring, locks } = yield* setUp({ restFor }, (real) => ({
+          capabilities: { ...real.capabilities, closes: false }
+        }))
+        const health = Effect.match(locks.health, {
+          onSuccess: () => "ok",
+          onFailure: ({ leases }) => leases[0]?.state
+        })
+        yield* closeDuring(stopsIn(50))
+        const seen = yield* Effect.forEach([20, 20, 20], (seconds) => Effect.andThen(after(seconds), health))
+        assert.deepStrictEqual(seen, ["ok", "Lost", "ok"])
+      })
+  )
 
   it.effect("keeps the lock if the guard's promise only wakes the fiber that closes it", () =>
     Effect.gen(function*() {
