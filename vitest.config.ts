@@ -60,6 +60,7 @@ export default defineConfig({
       }
     ],
     pool: "forks",
+    globalSetup: ["scripts/test/globalSetup.ts"],
     setupFiles: ["test/support/seedUnitTests.ts", "test/support/ownPortsOnly.ts"],
     sequence: { sequencer: LongFilesFirst },
     // More than the cores, because many files mostly wait for servers.

@@ -2,7 +2,7 @@
 // npm run release -- --check NAME…      only these checks; an unknown name lists them
 // npm run release -- --check runtimes --only bun,etcd
 //                                       only these runtimes, backends or both; an unknown name lists them
-// npm run release -- --record COMMIT    writes test/released/COMMIT, which the tests then run beside this version
+// npm run release -- --record COMMIT    writes test/released/VERSION, which the tests then run beside this version
 // npm run release                       publishes; works only in the workflow `release`, on the version's tag
 import { spawnSync } from "node:child_process"
 import { readFileSync } from "node:fs"
@@ -10,7 +10,6 @@ import * as path from "node:path"
 import { argumentsOf, exitWithHelp } from "../flags.ts"
 import { installPackagesOf, root } from "../setup/dependencies.mjs"
 import { adviceFor, installPrograms, type Program } from "../setup/programs.ts"
-import { installReleasedVersions } from "../setup/releasedVersions.ts"
 import { servers, serversAndStores } from "../setup/servers.ts"
 
 const { positionals: names, values: { check, only, record } } = argumentsOf(import.meta.filename, {
@@ -42,7 +41,6 @@ if (check) {
   await installServers(names.join() === "runtimes" ? servers : serversAndStores)
   runScript("checks/main.ts", ...names, ...only === undefined ? [] : [`--only=${only}`])
 } else if (record !== undefined) {
-  installReleasedVersions("all", { withStores: true })
   await installServers(serversAndStores)
   runScript("record.ts", record)
 } else {

@@ -1,25 +1,30 @@
 /**
  * `npm run release -- --record COMMIT` makes a commit a released version, with which the tests then check compatibility.
  *
- * It writes `test/released/COMMIT`: the commit's programs, its build with its dependencies, and the records that it
- * leaves on servers. That folder never changes afterwards.
+ * It writes `test/released/VERSION`: the commit's programs, its build with its dependencies, and the records that it
+ * leaves on servers. It then removes from older versions the programs that this one repeats.
  */
 import { NodeServices } from "@effect/platform-node"
 import { Effect } from "effect"
 import { execFileSync } from "node:child_process"
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import { cpSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
+import { isDeepStrictEqual } from "node:util"
 import { rolldown } from "rolldown"
+import { removeDuplicates } from "../../test/released/duplicates.ts"
 import { freeze as keepPrograms } from "../../test/released/programs.ts"
 import { capture, captureNotes } from "../../test/released/records.ts"
 import { freeze as keepRights } from "../../test/support/released/rights.ts"
 import { allTestbeds } from "../../test/support/released/stores.ts"
 import { freeze as keepTables } from "../../test/support/released/tables.ts"
 import { startVersion } from "../../test/support/released/versions.ts"
+import { root } from "../setup/dependencies.mjs"
+import { dependenciesRoot, installReleasedVersion, releasedFolders, releasedRoot } from "../setup/releasedVersions.ts"
 
-const root = path.join(import.meta.dirname, "../..")
 const run = (cwd: string, program: string, ...args: ReadonlyArray<string>): string =>
   execFileSync(program, args, { cwd, encoding: "utf8", stdio: ["ignore", "pipe", "inherit"], maxBuffer: 2 ** 30 })
+
+const read = (folder: string, file: string) => JSON.parse(readFileSync(path.join(folder, file), "utf8"))
 
 const write = (file: string, value: unknown): void => writeFileSync(file, `${JSON.stringify(value, undefined, 2)}\n`)
 
@@ -40,13 +45,16 @@ const checkOut = (commit: string, checkout: string): void => {
   run(checkout, "npm", "run", "--silent", "build")
 }
 
-/** Writes the minified package, and a lock file with the commit's versions of the drivers. */
+/** Writes the minified package, with all entry points except those of `effect-lock/testing`. */
 const pack = async (checkout: string, folder: string, commit: string): Promise<void> => {
-  const dist = path.join(checkout, "dist")
-  const modules = readdirSync(dist, { recursive: true, encoding: "utf8" })
-    .filter((file) =>
-      /^(index|fromUrl|promises\/(index|fromUrl|jobs|sql|testing)|(fences|layers)\/[^/]+)\.js$/.test(file)
+  const manifest = read(checkout, "package.json")
+  const exports = Object.fromEntries(
+    Object.entries<{ readonly default?: string } | null>(manifest.exports).flatMap(([key, target]) =>
+      target?.default === undefined || key.startsWith("./testing") ? [] : [[key, target.default.replace("/dist", "")]]
     )
+  )
+  const dist = path.join(checkout, "dist")
+  const modules = globSync(Object.values(exports), { cwd: dist })
   const bundle = await rolldown({
     input: Object.fromEntries(modules.map((file) => [file.slice(0, -3), path.join(dist, file)])),
     platform: "node",
@@ -55,33 +63,32 @@ const pack = async (checkout: string, folder: string, commit: string): Promise<v
   const packed = path.join(checkout, "packed/package")
   await bundle.write({ dir: packed, format: "esm", minify: true, chunkFileNames: "chunk-[hash].js" })
   await bundle.close()
-  const { name, version } = JSON.parse(readFileSync(path.join(checkout, "package.json"), "utf8"))
-  const exports = {
-    ".": "./index.js",
-    "./fromUrl": "./fromUrl.js",
-    "./promises": "./promises/index.js",
-    "./promises/fromUrl": "./promises/fromUrl.js",
-    "./promises/jobs": "./promises/jobs.js",
-    "./promises/sql": "./promises/sql.js",
-    "./promises/testing": "./promises/testing.js",
-    "./fences/*": "./fences/*.js",
-    "./layers/*": "./layers/*.js"
-  }
-  write(path.join(packed, "package.json"), { name, version: `${version}-${commit}`, type: "module", exports })
+  const version = `${manifest.version}-${commit.slice(0, 7)}`
+  write(path.join(packed, "package.json"), { name: manifest.name, version, type: "module", exports })
   run(path.dirname(packed), "tar", "czf", path.join(folder, "effect-lock.tgz"), "package")
+}
 
+/** Locks the commit's versions of the drivers, unless another version has the same. Returns the name of their folder. */
+const lockDependencies = (checkout: string, version: string): string => {
+  const others = globSync("*/package-lock.json", { cwd: dependenciesRoot }).map((file) => path.dirname(file))
+    .filter((name) => name !== version)
+  const folder = path.join(dependenciesRoot, version)
   cpSync(path.join(checkout, "package-lock.json"), path.join(folder, "package-lock.json"))
-  const { packages } = JSON.parse(readFileSync(path.join(checkout, "package-lock.json"), "utf8"))
+  const { packages } = read(checkout, "package-lock.json")
   const versionsOf = (names: ReadonlyArray<string>) =>
     names.flatMap((name) => {
       const found = packages[`node_modules/${name}`]
       return found === undefined ? [] : [[name, found.version]]
     })
-  const dependencies = Object.fromEntries([...versionsOf(drivers), ["effect-lock", "file:effect-lock.tgz"]].sort())
+  const dependencies = Object.fromEntries(versionsOf(drivers).sort())
   const devDependencies = Object.fromEntries(versionsOf(furtherDrivers))
   write(path.join(folder, "package.json"), { private: true, type: "module", dependencies, devDependencies })
   // Drops the unused packages from the lock file, and keeps the versions of the others.
-  run(folder, "npm", "install", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error")
+  run(folder, "npm", "install", "--package-lock-only", "--no-audit", "--no-fund", "--loglevel=error")
+  const lockedIn = (name: string) => read(path.join(dependenciesRoot, name), "package-lock.json").packages
+  const same = others.find((other) => isDeepStrictEqual(lockedIn(other), lockedIn(version)))
+  if (same !== undefined) rmSync(folder, { recursive: true })
+  return same ?? version
 }
 
 /** Saves the records that the version leaves on each server, in fences and in marks. */
@@ -101,8 +108,9 @@ const writeRecords = (folder: string) =>
   }).pipe(Effect.scoped, Effect.provide(NodeServices.layer))
 
 const [given = ""] = process.argv.slice(2)
-const commit = run(root, "git", "rev-parse", "--short=7", `${given}^{commit}`).trim()
-const folder = path.join(root, "test/released", commit)
+const commit = run(root, "git", "rev-parse", `${given}^{commit}`).trim()
+const version: string = JSON.parse(run(root, "git", "show", `${commit}:package.json`)).version.replace(/\.0$/, "")
+const folder = path.join(releasedRoot, version)
 // Fails if the folder exists: its records must stay as that version first wrote them.
 mkdirSync(folder)
 mkdirSync(path.join(root, ".tmp"), { recursive: true })
@@ -113,11 +121,17 @@ try {
   keepRights(checkout, folder)
   await keepTables(checkout, folder)
   await pack(checkout, folder, commit)
+  const sharedDependencies = lockDependencies(checkout, version)
+  write(path.join(folder, "package.json"), { private: true, commit, sharedDependencies })
+  installReleasedVersion(folder, { withStores: true })
   await Effect.runPromise(writeRecords(folder))
-  console.log(`${path.relative(root, folder)} is written: commit it`)
 } catch (error) {
   rmSync(folder, { recursive: true, force: true })
+  rmSync(path.join(dependenciesRoot, version), { recursive: true, force: true })
   throw error
 } finally {
   rmSync(checkout, { recursive: true, force: true })
 }
+// Only a complete recording may replace the programs of older versions.
+removeDuplicates(releasedFolders("all"))
+console.log(`${version} is recorded: commit ${path.relative(root, releasedRoot)}`)

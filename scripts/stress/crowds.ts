@@ -14,7 +14,7 @@ import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
 import { flagsOf } from "../flags.ts"
 
 const known = testbeds.map(({ name }) => name)
-const commits = released("effect-lock.tgz").map(([commit]) => commit).filter((commit) => !isEarly(commit))
+const versions = released("effect-lock.tgz").map(([version]) => version).filter((version) => !isEarly(version))
 
 const main = async (): Promise<number> => {
   const values = flagsOf(import.meta.filename, {
@@ -28,8 +28,8 @@ const main = async (): Promise<number> => {
     backends.some((name) => !known.includes(name)) && `--backend takes one or more of: ${known.join(", ")}`,
     wanted.some((name) => !scenarios.some((each) => each === name)) &&
     `--scenario takes one or more of: ${scenarios.join(", ")}`,
-    values.released !== undefined && !commits.includes(values.released) &&
-    `--released is one of: ${commits.join(", ")}`,
+    values.released !== undefined && !versions.includes(values.released) &&
+    `--released is one of: ${versions.join(", ")}`,
     !/^\d{1,3}$/.test(values.distance) && "--distance is a number of milliseconds from 0 to 999"
   ].filter((problem) => problem !== false)
   for (const problem of problems) console.error(problem)

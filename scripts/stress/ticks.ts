@@ -7,7 +7,7 @@
 //   --seed S             repeats the same faults in the same order
 //   --rounds 30          rounds of each of the first four faults; the others get a third
 //   --jobs 1             jobs that share a backend's rounds, side by side
-//   --beside 46b5c37     some machines run the version in this folder of test/released, and all after a rollback
+//   --beside 0.4         some machines run the version in this folder of test/released, and all after a rollback
 import { Cause, Effect, Exit } from "effect"
 import { aimed, faults, showReport } from "../../test/stress/ticks/report.ts"
 import { trial } from "../../test/stress/ticks/trial.ts"
@@ -18,7 +18,7 @@ import { flagsOf } from "../flags.ts"
 
 const known = ["redis", "postgresql", "file"]
 // The checker needs the record of a job.
-const commits = released("effect-lock.tgz").map(([commit]) => commit).filter((commit) => !isBeforeStatus(commit))
+const versions = released("effect-lock.tgz").map(([version]) => version).filter((version) => !isBeforeStatus(version))
 
 const main = async (): Promise<number> => {
   const values = flagsOf(import.meta.filename, {
@@ -40,8 +40,8 @@ const main = async (): Promise<number> => {
     console.error(`--backend takes one or more of: ${known.join(", ")}; --fault of: ${faults.join(", ")}`)
     return 2
   }
-  if (values.beside !== undefined && !commits.includes(values.beside)) {
-    console.error(`--beside is one of: ${commits.join(", ")}`)
+  if (values.beside !== undefined && !versions.includes(values.beside)) {
+    console.error(`--beside is one of: ${versions.join(", ")}`)
     return 2
   }
   const chosen = [...testbeds, ...furtherTestbeds].filter(({ name }) => names.includes(name))

@@ -37,12 +37,12 @@ const main = async (): Promise<number> => {
   const { beside } = values
   const permits = values.permits === undefined ? undefined : Number(values.permits)
   const flaw = flaws.find((each) => each === values.flaw)
-  const commits = released("package-lock.json").map(([commit]) => commit)
+  const versions = released("effect-lock.tgz").map(([version]) => version)
   const [refusal] = [
     permits !== undefined && !/^([2-9]|[1-4]\d|50)$/.test(values.permits!) &&
     "--permits is a whole number from 2 to 50",
     permits === undefined && values.flaw !== undefined && "--flaw needs --permits",
-    beside !== undefined && !commits.includes(beside) && `--beside is one of: ${commits.join(", ")}`,
+    beside !== undefined && !versions.includes(beside) && `--beside is one of: ${versions.join(", ")}`,
     flaw !== values.flaw && `--flaw is one of: ${flaws.join(", ")}`
   ].filter((each) => each !== false)
   if (refusal !== undefined) {

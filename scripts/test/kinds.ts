@@ -19,7 +19,7 @@ export type Kind = keyof typeof patterns
 
 export const kinds = Object.keys(patterns) as ReadonlyArray<Kind>
 
-export const kindsOf = {
+const kindsOf = {
   "test": ["live", "released", "laws", "repo", "unit"],
   "test:unit": ["unit"],
   "test:faults": ["stress", "integration", "live"],

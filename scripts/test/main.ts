@@ -28,11 +28,11 @@
 import { constants } from "node:os"
 import { argumentsOf, exitWithHelp } from "../flags.ts"
 import { adviceFor, installPrograms, isCi } from "../setup/programs.ts"
-import { type Choice, installReleasedVersions } from "../setup/releasedVersions.ts"
+import type { Choice } from "../setup/releasedVersions.ts"
 import { promtool, servers, serversAndStores } from "../setup/servers.ts"
 import { build, check, finish, type Results, sum } from "../steps.ts"
 import { besideBusyProcesses } from "./busy.ts"
-import { type Command, filesOf, isSimulation, kindOf, kindsOf } from "./kinds.ts"
+import { type Command, filesOf, isSimulation, kindOf } from "./kinds.ts"
 import { onOtherServer, otherServers, programOf } from "./otherServers.ts"
 import { onPeerVersions } from "./peerVersions.ts"
 import { showSkipped, skippedInCi } from "./skipped.ts"
@@ -120,10 +120,6 @@ const runTests = async (): Promise<Results> => {
 
 const runRest = async (): Promise<Results> => {
   if (mode === "lowest" || mode === "newest") return onPeerVersions(mode, rest, words.length > 0)
-  // A file of `test:faults` that is chosen by its path may use any released version.
-  const needsOnlyLatest = suite === "test" &&
-    rest.files.every((file) => kindsOf.test.some((kind) => kind === kindOf(file)))
-  installReleasedVersions(needsOnlyLatest ? "latest" : "all", { withStores: isFullSize })
   const built = await build()
   // The checks compute while the first tests mostly wait for servers.
   const hasChecks = isWhole && (command === "test" || isFullSize)

@@ -8,7 +8,6 @@ import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { supported } from "../../src/backends/support/drivers/versions.ts"
 import { root } from "../setup/dependencies.mjs"
-import { installReleasedVersions } from "../setup/releasedVersions.ts"
 import { build, type Results, sum } from "../steps.ts"
 import { type Run, vitest } from "./vitest.ts"
 
@@ -94,7 +93,6 @@ const copyWith = (versions: Readonly<Record<string, string>>): string => {
   for (const servers of ["node_modules/.servers", "node_modules/.stores"]) {
     if (existsSync(path.join(root, servers))) symlinkSync(path.join(root, servers), path.join(folder, servers))
   }
-  installReleasedVersions("all", { repository: folder })
   return folder
 }
 

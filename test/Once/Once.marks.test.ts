@@ -26,7 +26,7 @@ const folding = () => {
   }
 }
 
-/** A mark as version 6233748 writes it, under the key itself. */
+/** A mark as version 0.2 writes it, under the key itself. */
 const earlier = (fingerprint = "1", failure?: string) =>
   JSON.stringify({ fingerprint, at: "2026-11-21T00:40:00.000Z", token: "1", failure })
 

@@ -337,7 +337,7 @@ const canDoEverything = (some: typeof rules) => () => {
           const [who, make] = [`${user} with the rule of the page of ${of}`, yield* start(rule)]
           yield* everything(who, make)
           // The rule of the first version for Redis has no ZRANGE, which parts need.
-          if (hasParts && of !== "56c3c74") {
+          if (hasParts && of !== "0.1") {
             yield* everything(`${who}, asking for permits,`, make, { permits: 2, limit: 3 })
           }
         })

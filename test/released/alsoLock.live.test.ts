@@ -13,36 +13,40 @@ import { captureAlsoLocked, complaintsAboutAlsoLocked } from "./foreignKeyRecord
 
 const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.layer))
 
-for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
-  describe.skipIf(!isInstalled("redis-server"))(`Redis with alsoLock, beside ${commit}`, { concurrent: true }, () => {
-    const released = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
+for (const [oldVersion, folder] of live.filter(([oldVersion]) => !isEarly(oldVersion))) {
+  describe.skipIf(!isInstalled("redis-server"))(
+    `Redis with alsoLock, beside ${oldVersion}`,
+    { concurrent: true },
+    () => {
+      const released = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 
-    for (const hasOption of isBeforeOperators(commit) ? [false] : [false, true]) {
-      it.live(`the two versions exclude and wake each other if ${hasOption ? "both set" : "one sets"} the option`, () =>
+      for (const hasOption of isBeforeOperators(oldVersion) ? [false] : [false, true]) {
+        it.live(`the two versions exclude and wake each other if ${hasOption ? "both set" : "one sets"} the option`, () =>
+          Effect.gen(function*() {
+            const { open, server: { port, url }, visitor: { call } } = yield* start()
+            const [ours, old] = [yield* open({ alsoLock: "mutex:*" }), yield* released]
+            const woken = yield* recordWakeUps(port)
+            const at = { url: hasOption ? withAlsoLock(url) : url, key: "k" }
+            const { handle } = yield* ours.acquire("first")
+            const taken = yield* Effect.forkScoped(old.send("take", { ...at, ttl: 240_000, wait: 120_000 }))
+            yield* until("it waits", call("ZCARD", "lock::{k}:q"), (length) => length === 1)
+            yield* ours.release("first", handle)
+            const { ownerId } = yield* Fiber.join(taken)
+            assert.strictEqual(yield* call("GET", "mutex:k"), hasOption ? "lock::{k}" : null)
+            assert.strictEqual(holderOf(yield* ours.queue("last")), ownerId)
+            yield* old.send("give", at)
+            assert.deepStrictEqual(yield* woken, [ownerId, "last"])
+            yield* ours.acquire("last", { willWait: true })
+            assert.strictEqual(yield* call("GET", "mutex:k"), "lock::{k}")
+          }))
+      }
+
+      it.live("the released version reads a lock that this one has taken with the option", () =>
         Effect.gen(function*() {
-          const { open, server: { port, url }, visitor: { call } } = yield* start()
-          const [ours, old] = [yield* open({ alsoLock: "mutex:*" }), yield* released]
-          const woken = yield* recordWakeUps(port)
-          const at = { url: hasOption ? withAlsoLock(url) : url, key: "k" }
-          const { handle } = yield* ours.acquire("first")
-          const taken = yield* Effect.forkScoped(old.send("take", { ...at, ttl: 240_000, wait: 120_000 }))
-          yield* until("it waits", call("ZCARD", "lock::{k}:q"), (length) => length === 1)
-          yield* ours.release("first", handle)
-          const { ownerId } = yield* Fiber.join(taken)
-          assert.strictEqual(yield* call("GET", "mutex:k"), hasOption ? "lock::{k}" : null)
-          assert.strictEqual(holderOf(yield* ours.queue("last")), ownerId)
-          yield* old.send("give", at)
-          assert.deepStrictEqual(yield* woken, [ownerId, "last"])
-          yield* ours.acquire("last", { willWait: true })
-          assert.strictEqual(yield* call("GET", "mutex:k"), "lock::{k}")
+          const store = yield* testbeds.find(({ scheme }) => scheme === "redis")!.store
+          const lease = yield* captureAlsoLocked(yield* version, store, 240_000)
+          assert.deepStrictEqual(yield* complaintsAboutAlsoLocked(yield* released, store, lease), [])
         }))
     }
-
-    it.live("the released version reads a lock that this one has taken with the option", () =>
-      Effect.gen(function*() {
-        const store = yield* testbeds.find(({ scheme }) => scheme === "redis")!.store
-        const lease = yield* captureAlsoLocked(yield* version, store, 240_000)
-        assert.deepStrictEqual(yield* complaintsAboutAlsoLocked(yield* released, store, lease), [])
-      }))
-  })
+  )
 }

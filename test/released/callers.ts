@@ -1,4 +1,4 @@
-/** Uses of `status` and `rerun` that compile on 46b5c37. `programs.live.test.ts` only compiles them. */
+/** Uses of `status` and `rerun` that compile on 0.4. `programs.live.test.ts` only compiles them. */
 import { Context, Effect } from "effect"
 import { type Job, Lock, type LockBackend, Permits, type Status } from "effect-lock"
 

@@ -49,9 +49,9 @@ type Double<T, Names> = T extends unknown ? Pick<T, Names & keyof T> : never`
  * programs of a later version call them without a check (`callers.ts`). This list must not grow.
  */
 const requiredLater: Readonly<Record<string, Members>> = {
-  "6233748": {
+  "0.2": {
     "Job.JobsOn": ["layer", "rerun"],
     "Lock.LocksOn": ["withReadLock", "withReadLockIfAvailable", "guardRead", "guardReadIfAvailable", "status"]
   },
-  ec0fc1f: { "Job.JobsOn": ["rerun"], "Lock.LocksOn": ["status"], "Permits.PermitsOn": ["status"] }
+  "0.3": { "Job.JobsOn": ["rerun"], "Lock.LocksOn": ["status"], "Permits.PermitsOn": ["status"] }
 }

@@ -23,15 +23,15 @@ const passUntil = (minutes: number) =>
   })
 
 // The first version has no jobs.
-const pairs = live.filter(([commit]) => commit !== "56c3c74").flatMap(([commit, folder]) => {
+const pairs = live.filter(([oldVersion]) => oldVersion !== "0.1").flatMap(([oldVersion, folder]) => {
   const Released: typeof Present = createRequire(path.join(folder, "package.json"))("effect-lock")
   const title = (machines: string, operator: string) => `the machines of ${machines} beside an operator of ${operator}`
-  const oldMachines = { commit, title: title(commit, "this version"), Machine: Released, Operator: Present }
-  const oldOperator = { commit, title: title("this version", commit), Machine: Present, Operator: Released }
-  return isBeforeOperators(commit) ? [oldMachines] : [oldMachines, oldOperator]
+  const oldMachines = { oldVersion, title: title(oldVersion, "this version"), Machine: Released, Operator: Present }
+  const oldOperator = { oldVersion, title: title("this version", oldVersion), Machine: Present, Operator: Released }
+  return isBeforeOperators(oldVersion) ? [oldMachines] : [oldMachines, oldOperator]
 })
 
-for (const { Machine, Operator, commit, title } of pairs) {
+for (const { Machine, Operator, oldVersion, title } of pairs) {
   /** Two machines with an hourly job that takes five minutes. `events` has times in minutes. */
   const fleet = Effect.gen(function*() {
     const { Job, LockBackend } = Machine
@@ -56,7 +56,7 @@ for (const { Machine, Operator, commit, title } of pairs) {
     const start = <A, E>(request: Effect.Effect<A, E, Present.LockBackend>) =>
       Effect.forkChild(operator(request), immediately)
     // Version 0.2 stores nothing that shows a job, so a machine of this version must have left a record.
-    if (isEarly(commit)) {
+    if (isEarly(oldVersion)) {
       const machine = yield* start(Present.Job.schedule(work, "k", hourly, options))
       yield* passUntil(2)
       yield* Fiber.interrupt(machine)
@@ -65,7 +65,7 @@ for (const { Machine, Operator, commit, title } of pairs) {
     return { events, start }
   })
   // Version 0.3 takes runs over, but does not read the job's record.
-  const restarts = commit === "ec0fc1f"
+  const restarts = oldVersion === "0.3"
   const quiet = Effect.provide(Logger.layer([]))
 
   describe(title, () => {
@@ -81,7 +81,7 @@ for (const { Machine, Operator, commit, title } of pairs) {
       }).pipe(quiet))
 
     // Earlier versions keep no record of a job.
-    if (!isBeforeStatus(commit)) {
+    if (!isBeforeStatus(oldVersion)) {
       it.effect("run a finished tick once more after a rerun", () =>
         Effect.gen(function*() {
           const { events, start } = yield* fleet

@@ -33,8 +33,8 @@ const tryOnce = <E, R>(backend: Effect.Effect<LockBackend["Service"], E, R>, own
     Effect.provide([FetchHttpClient.layer, NodeServices.layer])
   )
 
-for (const [commit, folder] of live) {
-  describe(`a holder of ${commit}`, () => {
+for (const [oldVersion, folder] of live) {
+  describe(`a holder of ${oldVersion}`, () => {
     const version = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
     const holder = (url: string, verb: "tryAcquire" | "renew", handle = "") =>
       Effect.flatMap(version, ({ send }) => send("verb", { url, key, verb, ownerId: "holder", ttl, handle }))

@@ -94,10 +94,10 @@ const isTriedAsync = ({ scheme }: Testbed): boolean => scheme === "redis" || sch
 
 const databases = common.filter(({ scheme }) => ["sqlite", "postgres", "mysql"].includes(scheme))
 
-const startBoth = (commit: string, folder: string) =>
+const startBoth = (oldVersion: string, folder: string) =>
   Effect.all(
     // The names go into the keys, which keeps the scenarios of several released versions apart.
-    ([[commit, folder], [`this version beside ${commit}`, present]] as const).map(([name, folder]) =>
+    ([[oldVersion, folder], [`this version beside ${oldVersion}`, present]] as const).map(([name, folder]) =>
       Effect.map(startVersion(folder), (version): Named => ({ ...version, name }))
     ),
     { concurrency: 2 }
@@ -122,24 +122,24 @@ const grow = ({ ttl, url }: Parameters<Scenario>[0]) => {
 }
 
 const pairs = live.filter(([, folder]) => has(folder, "effect-lock/fromUrl")).map(
-  ([commit, folder]) => {
+  ([oldVersion, folder]) => {
     // The sample leaves the servers without parts to the early version and the latest.
-    const sample = isLatest(commit) ? common : common.filter((testbed) => sharing.includes(testbed))
-    const testbeds = isEarly(commit) ? common : [...sized({ whole: common, sample }), ...stores]
+    const sample = isLatest(oldVersion) ? common : common.filter((testbed) => sharing.includes(testbed))
+    const testbeds = isEarly(oldVersion) ? common : [...sized({ whole: common, sample }), ...stores]
     /** The servers on which both versions have parts. */
-    const shared = isEarly(commit) ? [] : [...sharing, ...stores, ...isBeforeStatus(commit) ? [] : [cluster]]
+    const shared = isEarly(oldVersion) ? [] : [...sharing, ...stores, ...isBeforeStatus(oldVersion) ? [] : [cluster]]
     // A process renews nothing while it loads a driver, so both load all of them before they take a lock.
-    const versions = oncePerFile(Effect.tap(startBoth(commit, folder), loadDrivers([...testbeds, ...shared])))
-    return { commit, folder, testbeds, shared, versions }
+    const versions = oncePerFile(Effect.tap(startBoth(oldVersion, folder), loadDrivers([...testbeds, ...shared])))
+    return { oldVersion, folder, testbeds, shared, versions }
   }
 )
 
 describe("a released version beside this one", { concurrent: true }, () => {
-  for (const { commit, folder, testbeds, shared, versions } of pairs) {
-    describe(`${commit} and this version`, () => {
+  for (const { oldVersion, folder, testbeds, shared, versions } of pairs) {
+    describe(`${oldVersion} and this version`, () => {
       /** The locks that a process of each version took on every server before it was killed. */
       const killed = oncePerFile(Effect.gen(function*() {
-        const victims = yield* startBoth(commit, folder)
+        const victims = yield* startBoth(oldVersion, folder)
         const all = [
           ...testbeds.map((testbed) => ({ testbed, part: undefined })),
           ...shared.map((testbed) => ({ testbed, part }))
@@ -232,7 +232,7 @@ describe("a released version beside this one", { concurrent: true }, () => {
         )
       }
 
-      for (const { isInstalled, scheme, url } of isBeforeOperators(commit) ? [] : databases) {
+      for (const { isInstalled, scheme, url } of isBeforeOperators(oldVersion) ? [] : databases) {
         it.live.skipIf(!isInstalled)(
           `on ${scheme}, each version refuses an earlier holder after the other's assertHeld`,
           () =>
@@ -257,7 +257,7 @@ describe("a released version beside this one", { concurrent: true }, () => {
         )
       }
 
-      for (const { isInstalled, scheme, ttl, url } of isEarly(commit) ? [] : testbeds) {
+      for (const { isInstalled, scheme, ttl, url } of isEarly(oldVersion) ? [] : testbeds) {
         it.live.skipIf(!isInstalled)(
           `on ${scheme}, the two versions run a job's tick once between them`,
           () =>
@@ -272,7 +272,7 @@ describe("a released version beside this one", { concurrent: true }, () => {
   }
 
   // This version has smaller tokens and treats later versions as other software. Only exclusion is promised for it.
-  for (const [first, folder] of live.filter(([commit]) => commit === "56c3c74")) {
+  for (const [first, folder] of live.filter(([oldVersion]) => oldVersion === "0.1")) {
     it.live(`${first} and this version leave each other's locks alone on Kubernetes`, () =>
       Effect.gen(function*() {
         const [one, other] = yield* startBoth(first, folder)
@@ -284,15 +284,15 @@ describe("a released version beside this one", { concurrent: true }, () => {
 })
 
 // These run after the others, whose doubles keep this process busy. On PostgreSQL its waiters would fall back to polling.
-for (const { commit, versions } of pairs.filter(({ commit }) => isBeforeStatus(commit))) {
+for (const { oldVersion, versions } of pairs.filter(({ oldVersion }) => isBeforeStatus(oldVersion))) {
   describe("a released version without parts beside parts of this one", () => {
-    const testbeds = isEarly(commit) ? [...sharing, ...sized({ whole: [cluster], sample: [] })] : [cluster]
+    const testbeds = isEarly(oldVersion) ? [...sharing, ...sized({ whole: [cluster], sample: [] })] : [cluster]
     for (const { isInstalled, scheme, url } of testbeds) {
       for (const { name, run } of besideParts) {
-        it.live.skipIf(!isInstalled)(`on ${scheme}, ${commit} ${name}`, () =>
+        it.live.skipIf(!isInstalled)(`on ${scheme}, ${oldVersion} ${name}`, () =>
           Effect.gen(function*() {
             const [old] = yield* versions
-            yield* run(yield* url, `${scheme}-${commit}`, old!)
+            yield* run(yield* url, `${scheme}-${oldVersion}`, old!)
           }), { concurrent: true })
       }
     }

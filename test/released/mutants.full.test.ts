@@ -14,7 +14,7 @@ import { everyNth } from "../support/size.ts"
 import { mutants } from "./mutants.ts"
 import { complaintsAbout, complaintsAboutNotes, type Records } from "./records.ts"
 
-const folder = path.join(import.meta.dirname, "ec0fc1f")
+const folder = path.join(import.meta.dirname, "0.3")
 
 describe("a changed storage format", { concurrent: true }, () => {
   for (const { complaint, name, scheme, state, ...change } of everyNth(2, mutants)) {

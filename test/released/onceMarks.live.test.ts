@@ -9,8 +9,8 @@ const started = (folder: string) => oncePerFile(Effect.provide(startVersion(fold
 const here = started(present)
 
 // The first version has no `Once`.
-for (const [commit, folder] of live.filter(([commit]) => commit !== "56c3c74")) {
-  describe(`the marks of ${commit} and of this version`, () => {
+for (const [oldVersion, folder] of live.filter(([oldVersion]) => oldVersion !== "0.1")) {
+  describe(`the marks of ${oldVersion} and of this version`, () => {
     const there = started(folder)
 
     /** Each version runs the step on the marks that the ones before it left. Returns the outcomes. */

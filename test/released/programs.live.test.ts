@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs"
 import * as path from "node:path"
 import { type CodeBlock, complaintsAbout } from "../support/pages/CodeBlock.ts"
 import { complaintsAboutTurns, firstProgramOf } from "../support/pages/firstProgram.ts"
-import { isLatest, live, released } from "../support/released/versions.ts"
+import { live, released } from "../support/released/versions.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { doublesIn } from "./doubles.ts"
 import { frozenIn, isRun, programsOf } from "./programs.ts"
@@ -36,23 +36,23 @@ const newIn = (blocks: ReadonlyArray<CodeBlock>, readme: string) => {
 }
 
 /** Objects that users write by hand, and callers that rely on their members. They are only compiled. */
-const handWrittenIn = (commit: string, folder: string): ReadonlyArray<CodeBlock> => {
+const handWrittenIn = (version: string, folder: string): ReadonlyArray<CodeBlock> => {
   const doubles = doublesIn(folder).filter((double) => isNew([double]))
-  if (commit !== "46b5c37") return doubles
+  if (version !== "0.4") return doubles
   const code = readFileSync(path.join(import.meta.dirname, "callers.ts"), "utf8")
-  return [...doubles, { file: `${commit}/callers.ts`, line: 1, info: "ts", code }]
+  return [...doubles, { file: `${version}/callers.ts`, line: 1, info: "ts", code }]
 }
 
 // The order decides where a program runs that several versions have: today's pages, the latest version, the rest.
 newIn(programsOf(path.join(import.meta.dirname, "../..")), "README.md")
 const versions = released("programs.md")
-  .toSorted(([a], [b]) => Number(isLatest(b)) - Number(isLatest(a)))
-  .map(([commit, folder]) => ({
-    commit,
-    ...newIn(frozenIn(folder), `${commit}/README.md`),
-    handWritten: handWrittenIn(commit, folder)
+  .toReversed()
+  .map(([version, folder]) => ({
+    version,
+    ...newIn(frozenIn(folder), `${version}/README.md`),
+    handWritten: handWrittenIn(version, folder)
   }))
-  .filter(({ commit }) => live.some(([chosen]) => chosen === commit))
+  .filter(({ version }) => live.some(([chosen]) => chosen === version))
 
 const firsts = versions.flatMap(({ firsts }) => firsts)
 

@@ -1,18 +1,19 @@
 /**
- * Programs that were written for a released version. They are saved unchanged in a folder named after its commit:
+ * Programs that were written for a released version. They are saved unchanged in its folder, until a newer version has
+ * the same (`duplicates.ts`):
  *
  * - `programs.md`: the programs of its pages, doc comments and examples, each under its file and line.
  * - `uses.md`: programs that use all of its exports.
  */
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { blocksOf, type CodeBlock, isTest, isWhole } from "../support/pages/CodeBlock.ts"
 import { firstProgramOf } from "../support/pages/firstProgram.ts"
 import { codeOf, filesIn } from "../support/pages/pages.ts"
-import { usesOf } from "./uses.ts"
+import { namespaceUsesOf, usesOf } from "./uses.ts"
 
 /**
- * Saves the programs of a version. `checkout` has all files of its commit, and `folder` is `test/released/<commit>`. It
+ * Saves the programs of a version. `checkout` has all files of its commit, and `folder` is `test/released/<version>`. It
  * never overwrites saved programs, because users' programs do not change with the library either.
  */
 export const freeze = (checkout: string, folder: string): void => {
@@ -23,10 +24,10 @@ export const freeze = (checkout: string, folder: string): void => {
   }
   mkdirSync(folder, { recursive: true })
   const programs = programsOf(checkout).map((block) => [`${block.file}:${block.line}`, block] as const)
-  write("programs.md", `The programs that ${version} shows`, programs)
-  // Older commits have the listing at their root.
-  const listing = ["test/repo", "."].map((folder) => path.join(checkout, folder, "api.d.txt")).find(existsSync)!
-  const uses = usesOf(readFileSync(listing, "utf8")).map(([subpath, code]) =>
+  write("programs.md", `Programs that ${version} shows`, programs)
+  const listing = readFileSync(path.join(checkout, "test/repo/api.d.txt"), "utf8")
+  const { exports } = JSON.parse(readFileSync(path.join(checkout, "package.json"), "utf8"))
+  const uses = [...usesOf(listing), ...namespaceUsesOf(Object.keys(exports))].map(([subpath, code]) =>
     [subpath, { file: "", line: 1, info: "ts", code }] as const
   )
   write("uses.md", `What a program can use of ${version}`, uses)

@@ -1,5 +1,5 @@
 /**
- * This version and a released one on one store in memory. The build of ec0fc1f knows neither `stamped` nor the record
+ * This version and a released one on one store in memory. The build of 0.3 knows neither `stamped` nor the record
  * `clock`. Each operation uses a new backend, so only the stored record decides. The exception is one long-lived waiter
  * of this version, which writes to the holders' records.
  */
@@ -53,7 +53,7 @@ const playOn =
       renew: (caller: Caller, handle: string) => run((it) => it.renew({ ...base, ...caller, handle })),
       release: (caller: Caller, handle?: string) =>
         run((it) => it.release({ ...base, ...caller, handle: Option.fromUndefinedOr(handle), unanswered: !handle })),
-      // ec0fc1f calls this internal operation `everywhere`.
+      // 0.3 calls this internal operation `everywhere`.
       listed: () => run((it) => Stream.runCollect((it.listAllNamespaces ?? Reflect.get(it, "everywhere") as never)()))
     }
   }
@@ -143,8 +143,8 @@ const playBeside = async (theirs: typeof ours): Promise<void> => {
   assert.isAbove(Math.min(stampsRenewedByOld, successorsOfOld, clocks), 0)
 }
 
-for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
+for (const [oldVersion, folder] of live.filter(([oldVersion]) => !isEarly(oldVersion))) {
   const theirs = await versionIn(folder)
-  it(`${commit} and this version respect each other's leases for their ttl, and take over the expired ones`, () =>
+  it(`${oldVersion} and this version respect each other's leases for their ttl, and take over the expired ones`, () =>
     playBeside(theirs))
 }

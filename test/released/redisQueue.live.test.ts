@@ -17,9 +17,9 @@ describe.skipIf(!isInstalled("redis-server"))(
   "a Redis queue shared with a released version",
   { concurrent: true },
   () => {
-    for (const [commit, folder] of live) {
-      if (!has(folder, "effect-lock/fromUrl") || !isBeforeStatus(commit)) continue
-      it.live(`a waiter of ${commit} keeps its place between two that lapse, and passes the lock on`, () =>
+    for (const [oldVersion, folder] of live) {
+      if (!has(folder, "effect-lock/fromUrl") || !isBeforeStatus(oldVersion)) continue
+      it.live(`a waiter of ${oldVersion} keeps its place between two that lapse, and passes the lock on`, () =>
         Effect.gen(function*() {
           const { open, server: { url }, visitor: { call } } = yield* start()
           const one = operations((yield* open()).backend)
@@ -48,8 +48,8 @@ describe.skipIf(!isInstalled("redis-server"))(
         }))
     }
 
-    for (const [commit, folder] of live.filter(([commit]) => !isBeforeStatus(commit))) {
-      it.live(`${commit} and this version wake each other on a Cluster of one node behind a plain URL`, () =>
+    for (const [oldVersion, folder] of live.filter(([oldVersion]) => !isBeforeStatus(oldVersion))) {
+      it.live(`${oldVersion} and this version wake each other on a Cluster of one node behind a plain URL`, () =>
         Effect.gen(function*() {
           const { open, server: { port, url }, visitor: { call } } = yield* startNode(0, 16_383)
           const [one, woken] = [yield* open(), yield* recordWakeUps(port)]
@@ -65,7 +65,7 @@ describe.skipIf(!isInstalled("redis-server"))(
           assert.deepStrictEqual(yield* woken, [ownerId, "last"])
         }))
 
-      it.live(`a waiter of ${commit} confirms its place, and removes a silent one of this version`, () =>
+      it.live(`a waiter of ${oldVersion} confirms its place, and removes a silent one of this version`, () =>
         Effect.gen(function*() {
           const { open, server: { url }, visitor: { call } } = yield* start()
           const one = operations((yield* open()).backend)

@@ -86,9 +86,9 @@ const transcript = Effect.fnUntraced(function*(withParts: boolean, textsForStep:
 
 describe.skipIf(!isInstalled("redis-server"))("the Lua scripts beside those of a released version", () => {
   // Earlier versions lack some of the scripts. `mixedVersions.live.test.ts` runs beside them too.
-  for (const [commit, folder] of live.filter(([commit]) => !isBeforeStatus(commit))) {
+  for (const [oldVersion, folder] of live.filter(([oldVersion]) => !isBeforeStatus(oldVersion))) {
     it.live.each([false, true])(
-      `the scripts of ${commit} and of this version are interchangeable (with parts: %s)`,
+      `the scripts of ${oldVersion} and of this version are interchangeable (with parts: %s)`,
       (withParts) =>
         Effect.gen(function*() {
           const [releasedTexts, coin] = [yield* scriptsOf(folder), chance(3)]

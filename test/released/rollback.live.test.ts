@@ -19,8 +19,8 @@ const captures = sized({ whole: testbeds, sample: [] }).map((testbed) => ({
   })))
 }))
 
-for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
-  describe(`data written by this version, read by ${commit}`, { concurrent: true }, () => {
+for (const [oldVersion, folder] of live.filter(([oldVersion]) => !isEarly(oldVersion))) {
+  describe(`data written by this version, read by ${oldVersion}`, { concurrent: true }, () => {
     const old = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
 
     for (const { captured, isInstalled, scheme, store } of captures) {

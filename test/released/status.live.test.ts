@@ -39,8 +39,8 @@ const known = ({ reservation, waiters }: Status.Status) => [
 const wanting = (status: Status.Status, permits: number) =>
   known(status).find(({ part }) => Option.getOrUndefined(part)?.permits === permits)
 
-for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
-  describe(`the status of a lock shared with ${commit}`, () => {
+for (const [oldVersion, folder] of live.filter(([oldVersion]) => !isEarly(oldVersion))) {
+  describe(`the status of a lock shared with ${oldVersion}`, () => {
     for (const { isInstalled, scheme, url: start } of testbeds) {
       it.live.skipIf(!isInstalled)(
         `on ${scheme}, the status shows the holders and waiters of both versions`,
@@ -86,7 +86,7 @@ for (const [commit, folder] of live.filter(([commit]) => !isEarly(commit))) {
               assert.strictEqual(Option.isSome(crowd.waiters), hasQueue)
               const ofOld = known(crowd).find((waiter) => waiter !== wanting(crowd, 3) && waiter !== wanting(crowd, 1))
               if (hasQueue) {
-                const isStored = scheme === "redis" || !isBeforeStatus(commit)
+                const isStored = scheme === "redis" || !isBeforeStatus(oldVersion)
                 assert.deepStrictEqual(ofOld!.part, isStored ? Option.some(of(4)) : Option.none())
                 assert.deepStrictEqual([ofOld!.since, ofOld!.metadata].map(({ _tag }) => _tag === "Some"), [
                   isStored,

@@ -13,9 +13,9 @@ const version = oncePerFile(Effect.provide(startVersion(present), NodeServices.l
 const read = (folder: string, name: string) =>
   JSON.parse(readFileSync(path.join(folder, "records", `${name}.json`), "utf8"))
 
-for (const [commit, folder] of live) {
+for (const [oldVersion, folder] of live) {
   const isThere = (name: string) => existsSync(path.join(folder, "records", `${name}.json`))
-  describe(`data written by ${commit}, read by this version`, { concurrent: true }, () => {
+  describe(`data written by ${oldVersion}, read by this version`, { concurrent: true }, () => {
     for (const { isInstalled, scheme, store } of testbeds.filter(({ scheme }) => isThere(scheme))) {
       it.live.skipIf(!isInstalled)(
         `on ${scheme}, locks in every state keep their meaning`,

@@ -16,7 +16,7 @@ const start = (folder: string) => oncePerFile(Effect.provide(startVersion(folder
 const long = 600_000
 
 const waiter = start(present)
-const older = live.filter(([commit]) => !isEarly(commit))
+const older = live.filter(([oldVersion]) => !isEarly(oldVersion))
 const holders = sized({ whole: [...older, ["this version", present] as const], sample: older })
   .map(([name, folder]) => ({ name, version: start(folder) }))
 const stores = recordStores.filter(({ scheme, server }) =>

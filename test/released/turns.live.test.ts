@@ -39,8 +39,8 @@ const answersAfterRelease = Effect.fnUntraced(function*(busy: Version, waiting: 
 const pollAsLaterWaiter = ({ send }: Version, url: string) =>
   send("verb", { url, key, verb: "tryAcquire", ownerId: "later", willWait: true, takesTurns: true })
 
-for (const [commit, folder] of live) {
-  describe(`a reservation beside ${commit}`, { concurrent: true }, () => {
+for (const [oldVersion, folder] of live) {
+  describe(`a reservation beside ${oldVersion}`, { concurrent: true }, () => {
     const released = oncePerFile(Effect.provide(startVersion(folder), NodeServices.layer))
     const testbedOf = (wanted: string) => testbeds.find(({ scheme }) => scheme === wanted)!
 
@@ -60,7 +60,7 @@ for (const [commit, folder] of live) {
           assert.strictEqual((yield* poll(ours, url)).holders?.[0]?.ownerId, "late")
         }))
 
-      if (isBeforeOperators(commit)) continue
+      if (isBeforeOperators(oldVersion)) continue
       it.live.skipIf(!isInstalled)(
         `on ${scheme}, each version leaves a free lock to the other's waiter`,
         () =>
@@ -88,7 +88,7 @@ for (const [commit, folder] of live) {
           assert.lengthOf((yield* ours.send("status", { url, key })).reservations, 1)
           const { handle = "" } = yield* old.send("verb", { url, key, verb: "tryAcquire", ownerId: "old", ttl })
           yield* expectUndisturbed({ old, ours }, url, { ownerId: "old", handle })
-          if (!isBeforeOperators(commit)) assert.strictEqual((yield* pollAsLaterWaiter(old, url)).said, "Held")
+          if (!isBeforeOperators(oldVersion)) assert.strictEqual((yield* pollAsLaterWaiter(old, url)).said, "Held")
           assert.strictEqual((yield* poll(ours, url)).said, "Acquired")
           assert.strictEqual((yield* old.send("verb", { url, key, verb: "tryAcquire", ownerId: "late" })).said, "Held")
         })

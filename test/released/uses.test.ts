@@ -2,7 +2,7 @@
 import { assert, beforeAll, describe, it } from "@effect/vitest"
 import { complaintsAbout } from "../support/pages/CodeBlock.ts"
 import { doublesOf } from "./doubles.ts"
-import { usesOf } from "./uses.ts"
+import { namespaceUsesOf, usesOf } from "./uses.ts"
 
 const api = `effect-lock
 
@@ -108,7 +108,10 @@ const programs = {
   core: [...codeOf(api), ...codeOf(implemented).map((code) => doublesOf(code))],
   async: [asyncUses!, doublesOf(asyncUses!)],
   jobs: codeOf(jobsApi),
-  private: codeOf(privateApi)
+  private: codeOf(privateApi),
+  namespaces: namespaceUsesOf([".", "./layers/*", "./Lock", "./testing/Doubles", "./LockBackend"]).map(([, code]) =>
+    code
+  )
 }
 
 let all: ReadonlyArray<string>
@@ -155,5 +158,11 @@ describe("the check of released programs", () => {
     assert.lengthOf(complaints, 5, complaints.join("\n"))
     assert.match(complaints[1]!, /\(backendOrKey: LockBackend\["Service"\]\)/)
     assert.match(complaints[3]!, /\(options: LockOptions\)/)
+  })
+
+  it("the check reports a removed subpath of a namespace", () => {
+    const complaints = complaintsOf("namespaces")
+    assert.lengthOf(complaints, 1, complaints.join("\n"))
+    assert.include(complaints[0], "Cannot find module 'effect-lock/LockBackend'")
   })
 })

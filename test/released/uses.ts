@@ -34,6 +34,18 @@ export const usesOf = (api: string): ReadonlyArray<readonly [subpath: string, co
   return [...new Set(items.map(({ subpath }) => subpath))].map((subpath) => [subpath, new Uses(items, subpath).code])
 }
 
+/**
+ * A program for each key of `exports` that repeats a namespace of its parent, such as `./Lock`. `api.d.txt` lists the
+ * members only under the parent.
+ */
+export const namespaceUsesOf = (keys: ReadonlyArray<string>): ReadonlyArray<readonly [subpath: string, code: string]> =>
+  keys.flatMap((key) => {
+    const [subpath, parent, name] = /^(.+)\/([A-Z]\w*)$/.exec(main + key.slice(1)) ?? []
+    if (subpath === undefined) return []
+    const use = `Fits<typeof import("${subpath}"), typeof import("${parent}").${name}>`
+    return [[subpath, `${helpers["Fits<"]!.trim()}\n\ntype $${name} = [\n  ${use}\n]\n`]]
+  })
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------

@@ -48,11 +48,11 @@ describe.skipIf(!isInstalled("etcd"))("etcd after an outage", () => {
       assert.isEmpty(yield* holders)
     }).pipe(Effect.provide(Logger.layer([]))))
 
-  for (const [commit, folder] of released("records").filter(([, folder]) => has(folder, "effect-lock/fromUrl"))) {
-    it.live(`a cooldown that is retried lasts only for its remainder, and ${commit} respects and can break it`, () =>
+  for (const [oldVersion, folder] of released("records").filter(([, folder]) => has(folder, "effect-lock/fromUrl"))) {
+    it.live(`a cooldown that is retried lasts only for its remainder, and ${oldVersion} respects and can break it`, () =>
       Effect.gen(function*() {
         const { backend, closeAt, relay } = yield* behindRelay
-        const lock = { key: `late cooldown beside ${commit}`, ownerId: "first", budget }
+        const lock = { key: `late cooldown beside ${oldVersion}`, ownerId: "first", budget }
         const reply = yield* backend.tryAcquire({ ...lock, ttl: Duration.hours(1), metadata: {}, willWait: false })
         assert(reply._tag === "Acquired")
         const closeFor = (closedFor: Duration.Duration) =>

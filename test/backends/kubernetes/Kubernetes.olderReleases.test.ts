@@ -13,13 +13,13 @@ const notesOf = (lease: ReturnType<typeof only>): Notes => lease.metadata.annota
 
 /** What an earlier release observes of a lease. It takes over when this has not changed for the lease's duration. */
 const versionByRelease = {
-  "56c3c74": (lease: ReturnType<typeof only>): string => {
+  "0.1": (lease: ReturnType<typeof only>): string => {
     const { metadata: { annotations, resourceVersion, uid }, spec } = lease
     return annotations["effect-lock/owner-id"] === spec.holderIdentity
       ? `${uid} ${annotations["effect-lock/grant"]} ${annotations["effect-lock/renewals"]}`
       : `${uid} ${resourceVersion}`
   },
-  "6233748": ({ metadata: { annotations, uid } }: ReturnType<typeof only>): string =>
+  "0.2": ({ metadata: { annotations, uid } }: ReturnType<typeof only>): string =>
     `${uid} ${annotations["effect-lock/grant"]} ${annotations["effect-lock/renewal"] ?? ""}`
 }
 
@@ -42,15 +42,15 @@ const first = {
     })
 }
 
-/** The observation that 6233748 stores for the next process when it finds a renewal overdue. */
-const noteAs6233748 = (api: FakeApi, ago: Duration.Duration) =>
+/** The observation that 0.2 stores for the next process when it finds a renewal overdue. */
+const noteAsSecondRelease = (api: FakeApi, ago: Duration.Duration) =>
   Effect.clockWith((clock) =>
     Effect.sync(() => {
       const { metadata } = only(api)
       const annotations = {
         "effect-lock/namespace": metadata.annotations["effect-lock/namespace"],
         "effect-lock/key": metadata.annotations["effect-lock/key"],
-        "effect-lock/seen": versionByRelease["6233748"](only(api)),
+        "effect-lock/seen": versionByRelease["0.2"](only(api)),
         "effect-lock/seen-at": new Date(clock.currentTimeMillisUnsafe() - Duration.toMillis(ago)).toISOString()
       }
       const reply = api.handle({
@@ -77,21 +77,21 @@ describe("a holder of this release", () => {
       const api = yield* begin
       const [one, two] = [yield* processOn(api), yield* processOn(api)]
       const { handle } = yield* one.acquire("owner")
-      const observed = Object.entries(versionByRelease).map(([commit, versionOf]) => ({
-        commit,
+      const observed = Object.entries(versionByRelease).map(([oldVersion, versionOf]) => ({
+        oldVersion,
         versionOf,
         versions: new Set([versionOf(only(api))])
       }))
       const isAlive = (what: string) => {
-        for (const { commit, versionOf, versions } of observed) {
+        for (const { oldVersion, versionOf, versions } of observed) {
           const version = versionOf(only(api))
-          assert.isFalse(versions.has(version), `${commit} does not see ${what}, and takes a live holder's lock`)
+          assert.isFalse(versions.has(version), `${oldVersion} does not see ${what}, and takes a live holder's lock`)
           versions.add(version)
         }
       }
       const isNothing = (what: string) => {
-        for (const { commit, versionOf, versions } of observed) {
-          assert.isTrue(versions.has(versionOf(only(api))), `${commit} takes ${what} for a sign of life`)
+        for (const { oldVersion, versionOf, versions } of observed) {
+          assert.isTrue(versions.has(versionOf(only(api))), `${oldVersion} takes ${what} for a sign of life`)
         }
       }
       for (const what of ["the first renewal", "the second renewal"]) {
@@ -126,7 +126,7 @@ describe("a holder of this release", () => {
 })
 
 describe("a holder of the first release", () => {
-  // It leaves the previous holder's mark on the object, and 6233748 reads only that mark.
+  // It leaves the previous holder's mark on the object, and 0.2 reads only that mark.
   for (const before of ["a free lock", "a dead holder of a later release"]) {
     it.effect(`a holder of the first release that took ${before} keeps the lock by renewing`, () =>
       Effect.gen(function*() {
@@ -149,7 +149,7 @@ describe("a holder of the first release", () => {
       }))
   }
 
-  it.effect("this release ignores an observation by 6233748, which does not see the first release's renewals", () =>
+  it.effect("this release ignores an observation by 0.2, which does not see the first release's renewals", () =>
     Effect.gen(function*() {
       for (const renewals of [0, 1, 7]) {
         const api = yield* begin
@@ -157,16 +157,16 @@ describe("a holder of the first release", () => {
         yield* one.release("before", (yield* one.acquire("before")).handle)
         first.take(api, "old")
         for (let count = 0; count < renewals; count++) first.renew(api)
-        yield* noteAs6233748(api, long)
+        yield* noteAsSecondRelease(api, long)
         yield* (yield* processOn(api)).expectRefusal("look")
       }
     }))
 })
 
 describe("the observation of a dead holder", () => {
-  it.effect("this release accepts an observation by 6233748, whichever of the two the holder ran", () =>
+  it.effect("this release accepts an observation by 0.2, whichever of the two the holder ran", () =>
     Effect.gen(function*() {
-      for (const leftover of [undefined, "a mark of the holder before, which 6233748 leaves there"]) {
+      for (const leftover of [undefined, "a mark of the holder before, which 0.2 leaves there"]) {
         const api = yield* begin
         const one = yield* processOn(api)
         const { handle } = yield* one.acquire("dead")
@@ -177,12 +177,12 @@ describe("the observation of a dead holder", () => {
           })
         }
         yield* TestClock.adjust("5 seconds")
-        yield* noteAs6233748(api, long)
+        yield* noteAsSecondRelease(api, long)
         yield* (yield* processOn(api)).acquire("next")
       }
     }))
 
-  it.effect("this release stores the same observation as 6233748 would", () =>
+  it.effect("this release stores the same observation as 0.2 would", () =>
     Effect.gen(function*() {
       const api = yield* begin
       const one = yield* processOn(api)
@@ -192,7 +192,7 @@ describe("the observation of a dead holder", () => {
       assert.strictEqual((yield* (yield* processOn(api)).tryAcquire("look"))._tag, "Held")
       assert.deepStrictEqual(
         observations(api).map((observation) => notesOf(observation)["effect-lock/seen"]),
-        [versionByRelease["6233748"](only(api))]
+        [versionByRelease["0.2"](only(api))]
       )
     }))
 })

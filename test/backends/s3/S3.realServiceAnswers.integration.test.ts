@@ -26,7 +26,7 @@ const take = (locks: Locks, ownerId: string, defaults?: Partial<Defaults>) => {
 }
 
 const released = <Module>(name: string): Promise<Module> => {
-  const found = createRequire(new URL("../../released/ec0fc1f/package.json", import.meta.url)).resolve(name)
+  const found = createRequire(new URL("../../released/0.3/package.json", import.meta.url)).resolve(name)
   return import(/* @vite-ignore */ pathToFileURL(found).href)
 }
 
@@ -56,7 +56,7 @@ describe("the form of the ETag in If-Match", () => {
       }))
   }
 
-  it.live("if the service needs an unquoted ETag, ec0fc1f and this version exclude each other, and ec0fc1f ignores the trial object", () =>
+  it.live("if the service needs an unquoted ETag, 0.3 and this version exclude each other, and 0.3 ignores the trial object", () =>
     Effect.gen(function*() {
       const { made, objects, port } = yield* service((header, etag) => header === etag)
       const locks = yield* made

@@ -64,7 +64,7 @@ export interface Options extends Omit<Setup, "port" | "url"> {
   readonly testbed: Testbed
   /** Milliseconds of a round trip. */
   readonly distance: number
-  /** A commit of `test/released` that runs instead of this version. */
+  /** A version of `test/released` that runs instead of this version. */
   readonly released?: string | undefined
   readonly onVerdict?: (verdict: Verdict) => void
 }

@@ -27,7 +27,7 @@ export interface Options {
   readonly jobs: number
   /** Seconds from tick to tick. */
   readonly every: number
-  /** A commit of `test/released`. Some machines run it, and each fourth replacement is a rollback to it. */
+  /** A version of `test/released`. Some machines run it, and each fourth replacement is a rollback to it. */
   readonly beside?: string | undefined
   readonly onProgress?: (progress: { readonly remaining: number; readonly again: number }) => void
   readonly onWrong?: (what: string) => void

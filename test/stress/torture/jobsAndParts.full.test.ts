@@ -1,6 +1,7 @@
 /** The long torture runs of jobs and parts on Redis, with controls that the checker must fail. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { released } from "../../support/released/versions.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { showReplay, showReport } from "./report.ts"
 import { seed, shortRun } from "./shortRun.ts"
@@ -19,7 +20,7 @@ describe.skipIf(!isInstalled("redis-server"))("torture of jobs", () => {
 describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: true }, () => {
   const run = { ...shortRun, testbed: testbeds.find(({ name }) => name === "redis")!, seed, permits: 4 }
 
-  for (const beside of ["6233748", "ec0fc1f", "46b5c37", "ba7c318", "dab318b", "19e8158", "7b7e1e5"]) {
+  for (const [beside] of released("records/redis.json")) {
     it.live(`redis keeps to the limit of permits under random faults, beside a worker of ${beside}`, () =>
       Effect.gen(function*() {
         const report = yield* torture({ ...run, beside })
@@ -29,11 +30,11 @@ describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: 
       }))
   }
 
-  it.live("a Cluster keeps to the limit while slots move and masters are killed, with ec0fc1f beside it", () =>
+  it.live("a Cluster keeps to the limit while slots move and masters are killed, with 0.3 beside it", () =>
     Effect.gen(function*() {
       const testbed = furtherTestbeds.find(({ name }) => name === "redis-cluster")!
-      const report = yield* torture({ ...run, testbed, millis: 60_000, beside: "ec0fc1f" })
-      assert.isEmpty(report.violations, `${showReport(report)}\n${showReplay(report, 60, " --beside ec0fc1f")}`)
+      const report = yield* torture({ ...run, testbed, millis: 60_000, beside: "0.3" })
+      assert.isEmpty(report.violations, `${showReport(report)}\n${showReplay(report, 60, " --beside 0.3")}`)
     }))
 
   it.live("control: the checker reports a backend that grants one permit too many", () =>

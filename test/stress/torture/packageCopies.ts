@@ -22,16 +22,16 @@ export const copyOf = (...more: ReadonlyArray<string>): Effect.Effect<string, ne
 
 export const workerIn = (copy: string): string => path.join(copy, "test/stress/torture/worker.ts")
 
-/** A copy that has the build of a released commit, and the Effect and the drivers that it was released with. */
+/** A copy that has the build of a released version, and the Effect and the drivers that it was released with. */
 export const releasedCopy = (
-  commit: string,
+  version: string,
   ...more: ReadonlyArray<string>
 ): Effect.Effect<string, never, Scope.Scope> =>
   Effect.map(copyOf(...more), (copy) => {
     writeFileSync(path.join(copy, "package.json"), JSON.stringify({ type: "module" }))
-    symlinkSync(path.join(root, "test/released", commit, "node_modules"), path.join(copy, "node_modules"))
+    symlinkSync(path.join(root, "test/released", version, "node_modules"), path.join(copy, "node_modules"))
     return copy
   })
 
-export const releasedWorker = (commit: string): Effect.Effect<string, never, Scope.Scope> =>
-  Effect.map(releasedCopy(commit), workerIn)
+export const releasedWorker = (version: string): Effect.Effect<string, never, Scope.Scope> =>
+  Effect.map(releasedCopy(version), workerIn)

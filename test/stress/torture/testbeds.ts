@@ -67,7 +67,7 @@ export interface Testbed {
   readonly lanes?: ReadonlyArray<Lane>
   /** Only where the backend has parts: for how many milliseconds at most a process that has died keeps a permit from others. */
   readonly freesPartsIn?: number | undefined
-  /** A released commit that has parts elsewhere, but not here. */
+  /** A released version that has parts elsewhere, but not here. */
   readonly hasNoPartsIn?: string
   /** Whether its workers use an option that no released version has. */
   readonly hasNewOption?: true
@@ -381,7 +381,7 @@ const clusteredRedis: Testbed = {
   ],
   rules: everyRule,
   freesPartsIn: Math.max(longRedisTtl, reservedFor),
-  hasNoPartsIn: "ec0fc1f",
+  hasNoPartsIn: "0.3",
   open: (workers) =>
     Effect.gen(function*() {
       const { failOver, move, nodes } = yield* redisCluster

@@ -35,7 +35,7 @@ export interface Options {
   readonly worker?: string
   /** The limit of a semaphore: workers take parts of one lock, and `keys` is not used. */
   readonly permits?: number | undefined
-  /** A released commit: one more process runs it. If it knows no parts, it takes all of the lock of `permits`. */
+  /** A released version: one more process runs it. If it knows no parts, it takes all of the lock of `permits`. */
   readonly beside?: string | undefined
   readonly flaw?: Flaw | undefined
   /** End at the first violation of this rule. Faults then come one at a time, so they may outlast `millis`. */

@@ -50,10 +50,10 @@ export const freeze = (checkout: string, folder: string): void => {
   writeFileSync(path.join(folder, file), `${JSON.stringify(rights, undefined, 2)}\n`)
 }
 
-/** The saved rules of each released version, by its commit. */
-export const frozen: ReadonlyArray<readonly [commit: string, rights: Rights]> = released(file).map((
-  [commit, folder]
+/** The saved rules of each released version. */
+export const frozen: ReadonlyArray<readonly [version: string, rights: Rights]> = released(file).map((
+  [version, folder]
 ) => [
-  commit,
+  version,
   JSON.parse(readFileSync(path.join(folder, file), "utf8"))
 ])

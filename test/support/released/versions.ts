@@ -3,7 +3,7 @@ import { Deferred, Effect, Stream } from "effect"
 import { existsSync } from "node:fs"
 import { createRequire } from "node:module"
 import * as path from "node:path"
-import { type Choice, releasedFolders } from "../../../scripts/setup/releasedVersions.ts"
+import { type Choice, compareVersions, releasedFolders } from "../../../scripts/setup/releasedVersions.ts"
 import { start } from "../children.ts"
 import type { Answers, Commands, Reply } from "./workerProtocol.ts"
 
@@ -11,20 +11,20 @@ import type { Answers, Commands, Reply } from "./workerProtocol.ts"
 export const present = path.join(import.meta.dirname, "../../..")
 
 /** A released version. */
-export type Released = readonly [commit: string, folder: string]
+export type Released = readonly [version: string, folder: string]
 
-const withCommits = (choice: Choice): ReadonlyArray<Released> =>
+const chosen = (choice: Choice): ReadonlyArray<Released> =>
   releasedFolders(choice).map((folder) => [path.basename(folder), folder])
 
-/** The released versions whose folders have this file. */
+/** The released versions whose folders have this file, oldest first. */
 export const released = (file: string): ReadonlyArray<Released> =>
-  withCommits("all").filter(([, folder]) => existsSync(path.join(folder, file)))
+  chosen("all").filter(([, folder]) => existsSync(path.join(folder, file)))
 
 /** The versions that a `*.live.test.ts` runs beside this one: the latest in `npm test`, the older in `test:faults`. */
-export const live: ReadonlyArray<Released> = withCommits(process.env["EFFECT_LOCK_RELEASED"] as Choice ?? "all")
+export const live: ReadonlyArray<Released> = chosen(process.env["EFFECT_LOCK_RELEASED"] as Choice ?? "all")
 
 /** Whether this is the latest released version. */
-export const isLatest = (commit: string): boolean => withCommits("latest").some(([latest]) => latest === commit)
+export const isLatest = (version: string): boolean => chosen("latest").some(([latest]) => latest === version)
 
 /** Whether that version has a module. */
 export const has = (folder: string, module: string): boolean => {
@@ -35,15 +35,16 @@ export const has = (folder: string, module: string): boolean => {
   }
 }
 
+const isBefore = (version: string, other: string): boolean => compareVersions(version, other) < 0
+
 /** Whether a version is from before parts, the five stores, and jobs that stand by for each other. */
-export const isEarly = (commit: string): boolean => ["56c3c74", "6233748"].includes(commit)
+export const isEarly = (version: string): boolean => isBefore(version, "0.3")
 
 /** Whether a version predates parts on Redis Cluster, and waiters that confirm and describe their queue entries. */
-export const isBeforeStatus = (commit: string): boolean => isEarly(commit) || commit === "ec0fc1f"
+export const isBeforeStatus = (version: string): boolean => isBefore(version, "0.4")
 
 /** Whether a version predates 0.7: pausing and stopping jobs, fairness on all backends, `alsoLock`, async `assertHeld`. */
-export const isBeforeOperators = (commit: string): boolean =>
-  isBeforeStatus(commit) || ["46b5c37", "ba7c318", "dab318b"].includes(commit)
+export const isBeforeOperators = (version: string): boolean => isBefore(version, "0.7")
 
 /** A worker process for one version. Its failures are defects. */
 export interface Version {

@@ -170,7 +170,7 @@ const orders: Answering<keyof Commands> = {
   list: async ({ url }) => {
     const locks = await locksOf(url)
     if ((await locks.runPromise(LockBackend)).list === undefined) return "can't"
-    // In ec0fc1f, a listing on NATS may never end if a key is written meanwhile. Renewals make that likely on a slow
+    // In 0.3, a listing on NATS may never end if a key is written meanwhile. Renewals make that likely on a slow
     // machine, so the limit grows slowly enough to leave many tries.
     for (let millis = 2000;; millis *= 1.2) {
       const listed = await locks.runPromise(Effect.timeoutOption(withRetries(Stream.runCollect(Lock.list())), millis))

@@ -162,7 +162,7 @@ if (present.includes(mongodb) && isInstalled("cc")) {
       () =>
         Effect.gen(function*() {
           const [{ url }] = yield* routers
-          const old = yield* startVersion(path.join(import.meta.dirname, "../../../released/ec0fc1f"))
+          const old = yield* startVersion(path.join(import.meta.dirname, "../../../released/0.3"))
           const byOld = old.send("verb", { url, key: "half", ownerId: "old", verb: "tryAcquire" })
           assert.strictEqual(yield* attempt(url, "half", long, undefined, false), "Acquired")
           const [document] = (yield* command(url, "app", { find: "effect_lock" })).cursor.firstBatch

@@ -269,8 +269,8 @@ const onEveryDatabase = (database: Database) => {
 }
 
 const besideReleased = (database: Database) => {
-  for (const [commit, folder] of released("tables.json")) {
-    it.live(`${commit} keeps its lease, its table and its guard while this version records a token`, () =>
+  for (const [oldVersion, folder] of released("tables.json")) {
+    it.live(`${oldVersion} keeps its lease, its table and its guard while this version records a token`, () =>
       Effect.gen(function*() {
         const old = yield* versionIn(folder)
         const { ann, bob, grant, holder, nth, open, renewed } = yield* setUp(database, old)
@@ -320,8 +320,8 @@ const withOpenTransactions = (database: Database, firsts: ReadonlyArray<readonly
       }))
   }
 
-  for (const [commit, folder] of released("tables.json")) {
-    it.live(`the later holder also waits for a transaction that ${commit} guards`, () =>
+  for (const [oldVersion, folder] of released("tables.json")) {
+    it.live(`the later holder also waits for a transaction that ${oldVersion} guards`, () =>
       Effect.gen(function*() {
         const { ann, bob, nth } = yield* setUp(database)
         const end = yield* leftOpen(ann, nth(0), yield* versionIn(folder))

@@ -114,8 +114,8 @@ if (sized({ whole: true, sample: false })) {
 const schemes = ["sqlite", "postgres", "mysql"]
 const versions = sized({ whole: released("tables.json"), sample: [] })
 
-for (const [commit, folder] of versions.filter(([commit]) => isEarly(commit))) {
-  describe(`parts beside ${commit}`, () => {
+for (const [oldVersion, folder] of versions.filter(([oldVersion]) => isEarly(oldVersion))) {
+  describe(`parts beside ${oldVersion}`, () => {
     for (const location of urls.filter(({ isInstalled, scheme }) => isInstalled && schemes.includes(scheme))) {
       it.live(`on ${location.scheme}, the old version sees a shared lock as held and can't break it, and its grant ends the parts`, () =>
         Effect.gen(function*() {

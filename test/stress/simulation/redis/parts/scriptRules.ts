@@ -76,7 +76,7 @@ const renewalIsWritten: Rule = ({ after, answer, args: [ownerId, fence, ttl], be
   return !isSo && `it has renewed what was ${words(before.holders)}, and the server has ${words(after.holders)}`
 }
 
-// A waiting caller of 6233748 trusts a message without asking: from its last refusal on, for the window, if the token is larger
+// A waiting caller of 0.2 trusts a message without asking: from its last refusal on, for the window, if the token is larger
 // than the one in the refusal. This rule and the next are what makes that right.
 const messageIsWritten: Rule = ({ after, before, granted, hasSubscriber, messages, window }) => {
   const kept = granted.filter(({ state }) => state === "w")
