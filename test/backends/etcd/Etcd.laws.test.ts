@@ -3,12 +3,12 @@
  */
 import { NodeHttpClient } from "@effect/platform-node"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Layer, Scope } from "effect"
+import { Duration, Effect, Layer } from "effect"
 import * as Etcd from "effect-lock/layers/Etcd"
-import { afterAll } from "vitest"
 import { all, LawEnvironment } from "../../../src/testing/BackendLaws.ts"
 import { backend } from "../../support/backends/etcdLocks.ts"
 import { etcdServer, keepEtcd } from "../../support/servers/EtcdServer.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { testLaws } from "../../support/testLaws.ts"
 
@@ -31,24 +31,23 @@ describe.skipIf(!installed)("etcd that is restored from an older state", { concu
     }))
 })
 
-if (installed) {
-  const scope = Scope.makeUnsafe()
-  afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-  const { url } = await Effect.runPromise(Scope.provide(etcdServer(), scope))
-  const environment = Effect.gen(function*() {
-    const services = yield* Layer.build(NodeHttpClient.layerUndici)
-    const make = (namespace = "") => Effect.provideContext(Etcd.make({ endpoints: [url], namespace }), services)
-    return LawEnvironment.make({
-      first: yield* make(),
-      second: yield* make(),
-      withNamespace: make,
-      // etcd rounds up to whole seconds, so the lease lasts six.
-      ttl: Duration.millis(5001),
-      expirySlack: Duration.seconds(3),
-      contenders: 12,
-      acquisitions: 60,
-      positions: 60
-    })
+const sharedServer = oncePerFile(etcdServer())
+
+const environment = Effect.gen(function*() {
+  const { url } = yield* sharedServer
+  const services = yield* Layer.build(NodeHttpClient.layerUndici)
+  const make = (namespace = "") => Effect.provideContext(Etcd.make({ endpoints: [url], namespace }), services)
+  return LawEnvironment.make({
+    first: yield* make(),
+    second: yield* make(),
+    withNamespace: make,
+    // etcd rounds up to whole seconds, so the lease lasts six.
+    ttl: Duration.millis(5001),
+    expirySlack: Duration.seconds(3),
+    contenders: 12,
+    acquisitions: 60,
+    positions: 60
   })
-  await testLaws("etcd", environment, { concurrent: true })
-} else describe.skip("etcd: the program is not installed", () => void it("laws", () => {}))
+})
+
+await testLaws.skipIf(!installed)("etcd", environment, { concurrent: true })

@@ -1,8 +1,8 @@
-import { afterAll, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Scope } from "effect"
+import { Duration, Effect } from "effect"
 import * as Memcached from "effect-lock/layers/Memcached"
 import { BackendLaws } from "effect-lock/testing"
 import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { testLaws } from "../../support/testLaws.ts"
 
@@ -22,20 +22,18 @@ const environment = (port: number) => {
   })
 }
 
-if (!isInstalled("memcached")) {
-  describe.skip("Memcached keeps the laws (memcached is not installed)", () => it("is skipped", () => {}))
-} else {
-  const scope = Scope.makeUnsafe()
-  afterAll(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-  const start = (...args: ReadonlyArray<string>) =>
-    Effect.runPromise(Effect.map(Scope.provide(memcachedServer(...args), scope), ({ port }) => environment(port)))
+const start = (...args: ReadonlyArray<string>) =>
+  Effect.flatMap(oncePerFile(memcachedServer(...args)), ({ port }) => environment(port))
 
-  await testLaws("Memcached keeps the laws", await start(), { concurrent: true })
+await testLaws.skipIf(!isInstalled("memcached"))("Memcached keeps the laws", start(), { concurrent: true })
 
-  // The layer sends other commands to such a server. The laws that wait for expiry would show nothing new.
-  const laws = BackendLaws.portLaws.filter(({ id }) => !/^expiry|^renewal|ttl|never-takes|late|takeover/.test(id))
-  await testLaws("Memcached keeps the laws on a server that does not evict", await start("-M"), {
+// The layer sends other commands to such a server. The laws that wait for expiry would show nothing new.
+const laws = BackendLaws.portLaws.filter(({ id }) => !/^expiry|^renewal|ttl|never-takes|late|takeover/.test(id))
+await testLaws.skipIf(!isInstalled("memcached"))(
+  "Memcached keeps the laws on a server that does not evict",
+  start("-M"),
+  {
     concurrent: true,
     laws
-  })
-}
+  }
+)

@@ -2,7 +2,6 @@
  * The laws of the port on real databases. All of them run on PostgreSQL with LISTEN. The others get a sample, and all
  * laws in `npm run test:full`.
  */
-import { describe, it } from "@effect/vitest"
 import { Duration, Effect, type Scope } from "effect"
 import * as Sql from "effect-lock/layers/Sql"
 import { BackendLaws } from "effect-lock/testing"
@@ -22,18 +21,25 @@ import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
 import { testLaws } from "../../support/testLaws.ts"
 
+interface Variant {
+  readonly isThere?: boolean
+  readonly laws?: typeof BackendLaws.all
+  readonly options?: Sql.Options
+}
+
 const keeps = async (
   name: string,
   database: Effect.Effect<Open, SqlError, Scope.Scope>,
-  laws = BackendLaws.all,
-  options: Sql.Options = {}
+  { isThere = true, laws = sample, options = {} }: Variant = {}
 ) => {
   // They share nothing but the table.
-  const open = await Effect.runPromise(oncePerFile(database))
-  await Effect.runPromise(Effect.scoped(Effect.flatMap(open, (client) => on(client)(Sql.migrate()))))
-  await testLaws(
+  const migrated = oncePerFile(
+    Effect.tap(database, (open) => Effect.scoped(Effect.flatMap(open, (client) => on(client)(Sql.migrate()))))
+  )
+  await testLaws.skipIf(!isThere)(
     `${name} keeps the laws`,
     Effect.gen(function*() {
+      const open = yield* migrated
       const first = yield* open
       return BackendLaws.LawEnvironment.make({
         first: yield* warmLocksOn(first, options),
@@ -59,20 +65,16 @@ const sample = sized({
   sample: BackendLaws.all.filter(({ id }) => some.test(id) || someOfParts.test(id))
 })
 
-await keeps("SQLite", sqliteDatabase, sample)
-
-if (hasPostgres) {
-  await keeps("PostgreSQL with LISTEN", postgresDatabase(), BackendLaws.all, { wakeUp: "listen" })
-  await keeps("PostgreSQL", postgresDatabase(), sample)
-  if (isInstalled("pgbouncer")) await keeps("PostgreSQL behind pgbouncer", pgbouncerDatabase(), sample)
-  else describe.skip("PostgreSQL behind pgbouncer", () => it("pgbouncer is not installed", () => {}))
-} else describe.skip("PostgreSQL keeps the laws", () => it("postgresql is not installed", () => {}))
-
-for (const each of allMysqls) {
-  if (each.isThere) await keeps(each.name, mysqlDatabase(each), sample)
-  else describe.skip(`${each.name} keeps the laws`, () => it("is not installed", () => {}))
-}
+await keeps("SQLite", sqliteDatabase)
+await keeps("PostgreSQL with LISTEN", postgresDatabase(), {
+  isThere: hasPostgres,
+  laws: BackendLaws.all,
+  options: { wakeUp: "listen" }
+})
+await keeps("PostgreSQL", postgresDatabase(), { isThere: hasPostgres })
+await keeps("PostgreSQL behind pgbouncer", pgbouncerDatabase(), { isThere: hasPostgres && isInstalled("pgbouncer") })
+for (const each of allMysqls) await keeps(each.name, mysqlDatabase(each), { isThere: each.isThere })
 
 // Its client has one connection, which an interruption must not lose.
 const interruptions = BackendLaws.all.filter(({ id }) => id === "interruption/renew")
-await keeps("PGlite", pgliteDatabase, sized({ whole: BackendLaws.all, sample: interruptions }))
+await keeps("PGlite", pgliteDatabase, { laws: sized({ whole: BackendLaws.all, sample: interruptions }) })

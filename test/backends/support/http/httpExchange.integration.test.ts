@@ -126,7 +126,7 @@ describe.each(clients)("an exchange over %s", (_, client) => {
 describe.each(clients)("failures over %s", (_, client) => {
   const outcomeOf = (url: string) => Effect.map(Effect.flip(send(url)), ({ _tag, outcome }) => [_tag, outcome])
 
-  it.live("the outcome is none after a failed handshake, a refused connection, an unknown host or an untrusted certificate", () =>
+  it.live("the outcome is none after a failed handshake, a refused connection or an unknown host", () =>
     Effect.gen(function*() {
       const { url } = yield* serving((_, response) => response.end())
       yield* send(url)
@@ -137,15 +137,21 @@ describe.each(clients)("failures over %s", (_, client) => {
       assert.deepStrictEqual(yield* outcomeOf(`https://127.0.0.1:${port}`), ["Unreachable", "none"])
       assert.deepStrictEqual(yield* outcomeOf(yield* closedUrl), ["Unreachable", "none"])
       assert.deepStrictEqual(yield* outcomeOf("http://no-such-host.invalid"), ["Unreachable", "none"])
-      if (!isInstalled("openssl")) return
-      let requests = 0
-      const secure = yield* serving((_, response) => {
-        requests++
-        response.end()
-      }, yield* certificate)
-      assert.deepStrictEqual(yield* outcomeOf(secure.url), ["Unreachable", "none"])
-      assert.strictEqual(requests, 0)
     }).pipe(Effect.provide(client)))
+
+  it.live.skipIf(!isInstalled("openssl"))(
+    "the outcome is none after an untrusted certificate",
+    () =>
+      Effect.gen(function*() {
+        let requests = 0
+        const secure = yield* serving((_, response) => {
+          requests++
+          response.end()
+        }, yield* certificate)
+        assert.deepStrictEqual(yield* outcomeOf(secure.url), ["Unreachable", "none"])
+        assert.strictEqual(requests, 0)
+      }).pipe(Effect.provide(client))
+  )
 
   it.live("the error explains that a reply is not HTTP/1.1", () =>
     Effect.gen(function*() {
