@@ -2,10 +2,7 @@
 
 /** The patterns are in pieces so that this file is not an example of what it forbids. */
 const traces: ReadonlyArray<readonly [what: string, pattern: RegExp]> = [
-  [
-    "an absolute path of one machine",
-    new RegExp("(?<![\\w.~-])/(" + "work/(main|shared)|root|home/\\w+|Users/\\w+" + ")/")
-  ],
+  ["an absolute path of one machine", /(?<![\w.~-])\/(root|(home|Users|Volumes|mnt|builds|work\w*)\/[\w.-]+)\//],
   ["the host of a package registry", new RegExp("//(registry|deb|pypi|proxy)\\." + "|\\bregistry\\." + "npmjs")],
   ["a registry's address in a lock file", new RegExp("\"resolved\": \"" + "http")]
 ]
