@@ -94,7 +94,7 @@ describe.skipIf(lacksAny("redis-server", "redis-cli"))("the access rules in redi
       yield* setUser(port, blockWith(redisPage, "ACL SETUSER"))
       const expected = yield* rights
 
-      yield* setUser(port, new Map(frozen).get("56c3c74")!.redis!)
+      yield* setUser(port, new Map(frozen).get("0.1")!.redis!)
       assert.isTrue(yield* canLock(yield* connect(`redis://locks:secret@127.0.0.1:${port}`, "app")))
       yield* setUser(port, inlineCode("docs/upgrading.md", "ACL SETUSER"))
       assert.sameMembers(yield* rights, expected)
