@@ -80,7 +80,13 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       const attempts = [...layers, ...layers].map((locks, index) => locks.tryAcquire(`owner ${index}`))
       const { lines, result } = yield* logged(Effect.all(attempts, { concurrency: "unbounded" }))
       assert.lengthOf(Result.getOrThrow(result).filter(({ _tag }) => _tag === "Acquired"), 1)
-      assert.match(lines.join(), /created the lock table \w+\.effect_lock/)
+      assert.match(lines.join(), /or a concurrent one created the lock table \w+\.effect_lock/)
+    }))
+
+  it.live("the layer applies an inherited default", () =>
+    Effect.gen(function*() {
+      const { backend } = yield* process(yield* database, { defaults: Object.create({ ttl: 120_000 }) })
+      assert.strictEqual(backend.defaults?.ttl, 120_000)
     }))
 
   it.live("migrate and migrate: true add columns to a lock table, but to no other table", () =>
@@ -253,6 +259,36 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       )
       tries.forEach(refused)
       assert.lengthOf(yield* root`SELECT 1 FROM other.effect_lock`, 0)
+    }))
+
+  it.live("migrate warns whenever its table shadows another on the search path", () =>
+    Effect.gen(function*() {
+      const client = yield* (yield* database)
+      const warnings = (table?: string) => Effect.map(logged(on(client)(Sql.migrate({ table }))), ({ lines }) => lines)
+      assert.isEmpty(yield* warnings())
+      yield* client`CREATE SCHEMA own`
+      yield* onEveryConnection(client, "SET search_path = own, public")
+      for (const table of [undefined, "own.effect_lock"]) {
+        assert.match((yield* warnings(table)).join(), /^own.effect_lock shadows public.effect_lock .*table: "public\./)
+      }
+      assert.isEmpty(yield* warnings("public.effect_lock"))
+      yield* onEveryConnection(client, "SET search_path = own")
+      assert.isEmpty(yield* warnings())
+    }))
+
+  it.live("migrate: true creates a table of any name in the statement that takes the advisory lock", () =>
+    Effect.gen(function*() {
+      const open = yield* database
+      const [root, creator] = yield* Effect.all([open, open])
+      const locks = yield* process(open, { migrate: true, table: `public.a'b\\'$$"c` })
+      const waiting = root`SELECT 1 FROM pg_stat_activity WHERE wait_event = 'advisory' AND query LIKE '%CREATE TABLE%'`
+      const request = yield* creator.withTransaction(Effect.gen(function*() {
+        yield* on(creator)(Sql.migrate())
+        const request = yield* Effect.forkChild(locks.acquire("a"))
+        yield* until("the creation waits", Effect.map(waiting, (rows) => rows.length > 0))
+        return request
+      }))
+      yield* Fiber.join(request)
     }))
 
   it.live("migrate: true does not shadow a table on the search path, even one that is still being created", () =>
