@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Config, ConfigProvider, Duration, Effect, type Layer, Option, Redacted } from "effect"
 import { Lock, type LockBackend, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
+import { logged } from "./support/logged.ts"
 
 const variables = ConfigProvider.fromUnknown({ NAME: "LOCKS", LOCKS: "memory:?ttl=5m", TTL: "20 seconds" })
 
@@ -39,6 +40,31 @@ describe("FromUrl", () => {
   it.effect("an undefined default keeps the URL's value", () =>
     Effect.gen(function*() {
       assert.strictEqual(yield* ttlInSeconds(FromUrl.layer("memory:?ttl=5m", { defaults: { ttl: undefined } })), 300)
+    }))
+
+  it.effect("a default may be the getter of a class", () =>
+    Effect.gen(function*() {
+      const defaults = new class {
+        get ttl() {
+          return 120_000
+        }
+      }()
+      assert.strictEqual(yield* ttlInSeconds(FromUrl.layer("memory:", { defaults })), 120)
+      assert.strictEqual(yield* ttlInSeconds(FromUrl.layerConfig({ variable: Config.String("NAME"), defaults })), 120)
+    }))
+
+  it.effect("an unknown option logs one warning, and has no effect", () =>
+    Effect.gen(function*() {
+      const options = { namespace: "app", url: "memory:" }
+      for (const layer of [
+        FromUrl.layer("memory:?ttl=5m", options),
+        FromUrl.layerConfig({ ...options, variable: "LOCKS" })
+      ]) {
+        const { lines, result } = yield* logged(ttlInSeconds(layer))
+        assert.strictEqual(yield* Effect.fromResult(result), 300)
+        assert.lengthOf(lines, 1)
+        assert.include(lines[0], `"url" is an unknown option of FromUrl.layer`)
+      }
     }))
 
   it.effect("each option of layerConfig may be a Config", () =>
