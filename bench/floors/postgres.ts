@@ -1,9 +1,9 @@
 import { PgClient } from "@effect/sql-pg"
 import { Effect, Redacted } from "effect"
 import { SqlClient } from "effect/sql/SqlClient"
-import { Client } from "pg"
+import { Client, Pool } from "pg"
 import { session } from "../contestants/effectLoop.ts"
-import { type Contestant, type Location, looping, polling } from "../harness/Contestant.ts"
+import { type Contestant, type Location, looping, polling, type Session } from "../harness/Contestant.ts"
 
 const connected = async ({ url = "" }: Location) => {
   const client = new Client({ connectionString: url })
@@ -58,6 +58,19 @@ const advisory = async (location: Location) => {
   return { loop: looping(polling(50, tryAcquire)), close }
 }
 
+/** Each holder occupies one connection of the pool. */
+const pooledAdvisory = async ({ pool: max = 3, url = "" }: Location): Promise<Session> => {
+  const pool = new Pool({ connectionString: url, max })
+  const acquire = async (key: string) => {
+    const client = await pool.connect()
+    const call = (name: string) =>
+      client.query({ name, text: `SELECT ${name}(hashtextextended($1, 0))`, values: [key] })
+    await call("pg_advisory_lock")
+    return () => call("pg_advisory_unlock").finally(() => client.release())
+  }
+  return { loop: looping(acquire), close: () => pool.end() }
+}
+
 export const contestants: ReadonlyArray<Contestant> = [
   { name: "one upsert, one update (excludes nobody)", role: "floor", shapes: ["alone"], package: "pg", open: upsert },
   {
@@ -67,5 +80,6 @@ export const contestants: ReadonlyArray<Contestant> = [
     package: "@effect/sql-pg",
     open: upsertByEffect
   },
-  { name: "pg_try_advisory_lock", role: "floor", shapes: ["alone"], package: "pg", open: advisory }
+  { name: "pg_try_advisory_lock", role: "floor", shapes: ["alone"], package: "pg", open: advisory },
+  { name: "pg_advisory_lock on a pool", role: "floor", shapes: ["keys"], package: "pg", open: pooledAdvisory }
 ]

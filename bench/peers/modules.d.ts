@@ -60,6 +60,12 @@ declare module "pg" {
     query(statement: string | Statement): Promise<{ readonly rows: ReadonlyArray<Row> }>
     end(): Promise<void>
   }
+  export class Pool {
+    constructor(options: { readonly connectionString: string; readonly max: number })
+    connect(): Promise<Pick<Client, "query"> & { release(): void }>
+    query: Client["query"]
+    end(): Promise<void>
+  }
 }
 
 declare module "dynamodb-lock-client" {

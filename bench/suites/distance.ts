@@ -73,7 +73,7 @@ const masters: Servers = Effect.map(
 )
 // Ten connections are the default of both drivers' pools.
 const postgres: Servers = Effect.map(
-  postgresServer(),
+  postgresServer("fsync=on"),
   ({ port }) => ({ url: `postgres://postgres@127.0.0.1:${port}/postgres`, permits, pool: 10 })
 )
 

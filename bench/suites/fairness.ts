@@ -52,7 +52,9 @@ const kinds: ReadonlyArray<Kind> = [
     waits: "in the server's queue",
     module: "contestants/postgres.ts",
     program: postgresProgram,
-    location: Effect.map(postgresServer(), ({ port }) => ({ url: `postgres://postgres@127.0.0.1:${port}/postgres` }))
+    location: Effect.map(postgresServer("fsync=on"), ({ port }) => ({
+      url: `postgres://postgres@127.0.0.1:${port}/postgres`
+    }))
   },
   {
     name: "etcd",
