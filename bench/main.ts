@@ -35,8 +35,21 @@ const root = fileURLToPath(new URL("../", import.meta.url))
 
 /** In the order in which they run. */
 const names = [
-  ...["memory", "file", "redis", "permits", "redlock", "etcd", "memcached", "postgres"],
-  ...["distance", "fairness", "requests", "stores", "renewal", "cost", "cold"]
+  "memory",
+  "file",
+  "redis",
+  "permits",
+  "redlock",
+  "etcd",
+  "memcached",
+  "postgres",
+  "distance",
+  "fairness",
+  "requests",
+  "stores",
+  "renewal",
+  "cost",
+  "cold"
 ]
 
 /** The distance does not affect these suites. */

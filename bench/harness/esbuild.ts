@@ -21,8 +21,16 @@ export const bundler = async (): Promise<Bundle | undefined> => {
   return async (contents, folder, external) => {
     const { outputFiles } = await esbuild.build({
       stdin: { contents, resolveDir: folder, sourcefile: "entry.js" },
-      ...{ bundle: true, minify: true, write: false, logLevel: "silent" },
-      ...{ format: "esm", platform: "node", target: "node22", external, legalComments: "none", conditions }
+      bundle: true,
+      minify: true,
+      write: false,
+      logLevel: "silent",
+      format: "esm",
+      platform: "node",
+      target: "node22",
+      external,
+      legalComments: "none",
+      conditions
     })
     return Buffer.from(outputFiles[0].contents)
   }

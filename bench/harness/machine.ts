@@ -30,9 +30,24 @@ const versionIn = (folder: string): string | undefined => {
 const number = (text: string | undefined): string | undefined => /\d+\.\d+(\.\d+)?/.exec(text ?? "")?.[0]
 
 const peers = [
-  ...["redlock4", "redlock5", "@sesamecare-oss/redlock", "redlock-universal", "redis-semaphore", "simple-redis-mutex"],
-  ...["ioredis", "redis", "etcd3", "memjs", "memcache", "proper-lockfile", "async-mutex", "esbuild"],
-  ...["@verrou/core", "advisory-lock", "dynamodb-lock-client", "mongo-locks"]
+  "redlock4",
+  "redlock5",
+  "@sesamecare-oss/redlock",
+  "redlock-universal",
+  "redis-semaphore",
+  "simple-redis-mutex",
+  "ioredis",
+  "redis",
+  "etcd3",
+  "memjs",
+  "memcache",
+  "proper-lockfile",
+  "async-mutex",
+  "esbuild",
+  "@verrou/core",
+  "advisory-lock",
+  "dynamodb-lock-client",
+  "mongo-locks"
 ]
 
 /** A missing program or package has no version. */

@@ -68,8 +68,15 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
   const slices = new Map<string | undefined, ReadonlyArray<Slice>>()
   const measured = await attempt(first, log, async () => {
     const answer = await runTask<SlicesAnswer>({
-      ...{ kind: "slices", contestant: reference(first), floors: others.map(reference), location, keys },
-      ...{ slices: effort.slices, slice: effort.slice, warmUp: effort.warmUp, areRivals: true }
+      kind: "slices",
+      contestant: reference(first),
+      floors: others.map(reference),
+      location,
+      keys,
+      slices: effort.slices,
+      slice: effort.slice,
+      warmUp: effort.warmUp,
+      areRivals: true
     }, 300_000)
     slices.set(first.name, answer.slices)
     // The others have one more slice, before the first turn.

@@ -65,7 +65,9 @@ export const countedRow = (name: string, contestant: Contestant, direct: Locatio
     })
   })).pipe(Effect.catchDefect((error) =>
     Effect.succeed<Row>({
-      ...{ name, role: contestant.role, values: {} },
+      name,
+      role: contestant.role,
+      values: {},
       ...(isMissing(error) ? { status: "not installed" } : { status: "failed", detail: String(error) })
     })
   ))

@@ -43,7 +43,11 @@ const measured = async (options: CrowdOptions): Promise<Table> => {
       await attempt(entry, log, async () => {
         const { answers, count, from, until } = await compete({
           members: Array.from({ length: processes }, () => ({ contestant: reference(entry), waiters, rest })),
-          ...{ counter, effort, location, sends: entry.contestant.sends, work }
+          counter,
+          effort,
+          location,
+          sends: entry.contestant.sends,
+          work
         })
         const acquisitions = answers.flatMap((answer) => answer.acquisitions)
         const verdict = checkAcquisitions(acquisitions, sameTime, until, limit)

@@ -34,7 +34,9 @@ const free = (id: string, title: string, keys: number, trips: number, about: str
   title,
   measure: ({ effort, ...run }, distance) =>
     inTurns({
-      ...{ ...run, about, keys },
+      ...run,
+      about,
+      keys,
       effort: { ...effort, slice: Math.max(2 * effort.slice, trips * distance, keys / 2) }
     })
 })

@@ -18,12 +18,20 @@ export const etcd: Suite = {
             id: "etcd-sequential",
             title: "etcd: one caller after another",
             about: "Acquire and release one lock in a loop, on one member. The floor is one put.",
-            ...{ all, effort, keys: 1, log, location }
+            all,
+            effort,
+            keys: 1,
+            log,
+            location
           }),
           roundsTable({
             id: "etcd-waiters",
             title: `etcd: ${effort.waiters} waiters in one process`,
-            ...{ all, effort, log, location, work: 1 }
+            all,
+            effort,
+            log,
+            location,
+            work: 1
           })
         ])
       })

@@ -112,7 +112,9 @@ const beside = async (kind: Kind, location: Location, effort: Effort, log: (line
             { contestant: { module, name }, waiters: queue, rest: 0 },
             { contestant: { module, name }, waiters: 1, rest }
           ],
-          ...{ effort: { ...effort, crowd: effort.fairness, warmUp: effort.warmUp / 2 }, location, work }
+          effort: { ...effort, crowd: effort.fairness, warmUp: effort.warmUp / 2 },
+          location,
+          work
         })
         const acquisitions = [...(those?.acquisitions ?? []), ...(other?.acquisitions ?? [])]
         const { grants, violations } = checkAcquisitions(acquisitions, 0, until)

@@ -23,7 +23,11 @@ export const file: Suite = {
             id: "file-sequential",
             title: "File: one caller after another",
             about: "Acquire and release one lock in a loop, in the system's temporary directory.",
-            ...{ all, effort, keys: 1, log, location }
+            all,
+            effort,
+            keys: 1,
+            log,
+            location
           }),
           {
             id: "file-peers",
@@ -33,13 +37,21 @@ export const file: Suite = {
                 title: "File: one caller, compared with proper-lockfile",
                 about: "The same workload, relative to proper-lockfile's async and sync APIs.",
                 all: all.filter(({ contestant: { role } }) => role !== "floor"),
-                ...{ beside: ["proper-lockfile", "proper-lockfile, lockSync"], effort, keys: 1, log, location }
+                beside: ["proper-lockfile", "proper-lockfile, lockSync"],
+                effort,
+                keys: 1,
+                log,
+                location
               })
           },
           roundsTable({
             id: "file-waiters",
             title: `File: ${effort.waiters} waiters in one process`,
-            ...{ all, effort, log, location, work: 1 }
+            all,
+            effort,
+            log,
+            location,
+            work: 1
           })
         ])
       })

@@ -18,12 +18,20 @@ export const memcached: Suite = {
             id: "memcached-sequential",
             title: "Memcached: one caller after another",
             about: "Acquire and release one lock in a loop. The peers delete the key without checking its owner.",
-            ...{ all, effort, keys: 1, log, location }
+            all,
+            effort,
+            keys: 1,
+            log,
+            location
           }),
           roundsTable({
             id: "memcached-waiters",
             title: `Memcached: ${effort.waiters} waiters in one process`,
-            ...{ all, effort, log, location, work: 1 }
+            all,
+            effort,
+            log,
+            location,
+            work: 1
           })
         ])
       })

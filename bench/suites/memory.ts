@@ -14,18 +14,30 @@ export const memory: Suite = {
           id: "memory-sequential",
           title: "Memory: one caller after another",
           about: "Acquire and release one lock in a loop.",
-          ...{ all, effort, keys: 1, log, location }
+          all,
+          effort,
+          keys: 1,
+          log,
+          location
         }),
         sliced({
           id: "memory-keys",
           title: "Memory: 100 concurrent keys",
           about: "100 callers, each with its own lock.",
-          ...{ all, effort, keys: 100, log, location }
+          all,
+          effort,
+          keys: 100,
+          log,
+          location
         }),
         roundsTable({
           id: "memory-waiters",
           title: `Memory: ${effort.waiters} waiters in one process`,
-          ...{ all, effort, log, location, work: 0 }
+          all,
+          effort,
+          log,
+          location,
+          work: 0
         })
       ])
     })

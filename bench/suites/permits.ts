@@ -18,7 +18,16 @@ export const permits: Suite = {
           crowdTable({
             id: `permits-crowd-${processes}x${waiters}`,
             title: `${limit} permits on Redis: ${title}`,
-            ...{ all, clear, counter, effort, limit, log, location, processes, waiters, work: 10 }
+            all,
+            clear,
+            counter,
+            effort,
+            limit,
+            log,
+            location,
+            processes,
+            waiters,
+            work: 10
           })
         const [processes, waiters] = effort.crowds[0]!
         return measured([
@@ -26,7 +35,12 @@ export const permits: Suite = {
             id: "permits-sequential",
             title: `${limit} permits on Redis: one caller after another`,
             about: "Acquire and release one permit in a loop, over one connection.",
-            ...{ all: [...floors, ...all], effort, keys: 1, log, location, reset: clear }
+            all: [...floors, ...all],
+            effort,
+            keys: 1,
+            log,
+            location,
+            reset: clear
           }),
           crowd(1, 1, "the requests of one caller"),
           crowd(processes, waiters, `${processes} processes × ${waiters} waiters`)

@@ -26,7 +26,11 @@ export const postgres: Suite = {
             title: "PostgreSQL: one caller after another",
             about: "Acquire and release one lock in a loop, with fsync on. effect-lock goes "
               + "through Effect's SqlClient, as does the second floor. The first uses the bare driver.",
-            ...{ all, effort, keys: 1, log, location }
+            all,
+            effort,
+            keys: 1,
+            log,
+            location
           }),
           sliced({
             id: "postgres-keys",
@@ -46,7 +50,11 @@ export const postgres: Suite = {
           roundsTable({
             id: "postgres-waiters",
             title: `PostgreSQL: ${effort.waiters} waiters in one process`,
-            ...{ all, effort, log, location, work: 1 }
+            all,
+            effort,
+            log,
+            location,
+            work: 1
           })
         ])
       })

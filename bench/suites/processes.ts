@@ -47,7 +47,15 @@ export const compete = async ({ counter, effort, members, location, sends, work 
     let first = 0
     for (const { contestant, rest, waiters } of members) {
       children.push(start({
-        ...{ kind: "member", contestant, location, key, first, waiters, rest, work, milliseconds: effort.crowd },
+        kind: "member",
+        contestant,
+        location,
+        key,
+        first,
+        waiters,
+        rest,
+        work,
+        milliseconds: effort.crowd,
         // Processes that share the cores get equal shares.
         warmUp: effort.warmUp * Math.max(1, members.length / 8),
         runIn: effort.warmUp

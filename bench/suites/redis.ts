@@ -53,25 +53,49 @@ export const redis: Suite = {
             id: "redis-sequential",
             title: "Redis: one caller after another",
             about: "Acquire and release one lock in a loop, over one connection.",
-            ...{ all, effort, keys: 1, log, location, reset: clear, chart: 1 }
+            all,
+            effort,
+            keys: 1,
+            log,
+            location,
+            reset: clear,
+            chart: 1
           }),
           sliced({
             id: "redis-keys",
             title: "Redis: 100 concurrent keys",
             about: "100 callers of one process over one connection, each with its own lock.",
-            ...{ all, effort, keys: 100, log, location, reset: clear, chart: 1 }
+            all,
+            effort,
+            keys: 100,
+            log,
+            location,
+            reset: clear,
+            chart: 1
           }),
           roundsTable({
             id: "redis-waiters",
             title: `Redis: ${effort.waiters} waiters in one process`,
-            ...{ all, effort, log, location, work: 1, counter, clear }
+            all,
+            effort,
+            log,
+            location,
+            work: 1,
+            counter,
+            clear
           }),
           ...effort.crowds.map(([processes, waiters]) =>
             crowdTable({
               id: `redis-crowd-${processes}x${waiters}`,
               title: `Redis: ${processes} processes × ${waiters} waiters`,
-              ...{ all, effort, log, location, processes, waiters },
-              ...{ counter, clear }
+              all,
+              effort,
+              log,
+              location,
+              processes,
+              waiters,
+              counter,
+              clear
             })
           )
         ])

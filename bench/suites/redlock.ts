@@ -45,7 +45,11 @@ export const redlock: Suite = {
           id: "redlock-sequential",
           title: "Redlock: five masters, one caller after another",
           about: "Acquire and release one lock on five masters, in a loop.",
-          ...{ all, effort, keys: 1, log, location }
+          all,
+          effort,
+          keys: 1,
+          log,
+          location
         })
         const lost = async (): Promise<Table> => {
           const title = "Redlock: two of five masters lost while it runs"

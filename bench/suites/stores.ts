@@ -43,7 +43,9 @@ export const stores: Suite = {
             id: `stores-${store.backend}`,
             title: `${title}: requests for an uncontended lock`,
             about: `Counted in the relay in front of ${store.name}, for ${countedLocks} locks each.${alone}`,
-            ...{ columns: countColumns, rows, charts: [] }
+            columns: countColumns,
+            rows,
+            charts: []
           } satisfies Table
         }))
     )

@@ -30,8 +30,15 @@ const write = (file: string, value: unknown): void => writeFileSync(file, `${JSO
 
 /** The packages that a process needs to take locks on every server. */
 const drivers = [
-  ...["effect", "@effect/platform-node", "@effect/sql-mysql2", "@effect/sql-pg", "@effect/sql-sqlite-node"],
-  ...["ioredis", "@aws-sdk/client-dynamodb", "@nats-io/kv", "@nats-io/transport-node"]
+  "effect",
+  "@effect/platform-node",
+  "@effect/sql-mysql2",
+  "@effect/sql-pg",
+  "@effect/sql-sqlite-node",
+  "ioredis",
+  "@aws-sdk/client-dynamodb",
+  "@nats-io/kv",
+  "@nats-io/transport-node"
 ]
 
 /** For the servers that only `npm run test:full` installs. They are `devDependencies`, which `npm test` leaves out. */

@@ -46,7 +46,11 @@ const main = async (): Promise<number> => {
   const exit = await Effect.runPromiseExit(
     Effect.forEach(available, (testbed) =>
       trial({
-        ...{ testbed, size: whole, together: false, released: values.released, distance: Number(values.distance) },
+        testbed,
+        size: whole,
+        together: false,
+        released: values.released,
+        distance: Number(values.distance),
         scenarios: scenarios.filter((name) => wanted.includes(name)),
         onVerdict: ({ counted, what }) => console.log(`${testbed.name}, ${what}: ${counted}`)
       })),

@@ -84,7 +84,11 @@ const main = async (): Promise<number> => {
     Effect.scoped(Effect.gen(function*() {
       const report = yield* torture({
         ...shortRun,
-        ...{ testbed, seed, permits, flaw, beside },
+        testbed,
+        seed,
+        permits,
+        flaw,
+        beside,
         millis: seconds * 1000,
         workers: Number(values.workers ?? 3),
         keys: Number(values.keys ?? (values.short === true ? shortRun.keys : 4)),

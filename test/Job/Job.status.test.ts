@@ -128,8 +128,11 @@ describe("what a run costs", () => {
         Effect.andThen(Effect.sync(() => requests++), Effect.delay(call(request), 5))
       for (const name of ["a", "b", "c"]) {
         yield* begin(name, Effect.sleep("100 millis"), {}, (real) => ({
-          ...{ tryAcquire: counted(real.tryAcquire), renew: counted(real.renew), release: counted(real.release) },
-          ...{ inspect: counted(real.inspect), break: counted(real.break!) }
+          tryAcquire: counted(real.tryAcquire),
+          renew: counted(real.renew),
+          release: counted(real.release),
+          inspect: counted(real.inspect),
+          break: counted(real.break!)
         }))
       }
       yield* TestClock.setTime(120 * minute - 1)

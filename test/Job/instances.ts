@@ -60,7 +60,10 @@ const instancesOf = (time: Clock.Clock) => {
       return { awake, fiber, clock, on: Effect.provideService(LockBackend, service) }
     })
   return {
-    ...{ begin, lines, runs, store },
+    begin,
+    lines,
+    runs,
+    store,
     linesWith: (what: string) => lines.filter((line) => line.includes(what)),
     begun: () => runs.filter((run) => run.includes("begins"))
   }

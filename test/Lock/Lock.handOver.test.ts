@@ -40,7 +40,11 @@ describe("hand-over", () => {
       assert.strictEqual(new Set(got.map(({ ownerId }) => ownerId)).size, 1)
       for (let i = 1; i < 10; i++) assert.isTrue(got[i]!.token > got[i - 1]!.token)
       const next = yield* real.tryAcquire({
-        ...{ key: "k", ownerId: "other", ttl: Duration.seconds(1), metadata: {}, willWait: false },
+        key: "k",
+        ownerId: "other",
+        ttl: Duration.seconds(1),
+        metadata: {},
+        willWait: false,
         budget: Duration.seconds(1)
       })
       assert.isTrue(next._tag === "Acquired" && tokenOf(next) > got[9]!.token)

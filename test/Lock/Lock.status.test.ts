@@ -47,8 +47,14 @@ describe("a status", () => {
       assert.deepStrictEqual(
         { ...status },
         {
-          ...{ holders: [], permits: some(0), limit: none(), readers: some(0) },
-          ...{ waiting: none(), waiters: none(), reservation: none(), waitingHere: 0 }
+          holders: [],
+          permits: some(0),
+          limit: none(),
+          readers: some(0),
+          waiting: none(),
+          waiters: none(),
+          reservation: none(),
+          waitingHere: 0
         }
       )
       assert.strictEqual(Status.format(status), "free")
@@ -158,7 +164,11 @@ describe("a status", () => {
       const { holders, ...rest } = JSON.parse(JSON.stringify(status))
       assert.deepInclude(holders[0], { ownerId: "holder", draining: true })
       assert.deepStrictEqual(rest, {
-        ...{ permits: 2, limit: 3, readers: 0, waiting: 1, waitingHere: 0 },
+        permits: 2,
+        limit: 3,
+        readers: 0,
+        waiting: 1,
+        waitingHere: 0,
         waiters: [
           {
             ownerId: "w",
@@ -244,8 +254,11 @@ describe("a status", () => {
       assert.deepStrictEqual(records.operations(), ["read"])
       assert.deepStrictEqual([status.waiting, status.waiters], [none(), none()])
       assert.deepStrictEqual(Option.getOrThrow(status.reservation), {
-        ...{ ownerId: "waiter", part: some({ permits: 2, limit: 3 }), metadata: none() },
-        ...{ since: DateTime.make(1000), waited: some(Duration.seconds(8)) }
+        ownerId: "waiter",
+        part: some({ permits: 2, limit: 3 }),
+        metadata: none(),
+        since: DateTime.make(1000),
+        waited: some(Duration.seconds(8))
       })
       yield* TestClock.adjust("4 seconds")
       assert.strictEqual(yield* lineOn(other), `2 of 3 permits held; ${unknown}`)

@@ -98,8 +98,13 @@ describe("permits", () => {
       const two = Permits.make("k", 2, { ttl: "10 seconds" })
       const living = yield* provide(two.takeScoped(1))
       yield* real.tryAcquire({
-        ...{ key: "k", ownerId: "dead", metadata: {}, willWait: false, part: { permits: 1, limit: 2 } },
-        ...{ ttl: Duration.seconds(50), budget: Duration.seconds(1) }
+        key: "k",
+        ownerId: "dead",
+        metadata: {},
+        willWait: false,
+        part: { permits: 1, limit: 2 },
+        ttl: Duration.seconds(50),
+        budget: Duration.seconds(1)
       })
       const third = yield* fork(provide(two.withPermit(Effect.void)))
       yield* TestClock.adjust("49999 millis")

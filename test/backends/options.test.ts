@@ -55,8 +55,17 @@ describe("an option of the wrong type", () => {
     Effect.gen(function*() {
       const right = { bucket: "locks", endpoint: "http://127.0.0.1:1" }
       const names = [
-        ...["bucket", "objectPrefix", "namespace", "storage", "endpoint", "userProject"],
-        ...["onRelease", "expiry", "maxSkew", "connections", "defaults"]
+        "bucket",
+        "objectPrefix",
+        "namespace",
+        "storage",
+        "endpoint",
+        "userProject",
+        "onRelease",
+        "expiry",
+        "maxSkew",
+        "connections",
+        "defaults"
       ]
       assert.deepStrictEqual(
         yield* wrongTypesAccepted<Gcs.Options, HttpClient.HttpClient>(right, Gcs.make, names, takes),

@@ -174,7 +174,11 @@ const backends: Readonly<Record<Page, Backend>> = {
         const server = new GcsServer()
         const permissions = new Set(quoted(rule).map((name) => name.replace(/^.*\./, "")))
         const needed: Readonly<Record<Method, string>> = {
-          ...{ insert: "create", get: "get", list: "list", patch: "update", delete: "delete" }
+          insert: "create",
+          get: "get",
+          list: "list",
+          patch: "update",
+          delete: "delete"
         }
         for (const [method, permission] of Object.entries(needed)) {
           if (!permissions.has(permission)) server.settings.forbidden.add(method as Method)

@@ -32,7 +32,9 @@ const playOn =
       return entry && { name, text: entry.text, version: entry.version, age: now() - entry.at, writtenAt: entry.at }
     }
     const store: Records.Store = {
-      ...{ tellsAge: true, clockResolution: 0, isConditional: true },
+      tellsAge: true,
+      clockResolution: 0,
+      isConditional: true,
       read: (name) => Effect.sync(() => get(name)),
       write: (name, text, version) =>
         Effect.sync(() =>
@@ -63,9 +65,13 @@ const waiterOn = async (store: Records.Store, now: () => number) => {
   const { Clock, Duration, Effect, Option, Scope } = Effects
   const [millis, nanos] = [() => Date.now() + now(), () => BigInt(now()) * 1_000_000n]
   const clock: Effects.Clock.Clock = {
-    ...{ currentTimeMillisUnsafe: millis, currentTimeMillis: Effect.sync(millis), sleep: () => Effect.never },
-    ...{ currentTimeNanosUnsafe: nanos, currentTimeNanos: Effect.sync(nanos) },
-    ...{ monotonicTimeNanosUnsafe: nanos, monotonicTimeNanos: Effect.sync(nanos) }
+    currentTimeMillisUnsafe: millis,
+    currentTimeMillis: Effect.sync(millis),
+    sleep: () => Effect.never,
+    currentTimeNanosUnsafe: nanos,
+    currentTimeNanos: Effect.sync(nanos),
+    monotonicTimeNanosUnsafe: nanos,
+    monotonicTimeNanos: Effect.sync(nanos)
   }
   const run = Effect.runPromiseWith(Effects.Context.make(Clock.Clock, clock))
   const backend = await run(Scope.provide(Records.make(store), Scope.makeUnsafe()))

@@ -16,8 +16,16 @@ const read = (file: string) => readFileSync(path.join(root, file), "utf8")
 
 describe("the examples", () => {
   const programs = [
-    ...["custom-backend/main", "flight/main", "job/main", "leader/main", "leader/stopping", "once/main"],
-    ...["late-transaction/main", "several-keys/main", "telemetry/main", "two-backends/main"]
+    "custom-backend/main",
+    "flight/main",
+    "job/main",
+    "leader/main",
+    "leader/stopping",
+    "once/main",
+    "late-transaction/main",
+    "several-keys/main",
+    "telemetry/main",
+    "two-backends/main"
   ]
   for (const program of programs) {
     it(`${program} prints its expected output`, async () => {

@@ -28,8 +28,11 @@ const check = (id: string, fault: Fault) =>
       })
     })
     const environment = BackendLaws.LawEnvironment.make({
-      ...{ first: yield* make, second: yield* make },
-      ...{ ttl: Duration.seconds(1), expirySlack: Duration.zero, pass: Effect.sleep }
+      first: yield* make,
+      second: yield* make,
+      ttl: Duration.seconds(1),
+      expirySlack: Duration.zero,
+      pass: Effect.sleep
     })
     const log: Array<string> = []
     const run = yield* BackendLaws.verify(BackendLaws.all.filter((law) => law.id === id)).pipe(

@@ -33,8 +33,16 @@ export const types = async (): Promise<Complaints> => {
 
 /** The packages that the declarations and the examples import. The type check reports a missing one. */
 const typesOfOptions = [
-  ...["@aws-sdk/client-dynamodb", "@aws-sdk/client-s3", "@azure/storage-blob", "@nats-io/transport-node"],
-  ...["fastify", "ioredis", "mongodb", "@effect/platform-node", "@effect/sql-pg", "@effect/sql-sqlite-node"]
+  "@aws-sdk/client-dynamodb",
+  "@aws-sdk/client-s3",
+  "@azure/storage-blob",
+  "@nats-io/transport-node",
+  "fastify",
+  "ioredis",
+  "mongodb",
+  "@effect/platform-node",
+  "@effect/sql-pg",
+  "@effect/sql-sqlite-node"
 ]
 
 const compilerOptions = {

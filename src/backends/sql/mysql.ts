@@ -65,8 +65,14 @@ export const make = (sql: SqlClient, namespace: string, table: string): Store<My
       }),
     retake: ({ key, marker, metadata, owner, ttl }, token) =>
       tryUpdate(statements.retake, [
-        ...[ttl * 1000, bytes(metadata), namespaceBytes, bytes(key), bytes(owner), token],
-        ...[bytes(marker), bytes(marker)]
+        ttl * 1000,
+        bytes(metadata),
+        namespaceBytes,
+        bytes(key),
+        bytes(owner),
+        token,
+        bytes(marker),
+        bytes(marker)
       ]),
     renew: (key, owner, token, ttl) =>
       tryUpdate(statements.renew, [ttl * 1000, namespaceBytes, bytes(key), bytes(owner), token]),
@@ -74,16 +80,14 @@ export const make = (sql: SqlClient, namespace: string, table: string): Store<My
       tryUpdate(statements.release, [namespaceBytes, bytes(key), bytes(owner), token, token]),
     startCooldown: (key, owner, token, cooldownOwner, millis) =>
       tryUpdate(statements.startCooldown, [
-        ...[
-          bytes(cooldownOwner),
-          millis * 1000,
-          bytes(cooldownOwner),
-          namespaceBytes,
-          bytes(key),
-          bytes(owner),
-          bytes(cooldownOwner),
-          token
-        ]
+        bytes(cooldownOwner),
+        millis * 1000,
+        bytes(cooldownOwner),
+        namespaceBytes,
+        bytes(key),
+        bytes(owner),
+        bytes(cooldownOwner),
+        token
       ]),
     addTombstone: (key, marker) => change(statements.addTombstone, [namespaceBytes, bytes(key), bytes(marker)]),
     drain: (key, owner) => tryUpdate(statements.drain, [namespaceBytes, bytes(key), bytes(owner)]),

@@ -93,6 +93,9 @@ export const svg = (holds: ReadonlyArray<Hold>, time: Span, title: string): stri
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${imageWidth} ${height}" font-family="sans-serif" font-size="12">`,
     `<rect width="${imageWidth}" height="${height}" fill="#fff"/><text x="6" y="16">${escaped}</text>`,
-    ...[...names, ...bars, ...ticks, "</svg>\n"]
+    ...names,
+    ...bars,
+    ...ticks,
+    "</svg>\n"
   ].join("\n")
 }

@@ -51,8 +51,12 @@ const service = Effect.gen(function*() {
 })
 
 const claim = (ownerId: string) => ({
-  ...{ key: "k", ownerId, ttl: Duration.seconds(30), budget },
-  ...{ metadata: {}, willWait: false }
+  key: "k",
+  ownerId,
+  ttl: Duration.seconds(30),
+  budget,
+  metadata: {},
+  willWait: false
 })
 
 const answered: Fault = (_, answer) => answer()

@@ -348,8 +348,13 @@ describe.skipIf(!installed || !openssl)(`etcd behind TLS${openssl ? "" : " (open
       const read = (name: string) => readFileSync(at(name), "utf8")
       return {
         args: [
-          ...["--cert-file", at("server.crt"), "--key-file", at("server.key")],
-          ...["--trusted-ca-file", at("ca.crt"), "--client-cert-auth"]
+          "--cert-file",
+          at("server.crt"),
+          "--key-file",
+          at("server.key"),
+          "--trusted-ca-file",
+          at("ca.crt"),
+          "--client-cert-auth"
         ],
         client: { ca: read("ca.crt"), cert: read("client.crt"), key: read("client.key") },
         nameless: { cert: read("nameless.crt"), key: Redacted.make(read("nameless.key")) }

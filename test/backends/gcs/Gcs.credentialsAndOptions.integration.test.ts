@@ -325,8 +325,16 @@ describe("options", () => {
   it.live("an option of the wrong type causes Misconfigured with its name", () =>
     Effect.gen(function*() {
       const names = [
-        ...["bucket", "objectPrefix", "namespace", "storage", "endpoint", "userProject", "onRelease", "expiry"],
-        ...["maxSkew", "defaults"]
+        "bucket",
+        "objectPrefix",
+        "namespace",
+        "storage",
+        "endpoint",
+        "userProject",
+        "onRelease",
+        "expiry",
+        "maxSkew",
+        "defaults"
       ]
       const values = [null, true, -1, NaN, Symbol("x"), ["x"], () => "x", "\0", {}, new Map([["ttl", 1]])]
       for (const name of names) {

@@ -91,7 +91,11 @@ const variants = sized(
 // Absent rather than skipped without the server, because no machine is required to have it.
 for (const [expiry, name, client] of hasKubeApiserver ? variants : []) {
   const options = Effect.map(apiServer, ({ token, url }) => ({
-    ...{ endpoint: url, kubernetesNamespace: "default", token: Redacted.make(token), expiry, maxSkew: 0 }
+    endpoint: url,
+    kubernetesNamespace: "default",
+    token: Redacted.make(token),
+    expiry,
+    maxSkew: 0
   }))
   await testLaws(
     `Kubernetes keeps the laws on a real API server (${expiry}, ${name})`,

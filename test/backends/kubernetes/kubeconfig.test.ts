@@ -15,8 +15,13 @@ const read = (...files: ReadonlyArray<object>) => merge(files.map((file) => from
 
 describe("a kubeconfig", () => {
   it.effect.prop("the context selects the cluster and user, whatever other entries there are and in whichever file", {
-    ...{ name: text, user: text, namespace: text, token: text },
-    ...{ before: odd, after: odd, split: Schema.Boolean }
+    name: text,
+    user: text,
+    namespace: text,
+    token: text,
+    before: odd,
+    after: odd,
+    split: Schema.Boolean
   }, ({ after, before, name, namespace, split, token, user }) =>
     Effect.gen(function*() {
       const around = (entry: object) => [oddities[before], entry, oddities[after], { ...entry, cluster: {}, user: {} }]
@@ -32,7 +37,13 @@ describe("a kubeconfig", () => {
     }), seeded)
 
   it.effect.prop("any content is either read or refused with Misconfigured, and credentials are not shown", {
-    ...{ clusters: odd, users: odd, contexts: odd, cluster: odd, user: odd, key: odd, exec: odd }
+    clusters: odd,
+    users: odd,
+    contexts: odd,
+    cluster: odd,
+    user: odd,
+    key: odd,
+    exec: odd
   }, (drawn) =>
     Effect.gen(function*() {
       const { cluster, clusters, contexts, exec, key, user, users } = drawn

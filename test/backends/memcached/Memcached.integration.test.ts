@@ -517,7 +517,13 @@ describe("servers that don't behave like memcached", { concurrent: true }, () =>
   it.live("the layer reads a reply that arrives byte by byte", () =>
     Effect.gen(function*() {
       const record = JSON.stringify({
-        ...{ v: 1, namespace: "", key: "key", ownerId: "héritière", grant: "1", since: 0, metadata: {} }
+        v: 1,
+        namespace: "",
+        key: "key",
+        ownerId: "héritière",
+        grant: "1",
+        since: 0,
+        metadata: {}
       })
       const { port } = yield* fakeServer((received, socket) => {
         const greeted = greeting(received)
@@ -866,8 +872,23 @@ describe("Memcached options", () => {
 
 const certificate = (key: string, cert: string): string => {
   execFileSync("openssl", [
-    ...["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "1"],
-    ...["-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert]
+    "req",
+    "-x509",
+    "-newkey",
+    "ec",
+    "-pkeyopt",
+    "ec_paramgen_curve:prime256v1",
+    "-nodes",
+    "-days",
+    "1",
+    "-subj",
+    "/CN=127.0.0.1",
+    "-addext",
+    "subjectAltName=IP:127.0.0.1",
+    "-keyout",
+    key,
+    "-out",
+    cert
   ], { stdio: "ignore" })
   return readFileSync(cert, "utf8")
 }

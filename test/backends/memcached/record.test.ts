@@ -31,7 +31,13 @@ describe("the record of a lock in Memcached", () => {
 
   it("decodeRecord keeps a __proto__ key, and refuses text that is not a record", () => {
     const record: Record.MemcachedRecord = {
-      ...{ v: 1, namespace: "n", key: "k", ownerId: "o", grant: "g", since: 1, metadata: { ["__proto__"]: "x" } }
+      v: 1,
+      namespace: "n",
+      key: "k",
+      ownerId: "o",
+      grant: "g",
+      since: 1,
+      metadata: { ["__proto__"]: "x" }
     }
     const text = Record.encodeRecord(record)
     assert.strictEqual(Object.keys(Option.getOrThrow(Record.decodeRecord(text)).metadata).join(), "__proto__")

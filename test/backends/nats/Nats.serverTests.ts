@@ -91,7 +91,8 @@ export const natsTests: Tests = (port) => {
       const permissions = JSON.parse(rights.replace("$KV.", "$JS.hub.API.$KV."))
       const users = [{ user: "admin", password: "admin" }, { user: Stores.user, password: Stores.secret, permissions }]
       const leaf = yield* Stores.natsServer({
-        ...{ jetstream: { domain: "edge" }, leafnodes: { remotes } },
+        jetstream: { domain: "edge" },
+        leafnodes: { remotes },
         authorization: { users }
       })
       const outcome = yield* tried(Nats.make({ bucket: "locks", options: Stores.natsAdmin(leaf.port) }))

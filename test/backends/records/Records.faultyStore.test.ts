@@ -133,13 +133,25 @@ describe("options", () => {
       const memory = new MemoryRecords()
       const store = memory.store()
       const changes = [
-        ...[{ read: undefined }, { write: 1 }, { tellsAge: undefined }, { tellsAge: "no" }, { isConditional: "no" }],
-        ...[{ list: null }, { name: "" }, { name: 1 }, { minTtl: 0 }, { minTtl: NaN }, { minTtl: "soon" }]
+        { read: undefined },
+        { write: 1 },
+        { tellsAge: undefined },
+        { tellsAge: "no" },
+        { isConditional: "no" },
+        { list: null },
+        { name: "" },
+        { name: 1 },
+        { minTtl: 0 },
+        { minTtl: NaN },
+        { minTtl: "soon" }
       ]
       const stores = [undefined, null, "store", ...changes.map((change) => ({ ...store, ...change }))]
       const options = [null, 1, { namespace: 1 }, { namespace: "\0" }, { defaults: 1 }, { defaults: { ttl: -1 } }]
       const pruning = [
-        ...[undefined, null, { olderThan: "1 day", dryRun: true }, { olderThan: "1 day", namespace: 1 }],
+        undefined,
+        null,
+        { olderThan: "1 day", dryRun: true },
+        { olderThan: "1 day", namespace: 1 },
         ...[undefined, "23 hours", "soon", NaN, -1].map((olderThan) => ({ olderThan }))
       ]
       const calls = [

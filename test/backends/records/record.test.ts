@@ -23,8 +23,16 @@ const draw = (seed: number) => {
   const field = () => text().replaceAll("\\", "")
   const record: Record.LockRecord = {
     ...Object.fromEntries(some(() => [field(), oneOf([null, 1.5, text(), [{ a: text() }]])])),
-    ...{ "effect-lock": 1, namespace: text(), key: text(), mark: text(), ownerId: text(), dead: some(text) },
-    ...{ number: BigInt(below(2 ** 53)), ttl: 1 + below(1e8), idle: random() * 1e6, since: below(2e12) },
+    "effect-lock": 1,
+    namespace: text(),
+    key: text(),
+    mark: text(),
+    ownerId: text(),
+    dead: some(text),
+    number: BigInt(below(2 ** 53)),
+    ttl: 1 + below(1e8),
+    idle: random() * 1e6,
+    since: below(2e12),
     state: oneOf(["held", "draining", "free"] as const),
     metadata: Object.fromEntries(some(() => [field(), text()]))
   }
@@ -71,7 +79,11 @@ describe("the text of a record", () => {
         [undefined, null, true, [1], { a: 1 }].map((value) => ({ [field]: value }))
       ),
       ...["", "-1", "1e3", "0x1", String(2 ** 53), 1].map((number) => ({ number })),
-      ...[{ "effect-lock": 2 }, { state: "shared" }, { ttl: 0 }, { ttl: 1e300 }, { idle: -1 }]
+      { "effect-lock": 2 },
+      { state: "shared" },
+      { ttl: 0 },
+      { ttl: 1e300 },
+      { idle: -1 }
     ]
     for (const text of changes.map((change) => JSON.stringify({ ...fields, ...change }))) {
       assert.isUndefined(Record.decode(text), text)
@@ -134,8 +146,16 @@ describe("the parts in a record", () => {
       ...Object.keys(part).flatMap((field) =>
         [undefined, null, true, [1], { a: 1 }].map((value) => ({ [field]: value }))
       ),
-      ...[{ permits: 0 }, { permits: 6 }, { permits: 1.5 }, { limit: 1_000_001 }, { ttl: 0 }, { idle: -1 }],
-      ...[{ state: "free" }, { state: "wanted" }, { number: "-1" }, { number: String(2 ** 53) }]
+      { permits: 0 },
+      { permits: 6 },
+      { permits: 1.5 },
+      { limit: 1_000_001 },
+      { ttl: 0 },
+      { idle: -1 },
+      { state: "free" },
+      { state: "wanted" },
+      { number: "-1" },
+      { number: String(2 ** 53) }
     ]
     const lists = [
       undefined,

@@ -49,8 +49,15 @@ const survives = <E, R>(
 const node = (...args: ReadonlyArray<string>) =>
   Effect.gen(function*() {
     const server = yield* redisServer(
-      ...["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no", "--repl-diskless-sync-delay", "0"],
-      ...["--cluster-announce-ip", host, ...args]
+      "--cluster-enabled",
+      "yes",
+      "--cluster-require-full-coverage",
+      "no",
+      "--repl-diskless-sync-delay",
+      "0",
+      "--cluster-announce-ip",
+      host,
+      ...args
     )
     const { call } = yield* visitor(server.port)
     const says = (text: string, name: string, ...args: ReadonlyArray<string>) =>

@@ -52,7 +52,9 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
       assert.deepStrictEqual(waiting, Option.some(2))
       assert.deepStrictEqual(
         Option.getOrThrow(waiters).map(({ metadata, ownerId, part, since }) => [
-          ...[ownerId, Option.getOrThrow(metadata), Option.getOrThrow(part)],
+          ownerId,
+          Option.getOrThrow(metadata),
+          Option.getOrThrow(part),
           Option.getOrThrow(since).epochMilliseconds - past
         ]),
         [
@@ -117,7 +119,10 @@ describe.skipIf(!isInstalled("redis-server"))("the status on Redis", { concurren
   it.live("on a Cluster the status has the holders and the reservation, and no queue", () =>
     Effect.gen(function*() {
       const { server: { port }, visitor: { call } } = yield* start(
-        ...["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"]
+        "--cluster-enabled",
+        "yes",
+        "--cluster-announce-ip",
+        "127.0.0.1"
       )
       yield* call("CLUSTER", "ADDSLOTS", ...slots(0, 16_383))
       yield* until("it is up", Effect.map(call("CLUSTER", "INFO"), (info) => /cluster_state:ok/.test(String(info))))

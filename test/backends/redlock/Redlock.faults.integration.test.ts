@@ -151,8 +151,12 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock with masters t
       yield* Effect.promise(() => one!.client.flushall())
       yield* two!.signal("SIGSTOP")
       const close = redlock.backend.release({
-        ...{ key: "k", ownerId: "a", handle: Option.some(handle), unanswered: false },
-        ...{ closedFor: Duration.minutes(10), budget: Duration.seconds(5) }
+        key: "k",
+        ownerId: "a",
+        handle: Option.some(handle),
+        unanswered: false,
+        closedFor: Duration.minutes(10),
+        budget: Duration.seconds(5)
       })
       assert.isTrue((yield* reasonOf(close)).isRetryable)
       const remainingMillis = Effect.promise(() => three!.client.pttl("effect-lock:redlock::l:{k}"))

@@ -233,20 +233,30 @@ it("PgBouncer's other 08P01 errors are classified by their text, for each of its
     "Unreachable, unknown": [
       "server login has been failing, try again later (server_login_retry)",
       "server login has been failing, cached error: password authentication failed (server_login_retry)",
-      ...["pgbouncer cannot connect to server", "server conn crashed?", "query_wait_timeout", "server shutting down"],
+      "pgbouncer cannot connect to server",
+      "server conn crashed?",
+      "query_wait_timeout",
+      "server shutting down",
       "database \"no such database\" is disabled"
     ],
     "Unauthorized, none": [
-      ...["Auth failed", "SASL authentication failed", "\"trust\" authentication failed", "No such user: a"],
-      ...["unix socket login rejected", "empty password returned by client"]
+      "Auth failed",
+      "SASL authentication failed",
+      "\"trust\" authentication failed",
+      "No such user: a",
+      "unix socket login rejected",
+      "empty password returned by client"
     ],
     "Throttled, none": [
       "no more connections allowed (max_client_conn)",
       "client connections exceeded (max_db_client_connections)"
     ],
     "Misconfigured, none": [
-      ...["no such database: a", "TLS connection required", "Unsupported startup parameter: a"],
-      ...["prepared statement did not exist", "prepared statement name is already in use"],
+      "no such database: a",
+      "TLS connection required",
+      "Unsupported startup parameter: a",
+      "prepared statement did not exist",
+      "prepared statement name is already in use",
       "bind message supplies 2 parameters, but prepared statement \"a\" requires 1"
     ]
   }

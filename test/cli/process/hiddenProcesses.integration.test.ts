@@ -16,8 +16,16 @@ const withHidepid = (...namespaces: ReadonlyArray<string>) =>
   [
     "unshare",
     ...namespaces,
-    ...["--mount", "sh", "-c", `mount -t proc -o hidepid=2 proc /proc && exec "$@"`, "sh"],
-    ...["setpriv", `--reuid=${nobody}`, `--regid=${nobody}`, "--clear-groups", "--pdeathsig=KILL"]
+    "--mount",
+    "sh",
+    "-c",
+    `mount -t proc -o hidepid=2 proc /proc && exec "$@"`,
+    "sh",
+    "setpriv",
+    `--reuid=${nobody}`,
+    `--regid=${nobody}`,
+    "--clear-groups",
+    "--pdeathsig=KILL"
   ] as const
 
 // The command line is process 1 there, so nobody reaps orphans.

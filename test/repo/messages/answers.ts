@@ -228,6 +228,14 @@ const sqlite = sql("sqlite", [
 
 /** By the backend's name. */
 export const answers = {
-  ...{ file, redis, redlock, etcd, memcached, gcs, kubernetes },
-  ...{ postgres, mariadb, sqlite }
+  file,
+  redis,
+  redlock,
+  etcd,
+  memcached,
+  gcs,
+  kubernetes,
+  postgres,
+  mariadb,
+  sqlite
 }

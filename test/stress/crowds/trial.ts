@@ -23,19 +23,25 @@ export interface Testbed extends Server {
 }
 
 const ofStore = ({ name, program, start, url }: Store): Testbed => ({
-  ...{ name, program, isPipelined: false },
+  name,
+  program,
+  isPipelined: false,
   start: Effect.map(start, ({ port }) => ({ port, url: url(port) }))
 })
 
 /** Each with the layer of its URL and no option. */
 export const testbeds: ReadonlyArray<Testbed> = [
   {
-    ...{ name: "redis", program: "redis-server", isPipelined: true },
+    name: "redis",
+    program: "redis-server",
+    isPipelined: true,
     start: Effect.map(redisServer(), ({ port, url }) => ({ port, url }))
   },
   {
     // All callers of a key meet on one node, so one is enough.
-    ...{ name: "redis-cluster", program: "redis-server", isPipelined: true },
+    name: "redis-cluster",
+    program: "redis-server",
+    isPipelined: true,
     start: Effect.gen(function*() {
       const { port } = yield* redisServer("--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1")
       const { call } = yield* visitor(port)
@@ -49,7 +55,10 @@ export const testbeds: ReadonlyArray<Testbed> = [
       )
   },
   {
-    ...{ name: "postgresql", program: postgresProgram, isPipelined: false, jobsBeginWithin: 35 },
+    name: "postgresql",
+    program: postgresProgram,
+    isPipelined: false,
+    jobsBeginWithin: 35,
     start: Effect.gen(function*() {
       const { port } = yield* postgresServer()
       yield* Effect.orDie(Effect.scoped(Effect.flatMap(postgresClient(port), (client) => on(client)(Sql.migrate()))))

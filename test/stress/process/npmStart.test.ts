@@ -79,12 +79,25 @@ const isAlive = (pid: number): boolean => {
 describe("the verdict", () => {
   const key = "counter"
   const hold = (worker: string, token: bigint | undefined, grantedAt: number, endedAt?: number): Hold => ({
-    ...{ id: `${worker} ${token}`, key, worker, token, askedAt: grantedAt, grantedAt, deadline: 1000 },
+    id: `${worker} ${token}`,
+    key,
+    worker,
+    token,
+    askedAt: grantedAt,
+    grantedAt,
+    deadline: 1000,
     ...(endedAt === undefined ? {} : { endedAt })
   })
   const write = (worker: string, token: bigint): Call => ({
-    ...{ kind: "write", key, hold: `${worker} ${token}`, worker, token },
-    ...{ at: 0, deadline: 0, receivedAt: 0, accepted: true }
+    kind: "write",
+    key,
+    hold: `${worker} ${token}`,
+    worker,
+    token,
+    at: 0,
+    deadline: 0,
+    receivedAt: 0,
+    accepted: true
   })
   const counterAt = (value: number) => ({ counters: new Map([[key, { value, written: 4 }]]) })
 

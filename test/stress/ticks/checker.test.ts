@@ -8,7 +8,11 @@ const begins = (at: number, life: string) => note(at, life, { tag: "begins", tic
 const done = (at: number, life: string) => note(at, life, { tag: "done", tick, trustedUntil: at + 900 })
 const ended = (at: number, life: string) => note(at, life, { tag: "ended", tick })
 const hit = (at: number, life: string, fault: Fault = "kill", until = Infinity): Hit => ({
-  ...{ fault, tick, life, at, until }
+  fault,
+  tick,
+  life,
+  at,
+  until
 })
 
 const wrong = (notes: ReadonlyArray<Note>, ...hits: ReadonlyArray<Hit>) => outcomeOf(tick, notes, hits).wrong
@@ -50,7 +54,9 @@ describe("the checker of ticks", () => {
   it("the checker accepts a second finish only if the first machine died or stalled before it recorded its end", () => {
     const twice = (begunAt: number) => [
       ...finishedOnce.slice(0, 2),
-      ...[begins(begunAt, "b"), done(begunAt + 100, "b"), ended(begunAt + 101, "b")]
+      begins(begunAt, "b"),
+      done(begunAt + 100, "b"),
+      ended(begunAt + 101, "b")
     ]
     assert.match(wrong(twice(500)).join(), /b finishes it again, and a was healthy/)
     assert.match(wrong(twice(500), hit(50, "b")).join(), /b finishes it again/)

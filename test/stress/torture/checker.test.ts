@@ -6,17 +6,35 @@ import { checkHistory, nameOf } from "./checker.ts"
 const of = (permits: number, limit: number): Part => ({ permits, limit })
 
 const hold = (id: string, part: Part | null, grantedAt: number, deadline: number, more?: Partial<Hold>): Hold => ({
-  ...{ id, worker: id, key: part === null ? "k" : nameOf("k", part), token: undefined },
-  ...{ askedAt: grantedAt, grantedAt, deadline, ...more }
+  id,
+  worker: id,
+  key: part === null ? "k" : nameOf("k", part),
+  token: undefined,
+  askedAt: grantedAt,
+  grantedAt,
+  deadline,
+  ...more
 })
 
 const claim = ({ id, key, worker }: Hold, at: number, deadline: number): Call => ({
-  ...{ kind: "read", key, hold: id, worker, token: undefined },
-  ...{ at, deadline, receivedAt: at, accepted: true }
+  kind: "read",
+  key,
+  hold: id,
+  worker,
+  token: undefined,
+  at,
+  deadline,
+  receivedAt: at,
+  accepted: true
 })
 
 const historyOf = (holds: ReadonlyArray<Hold>, more?: Partial<History>): History => ({
-  ...{ holds, calls: [], counters: new Map(), kills: new Map(), clockChanges: [], dataLosses: [] },
+  holds,
+  calls: [],
+  counters: new Map(),
+  kills: new Map(),
+  clockChanges: [],
+  dataLosses: [],
   ...more
 })
 

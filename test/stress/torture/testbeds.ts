@@ -125,8 +125,13 @@ const processFault = (server: ServerProcess, name: string): ServerFault =>
 
 /** No links and no faults. What stays on the server is not checked: most keep a row or record for each key. */
 const unlinked = (setup: BackendSetup): Environment => ({
-  ...{ setupFor: () => setup, direct: setup, links: [], servers: 1 },
-  ...{ fault: () => none, dataLosses: [], residue: Effect.succeed([]) }
+  setupFor: () => setup,
+  direct: setup,
+  links: [],
+  servers: 1,
+  fault: () => none,
+  dataLosses: [],
+  residue: Effect.succeed([])
 })
 
 /** Each worker reaches each server through a separate link, which the nemesis can disturb. */
@@ -353,7 +358,8 @@ const redisSentinel: Testbed = {
         end: Effect.asVoid(Effect.andThen(pair.comeBack, turns.release(1)))
       }
       const setupAt = (...through: ReadonlyArray<number>): BackendSetup => ({
-        ...{ name: "sentinel", port },
+        name: "sentinel",
+        port,
         ways: ports.map((server, index) => [server, through[index]!])
       })
       return yield* linked(workers, ports.map((port) => ({ port })), setupAt, {

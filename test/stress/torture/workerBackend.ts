@@ -95,8 +95,11 @@ export const backendOf = (
         const client = yield* Layer.build(Http.layerUndiciOptions({ allowH2: false, connect: { ca: setup.ca } }))
         const { expiry, token, url } = setup
         const made = Kubernetes.make({
-          ...{ endpoint: url, token: Redacted.make(token), kubernetesNamespace: "default" },
-          ...{ namespace, expiry }
+          endpoint: url,
+          token: Redacted.make(token),
+          kubernetesNamespace: "default",
+          namespace,
+          expiry
         })
         return yield* Effect.provideContext(made, client)
       }

@@ -26,8 +26,21 @@ export const failingDisk = (
     })
   const wrapped = { ...real }
   const methods = [
-    ...["access", "exists", "link", "makeDirectory", "readDirectory", "readFile", "readFileString", "realPath"],
-    ...["remove", "rename", "stat", "truncate", "utimes", "writeFile", "writeFileString"]
+    "access",
+    "exists",
+    "link",
+    "makeDirectory",
+    "readDirectory",
+    "readFile",
+    "readFileString",
+    "realPath",
+    "remove",
+    "rename",
+    "stat",
+    "truncate",
+    "utimes",
+    "writeFile",
+    "writeFileString"
   ]
   for (const method of methods) {
     const call = (real as unknown as Record<string, unknown>)[method]

@@ -22,7 +22,12 @@ export const postgresClient = (
 ): Effect.Effect<PgClient.PgClient & SqlClient, SqlError, Scope.Scope> =>
   Effect.provide(
     PgClient.make({
-      ...{ host: "127.0.0.1", port, username: "postgres", database: "postgres", maxConnections, connectTimeout },
+      host: "127.0.0.1",
+      port,
+      username: "postgres",
+      database: "postgres",
+      maxConnections,
+      connectTimeout,
       ...options
     }),
     Reactivity.layer

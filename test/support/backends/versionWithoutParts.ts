@@ -9,7 +9,9 @@ export const stranger = "%stranger"
 
 /** The store under other names for those two, so that a backend on it treats them as that release does. */
 export const knowingNoParts = ({ read, write, ...rest }: Store): Store => ({
-  ...{ ...rest, list: undefined, watch: undefined },
+  ...rest,
+  list: undefined,
+  watch: undefined,
   read: (name, timeout) =>
     Effect.map(
       read(name, timeout),

@@ -31,7 +31,12 @@ export const filesIn = (checkout: string, folder: string, ending: string): Reado
     : []
 
 export const pagesOf = (checkout: string): ReadonlyArray<string> => [
-  ...["ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md", "bench/README.md"],
+  "ARCHITECTURE.md",
+  "CHANGELOG.md",
+  "CONTRIBUTING.md",
+  "README.md",
+  "SECURITY.md",
+  "bench/README.md",
   ...filesIn(checkout, "docs", ".md")
 ]
 

@@ -54,12 +54,20 @@ export const startKubeApiserver = Effect.gen(function*() {
       const users = file("tokens.csv", `${token},strong,1,system:masters\n${weakToken},weak,2\n`)
       return [
         "kube-apiserver",
-        ...[`--etcd-servers=${etcd.url}`, `--secure-port=${port}`, "--bind-address=127.0.0.1"],
-        ...[`--tls-cert-file=${certFile}`, `--tls-private-key-file=${keyFile}`, `--cert-dir=${directory}`],
-        ...[`--token-auth-file=${users}`, "--authorization-mode=RBAC", "--service-cluster-ip-range=10.0.0.0/24"],
+        `--etcd-servers=${etcd.url}`,
+        `--secure-port=${port}`,
+        "--bind-address=127.0.0.1",
+        `--tls-cert-file=${certFile}`,
+        `--tls-private-key-file=${keyFile}`,
+        `--cert-dir=${directory}`,
+        `--token-auth-file=${users}`,
+        "--authorization-mode=RBAC",
+        "--service-cluster-ip-range=10.0.0.0/24",
         // There are no pods, so no service accounts, but the server still requires their keys.
-        ...["--disable-admission-plugins=ServiceAccount", "--service-account-issuer=https://127.0.0.1"],
-        ...[`--service-account-key-file=${certFile}`, `--service-account-signing-key-file=${keyFile}`]
+        "--disable-admission-plugins=ServiceAccount",
+        "--service-account-issuer=https://127.0.0.1",
+        `--service-account-key-file=${certFile}`,
+        `--service-account-signing-key-file=${keyFile}`
       ]
     },
     answers: (port) => hasNamespace(port, ca, token)
@@ -80,7 +88,12 @@ const hasNamespace = (port: number, ca: string, token: string): Effect.Effect<bo
   Effect.promise((signal) =>
     new Promise((resolve) => {
       const get = https.get({
-        ...{ host: "127.0.0.1", port, path: "/api/v1/namespaces/default", signal, timeout: 2000, ca },
+        host: "127.0.0.1",
+        port,
+        path: "/api/v1/namespaces/default",
+        signal,
+        timeout: 2000,
+        ca,
         headers: { authorization: `Bearer ${token}` }
       })
       get.on("response", (response) => response.resume().on("end", () => resolve(response.statusCode === 200)))

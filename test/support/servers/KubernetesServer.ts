@@ -20,7 +20,9 @@ export interface ServerOptions extends ApiOptions {
 /** The text of a kubeconfig that leads to the double at `url`. */
 export const kubeconfigFor = (url: string): string =>
   JSON.stringify({
-    ...{ apiVersion: "v1", kind: "Config", "current-context": "c" },
+    apiVersion: "v1",
+    kind: "Config",
+    "current-context": "c",
     clusters: [{ name: "c", cluster: { server: url, "insecure-skip-tls-verify": true } }],
     users: [{ name: "u", user: { token: "t" } }],
     contexts: [{ name: "c", context: { cluster: "c", user: "u" } }]

@@ -23,8 +23,11 @@ export const mariadbServer = (...args: ReadonlyArray<string>) =>
     command: ({ directory, port }) =>
       unprivileged(directory, [
         ...["sh", "-c", script, "mariadbd", `--port=${port}`, "--innodb-flush-log-at-trx-commit=2"] as const,
-        ...["--innodb-buffer-pool-size=32M", "--innodb-log-file-size=16M", "--max-connections=300"],
-        ...["--connect-timeout=120", ...args]
+        "--innodb-buffer-pool-size=32M",
+        "--innodb-log-file-size=16M",
+        "--max-connections=300",
+        "--connect-timeout=120",
+        ...args
       ]),
     // The server sends a greeting on every connection.
     answers: (port) => Effect.map(tcpAnswer(port, ""), (reply) => reply.includes("mysql_native_password"))

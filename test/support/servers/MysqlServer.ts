@@ -29,7 +29,10 @@ export const mysqlServer = (...args: ReadonlyArray<string>) =>
     name: "mysql",
     command: ({ port }) => [
       ...["sh", "-c", script, mysqlProgram, `--port=${port}`, "--innodb-flush-log-at-trx-commit=2"] as const,
-      ...["--innodb-buffer-pool-size=32M", "--innodb-redo-log-capacity=16M", "--max-connections=300", ...args]
+      "--innodb-buffer-pool-size=32M",
+      "--innodb-redo-log-capacity=16M",
+      "--max-connections=300",
+      ...args
     ],
     // The server sends a greeting on every connection.
     answers: (port) => Effect.map(tcpAnswer(port, ""), (reply) => reply.includes("caching_sha2_password"))

@@ -18,8 +18,15 @@ export const pgbouncerServer = (postgres: number, ...settings: ReadonlyArray<str
           "[databases]",
           `* = host=127.0.0.1 port=${postgres} user=postgres`,
           "[pgbouncer]",
-          ...["listen_addr = 127.0.0.1", `listen_port = ${port}`, "unix_socket_dir =", "auth_type = any"],
-          ...["pool_mode = transaction", "default_pool_size = 8", "max_client_conn = 300", ...settings, ""]
+          "listen_addr = 127.0.0.1",
+          `listen_port = ${port}`,
+          "unix_socket_dir =",
+          "auth_type = any",
+          "pool_mode = transaction",
+          "default_pool_size = 8",
+          "max_client_conn = 300",
+          ...settings,
+          ""
         ].join("\n")
       )
       return unprivileged(directory, ["pgbouncer", file])

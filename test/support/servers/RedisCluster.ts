@@ -138,8 +138,16 @@ const third = 5462
 
 const node: Effect.Effect<Node, never, Scope.Scope> = Effect.gen(function*() {
   const server = yield* redisServer(
-    ...["--cluster-enabled", "yes", "--cluster-announce-ip", host, "--cluster-node-timeout", "600000"],
-    ...["--cluster-migration-barrier", "9", "--repl-diskless-sync-delay", "0"]
+    "--cluster-enabled",
+    "yes",
+    "--cluster-announce-ip",
+    host,
+    "--cluster-node-timeout",
+    "600000",
+    "--cluster-migration-barrier",
+    "9",
+    "--repl-diskless-sync-delay",
+    "0"
   )
   const driver = yield* Effect.acquireRelease(
     Effect.sync(() =>

@@ -28,7 +28,9 @@ export const redisPair = (...args: ReadonlyArray<string>): Effect.Effect<RedisPa
     const leaders: Array<number | undefined> = [undefined, undefined]
     const start = (index: number) =>
       redisServerAs(() => [
-        ...["--repl-diskless-sync-delay", "0", ...args],
+        "--repl-diskless-sync-delay",
+        "0",
+        ...args,
         ...leaders[index] === undefined ? [] : ["--replicaof", "127.0.0.1", String(leaders[index])]
       ])
     const first = yield* start(0)

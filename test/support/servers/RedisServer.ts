@@ -26,7 +26,16 @@ export const redisServerAs = (
         "env",
         ...Object.entries(environment).map(([name, value]) => `${name}=${value}`),
         programOf("redis-server"),
-        ...["--port", String(port), "--bind", "127.0.0.1", "--dir", directory, "--save", "", "--appendonly", "no"],
+        "--port",
+        String(port),
+        "--bind",
+        "127.0.0.1",
+        "--dir",
+        directory,
+        "--save",
+        "",
+        "--appendonly",
+        "no",
         ...args()
       ],
       // A server that asks for a password answers too.

@@ -18,8 +18,23 @@ export const certificateFor = (name: string): Effect.Effect<Certificate> =>
       Effect.sync(() => {
         const [key, cert] = [path.join(folder, "key.pem"), path.join(folder, "cert.pem")]
         execFileSync("openssl", [
-          ...["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "1"],
-          ...["-subj", "/CN=a test", "-addext", `subjectAltName=${name}`, "-keyout", key, "-out", cert]
+          "req",
+          "-x509",
+          "-newkey",
+          "ec",
+          "-pkeyopt",
+          "ec_paramgen_curve:prime256v1",
+          "-nodes",
+          "-days",
+          "1",
+          "-subj",
+          "/CN=a test",
+          "-addext",
+          `subjectAltName=${name}`,
+          "-keyout",
+          key,
+          "-out",
+          cert
         ], { stdio: "ignore" })
         return { key: readFileSync(key), cert: readFileSync(cert) }
       }),

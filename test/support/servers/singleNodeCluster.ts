@@ -18,8 +18,12 @@ export const clientOf = (nodes: ReadonlyArray<{ readonly port: number }>, keyPre
 export const startNode = (from: number, to: number) =>
   Effect.gen(function*() {
     const started = yield* start(
-      ...["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no"],
-      ...["--cluster-announce-ip", "127.0.0.1"]
+      "--cluster-enabled",
+      "yes",
+      "--cluster-require-full-coverage",
+      "no",
+      "--cluster-announce-ip",
+      "127.0.0.1"
     )
     yield* started.visitor.call("CLUSTER", "ADDSLOTS", ...slots(from, to))
     const state = Effect.map(started.visitor.call("CLUSTER", "INFO"), (info) => /cluster_state:ok/.test(String(info)))

@@ -77,8 +77,13 @@ const aws = (backend: string, place: string) => ({
   url: (port: number, password?: string) =>
     `${backend}://${login(password)}@${place}?region=us-east-1&endpoint=http://${host}:${port}`,
   env: (port: number) => ({
-    ...{ AWS_ENDPOINT_URL: `http://${host}:${port}`, AWS_REGION: "us-east-1", AWS_PROFILE: "" },
-    ...{ AWS_ACCESS_KEY_ID: user, AWS_SECRET_ACCESS_KEY: secret, LOCK_BUCKET: "my-locks", LOCK_TABLE: "locks" }
+    AWS_ENDPOINT_URL: `http://${host}:${port}`,
+    AWS_REGION: "us-east-1",
+    AWS_PROFILE: "",
+    AWS_ACCESS_KEY_ID: user,
+    AWS_SECRET_ACCESS_KEY: secret,
+    LOCK_BUCKET: "my-locks",
+    LOCK_TABLE: "locks"
   })
 })
 
@@ -97,22 +102,32 @@ export const minioServer = (...pools: ReadonlyArray<string>) =>
     name: "minio",
     command: ({ port }) => ["minio", "server", "--certs-dir", "certs", "--address", `${host}:${port}`, ...pools],
     env: {
-      ...{ MINIO_UPDATE: "off", MINIO_CALLHOME_ENABLE: "off", MINIO_BROWSER: "off" },
+      MINIO_UPDATE: "off",
+      MINIO_CALLHOME_ENABLE: "off",
+      MINIO_BROWSER: "off",
       // Folders count as drives.
-      ...{ MINIO_CI_CD: "on", MINIO_ROOT_USER: user, MINIO_ROOT_PASSWORD: secret }
+      MINIO_CI_CD: "on",
+      MINIO_ROOT_USER: user,
+      MINIO_ROOT_PASSWORD: secret
     },
     answers: speaksHttp
   }).pipe(withBucket)
 
 export const minio: Store = {
-  ...{ name: "minio", program: "minio", isDurable: true, ...aws("s3", "my-locks/locks/") },
+  name: "minio",
+  program: "minio",
+  isDurable: true,
+  ...aws("s3", "my-locks/locks/"),
   start: minioServer("data")
 }
 
 const weedPorts = ["master", "volume", "filer"].flatMap((part) => [`${part}.port`, `${part}.port.grpc`])
 
 export const seaweedfs: Store = {
-  ...{ name: "seaweedfs", program: "weed", isDurable: false, ...aws("s3", "my-locks/locks/") },
+  name: "seaweedfs",
+  program: "weed",
+  isDurable: false,
+  ...aws("s3", "my-locks/locks/"),
   start: Effect.flatMap(
     Effect.forEach([...weedPorts, "s3.port.grpc"], (flag) => Effect.map(freePort, (port) => `-${flag}=${port}`)),
     (ports) =>
@@ -120,17 +135,22 @@ export const seaweedfs: Store = {
         name: "seaweedfs",
         command: ({ directory, port }) => [
           "weed",
-          ...[
-            "-logtostderr",
-            "server",
-            `-dir=${directory}`,
-            `-ip=${host}`,
-            `-ip.bind=${host}`,
-            "-master.telemetry=false"
-          ],
-          ...["-filer", "-s3", `-s3.port=${port}`, "-s3.port.iceberg=0", ...ports],
-          ...["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"],
-          ...["-volume.max=200", "-master.volumeSizeLimitMB=16"]
+
+          "-logtostderr",
+          "server",
+          `-dir=${directory}`,
+          `-ip=${host}`,
+          `-ip.bind=${host}`,
+          "-master.telemetry=false",
+          "-filer",
+          "-s3",
+          `-s3.port=${port}`,
+          "-s3.port.iceberg=0",
+          ...ports,
+          "-filer.localSocket=filer.sock",
+          "-s3.localSocket=s3.sock",
+          "-volume.max=200",
+          "-master.volumeSizeLimitMB=16"
         ],
         env: { AWS_ACCESS_KEY_ID: user, AWS_SECRET_ACCESS_KEY: secret },
         answers: speaksHttp
@@ -154,7 +174,10 @@ export const createTable = async (port: number, TableName: string, AttributeName
 }
 
 export const dynalite: Store = {
-  ...{ name: "dynalite", program: "dynalite", isDurable: false, ...aws("dynamodb", "locks") },
+  name: "dynalite",
+  program: "dynalite",
+  isDurable: false,
+  ...aws("dynamodb", "locks"),
   start: serverProcess({
     name: "dynalite",
     command: ({ port }) => [process.execPath, path.join(import.meta.dirname, "dynaliteProcess.ts"), host, String(port)],
@@ -186,8 +209,21 @@ export const mongoServer = (...args: ReadonlyArray<string>) =>
       writeFileSync(path.join(directory, "key"), "membersonly", { mode: 0o600 })
       return [
         "mongod",
-        ...["--bind_ip", host, "--port", String(port), "--nounixsocket", "--dbpath", directory, ...args],
-        ...["--replSet", "locks", "--oplogSize", "64", "--wiredTigerCacheSizeGB", "0.25", "--quiet"]
+        "--bind_ip",
+        host,
+        "--port",
+        String(port),
+        "--nounixsocket",
+        "--dbpath",
+        directory,
+        ...args,
+        "--replSet",
+        "locks",
+        "--oplogSize",
+        "64",
+        "--wiredTigerCacheSizeGB",
+        "0.25",
+        "--quiet"
       ]
     },
     answers: (port) =>
@@ -197,7 +233,11 @@ export const mongoServer = (...args: ReadonlyArray<string>) =>
   })
 
 export const mongodb: Store = {
-  ...{ name: "mongodb", program: "mongod", backend: "mongodb", isDurable: true, lateBy: 0 },
+  name: "mongodb",
+  program: "mongod",
+  backend: "mongodb",
+  isDurable: true,
+  lateBy: 0,
   start: mongoServer("--keyFile", "key", "--setParameter", "enableTestCommands=1").pipe(
     mongoSetUp((port) => ({ replSetInitiate: { _id: "locks", members: [{ _id: 0, host: `${host}:${port}` }] } })),
     mongoSetUp(() => ({ createUser: "admin", pwd: "admin", roles: ["root"] })),
@@ -281,7 +321,11 @@ export const isOldNats = (): boolean =>
   /v2\.9\.(1?\d|20)\b/.test(execFileSync(pathOf("nats-server"), ["-v"], { encoding: "utf8" }))
 
 export const nats: Store = {
-  ...{ name: "nats", program: "nats-server", backend: "nats", isDurable: true, lateBy: 0 },
+  name: "nats",
+  program: "nats-server",
+  backend: "nats",
+  isDurable: true,
+  lateBy: 0,
   start: natsServer({}).pipe(prepared((port) => natsBucket(port, "locks"))),
   url: (port, password) => `nats://${login(password)}@${host}:${port}/locks`,
   env: (port) => ({ NATS_URL: `nats://${host}:${port}`, NATS_USER: user, NATS_PASSWORD: secret })
@@ -314,13 +358,23 @@ const azureSigned = (port: number, password = secret) => {
 }
 
 export const azurite: Store = {
-  ...{ name: "azurite", program: "azurite-blob", backend: "azure-blob", isDurable: false, lateBy: 3000 },
+  name: "azurite",
+  program: "azurite-blob",
+  backend: "azure-blob",
+  isDurable: false,
+  lateBy: 3000,
   start: serverProcess({
     name: "azurite",
     command: ({ port }) => [
       "azurite-blob",
-      ...["--blobHost", host, "--blobPort", String(port)],
-      ...["--disableTelemetry", "--inMemoryPersistence", "--skipApiVersionCheck", "--silent"]
+      "--blobHost",
+      host,
+      "--blobPort",
+      String(port),
+      "--disableTelemetry",
+      "--inMemoryPersistence",
+      "--skipApiVersionCheck",
+      "--silent"
     ],
     env: { AZURITE_ACCOUNTS: `${user}:${btoa(secret)}`, APPLICATION_INSIGHTS_NO_STATSBEAT: "true" },
     answers: (port) => Effect.map(tcpAnswer(port, `GET / HTTP/1.0\r\nHost: ${host}\r\n\r\n`), (answer) => answer !== "")

@@ -170,7 +170,9 @@ describe.skipIf(!isInstalled("openssl"))("the certificate of a CA", { concurrent
     FromUrl.layer(Redacted.make(url.replace("HOST", `127.0.0.1:${port}`).replace("FILE", file)))
   const byKubeconfig = (cluster: (file: string) => object): Open => (port, file) => {
     const config = {
-      ...{ apiVersion: "v1", kind: "Config", "current-context": "c" },
+      apiVersion: "v1",
+      kind: "Config",
+      "current-context": "c",
       clusters: [{ name: "c", cluster: { server: `https://127.0.0.1:${port}`, ...cluster(file) } }],
       users: [{ name: "u", user: { token: "t" } }],
       contexts: [{ name: "c", context: { cluster: "c", user: "u" } }]

@@ -55,7 +55,9 @@ const firstReport = (url: string) =>
 /** A kubeconfig for the API server at `host`, beside the file `neighbour`. */
 const kubeconfigFor = (host: string, neighbour: string): string => {
   const config = {
-    ...{ apiVersion: "v1", kind: "Config", "current-context": "c" },
+    apiVersion: "v1",
+    kind: "Config",
+    "current-context": "c",
     clusters: [{ name: "c", cluster: { server: `https://${host}` } }],
     users: [{ name: "u", user: { token: "t" } }],
     contexts: [{ name: "c", context: { cluster: "c", user: "u" } }]

@@ -18,7 +18,12 @@ const clusterOf = (name: string, isAnnouncedByName: boolean) =>
   Effect.gen(function*() {
     const server = yield* redisServerWithTls(
       yield* certificateFor(name),
-      ...["--cluster-enabled", "yes", "--tls-cluster", "yes", "--cluster-announce-ip", "127.0.0.1"]
+      "--cluster-enabled",
+      "yes",
+      "--tls-cluster",
+      "yes",
+      "--cluster-announce-ip",
+      "127.0.0.1"
     )
     const visitor = yield* visitorOf(server.port)
     if (isAnnouncedByName) {

@@ -105,7 +105,8 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
     const routes = ports.map((port) => `nats://127.0.0.1:${port}`)
     const servers = yield* Effect.forEach(ports, (port, index) =>
       Stores.natsServer({
-        ...{ server_name: `s${index}`, cluster: { name: "c", listen: at({ port }), routes } },
+        server_name: `s${index}`,
+        cluster: { name: "c", listen: at({ port }), routes },
         ...settings
       }), { concurrency: 3 })
     const keeper =
@@ -242,8 +243,10 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
       }
       const limits = { ...unlimited, conn: -1, disk_storage: -1, streams: -1, consumer: -1 }
       const { port } = yield* Stores.natsServer({
-        ...{ authorization: undefined, operator: jwt(operator, operator, { type: "operator" }) },
-        ...{ system_account: system.getPublicKey(), resolver: "MEMORY" },
+        authorization: undefined,
+        operator: jwt(operator, operator, { type: "operator" }),
+        system_account: system.getPublicKey(),
+        resolver: "MEMORY",
         resolver_preload: {
           [system.getPublicKey()]: jwt(operator, system, { type: "account" }),
           [account.getPublicKey()]: jwt(operator, account, { type: "account", limits })

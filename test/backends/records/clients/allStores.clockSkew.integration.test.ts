@@ -127,8 +127,14 @@ const routerOf = (config: number) =>
       name: "mongos",
       command: ({ port }) => [
         programOf("mongod").replace(/mongod$/, "mongos"),
-        ...["--bind_ip", "127.0.0.1", "--port", String(port), "--nounixsocket", "--quiet"],
-        ...["--configdb", `locks/127.0.0.1:${config}`]
+        "--bind_ip",
+        "127.0.0.1",
+        "--port",
+        String(port),
+        "--nounixsocket",
+        "--quiet",
+        "--configdb",
+        `locks/127.0.0.1:${config}`
       ],
       env: environment,
       answers: (port) =>

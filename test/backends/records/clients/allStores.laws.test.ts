@@ -23,9 +23,15 @@ for (const store of presentStores.filter((store) => isWhole || store !== seaweed
     it.live(`${store.backend} keeps the laws on ${store.name}`, () =>
       Effect.gen(function*() {
         const environment = BackendLaws.LawEnvironment.make({
-          ...{ first: yield* backend("laws"), second: yield* backend("laws"), withNamespace: backend },
-          ...{ ttl: Duration.seconds(3), expirySlack: Duration.millis(store.lateBy + 1000) },
-          ...{ budget: Duration.minutes(1), contenders: 12, acquisitions: 60, positions: 40 }
+          first: yield* backend("laws"),
+          second: yield* backend("laws"),
+          withNamespace: backend,
+          ttl: Duration.seconds(3),
+          expirySlack: Duration.millis(store.lateBy + 1000),
+          budget: Duration.minutes(1),
+          contenders: 12,
+          acquisitions: 60,
+          positions: 40
         })
         const findings = yield* Stream.runCollect(BackendLaws.verify(laws, { concurrency: 8 })).pipe(
           Effect.provideService(BackendLaws.LawEnvironment, environment)

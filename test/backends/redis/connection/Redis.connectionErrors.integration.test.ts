@@ -167,7 +167,9 @@ const ways: Readonly<Record<string, (url: string) => Effect.Effect<Redis.Options
         Effect.sync(() => {
           const { hostname, password, pathname, port, protocol, username } = new URL(url)
           const client = new Driver({
-            ...{ host: hostname, port: Number(port), db: Number(pathname.slice(1)) },
+            host: hostname,
+            port: Number(port),
+            db: Number(pathname.slice(1)),
             ...(password === "" ? {} : { password }),
             ...(username === "" ? {} : { username }),
             ...(protocol === "rediss:" ? { tls: {} } : {}),

@@ -88,7 +88,8 @@ const ways: Readonly<Record<string, Way>> = {
 }
 
 const sentinelOptions = (port: number, { password, tls }: Login) => ({
-  ...{ sentinels: [{ host, port }], name: "main" },
+  sentinels: [{ host, port }],
+  name: "main",
   ...(password === undefined ? {} : { sentinelPassword: password }),
   ...(tls === undefined ? {} : { sentinelTLS: tls })
 })

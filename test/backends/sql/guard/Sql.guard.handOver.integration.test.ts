@@ -78,10 +78,15 @@ const setUp = (database: Database, version = Sql) =>
     const holder = operations(yield* on(yield* open)(version.make()))
     const grant = yield* holder.acquire("a", { ttl, metadata })
     return {
-      ...{ open, ann, bob, holder, grant },
+      open,
+      ann,
+      bob,
+      holder,
+      grant,
       /** The lease of the holder after `count` hand-overs. */
       nth: (count: number): Sql.Guarded => ({
-        ...{ key: "k", ownerId: "a" },
+        key: "k",
+        ownerId: "a",
         fencingToken: Option.some(tokenOf(grant) + BigInt(count))
       }),
       renewed: Effect.map(holder.renew("a", grant.handle, { ttl }), ({ _tag }) => assert.strictEqual(_tag, "Renewed"))

@@ -20,8 +20,12 @@ const draw = (seed: number) => {
   const holders = Array.from({ length: 1 + below(4) }, (_, index) => {
     const limit = 1 + below(1e6)
     return {
-      ...{ ownerId: `${text()}${index}`, token: String(below(2 ** 53)), state: states[below(2)]! },
-      ...{ until: below(2 ** 52), part: { permits: 1 + below(limit), limit }, metadata: { job: text() } }
+      ownerId: `${text()}${index}`,
+      token: String(below(2 ** 53)),
+      state: states[below(2)]!,
+      until: below(2 ** 52),
+      part: { permits: 1 + below(limit), limit },
+      metadata: { job: text() }
     } as const
   })
   const texts = holders.map(({ metadata, ownerId, part, state, token, until }) =>

@@ -105,8 +105,12 @@ describe("a warning", () => {
   it.effect("a warning shows no secret", () =>
     Effect.gen(function*() {
       const values = [
-        ...["\"redis://:s3cr3t@host\"", "app # s3cr3t", "appDB_PASSWORD=s3cr3t", "AccountKey=s3cr3t;"],
-        ...["redis%3A%2F%2F%3As3cr3t%40host", "app%20%23%20s3cr3t"]
+        "\"redis://:s3cr3t@host\"",
+        "app # s3cr3t",
+        "appDB_PASSWORD=s3cr3t",
+        "AccountKey=s3cr3t;",
+        "redis%3A%2F%2F%3As3cr3t%40host",
+        "app%20%23%20s3cr3t"
       ]
       for (const option of options) {
         for (const value of values) {

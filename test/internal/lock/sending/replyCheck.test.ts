@@ -14,9 +14,29 @@ const holder: Holder = {
   metadata: { host: "h" }
 }
 const anything: ReadonlyArray<unknown> = [
-  ...[undefined, null, true, 0, 1n, "", "o", Symbol.iterator, () => 0, [], {}, new Map(), new Date(0)],
-  ...[{ host: "h" }, { host: 1 }, { host: undefined }, { _tag: "Utc" }, { _tag: "Some", value: 1n }, [holder]],
-  ...[DateTime.makeUnsafe(0), DateTime.makeZonedUnsafe(0, { timeZone: "UTC" }), Duration.zero, Duration.infinity]
+  undefined,
+  null,
+  true,
+  0,
+  1n,
+  "",
+  "o",
+  Symbol.iterator,
+  () => 0,
+  [],
+  {},
+  new Map(),
+  new Date(0),
+  { host: "h" },
+  { host: 1 },
+  { host: undefined },
+  { _tag: "Utc" },
+  { _tag: "Some", value: 1n },
+  [holder],
+  DateTime.makeUnsafe(0),
+  DateTime.makeZonedUnsafe(0, { timeZone: "UTC" }),
+  Duration.zero,
+  Duration.infinity
 ]
 const isHolder = Schema.is(Holder)
 const held = (each: unknown) => isHeld({ _tag: "Held", holders: [each as Holder], retryAfter: Option.none() })

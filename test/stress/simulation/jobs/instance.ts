@@ -66,8 +66,16 @@ export class Instance {
     this.shared = shared
     this.version = version
     this.life = {
-      ...{ ...kind, name, missed, startedAt: world.now, endedAt: Infinity, awakeSince: world.now },
-      ...{ isUp: true, wasFrozen: false, hits: [], lastRecordWrite: -Infinity }
+      ...kind,
+      name,
+      missed,
+      startedAt: world.now,
+      endedAt: Infinity,
+      awakeSince: world.now,
+      isUp: true,
+      wasFrozen: false,
+      hits: [],
+      lastRecordWrite: -Infinity
     }
     instances.push(this.life)
     world.note(`${name} starts, with a clock that is ahead by`, ahead)

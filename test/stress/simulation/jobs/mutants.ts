@@ -16,111 +16,127 @@ export const mutants: ReadonlyArray<Mutant> = [
     file: "internal/job/tick/tickObservations.ts",
     find: "record.starts : 0",
     replace: "0 : 0",
-    ...{ mix: "jobs/deadly", oracle: "a tick ends three instances at most" }
+    mix: "jobs/deadly",
+    oracle: "a tick ends three instances at most"
   },
   {
     name: "an instance that starts does not check the latest tick",
     file: "internal/job/schedule/loop.ts",
     find: "if (remainingMillis <= 0 ||",
     replace: "if (true ||",
-    ...{ mix: "jobs/covered", oracle: "no tick is lost" }
+    mix: "jobs/covered",
+    oracle: "no tick is lost"
   },
   {
     name: "nothing is caught up",
     file: "internal/job/schedule/loop.ts",
     find: "&& this.needsCatchUpCheck",
     replace: "&& false",
-    ...{ mix: "jobs/down-catch-up", oracle: "no tick is lost" }
+    mix: "jobs/down-catch-up",
+    oracle: "no tick is lost"
   },
   {
     name: "a deployment counts as a crash",
     file: "internal/job/tick/tickRun.ts",
     find: "outcome === \"StoppedItself\" ? facts.starts + 1 : facts.starts",
     replace: "facts.starts + 1",
-    ...{ mix: "jobs/covered", oracle: "a tick is given up only after three crashes or lost locks" }
+    mix: "jobs/covered",
+    oracle: "a tick is given up only after three crashes or lost locks"
   },
   {
     name: "the end of a run is not recorded",
     file: "internal/job/tick/tickRun.ts",
     find: "yield* recorder.writeEnd(",
     replace: "if (false) yield* recorder.writeEnd(",
-    ...{ mix: "jobs/down-catch-up", oracle: "a finished tick does not begin again" }
+    mix: "jobs/down-catch-up",
+    oracle: "a finished tick does not begin again"
   },
   {
     name: "a run leaves no cooldown for the released version",
     file: "internal/job/tick/cooldown.ts",
     find: "return Math.max(timing.due + timing.atLeastFor, untilStandbysNotice)",
     replace: "return 0",
-    ...{ mix: "jobs/upgrade", oracle: "a finished tick does not begin again" }
+    mix: "jobs/upgrade",
+    oracle: "a finished tick does not begin again"
   },
   {
     name: "a run of the released version is not recorded by those that see it end",
     file: "internal/job/storage/record.ts",
     find: "Effect.matchEffect(this.write(update), {",
     replace: "Effect.matchEffect(update.fields.state === \"Ended\" ? Effect.void : this.write(update), {",
-    ...{ mix: "jobs/upgrade-catch-up", oracle: "a finished tick does not begin again" }
+    mix: "jobs/upgrade-catch-up",
+    oracle: "a finished tick does not begin again"
   },
   {
     name: "ticks between the record and the present are not reported",
     file: "internal/job/schedule/missedTicks.ts",
     find: "if (after < last)",
     replace: "if (false)",
-    ...{ mix: "jobs/down", oracle: "a tick that does not finish is warned of" }
+    mix: "jobs/down",
+    oracle: "a tick that does not finish is warned of"
   },
   {
     name: "a gap after a change of schedule is reported as certain",
     file: "internal/job/schedule/missedTicks.ts",
     find: "\"NotBegun\"",
     replace: "\"NotCaughtUp\"",
-    ...{ mix: "jobs/moved", oracle: "an instance that can't be sure says so" }
+    mix: "jobs/moved",
+    oracle: "an instance that can't be sure says so"
   },
   {
     name: "an instance that starts does not wait for a slower clock to begin the tick",
     file: "internal/job/schedule/loop.ts",
     find: "wall - reportDelay",
     replace: "wall",
-    ...{ mix: "jobs/healthy", oracle: "a healthy system logs no warning" }
+    mix: "jobs/healthy",
+    oracle: "a healthy system logs no warning"
   },
   {
     name: "a row of missed ticks counts as one",
     file: "internal/job/schedule/missedTicks.ts",
     find: "fiber.context, missed.count",
     replace: "fiber.context, 1",
-    ...{ mix: "jobs/wrong-clocks", oracle: "the metric counts each tick that a warning names" }
+    mix: "jobs/wrong-clocks",
+    oracle: "the metric counts each tick that a warning names"
   },
   {
     name: "an interruption from inside counts as a shutdown",
     file: "internal/job/tick/tickRun.ts",
     find: "Exit.isSuccess(waited)",
     replace: "false",
-    ...{ mix: "jobs/inner-interruptions", oracle: "a run that is interrupted from inside is logged as an error" }
+    mix: "jobs/inner-interruptions",
+    oracle: "a run that is interrupted from inside is logged as an error"
   },
   {
     name: "a standby assumes that the runner has reported the ticks behind its lock",
     file: "internal/job/schedule/loop.ts",
     find: "!isEndedHere &&",
     replace: "false &&",
-    ...{ mix: "jobs/runner-cut-off", oracle: "a tick that does not finish is warned of" }
+    mix: "jobs/runner-cut-off",
+    oracle: "a tick that does not finish is warned of"
   },
   {
     name: "the retries of a rejected result outlast the lease",
     file: "internal/job/tick/tickRun.ts",
     find: "lease.remainingMillis() / 2",
     replace: "Infinity",
-    ...{ mix: "jobs/rejected-results", oracle: "a finished tick does not begin again" }
+    mix: "jobs/rejected-results",
+    oracle: "a finished tick does not begin again"
   },
   {
     name: "a rejected result just before the next tick leaves no cooldown",
     file: "internal/job/tick/tickRun.ts",
     find: "looksCrashed ?",
     replace: "false ?",
-    ...{ mix: "jobs/rejected-results", oracle: "a finished tick does not begin again" }
+    mix: "jobs/rejected-results",
+    oracle: "a finished tick does not begin again"
   },
   {
     name: "a stop leaves a requested rerun in place",
     file: "internal/job/operator/stop.ts",
     find: "yield* new Recorder(LockBackend, job).write(Update.withdrawRerun(record))",
     replace: "true",
-    ...{ mix: "jobs/operators", oracle: "a withdrawn rerun does not begin" }
+    mix: "jobs/operators",
+    oracle: "a withdrawn rerun does not begin"
   }
 ]

@@ -31,13 +31,19 @@ describe("generated programs", () => {
       // Programs in which nothing happens would pass too.
       assert.includeMembers(
         [...covered],
-        [...["granted", "None", "WaitOver", "Self", "LockBackendError", "interrupted"], ...[
+        [
+          "granted",
+          "None",
+          "WaitOver",
+          "Self",
+          "LockBackendError",
+          "interrupted",
           "Released",
           "Expired",
           "Gone",
           "BackendClosed",
           "handed over"
-        ]]
+        ]
       )
     })
 

@@ -46,7 +46,10 @@ const maxOffset = 30_000
 const traitsOf = (seed: number): StoreTraits => {
   const drawn = chance(seed, 20)
   const first = {
-    ...{ tellsAge: drawn() < 0.5, hashes: drawn() < 0.5, isUnproven: drawn() < 0.25, isSetBack: drawn() < 0.25 },
+    tellsAge: drawn() < 0.5,
+    hashes: drawn() < 0.5,
+    isUnproven: drawn() < 0.25,
+    isSetBack: drawn() < 0.25,
     tooYoung: drawn() < 0.25 ? ttl / 2 : 0
   }
   const tellsTime = drawn() < 0.5

@@ -109,8 +109,15 @@ export const simulateParts = (seed: number, mix: Mix, options: Options = {}): Si
   const isHidden = has("suspend") && has("backward")
   const violations = oracles.violations.filter(({ oracle }) => !isHidden || oracle !== "trust")
   return {
-    ...{ seed, violations, faults: faults.happened, counts: oracles.counts, history: world.history ?? [] },
-    ...{ messages: hosts.map(({ process }) => process.sent), hash: world.hash, steps: world.steps, millis: world.now }
+    seed,
+    violations,
+    faults: faults.happened,
+    counts: oracles.counts,
+    history: world.history ?? [],
+    messages: hosts.map(({ process }) => process.sent),
+    hash: world.hash,
+    steps: world.steps,
+    millis: world.now
   }
 }
 

@@ -96,7 +96,11 @@ export const generate = (seed: number, backend: Program["backend"]): Program => 
     )
   }
   return {
-    ...{ seed, backend, machines, latency: oneOf(0, 2, 20), disorder: oneOf(0, 0, 0.02) },
+    seed,
+    backend,
+    machines,
+    latency: oneOf(0, 2, 20),
+    disorder: oneOf(0, 0, 0.02),
     tasks: Array.from({ length: oneOf(1, 1, 2, 3) }, task),
     events: Array.from({ length: oneOf(0, 1, 1, 2, 3) }, event)
   }

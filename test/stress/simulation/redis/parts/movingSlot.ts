@@ -169,7 +169,16 @@ export const simulateCluster = (
 
 // It is never ready, so no operation tries a second time by itself.
 const clientOf = (run: RedisClient["run"]): RedisClient => ({
-  ...{ endpoint: "model", kind: "cluster", keyPrefix: "", subscriptionError: undefined, run },
-  ...{ isReady: () => false, connections: () => 1, resends: () => 0, masters: () => [], resubscribe: () => {} },
-  ...{ command: () => Effect.die("no command is modelled"), subscribe: () => Effect.die("a Cluster has no inbox") }
+  endpoint: "model",
+  kind: "cluster",
+  keyPrefix: "",
+  subscriptionError: undefined,
+  run,
+  isReady: () => false,
+  connections: () => 1,
+  resends: () => 0,
+  masters: () => [],
+  resubscribe: () => {},
+  command: () => Effect.die("no command is modelled"),
+  subscribe: () => Effect.die("a Cluster has no inbox")
 })
