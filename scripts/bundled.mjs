@@ -1,4 +1,4 @@
-// The two lists of the packages that are in the command line's bundle: one for people, one for scanners.
+// The two lists of the packages that are in a bundle: one for people, one for scanners.
 import { readdirSync, readFileSync } from "node:fs"
 import * as path from "node:path"
 
@@ -27,10 +27,10 @@ export const packagesOf = (files) => {
   })
 }
 
-/** @type {(packages: ReadonlyArray<Package>) => string} */
-export const licences = (packages) =>
+/** @type {(packages: ReadonlyArray<Package>, bundle?: string) => string} */
+export const licences = (packages, bundle = "The command line") =>
   [
-    "The command line contains these packages.\n",
+    `${bundle} contains these packages.\n`,
     ...packages.map(({ license, name, text, version }) => `${name} ${version} (${license})\n\n${text}\n`)
   ].join(`\n${"-".repeat(80)}\n\n`)
 
@@ -43,18 +43,18 @@ const component = (type, { license, name, version }) => {
 /**
  * In the format CycloneDX 1.5. It has no date and no serial number, so that each build of a commit gives the same file.
  *
- * @type {(ours: Manifest, packages: ReadonlyArray<Package>) => string}
+ * @type {(ours: Manifest, packages: ReadonlyArray<Package>, type?: "application" | "library") => string}
  */
-export const billOfMaterials = (ours, packages) => {
-  const command = component("application", ours)
+export const billOfMaterials = (ours, packages, type = "application") => {
+  const bundle = component(type, ours)
   const components = packages.map((each) => component("library", each))
   const bill = {
     bomFormat: "CycloneDX",
     specVersion: "1.5",
     version: 1,
-    metadata: { component: command },
+    metadata: { component: bundle },
     components,
-    dependencies: [{ ref: command["bom-ref"], dependsOn: components.map((each) => each["bom-ref"]) }]
+    dependencies: [{ ref: bundle["bom-ref"], dependsOn: components.map((each) => each["bom-ref"]) }]
   }
   return `${JSON.stringify(bill, null, 2)}\n`
 }

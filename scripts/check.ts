@@ -1,5 +1,5 @@
 // npm run check                  format, lint, and types with Effect's diagnostics
-// npm run check -- lint types    only these, of: format, lint, types
+// npm run check -- lint types    only these, of: format, lint, types, effect3-types
 import { argumentsOf, exitWithHelp } from "./flags.ts"
 import { check, checks, finish } from "./steps.ts"
 

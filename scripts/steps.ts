@@ -39,7 +39,9 @@ export const checks: Readonly<Record<string, string>> = {
   format: "dprint check --list-different",
   lint: "oxlint",
   // Effect's build of tsc reports its own errors and warnings too. A separate run for them would check every type again.
-  types: `"$(effect-tsgo get-exe-path)" -p tsconfig.json`
+  types: `"$(effect-tsgo get-exe-path)" -p tsconfig.json`,
+  // Effect's diagnostics assume a single version of Effect.
+  "effect3-types": "tsc -p effect3"
 }
 
 /** Every check runs even if one fails, so that one run shows every problem. */

@@ -15,6 +15,6 @@ const rewrite = (name: string, change: (text: string) => string): void => {
 }
 
 rewrite("CHANGELOG.md", (changelog) => released(changelog, version, new Date().toISOString().slice(0, 10)))
-for (const page of ["README.md", "docs/cli.md"]) {
-  rewrite(page, (text) => text.replaceAll(/effect-lock-\d\S*\.tgz/g, `effect-lock-${version}.tgz`))
+for (const page of ["README.md", "docs/cli.md", "docs/effect-3.md"]) {
+  rewrite(page, (text) => text.replaceAll(/(effect-lock(?:-effect3)?)-\d\S*\.tgz/g, `$1-${version}.tgz`))
 }

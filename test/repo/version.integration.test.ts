@@ -20,6 +20,9 @@ it("npm version renames the tarball in every install command", async () => {
   await succeed("npm", ["version", "98.7.6", "--no-git-tag-version"], { cwd })
 
   const pages = pagesOf(cwd).map((page) => readFileSync(path.join(cwd, page), "utf8")).join("")
-  assert.deepStrictEqual([...new Set(pages.match(/effect-lock-\S*\.tgz/g))], ["effect-lock-98.7.6.tgz"])
+  assert.deepStrictEqual(
+    [...new Set(pages.match(/effect-lock-\S*\.tgz/g))],
+    ["effect-lock-98.7.6.tgz", "effect-lock-effect3-98.7.6.tgz"]
+  )
   assert.match(readFileSync(path.join(cwd, "CHANGELOG.md"), "utf8"), /^## 98\.7\.6, /)
 })

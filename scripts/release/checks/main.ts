@@ -11,6 +11,7 @@ import { signatures } from "../../../test/repo/api/declarations.ts"
 import { subpaths } from "../../../test/repo/api/subpaths.ts"
 import { bundles } from "./bundles.ts"
 import { command } from "./command.ts"
+import { effect3 } from "./effect3.ts"
 import { fromGit } from "./fromGit.ts"
 import { installs } from "./installs.ts"
 import { jest } from "./jest.ts"
@@ -64,6 +65,7 @@ const checks: Readonly<Record<string, () => Complaints | Promise<Complaints>>> =
   jest,
   ...managers,
   command,
+  effect3,
   runtimes: () => runtimes(values.only?.split(",") ?? []),
   licence: () => manifest.license === "MIT" && read("LICENSE").startsWith("MIT") ? [] : ["the licence is not MIT"],
   changelog: () => {

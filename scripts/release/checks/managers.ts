@@ -62,11 +62,11 @@ const all: Readonly<Record<string, Manager>> = {
 const warning = /^(?!.*YN(0000|0013|0085|0092)).*(warn|YN\d{4})/i
 
 /** An empty project in which each manager uses only npm's registry, and writes no files elsewhere. */
-const isolatedProject = async (): Promise<Project> => {
+export const isolatedProject = async (): Promise<Project> => {
   const { folder, succeed } = emptyProject()
   const registry = (await succeed("npm", ["config", "get", "registry"])).stdout.trim()
   const home = emptyFolder()
-  const project = projectIn(folder, {
+  return projectIn(folder, {
     XDG_CACHE_HOME: home,
     XDG_DATA_HOME: home,
     XDG_STATE_HOME: home,
@@ -80,12 +80,11 @@ const isolatedProject = async (): Promise<Project> => {
     BUN_INSTALL_CACHE_DIR: home,
     DO_NOT_TRACK: "1"
   })
-  cpSync(path.join(root, "test/repo/package"), folder, { recursive: true })
-  return project
 }
 
 const complaintsAbout = async ({ add, effectLock, more, runtime }: Manager, url: string): Promise<Complaints> => {
   const project = await isolatedProject()
+  cpSync(path.join(root, "test/repo/package"), project.folder, { recursive: true })
   const succeed = async ([program, ...words]: Words, ...args: ReadonlyArray<string>) => {
     const { stderr, stdout } = await project.succeed(program, [...words, ...args])
     return stdout + stderr
