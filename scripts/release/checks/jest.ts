@@ -15,7 +15,7 @@ export const jest = async (): Promise<Complaints> => {
   const transformed = {
     "package.json": JSON.stringify({ scripts: { test: "jest" } }),
     "jest.config.json": config!,
-    "to-cjs.cjs": blocks.find(({ info }) => info === "cjs")!.code
+    "to-cjs.cjs": blocks.find(({ info }) => info === "js jest")!.code
   }
   const setUps = [
     { packages: ["jest@30.4", "node@24.9.0"], files: native },

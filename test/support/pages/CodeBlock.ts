@@ -6,6 +6,7 @@
  *   testsOnPages.test.ts runs those that call `it.effect` or `test`.
  * - `ts bun`: a program for Bun. It parses, and `npm run release -- --check runtimes` runs it.
  * - `ts effect3`: a file of an application on Effect 3. It parses, and test/effect3 compiles and runs it.
+ * - `js jest`: set-up for Jest. It parses, and `npm run release -- --check jest` runs it.
  * - `ts fragment`: a piece that can't be pasted, such as a signature. It parses.
  * - `sh`: commands that exist.
  * - Any other language is data.
@@ -78,7 +79,7 @@ export const complaintsAbout = async (
   for (const block of blocks) {
     const { info } = block
     if (info === "ts") programs.push(block)
-    else if (info === "ts fragment" || info === "ts bun" || info === "ts effect3") {
+    else if (info === "ts fragment" || info === "ts bun" || info === "js jest" || info === "ts effect3") {
       for (const error of parseSync("fragment.ts", block.code).errors) complain(block, error.message)
     } else if (info === "sh") {
       for (const complaint of complaintsAboutCommands(block.code)) complain(block, complaint)
