@@ -21,7 +21,7 @@ const draw = (seed: number) => {
   const text = () => some(() => oneOf(pieces)).join("")
   // After a field name with a backslash, JSON.parse of Node 24.21 can misread other escaped names as that one.
   const field = () => text().replaceAll("\\", "")
-  const record: Record.LockRecord = {
+  const record: Record.LockRecord & { "effect-lock": 1 } = {
     ...Object.fromEntries(some(() => [field(), oneOf([null, 1.5, text(), [{ a: text() }]])])),
     "effect-lock": 1,
     namespace: text(),
