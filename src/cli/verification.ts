@@ -6,7 +6,7 @@ import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { LockBackend } from "../LockBackend.ts"
-import type { LockBackendError } from "../LockError.ts"
+import { type LockBackendError, retryAfter } from "../LockError.ts"
 import * as BackendLaws from "../testing/BackendLaws.ts"
 import { type Law, LawEnvironment } from "../testing/Law.ts"
 
@@ -75,7 +75,7 @@ const lawsFor = ({ capabilities, name }: Backend): ReadonlyArray<Law> => {
 const maxRetries = 8
 
 /**
- * Makes backends retry throttled requests. The core does that for a lock, but many conformance tests call the backend
+ * Makes backends retry transient failures. The core does that for a lock, but many conformance tests call the backend
  * directly. Fails `outage` if the server has served no request during all retries of one.
  */
 const retryingUntil = (
@@ -93,14 +93,14 @@ const retryingUntil = (
           served++
           return result.success
         }
-        const { failure, failure: { reason } } = result
-        if (reason._tag !== "Throttled" || Deferred.isDoneUnsafe(outage)) return yield* failure
+        const { failure } = result
+        if (!failure.isRetryable || Deferred.isDoneUnsafe(outage)) return yield* failure
         if (retries === maxRetries) {
           if (served === servedBefore) yield* Deferred.fail(outage, failure)
           return yield* failure
         }
-        // A request that got a 503 may have been applied. The tests allow for a resent request only if it was slow.
-        yield* Effect.sleep(Option.getOrElse(reason.retryAfter, () => Duration.times(request.budget, 0.35)))
+        // A failed request may have been applied. The tests allow for a resent request only if it was slow.
+        yield* Effect.sleep(Option.getOrElse(retryAfter(failure), () => Duration.times(request.budget, 0.35)))
       }
     })
   return (backend) =>

@@ -52,13 +52,19 @@ it.effect("verify fails a bucket that loses its objects", () =>
     assert.match((yield* brokenOn(server)).join("\n"), /expected Held.*found Acquired/)
   }))
 
-for (const [downAt, within] of [[0, 5000], [30_000, 45_000]] as const) {
-  it.effect(`verify reports a bucket that goes down after ${downAt} ms`, () =>
+const outages: ReadonlyArray<readonly [reason: string, Fault, downAt: number, within: number]> = [
+  ["Throttled", unavailable, 0, 5000],
+  ["Throttled", unavailable, 30_000, 45_000],
+  ["Unreachable", { _tag: "Reset", applied: false }, 30_000, 45_000],
+  ["TimedOut", { _tag: "Hang", applied: false }, 30_000, 90_000]
+]
+for (const [reason, fault, downAt, within] of outages) {
+  it.effect(`verify reports a bucket that goes down after ${downAt} ms as ${reason}`, () =>
     Effect.gen(function*() {
       const server = new GcsServer()
       const clock = yield* Clock.Clock
-      server.fault = () => clock.currentTimeMillisUnsafe() >= downAt ? unavailable : undefined
-      assert.include((yield* Effect.flip(brokenOn(server))).message, "HTTP 503")
+      server.fault = () => clock.currentTimeMillisUnsafe() >= downAt ? fault : undefined
+      assert.strictEqual((yield* Effect.flip(brokenOn(server))).reason._tag, reason)
       assert.isAtMost(yield* Clock.currentTimeMillis, downAt + within)
     }))
 }
