@@ -83,7 +83,9 @@ export const release = Effect.fnUntraced(function*(
     if (handle === undefined) return "NotHeld"
     const { closedFor } = request
     if (closedFor !== undefined && (yield* startCooldown(store, request, handle, closedFor, owner))) return "Released"
-    const mayBeHeld = request.ignoresReply === true || (yield* holdsLock(store, directory, handle))
+    // After a cooldown that could not start, an unchecked `Released` would claim that it has.
+    const skipsCheck = request.ignoresReply === true && closedFor === undefined
+    const mayBeHeld = skipsCheck || (yield* holdsLock(store, directory, handle))
     const isMarked = yield* releaseGrant(store, directory, handle, owner)
     return mayBeHeld && isMarked ? "Released" : "NotHeld"
   }
