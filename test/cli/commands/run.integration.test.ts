@@ -126,7 +126,7 @@ describe("exit codes", { concurrent: true }, () => {
     Effect.gen(function*() {
       const [node, bin] = program
       const at = yield* folder
-      const parts = (name: string) => !/^(watchdog|BackendLaws.*)\.mjs/.test(path.basename(name))
+      const parts = (name: string) => !/^(watchdog|verification.*)\.mjs/.test(path.basename(name))
       cpSync(path.dirname(bin!), `${at}/bin`, { recursive: true, filter: parts })
       const env = yield* files
       const started = (...args: ReadonlyArray<string>) =>
@@ -137,7 +137,7 @@ describe("exit codes", { concurrent: true }, () => {
       const [run, verify] = yield* Effect.all([started("run", "a", ...sh("echo here")), started("verify")])
       assert.deepStrictEqual(run, [70, "", "effect-lock: the watchdog process could not be started\n"])
       assert.deepStrictEqual(verify.slice(0, 2), [70, ""])
-      assert.match(verify[2], /^effect-lock: [^\n]*BackendLaws[^\n]+\n$/)
+      assert.match(verify[2], /^effect-lock: [^\n]*verification[^\n]+\n$/)
     }))
 
   it.live("run exits with 75 if the lock is held, with 80 after a wait, or with the code of -E", () =>

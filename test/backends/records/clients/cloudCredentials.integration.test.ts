@@ -183,7 +183,7 @@ describe("the AWS SDK", () => {
     Effect.gen(function*() {
       const service = yield* bucket()
       const replace = yield* keysFor(service)
-      const options = optionsAt(service.port, { ignoreCache: undefined })
+      const options = optionsAt(service.port, { ignoreCache: false })
       const locks = yield* S3.make({ bucket: "my-locks", options })
       assert.strictEqual(yield* tried(Effect.succeed(locks)), "granted")
       replace("second")

@@ -90,7 +90,7 @@ const cases: Readonly<Record<string, Case>> = {
   },
   PostgreSQL: {
     isMissing: lacksAny(postgresProgram, psqlProgram),
-    words: "SELECT",
+    words: "SELECT owner_id",
     start: Effect.flatMap(
       postgresServer(),
       ({ port }) =>
@@ -99,17 +99,17 @@ const cases: Readonly<Record<string, Case>> = {
   },
   MariaDB: {
     isMissing: lacksAny("mariadbd", "mariadb"),
-    words: "SELECT",
+    words: "SELECT owner_id",
     start: Effect.flatMap(mariadbServer(), withMysqlTable)
   },
   MySQL: {
     isMissing: !hasMysql || lacksAny("mariadb"),
-    words: "SELECT",
+    words: "SELECT owner_id",
     start: Effect.flatMap(mysqlServer(), withMysqlTable)
   },
   SQLite: {
     isMissing: lacksAny("sqlite3"),
-    words: "SELECT",
+    words: "SELECT owner_id",
     start: Effect.flatMap(
       temporaryFolder,
       (folder) =>
