@@ -14,7 +14,7 @@ import { isInstalled } from "../support/servers/ServerProcess.ts"
 type Backend = LockBackend["Service"]
 
 const patient = { ttl: "5 minutes", operationTimeout: "1 minute" } as const
-const cannotTell = /^(file|s3|dynamodb|azure|mongodb|nats|records)/
+const cannotTell = /^(s3|dynamodb|azure|mongodb|nats|records)/
 
 const warningsOf = <A, E>(call: Effect.Effect<A, E>) =>
   Effect.map(logged(call), ({ lines, result }) => {
@@ -51,7 +51,9 @@ describe("a release", () => {
                 ({ key, ownerId }) =>
                   event === "none" ? Effect.void : Lock.on(theirs).break(key, ownerId, { now: event === "break" })
               )
-              const expected = event === "break" && !cannotTell.test(backend.name) ? 1 : 0
+              // The file backend reads the lock at a release only to start a cooldown.
+              const canTell = backend.name.startsWith("file") ? restFor > 0 : !cannotTell.test(backend.name)
+              const expected = event === "break" && canTell ? 1 : 0
               assert.strictEqual(yield* warningsOf(Effect.scoped(call)), expected, `${event}, restFor ${restFor}`)
             }
           }
