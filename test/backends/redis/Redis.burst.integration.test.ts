@@ -57,7 +57,10 @@ describe.skipIf(!isInstalled("redis-server"))("a burst on Redis", () => {
     it.live(`${name} names it once while the server answers`, () =>
       Effect.gen(function*() {
         const lines = yield* linesUntil("Limit its concurrency", { drip: 20 })
-        assert.lengthOf(lines.filter((line) => line.includes("answers, but this process has more requests")), 1)
+        // On a slow machine, the queue of retries also warns of the overload, with advice of its own.
+        const overloads = lines.filter((line) => line.includes("answers, but this process has more requests"))
+        assert.lengthOf(overloads.filter((line) => line.includes("Limit its concurrency")), 1)
+        assert.deepStrictEqual(overloads, [...new Set(overloads)])
       }), 180_000)
 
     it.live(`${name} does not blame it for a silent server`, () =>
