@@ -28,7 +28,7 @@ for (const flag of ["keys", "outage", "timeout", "distance", "runs"] as const) {
   const min = flag === "distance" ? 0 : 1
   if (!/^\d+$/.test(flags[flag]) || Number(flags[flag]) < min) refuse(`--${flag} must be a whole number from ${min}.`)
 }
-const servers = networkServers([dynalite, nats, minio, mongodb, azurite])
+const servers = networkServers([dynalite, nats, minio, mongodb, azurite]).filter(({ isInstalled }) => isInstalled)
 const installed = servers.map(({ name }) => name)
 const chosen = flags.backend?.split(",") ?? installed
 if (chosen.some((name) => !installed.includes(name))) refuse(`--backend takes one or more of: ${installed.join(", ")}`)

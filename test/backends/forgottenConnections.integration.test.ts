@@ -13,12 +13,13 @@ import { sized } from "../support/size.ts"
 
 interface Server {
   readonly name: string
+  readonly isInstalled: boolean
   readonly url: Effect.Effect<string>
 }
 
 const servers: ReadonlyArray<Server> = networkServers(
   sized({ whole: [dynalite, nats, minio, mongodb, azurite], sample: [dynalite, nats] })
-).map(({ name, url }) => ({ name, url: oncePerFile(url) }))
+).map((server) => ({ ...server, url: oncePerFile(server.url) }))
 
 /** Version 4.0 of this driver can't end a statement. Its pool keeps silent connections, and waits for them to close. */
 const keepsSilentConnections = ({ name }: Server): boolean =>
@@ -54,48 +55,53 @@ const behindGateway = Effect.fnUntraced(function*(server: Server) {
 
 const quiet = Effect.provide(Logger.layer([]))
 
-describe.concurrent.each(servers)("forgotten connections to $name", (server) => {
-  it.live("after a reset, a caller that tries once gets its free lock", () =>
-    Effect.gen(function*() {
-      const { forget, key, provide } = yield* behindGateway(server)
-      forget("reset")
-      const ran = yield* provide(Lock.guardIfAvailable(Effect.succeed("ran"), key, patient))
-      assert.deepStrictEqual(ran, Option.some("ran"))
-    }).pipe(
-      Effect.scoped,
-      // On a busy machine a request may take longer than Redlock's fixed second.
-      Effect.retry({ times: 5, while: ({ message }) => message.includes("the fencing token was too old") }),
-      quiet
-    ), 120_000)
-
-  it.live.skipIf(keepsSilentConnections(server))(
-    "after silence, a caller with default options gets its free lock",
-    () =>
+for (const server of servers) {
+  describe.concurrent.skipIf(!server.isInstalled)(`forgotten connections to ${server.name}`, () => {
+    it.live("after a reset, a caller that tries once gets its free lock", () =>
       Effect.gen(function*() {
         const { forget, key, provide } = yield* behindGateway(server)
-        forget("silence")
-        assert.strictEqual(yield* provide(Lock.guard(Effect.succeed("ran"), key)), "ran")
-      }).pipe(quiet),
-    120_000
-  )
+        forget("reset")
+        const ran = yield* provide(Lock.guardIfAvailable(Effect.succeed("ran"), key, patient))
+        assert.deepStrictEqual(ran, Option.some("ran"))
+      }).pipe(
+        Effect.scoped,
+        // On a busy machine a request may take longer than Redlock's fixed second.
+        Effect.retry({ times: 5, while: ({ message }) => message.includes("the fencing token was too old") }),
+        quiet
+      ), 120_000)
 
-  for (const how of ["reset", "silence"] as const) {
-    it.live(
-      `after ${how}, a held lease is renewed within the tries that it has time for`,
+    it.live.skipIf(keepsSilentConnections(server))(
+      "after silence, a caller with default options gets its free lock",
       () =>
         Effect.gen(function*() {
-          const { forget, key, reused, provide } = yield* behindGateway(server)
-          const lease = yield* provide(Lock.withLock(key, { ttl: patient.ttl }))
-          forget(how)
-          const reusedAfterFailure = new Set<number>()
-          yield* lease.renew.pipe(
-            Effect.tapError(() => Effect.sync(() => reusedAfterFailure.add(reused.size))),
-            Effect.retry({ while: ({ _tag }) => _tag === "LockBackendError", schedule: Schedule.spaced("100 millis") })
-          )
-          // With default options, a lease has time for four renewals.
-          assert.isAtMost(reusedAfterFailure.size, 3, "tries that failed on a forgotten connection")
+          const { forget, key, provide } = yield* behindGateway(server)
+          forget("silence")
+          assert.strictEqual(yield* provide(Lock.guard(Effect.succeed("ran"), key)), "ran")
         }).pipe(quiet),
       120_000
     )
-  }
-})
+
+    for (const how of ["reset", "silence"] as const) {
+      it.live(
+        `after ${how}, a held lease is renewed within the tries that it has time for`,
+        () =>
+          Effect.gen(function*() {
+            const { forget, key, reused, provide } = yield* behindGateway(server)
+            const lease = yield* provide(Lock.withLock(key, { ttl: patient.ttl }))
+            forget(how)
+            const reusedAfterFailure = new Set<number>()
+            yield* lease.renew.pipe(
+              Effect.tapError(() => Effect.sync(() => reusedAfterFailure.add(reused.size))),
+              Effect.retry({
+                while: ({ _tag }) => _tag === "LockBackendError",
+                schedule: Schedule.spaced("100 millis")
+              })
+            )
+            // With default options, a lease has time for four renewals.
+            assert.isAtMost(reusedAfterFailure.size, 3, "tries that failed on a forgotten connection")
+          }).pipe(quiet),
+        120_000
+      )
+    }
+  })
+}

@@ -60,22 +60,22 @@ const kinds = {
   "a permit": (key: string, options: object) => Permits.make(key, 2, options).takeScoped(1)
 }
 
-const servers = urls.filter(({ isInstalled, scheme }) => isInstalled && ["redis", "postgres", "mysql"].includes(scheme))
-  .flatMap(({ backend, url }) => {
+const servers = urls.filter(({ scheme }) => ["redis", "postgres", "mysql"].includes(scheme))
+  .flatMap(({ backend, isInstalled, url }) => {
     const started = oncePerFile(Effect.orDie(url))
-    return backend !== "postgres" ? [{ name: backend, url: started }] : [
-      { name: "postgres with listen", url: started },
-      { name: "postgres", url: Effect.map(started, (url) => url.split("?")[0]!) }
+    return backend !== "postgres" ? [{ name: backend, isInstalled, url: started }] : [
+      { name: "postgres with listen", isInstalled, url: started },
+      { name: "postgres", isInstalled, url: Effect.map(started, (url) => url.split("?")[0]!) }
     ]
   })
 
-for (const { name, url } of servers) {
+for (const { isInstalled, name, url } of servers) {
   describe.concurrent.each(Object.entries(kinds))(`on ${name}, a late copy of a request for %s`, (_kind, take) => {
     const history = (
       what: string,
       run: (world: Effect.Success<ReturnType<typeof setUp>>) => Effect.Effect<void, unknown, Scope.Scope>
     ) =>
-      it.live(what, () =>
+      it.live.skipIf(!isInstalled)(what, () =>
         Effect.gen(function*() {
           const world = yield* setUp(yield* url)
           // It connects, and prepares its statements.

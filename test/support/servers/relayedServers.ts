@@ -9,20 +9,25 @@ import { urls } from "./urls.ts"
 export interface NetworkServer {
   /** The backend's name. */
   readonly name: string
+  readonly isInstalled: boolean
   /** Starts the server, and returns the URL of its locks. */
   readonly url: Effect.Effect<string, unknown, Scope.Scope>
 }
 
-/** The installed servers that a relay can stand in front of, with these of the five stores. */
+/** The servers that a relay can stand in front of, with these of the five stores. */
 export const networkServers = (stores: ReadonlyArray<Store>): ReadonlyArray<NetworkServer> => [
   // A Sentinel names the master's own port, which no relay is in front of.
-  ...urls.filter(({ isInstalled, scheme }) => isInstalled && !["file", "sqlite", "redis+sentinel"].includes(scheme))
-    .map(({ backend, url }) => ({
+  ...urls.filter(({ scheme }) => !["file", "sqlite", "redis+sentinel"].includes(scheme))
+    .map(({ backend, isInstalled, url }) => ({
       name: backend,
+      isInstalled,
       url: Effect.map(url, (url) => /^(postgres|mysql)/.test(url) ? `${url.split("?")[0]}?connections=10` : url)
     })),
-  ...stores.filter(({ program }) => isInstalled(program))
-    .map(({ backend, start, url }) => ({ name: backend, url: Effect.map(start, ({ port }) => url(port)) }))
+  ...stores.map(({ backend, program, start, url }) => ({
+    name: backend,
+    isInstalled: isInstalled(program),
+    url: Effect.map(start, ({ port }) => url(port))
+  }))
 ]
 
 let kubeconfigs = 0
