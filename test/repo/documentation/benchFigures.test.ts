@@ -46,10 +46,17 @@ it("the README's CPU times are those of bench/results", () => {
   )
 })
 
+it("the README's ratio to advisory locks is that of bench/results", () => {
+  const { tables }: Results = JSON.parse(read("bench/results/postgres.json"))
+  const ours = tables.find(({ id }) => id === "postgres-keys")!.rows.find(({ name }) => name === "effect-lock, polls")!
+  const [, stated] = /they reach (\S+) times our rate/.exec(read("README.md")) ?? []
+  assert.strictEqual(stated, (1 / ours.values["ratio0"]!.median).toFixed(1))
+})
+
 it("the cold starts on the page about deploying are those of bench/results", () => {
   const { tables: [table] }: Results = JSON.parse(read("bench/results/cold.json"))
   const names = ["effect-lock", "effect-lock, bundled", "redis-semaphore", "redis-semaphore, bundled"]
   const times = names.map((name) => Math.round(table!.rows.find((row) => row.name === name)!.values["cpu"]!.median))
   const [paragraph = ""] = /^.*Up to its first lock.*$/m.exec(read("docs/deploying.md")) ?? []
-  assert.deepStrictEqual(paragraph.match(/\d+ ms/g), times.map((time) => `${time} ms`))
+  assert.deepStrictEqual(paragraph.replaceAll(",", "").match(/\d+ ms/g), times.map((time) => `${time} ms`))
 })
