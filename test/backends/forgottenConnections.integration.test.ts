@@ -56,7 +56,7 @@ const behindGateway = Effect.fnUntraced(function*(server: Server) {
 const quiet = Effect.provide(Logger.layer([]))
 
 for (const server of servers) {
-  describe.concurrent.skipIf(!server.isInstalled)(`forgotten connections to ${server.name}`, () => {
+  describe.skipIf(!server.isInstalled)(`forgotten connections to ${server.name}`, { concurrent: true }, () => {
     it.live("after a reset, a caller that tries once gets its free lock", () =>
       Effect.gen(function*() {
         const { forget, key, provide } = yield* behindGateway(server)

@@ -23,7 +23,7 @@ const quiet = Effect.provide(Logger.layer([]))
 const permitOf = (key: string, more?: { readonly wait: 0 }) => Permits.make(key, 1, { ...options, ...more })
 
 for (const server of servers) {
-  describe.concurrent.skipIf(!server.isInstalled)(`recovery on ${server.name}`, () => {
+  describe.skipIf(!server.isInstalled)(`recovery on ${server.name}`, { concurrent: true }, () => {
     for (const kind of outageKinds) {
       it.live(
         `${kind} at the release: a lock and a permit are freed, a cooldown begins, and a later holder stays`,
