@@ -17,7 +17,8 @@ describe.skipIf(!isInstalled("redis-server"))("torture of jobs", () => {
     }))
 })
 
-describe.skipIf(!isInstalled("redis-server"))("torture of parts", { concurrent: true }, () => {
+// Each run starts several workers, and each release adds a run. Concurrent runs would starve each other of CPU time.
+describe.skipIf(!isInstalled("redis-server"))("torture of parts", () => {
   const run = { ...shortRun, testbed: testbeds.find(({ name }) => name === "redis")!, seed, permits: 4 }
 
   for (const [beside] of released("records/redis.json")) {
