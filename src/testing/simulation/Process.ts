@@ -147,7 +147,12 @@ export class Process implements Runner {
       makeDispatcher: () => dispatcher,
       shouldYield: (fiber) => {
         // Every fiber passes here on its first operation after it is resumed.
-        if (fiber.currentOpCount === 1) this.fibers.add(fiber)
+        if (fiber.currentOpCount === 1 && !this.fibers.has(fiber)) {
+          this.fibers.add(fiber)
+          // Effect's own scheduler does not yield here. On 4.1.0, unlike 4.2.1, a fork that was interrupted before its
+          // start would lose that interruption.
+          return false
+        }
         return fiber.currentOpCount > maxOperations || this.world.yields()
       }
     }
