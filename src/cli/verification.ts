@@ -94,7 +94,8 @@ const retryingUntil = (
           return result.success
         }
         const { failure } = result
-        // Some tests provoke a timeout with a tiny budget.
+        // Some conformance tests force a timeout by giving a request under a second (its `budget`). Retries would time
+        // out too, and `verify` would then report an outage of a healthy server.
         const isProvoked = failure.reason._tag === "TimedOut" && Duration.toMillis(request.budget) < 1000
         if (isProvoked || !failure.isRetryable || Deferred.isDoneUnsafe(outage)) return yield* failure
         if (retries === maxRetries) {

@@ -149,8 +149,8 @@ export class Process implements Runner {
         // Every fiber passes here on its first operation after it is resumed.
         if (fiber.currentOpCount === 1 && !this.fibers.has(fiber)) {
           this.fibers.add(fiber)
-          // Effect's own scheduler does not yield here. On 4.1.0, unlike 4.2.1, a fork that was interrupted before its
-          // start would lose that interruption.
+          // Never yield before a new fiber's first operation: Effect 4.1.0 would then run a fiber that was interrupted
+          // before it started. Effect 4.2.1 does not have this bug.
           return false
         }
         return fiber.currentOpCount > maxOperations || this.world.yields()
