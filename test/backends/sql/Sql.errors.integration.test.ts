@@ -21,7 +21,7 @@ import { immediately } from "../../support/immediately.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { pgbouncerServer } from "../../support/servers/PgbouncerServer.ts"
-import { hasPostgres, postgresProgram, postgresServer } from "../../support/servers/PostgresServer.ts"
+import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { until } from "../../support/until.ts"
 
@@ -502,28 +502,3 @@ describe("the errors of SQLite", () => {
       assert.match(message, /can't be written \(SQLITE_8\)/)
     }))
 })
-
-it.live.skipIf(!isInstalled(postgresProgram))(
-  "a revoked pg_relation_size is named, with a grant that works",
-  () =>
-    Effect.gen(function*() {
-      const { port } = yield* postgresServer()
-      const owner = yield* postgresClient(port)
-      const functions = "FUNCTION pg_relation_size(regclass), pg_relation_size(regclass, text)"
-      yield* on(owner)(Sql.migrate())
-      yield* owner`CREATE ROLE app LOGIN`
-      yield* owner`GRANT SELECT, INSERT, UPDATE ON effect_lock TO app`
-      yield* owner.unsafe(`REVOKE EXECUTE ON ${functions} FROM PUBLIC`)
-      const backend = yield* locksOn(yield* postgresClient(port, { username: "app" }))
-      // Only some attempts select the table's size.
-      const locks = Effect.replicateEffect(
-        Effect.scoped(withLock("a", { wait: 0, operationTimeout: "1 minute", ttl: "10 minutes" })),
-        20
-      ).pipe(
-        Effect.provideService(LockBackend, backend)
-      )
-      assert.match((yield* Effect.flip(locks)).message, /may not call pg_relation_size \(42501\): grant it EXECUTE/)
-      yield* owner.unsafe(`GRANT EXECUTE ON ${functions} TO app`)
-      yield* locks
-    })
-)

@@ -108,3 +108,36 @@ describe.skipIf(!hasPostgres)("a PostgreSQL table that grows", { concurrent: fal
       yield* assertReadsFewerThan(10, root, claim)
     }))
 })
+
+describe.skipIf(!hasPostgres)("a database that revokes pg_relation_size from PUBLIC", { concurrent: false }, () => {
+  /** Revokes one form of the function until the scope closes, and switches the client to an ordinary role. */
+  const revoke = (sql: SqlClient, parameters: string) => {
+    const permission = `EXECUTE ON FUNCTION pg_relation_size(${parameters})`
+    const run = (...statements: ReadonlyArray<string>) => Effect.forEach(statements, (text) => sql.unsafe(text))
+    return Effect.acquireRelease(
+      run(`REVOKE ${permission} FROM PUBLIC`, "CREATE ROLE app", "GRANT ALL ON effect_lock TO app", "SET ROLE app"),
+      () => Effect.orDie(run("RESET ROLE", "DROP OWNED BY app", "DROP ROLE app", `GRANT ${permission} TO PUBLIC`))
+    )
+  }
+
+  for (const [name, prepare] of Object.entries(operations)) {
+    it.live.each(["regclass", "regclass, text"])(
+      `${name} works without the form (%s)`,
+      (parameters) =>
+        Effect.gen(function*() {
+          const made = yield* scene
+          yield* revoke(made.root, parameters)
+          const outcomes = yield* Effect.replicateEffect(Effect.isSuccess(yield* prepare(made)), 40)
+          assert.notInclude(outcomes, false)
+        })
+    )
+  }
+
+  it.live("a running client recovers after one failed statement", () =>
+    Effect.gen(function*() {
+      const { locks, root } = yield* scene
+      yield* Effect.all([locks.take("a"), cachePlans(locks.holders)])
+      yield* revoke(root, "regclass")
+      assert.deepStrictEqual(yield* Effect.replicateEffect(Effect.isSuccess(locks.holders), 3), [false, true, true])
+    }))
+})
