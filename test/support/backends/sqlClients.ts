@@ -35,7 +35,15 @@ export const postgresClient = (
 
 export const mysqlClient = (port: number, options?: MysqlClient.MysqlClientConfig): Open =>
   Effect.provide(
-    MysqlClient.make({ host: "127.0.0.1", port, username: "root", database: "mysql", maxConnections, ...options }),
+    MysqlClient.make({
+      host: "127.0.0.1",
+      port,
+      username: "root",
+      database: "mysql",
+      maxConnections,
+      poolConfig: { connectTimeout: Duration.toMillis(connectTimeout) },
+      ...options
+    }),
     Reactivity.layer
   ).pipe(
     // The client waits five seconds for a server, whatever its options say.
