@@ -53,6 +53,15 @@ export const connect = Effect.fnUntraced(function*({ connections = 0, options: u
   )
 })
 
+/**
+ * Returns a function that connects the client, or joins the attempt in progress. Before driver 5.2, overlapping calls of
+ * `connect` leak connections, which keep the process alive.
+ */
+export const sharedConnect = (client: MongoClient): () => Promise<unknown> => {
+  let pending: Promise<unknown> | undefined
+  return () => pending ??= client.connect().finally(() => pending = undefined)
+}
+
 /** Closes the client, but waits only a second: closing sends a request, which the server may never answer. */
 export const close = (client: MongoClient): Effect.Effect<void> =>
   Effect.ignore(Effect.timeout(Effect.tryPromise(() => client.close()), "1 second"))

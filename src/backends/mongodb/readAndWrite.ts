@@ -12,7 +12,7 @@ import { unsupportedVersion } from "../support/drivers/load.ts"
 import type { CredentialHistory } from "../support/errors/credentialLapses.ts"
 import { defaultConnections, misconfigured, refused } from "../support/options/layerOptions.ts"
 import { warnOfSpelling } from "../support/options/spelling.ts"
-import { close, connect, watchHeartbeats } from "./client.ts"
+import { close, connect, sharedConnect, watchHeartbeats } from "./client.ts"
 import { isDuplicateId, isLoggedOut, reasonOf } from "./errors.ts"
 
 /** The options that this file needs. `layers/MongoDb.ts` documents and checks them. */
@@ -48,10 +48,11 @@ export const open = Effect.fnUntraced(function*({ collection: name = "effect_loc
     return /Timeout|Selection/.test(failure.name ?? "") ? causeOfOutage() : reasonOf(failure, credentials)
   })
 
+  const connectClient = sharedConnect(client)
   const prepare = Effect.gen(function*() {
     if (needsLogin) yield* close(client)
     needsLogin = false
-    yield* send(() => client.connect())
+    yield* send(connectClient)
     const [found] = yield* send(() => db.listCollections({ name }, { nameOnly: false, maxTimeMS: 5000 }).toArray())
     credentials.hasWorked = true
     const unsafeOption = ["capped", "collation", "timeseries", "viewOn"].find((option) => found?.options?.[option])
