@@ -131,13 +131,17 @@ describe.skipIf(!hasPostgres)("a database that revokes pg_relation_size from PUB
           assert.notInclude(outcomes, false)
         })
     )
-  }
 
-  it.live("a running client recovers after one failed statement", () =>
-    Effect.gen(function*() {
-      const { locks, root } = yield* scene
-      yield* Effect.all([locks.take("a"), cachePlans(locks.holders)])
-      yield* revoke(root, "regclass")
-      assert.deepStrictEqual(yield* Effect.replicateEffect(Effect.isSuccess(locks.holders), 3), [false, true, true])
-    }))
+    // The denied statement aborts a guarded transaction, so it can't be sent again.
+    const failures = name === "fenced" ? 1 : 0
+    it.live(`${name} fails ${failures} of 40 times if the function is revoked while the client runs`, () =>
+      Effect.gen(function*() {
+        const made = yield* scene
+        const operation = yield* prepare(made)
+        yield* cachePlans(operation)
+        yield* revoke(made.root, "regclass")
+        const outcomes = yield* Effect.replicateEffect(Effect.isFailure(operation), 40)
+        assert.lengthOf(outcomes.filter(Boolean), failures)
+      }))
+  }
 })
