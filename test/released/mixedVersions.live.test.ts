@@ -134,9 +134,12 @@ const pairs = live.filter(([, folder]) => has(folder, "effect-lock/fromUrl")).ma
   }
 )
 
-describe("a released version beside this one", { concurrent: true }, () => {
-  for (const { oldVersion, folder, testbeds, shared, versions } of pairs) {
-    describe(`${oldVersion} and this version`, () => {
+// At full size the versions take turns. Together they overload Azurite until even the longest leases expire.
+const concurrent = sized({ whole: false, sample: true })
+
+for (const { oldVersion, folder, testbeds, shared, versions } of pairs) {
+  describe("a released version beside this one", { concurrent }, () => {
+    describe(`${oldVersion} and this version`, { concurrent: true }, () => {
       /** The locks that a process of each version took on every server before it was killed. */
       const killed = oncePerFile(Effect.gen(function*() {
         const victims = yield* startBoth(oldVersion, folder)
@@ -269,19 +272,19 @@ describe("a released version beside this one", { concurrent: true }, () => {
         )
       }
     })
-  }
+  })
+}
 
-  // This version has smaller tokens and treats later versions as other software. Only exclusion is promised for it.
-  for (const [first, folder] of live.filter(([oldVersion]) => oldVersion === "0.1")) {
-    it.live(`${first} and this version leave each other's locks alone on Kubernetes`, () =>
-      Effect.gen(function*() {
-        const [one, other] = yield* startBoth(first, folder)
-        const at = { url: (yield* kubernetesServer()).url, ttl: 6000 }
-        const both = yield* Effect.all([keepsLock(at, one!, other!), keepsLock(at, other!, one!)], { concurrency: 2 })
-        assert.deepStrictEqual(both.flatMap(({ complaints }) => complaints), [])
-      }))
-  }
-})
+// This version has smaller tokens and treats later versions as other software. Only exclusion is promised for it.
+for (const [first, folder] of live.filter(([oldVersion]) => oldVersion === "0.1")) {
+  it.live(`${first} and this version leave each other's locks alone on Kubernetes`, () =>
+    Effect.gen(function*() {
+      const [one, other] = yield* startBoth(first, folder)
+      const at = { url: (yield* kubernetesServer()).url, ttl: 6000 }
+      const both = yield* Effect.all([keepsLock(at, one!, other!), keepsLock(at, other!, one!)], { concurrency: 2 })
+      assert.deepStrictEqual(both.flatMap(({ complaints }) => complaints), [])
+    }), { concurrent })
+}
 
 // These run after the others, whose doubles keep this process busy. On PostgreSQL its waiters would fall back to polling.
 for (const { oldVersion, versions } of pairs.filter(({ oldVersion }) => isBeforeStatus(oldVersion))) {

@@ -42,9 +42,12 @@ const keepsLockOnce = ({ part, ttl, url }: Parameters<Scenario>[0], one: Named, 
       : []
     const [shown, listed] = [yield* other.send("inspect", at), yield* other.send("list", at)]
     const state = yield* one.send("give", at)
-    if (state !== "Held") complaints.push(`${one.name} had the lease in the state ${state} while ${other.name} waited`)
+    const outcome = state === "Lost" ? yield* one.send("lost", at) : state
+    if (state !== "Held") {
+      complaints.push(`the lease of ${one.name} (ttl ${first.ttl} ms) was ${outcome} while ${other.name} waited`)
+    }
     // A lease in jeopardy is still trusted, so nobody else may have had the lock.
-    const wasLate = state === "InJeopardy" ? !isTaken : state === "Lost" && (yield* one.send("lost", at)) === "Expired"
+    const wasLate = outcome === "InJeopardy" ? !isTaken : outcome === "Expired"
     const second = yield* Fiber.join(waiting)
     yield* other.send("give", at)
     return { complaints, wasLate, first, second, shown, isListed: listed === "can't" || listed.includes(at.key) }
