@@ -14,6 +14,7 @@ import { rolldown } from "rolldown"
 import { removeDuplicates } from "../../test/released/duplicates.ts"
 import { freeze as keepPrograms } from "../../test/released/programs.ts"
 import { capture, captureNotes } from "../../test/released/records.ts"
+import { freeze as keepEffect3 } from "../../test/support/released/effect3.ts"
 import { freeze as keepRights } from "../../test/support/released/rights.ts"
 import { allTestbeds } from "../../test/support/released/stores.ts"
 import { freeze as keepTables } from "../../test/support/released/tables.ts"
@@ -44,12 +45,13 @@ const drivers = [
 /** For the servers that only `npm run test:full` installs. They are `devDependencies`, which `npm test` leaves out. */
 const furtherDrivers = ["@aws-sdk/client-s3", "@azure/storage-blob", "mongodb"]
 
-/** Extracts the commit, installs its dependencies and builds it. */
+/** Extracts the commit, installs its dependencies and builds both packages. */
 const checkOut = (commit: string, checkout: string): void => {
   run(root, "git", "archive", "--output", path.join(checkout, "all.tar"), commit)
   run(checkout, "tar", "xf", "all.tar")
   run(checkout, "npm", "ci", "--include=dev", "--no-audit", "--no-fund", "--loglevel=error")
   run(checkout, "npm", "run", "--silent", "build")
+  run(checkout, "npm", "run", "--silent", "build:effect3")
 }
 
 /** Writes the minified package, with all entry points except those of `effect-lock/testing`. */
@@ -125,6 +127,7 @@ const checkout = mkdtempSync(path.join(root, ".tmp/released-"))
 try {
   checkOut(commit, checkout)
   keepPrograms(checkout, folder)
+  keepEffect3(checkout, folder)
   keepRights(checkout, folder)
   await keepTables(checkout, folder)
   await pack(checkout, folder, commit)

@@ -79,6 +79,13 @@ const withPublicParameters = (signature: string): string => {
   return accepted.map((each) => signature.replace(type, each)).join("\n")
 }
 
+/** Lists the fields that a public interface inherits from a private one, which `api.d.txt` does not show. */
+const withInheritedFields = (signature: string): string =>
+  signature.replace(
+    "extends StoreLayer.PruneOptions {",
+    "{ readonly olderThan: Duration.Input; readonly namespace?: string | undefined"
+  )
+
 const itemsOf = (api: string): ReadonlyArray<Item> => {
   const items: Array<Item> = []
   let subpath = ""
@@ -86,7 +93,7 @@ const itemsOf = (api: string): ReadonlyArray<Item> => {
     const [name = "", ...lines] = paragraph.split("\n")
     // `break` is exported, but no constant can be declared under that name.
     // A function is read as a constant with one call signature.
-    const signature = lines.join("\n").replace(/^ *const \w+/, "const it")
+    const signature = withInheritedFields(lines.join("\n")).replace(/^ *const \w+/, "const it")
       .replace(/^ *function \w+([^]*)/, "const it: {$1}")
     if (lines.length === 0) subpath = name
     else items.push({ subpath, name, source: parse(`${name}.d.ts`, withPublicParameters(signature)) })
