@@ -289,7 +289,7 @@ for (const [first, folder] of live.filter(([oldVersion]) => oldVersion === "0.1"
 // These run after the others, whose doubles keep this process busy. On PostgreSQL its waiters would fall back to polling.
 for (const { oldVersion, versions } of pairs.filter(({ oldVersion }) => isBeforeStatus(oldVersion))) {
   describe("a released version without parts beside parts of this one", () => {
-    const testbeds = isEarly(oldVersion) ? [...sharing, ...sized({ whole: [cluster], sample: [] })] : [cluster]
+    const testbeds = isEarly(oldVersion) ? sized({ whole: [...sharing, cluster], sample: sharing }) : [cluster]
     for (const { isInstalled, scheme, url } of testbeds) {
       for (const { name, run } of besideParts) {
         it.live.skipIf(!isInstalled)(`on ${scheme}, ${oldVersion} ${name}`, () =>

@@ -19,9 +19,8 @@ const waiter = start(present)
 const older = live.filter(([oldVersion]) => !isEarly(oldVersion))
 const holders = sized({ whole: [...older, ["this version", present] as const], sample: older })
   .map(([name, folder]) => ({ name, version: start(folder) }))
-const stores = recordStores.filter(({ scheme, server }) =>
-  isTried(server) && sized({ whole: true, sample: scheme === "nats" })
-)
+const tried = recordStores.filter(({ server }) => isTried(server))
+const stores = sized({ whole: tried, sample: tried.filter(({ scheme }) => scheme === "nats") })
 
 for (const { isInstalled, scheme, store: opened } of stores) {
   const store = oncePerFile(opened)

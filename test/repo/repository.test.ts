@@ -24,6 +24,11 @@ describe("the repository", () => {
     assert.deepStrictEqual(files.flatMap((file) => hasNoTraceOfAMachine(file, read(file))), [])
   })
 
+  it("no test is hidden behind an empty sample", () => {
+    const hidesTests = /\bsample: (false|\[\]|\(\) => \{\})|\bwhole: true, sample\b/
+    assert.deepStrictEqual(files.filter((file) => /^test\/.*\.ts$/.test(file) && hidesTests.test(read(file))), [])
+  })
+
   it("npm ci accepts every lock file on every platform", () => {
     const lockFiles = files.filter((file) => path.basename(file) === "package-lock.json")
     assert.isNotEmpty(lockFiles)

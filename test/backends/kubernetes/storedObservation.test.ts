@@ -4,41 +4,11 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"
-import * as Observations from "../../../src/backends/support/expiry/observations.ts"
-import type * as Kubernetes from "../../../src/layers/Kubernetes.ts"
 import { edit, fakeApi, observations, processOn, ttl } from "../../support/backends/kubernetesLocks.ts"
 import { tokenOf } from "../../support/backends/operations.ts"
 import { immediately } from "../../support/immediately.ts"
-import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
-import type { FakeClient } from "../../support/servers/kubernetesClient.ts"
-import { sized } from "../../support/size.ts"
 import { until } from "../../support/until.ts"
-
-interface ProcessOptions extends Partial<Kubernetes.Options> {
-  readonly ahead?: number
-  readonly fault?: FakeClient["fault"]
-}
-
-const fresh = (api: FakeApi, { ahead = 0, fault = () => undefined, ...options }: ProcessOptions = {}) =>
-  Effect.map(processOn(api, options), (process) => Object.assign(process, { ahead, fault }))
-
-let attempts = 0
-
-/** Whether a fresh process gets the lock. */
-const tryOnce = (api: FakeApi, processOptions?: ProcessOptions) =>
-  Effect.gen(function*() {
-    const reply = yield* (yield* fresh(api, processOptions)).tryAcquire(`look-${attempts++}`)
-    return reply._tag
-  })
-
-/** A holder that has died; its ttl is 10 s. */
-const crashed = Effect.gen(function*() {
-  yield* TestClock.setTime(1_800_000_000_000)
-  const api = yield* fakeApi()
-  const token = tokenOf(yield* (yield* processOn(api)).acquire("dead"))
-  yield* TestClock.adjust("5 seconds")
-  return { api, token }
-})
+import { crashed, fresh, tryOnce } from "./singleAttempts.ts"
 
 const isObservationRequest = ({ path }: { readonly path: string }) => path.endsWith(".seen")
 
@@ -58,23 +28,6 @@ describe("processes that try once after a crash", () => {
       yield* TestClock.adjust(0)
       assert.lengthOf(observations(api), 0, "the next holder removes the observation")
     }))
-
-  if (sized({ whole: true, sample: false })) {
-    it.effect("a process takes over although it has read more held locks than it can remember", () =>
-      Effect.gen(function*() {
-        const { api } = yield* crashed
-        assert.strictEqual(yield* tryOnce(api), "Held")
-        yield* TestClock.adjust("21 seconds")
-        const holder = yield* processOn(api)
-        const one = yield* processOn(api)
-        for (let index = 0; index <= Observations.capacity; index++) {
-          const key = `held-${index}`
-          yield* holder.acquire(key, { key })
-          yield* one.expectRefusal(`look-${key}`, { key })
-        }
-        yield* one.acquire("next")
-      }))
-  }
 
   it.effect("maxSkew sets how much longer a stored observation must last", () =>
     Effect.gen(function*() {

@@ -5,13 +5,13 @@ import { Lock, LockBackend } from "effect-lock"
 import * as Nats from "effect-lock/layers/Nats"
 import { writeFileSync } from "node:fs"
 import { operationsWith } from "../../support/backends/operations.ts"
-import { backendAt, natsClient, onNatsCluster, patient, tried } from "../../support/backends/storeLocks.ts"
+import { backendAt, natsClient, patient, tried } from "../../support/backends/storeLocks.ts"
 import { folder } from "../../support/commandLine.ts"
 import { certificateFor } from "../../support/servers/certificate.ts"
 import { freePort } from "../../support/servers/ServerProcess.ts"
 import * as Stores from "../../support/servers/stores.ts"
 import { until } from "../../support/until.ts"
-import { assertLockSurvives, type Tests, untilItSucceeds, whole } from "../records/clients/serverTests.ts"
+import { type Tests, untilItSucceeds } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect
 
@@ -189,12 +189,6 @@ export const natsTests: Tests = (port) => {
       yield* locked(Effect.raceFirst(Lock.detached(locked(Effect.die("granted twice"))), consumers(1)))
       yield* consumers(0)
     }), 120_000)
-
-  whole("a holder keeps its lock when the leader of three servers is killed", () =>
-    Effect.gen(function*() {
-      const { servers } = yield* Stores.natsCluster
-      yield* assertLockSurvives((yield* Stores.natsLeader(servers)).kill, onNatsCluster(servers))
-    }))
 
   it.live("the layer requires TLS for a nats+tls URL, and logs in with a token", () =>
     Effect.gen(function*() {

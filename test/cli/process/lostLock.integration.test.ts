@@ -6,67 +6,15 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Schedule } from "effect"
 import { withLock } from "effect-lock"
 import * as File from "effect-lock/layers/File"
-import * as Sql from "effect-lock/layers/Sql"
 import { spawn } from "node:child_process"
-import { existsSync, readFileSync, statSync } from "node:fs"
-import * as path from "node:path"
-import { on, postgresClient } from "../../support/backends/sqlClients.ts"
-import {
-  childrenOf,
-  effectLock,
-  files,
-  folder,
-  inTime,
-  isRunning,
-  run,
-  type Running,
-  runsUntil
-} from "../../support/commandLine.ts"
+import { childrenOf, effectLock, files, folder, inTime, isRunning, run, runsUntil } from "../../support/commandLine.ts"
 import { immediately } from "../../support/immediately.ts"
-import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { relayedUrl } from "../../support/servers/relay.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 import { sized } from "../../support/size.ts"
 import { until } from "../../support/until.ts"
-
-const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
-
-const worker = (log: string, ...words: ReadonlyArray<string>) => [
-  "--",
-  process.execPath,
-  path.join(import.meta.dirname, "../worker.ts"),
-  log,
-  ...words
-]
-
-const size = (log: string) => existsSync(log) ? statSync(log).size : 0
-const times = (log: string) => readFileSync(log, "utf8").trimEnd().split("\n").map(Number)
-
-/** One command works and another waits. After `happens` to the first, the two must never work at the same time. */
-const checkSuccession = (
-  env: Readonly<Record<string, string>>,
-  happens: (first: Running) => Effect.Effect<unknown>,
-  words: ReadonlyArray<string> = ["ignore-sigterm"]
-) =>
-  Effect.scoped(Effect.gen(function*() {
-    const { first, one, second, two } = yield* inTime(Effect.gen(function*() {
-      const at = yield* folder
-      const [one, two] = [`${at}/one`, `${at}/two`]
-      const first = yield* effectLock(["run", "--ttl", "3s", "a", ...worker(one, ...words)], { env })
-      if (!(yield* runsUntil(first, "the first one works", () => size(one) > 0))) return undefined
-      const second = yield* effectLock(["run", "--verbose", "a", ...worker(two, "100")], { env })
-      const isReady = yield* runsUntil(first, "the second one waits", () => second.stderr().includes("waiting"))
-      return isReady ? { first, one, second, two } : undefined
-    }))
-    yield* happens(first)
-    assert.strictEqual(yield* second.ended, 0, second.stderr())
-    const [last = 0, next = 0] = [times(one).at(-1), times(two)[0]]
-    assert.isBelow(last, next, `the first one worked ${last - next} ms longer`)
-    return first
-  }))
-
-const signal = (name: NodeJS.Signals) => (first: Running) => Effect.sync(() => first.signal(name))
+import { checkSuccession, signal, size, times, worker } from "./succession.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", { concurrent: true }, () => {
   const redis = Effect.map(redisServer(), (server) => ({ server, env: { EFFECT_LOCK_URL: server.url } }))
@@ -102,49 +50,6 @@ describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", { concurre
       }))
   }
 
-  whole("the command is stopped with a message if the watchdog is killed", () =>
-    Effect.gen(function*() {
-      const { env } = yield* redis
-      const first = yield* checkSuccession(
-        env,
-        ({ pid }) =>
-          Effect.sync(() => childrenOf(pid, /watchdog\.mjs/).forEach((watchdog) => process.kill(watchdog, "SIGKILL")))
-      )
-      assert.strictEqual(yield* first.ended, 79)
-      assert.match(first.stderr(), /watchdog process was killed; .*node was stopped/)
-    }))
-
-  for (const words of [["ignore-sigterm"], []]) {
-    whole(
-      `the command ends before the next one starts if the server hangs and it ${
-        words[0] === "ignore-sigterm" ? "ignores" : "obeys"
-      } SIGTERM`,
-      () =>
-        Effect.gen(function*() {
-          const { env, server } = yield* redis
-          const first = yield* checkSuccession(env, (first) =>
-            Effect.gen(function*() {
-              yield* server.signal("SIGSTOP")
-              assert.strictEqual(yield* first.ended, 79)
-              yield* server.signal("SIGCONT")
-            }), words)
-          assert.match(first.stderr(), /could not be renewed in time; .*node was stopped/)
-        })
-    )
-  }
-
-  whole("a command that waited for its lock runs to its end", () =>
-    Effect.gen(function*() {
-      const { env } = yield* redis
-      const first = yield* effectLock(["run", "a", "--", "sh", "-c", "echo here; read line"], { env })
-      yield* until("the first one runs", () => first.stdout() !== "")
-      const second = yield* effectLock(["run", "--verbose", "a", "--", "sleep", "4"], { env })
-      yield* until("the second one waits", () => second.stderr().includes("waiting"))
-      first.write("end\n")
-      assert.strictEqual(yield* first.ended, 0)
-      assert.strictEqual(yield* second.ended, 0, second.stderr())
-    }))
-
   it.live("the command is stopped if the server loses its data", () =>
     Effect.gen(function*() {
       const { env, server } = yield* redis
@@ -162,21 +67,6 @@ describe.skipIf(!isInstalled("redis-server"))("a lost lock on Redis", { concurre
       assert.match(first.stderr(), /lock "a" was lost; .*node was stopped\n$/)
     }))
 })
-
-if (sized({ whole: hasPostgres, sample: false })) {
-  describe("a lost lock on PostgreSQL", () => {
-    it.live("the command ends before the next one starts if the command line gets SIGKILL", () =>
-      Effect.gen(function*() {
-        const { port } = yield* postgresServer()
-        yield* Effect.scoped(Effect.flatMap(postgresClient(port), (client) => on(client)(Sql.migrate())))
-        const EFFECT_LOCK_URL = `postgres://postgres@127.0.0.1:${port}/postgres`
-        yield* Effect.forEach(
-          ["a", "b", "c"],
-          (EFFECT_LOCK_NAMESPACE) => checkSuccession({ EFFECT_LOCK_URL, EFFECT_LOCK_NAMESPACE }, signal("SIGKILL"))
-        )
-      }))
-  })
-}
 
 describe("a lost lock on files", { concurrent: true }, () => {
   // In each case the watchdog stops the command.

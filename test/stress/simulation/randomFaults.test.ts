@@ -55,8 +55,9 @@ describe("random histories", () => {
   })
   afterAll(() => histories.close())
 
-  for (const [name, { isSampled = true, minWrites = 1, share }] of Object.entries(simulations)) {
-    if (!sized({ whole: true, sample: isSampled })) continue
+  const mixes = Object.entries(simulations)
+  const sample = mixes.filter(([, { isSampled = true }]) => isSampled)
+  for (const [name, { minWrites = 1, share }] of sized({ whole: mixes, sample })) {
     it(`locks keep their promises under the mix ${name}`, { timeout }, async () => {
       const total = { histories: 0, acquired: 0, trustedWrites: 0 }
       const pieces = shapes.flatMap(({ maxSeedsPerPiece, processes, rounds, seeds }) =>

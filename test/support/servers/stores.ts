@@ -10,6 +10,7 @@ import { createHmac } from "node:crypto"
 import { readFileSync, writeFileSync } from "node:fs"
 import { devNull } from "node:os"
 import * as path from "node:path"
+import { sized } from "../size.ts"
 import { inRealTime } from "../until.ts"
 import { freePort, isInstalled, pathOf, type ServerProcess, serverProcess } from "./ServerProcess.ts"
 import { tcpAnswer } from "./tcpAnswer.ts"
@@ -388,7 +389,16 @@ export const azurite: Store = {
 
 export const stores: ReadonlyArray<Store> = [minio, seaweedfs, dynalite, mongodb, nats, azurite]
 
-/** The installed stores. `EFFECT_LOCK_STORES=minio,nats` chooses among them. */
-export const presentStores: ReadonlyArray<Store> = stores.filter(({ name, program }) =>
-  isInstalled(program) && (process.env["EFFECT_LOCK_STORES"]?.split(",").includes(name) ?? true)
+/** All stores, or those that a variable such as `EFFECT_LOCK_STORES=minio,nats` names. */
+export const chosenStores: ReadonlyArray<Store> = stores.filter(({ name }) =>
+  process.env["EFFECT_LOCK_STORES"]?.split(",").includes(name) ?? true
 )
+
+/** The chosen stores that are installed. */
+export const presentStores: ReadonlyArray<Store> = chosenStores.filter(({ program }) => isInstalled(program))
+
+/** The servers of the conformance tests: one for each backend, and at full size a second one for S3. */
+export const conformanceStores: ReadonlyArray<Store> = sized({
+  whole: stores,
+  sample: stores.filter((store) => store !== seaweedfs)
+})

@@ -1,48 +1,24 @@
 /** S3 and NATS servers with weak conditional writes: they check first and write later, or reuse a version. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Schedule, type Scope, Stream } from "effect"
-import type { LockBackend } from "effect-lock"
+import { Duration, Effect } from "effect"
 import * as Nats from "effect-lock/layers/Nats"
-import * as S3 from "effect-lock/layers/S3"
-import { BackendLaws } from "effect-lock/testing"
-import { execFileSync } from "node:child_process"
-import { cpSync, renameSync, rmSync } from "node:fs"
 import * as Replicas from "../../../../src/backends/nats/replicas.ts"
 import * as Requests from "../../../../src/backends/records/clients/requests.ts"
-import type { Part } from "../../../../src/internal/contract/parts.ts"
-import { operationsWith } from "../../../support/backends/operations.ts"
 import {
   answering,
   backendAt,
-  type Made,
   natsClient,
-  onNatsCluster,
   reported,
   rewriteStreamInfo,
   tried
 } from "../../../support/backends/storeLocks.ts"
-import { run } from "../../../support/commandLine.ts"
-import { pathOf, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import * as Stores from "../../../support/servers/stores.ts"
-import { sized } from "../../../support/size.ts"
-import { until } from "../../../support/until.ts"
-import { untilAnswered, whileElecting } from "./serverTests.ts"
+import { copied, forgets } from "./reusedRevisions.ts"
 
-const { minio, nats, presentStores, seaweedfs } = Stores
+const { minio, nats, presentStores } = Stores
 const { promise } = Effect
 
-const isWhole = sized({ whole: true, sample: false })
 const budget = Duration.minutes(1)
-
-/** The race laws that two such backends break, in as many races as `effect-lock verify` runs. */
-const brokenOn = Effect.fnUntraced(function*(made: Made) {
-  const environment = BackendLaws.LawEnvironment.make({ first: yield* made, second: yield* made, budget, races: 200 })
-  const laws = BackendLaws.all.filter(({ id }) => id.startsWith("concurrency/race-"))
-  const findings = yield* Stream.runCollect(BackendLaws.verify(laws)).pipe(
-    Effect.provideService(BackendLaws.LawEnvironment, environment)
-  )
-  return findings.flatMap((found) => found._tag === "Broken" ? `${found.law.id}: ${found.violation.found}` : []).join()
-})
 
 // -----------------------------------------------------------------------------
 // servers that check first and write later
@@ -89,43 +65,7 @@ describe("SeaweedFS", () => {
       state.server = "SeaweedFS 30GB 4.09"
       assert.match(yield* tried(same), refusal)
     }))
-
-  // To run this, name an old build: EFFECT_LOCK_WEED=/opt/seaweedfs-4.09/bin/weed
-  const isOld = () =>
-    Number(/ (\d+\.\d+)/.exec(String(execFileSync(pathOf("weed"), ["version"], { stdio: "pipe" })))?.[1]) < 4.18
-  if (isWhole && presentStores.includes(seaweedfs) && isOld()) {
-    it.live(
-      "a real old SeaweedFS is refused, and grants a lock twice if a proxy hides its name",
-      () =>
-        Effect.gen(function*() {
-          const { port } = yield* seaweedfs.start
-          assert.match(yield* tried(backendAt(seaweedfs.url(port))), refusal)
-          const { S3Client } = yield* promise(() => import("@aws-sdk/client-s3"))
-          const client = new S3Client(Stores.awsOptions(port))
-          yield* Effect.addFinalizer(() => Effect.sync(() => client.destroy()))
-          client.middlewareStack.add((next) => async (args) => {
-            const answer = await next(args)
-            delete Object(answer.response).headers.server
-            return answer
-          }, { step: "deserialize", priority: "low" })
-          assert.match(yield* brokenOn(S3.make({ client, bucket: "my-locks" })), /new-key: \d of 4.*used-key: \d of 4/)
-        })
-    )
-  }
 })
-
-if (isWhole && presentStores.includes(minio)) {
-  it.live(
-    "effect-lock verify detects that MinIO with two server pools grants a lock twice",
-    () =>
-      Effect.gen(function*() {
-        const { port } = yield* Stores.minioServer("a{1...4}", "b{1...4}")
-        const { code, stdout } = yield* run(["verify"], { env: { EFFECT_LOCK_URL: minio.url(port) } })
-        assert.strictEqual(code, 1)
-        assert.match(stdout, /race-for-a-new-key is broken.*found \d of 4 Acquired/)
-      })
-  )
-}
 
 describe("the check of a NATS bucket's replicas", () => {
   const bucket = (more: object = {}): Replicas.Bucket => ({
@@ -191,30 +131,6 @@ describe("the check of a NATS bucket's replicas", () => {
 describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
   const refusal = /Misconfigured: the bucket "locks" has several replicas.*use NATS 2\.9\.21 or newer/
 
-  if (isWhole) {
-    it.live("a cluster before 2.9.21 is refused through each server and a leaf node, unless the bucket has one replica", () =>
-      Effect.gen(function*() {
-        const { leafPort, servers } = yield* Stores.natsCluster
-        for (const { port } of [...servers, yield* Stores.natsLeaf(leafPort)]) {
-          assert.match(yield* untilAnswered(backendAt(nats.url(port))), Stores.isOldNats() ? refusal : /^granted/)
-        }
-        const { port } = servers[0]!
-        yield* Effect.retry(Effect.tryPromise(() => Stores.natsBucket(port, "single")), Schedule.spaced(200))
-        assert.strictEqual(
-          yield* untilAnswered(Nats.make({ client: yield* natsClient(port), bucket: "single" })),
-          "granted"
-        )
-      }))
-
-    it.live("a cluster grants a lock twice only if it is older than 2.9.21", () =>
-      Effect.gen(function*() {
-        const { servers } = yield* Stores.natsCluster
-        const made = onNatsCluster(servers)
-        assert.strictEqual(yield* untilAnswered(made), "granted")
-        assert.match(yield* brokenOn(made), Stores.isOldNats() ? /used-key: \d of 4 Acquired/ : /^$/)
-      }))
-  }
-
   it.live("the layer checks the cluster again after a reconnect, although the grant needs no read", () =>
     Effect.gen(function*() {
       const client = yield* natsClient((yield* nats.start).port)
@@ -237,104 +153,6 @@ describe.skipIf(!presentStores.includes(nats))("a NATS cluster", () => {
 // reused revisions
 // -----------------------------------------------------------------------------
 
-type Locks = LockBackend["Service"]
-
-const ttl = Duration.minutes(10)
-const part = { permits: 1, limit: 2 }
-const operations = operationsWith({ ttl, budget })
-
-const take = (locks: Locks, key: string, ownerId: string, part?: Part) => {
-  const { acquire, release, renew } = operations(locks, { key, part })
-  return Effect.map(acquire(ownerId), ({ handle }) => ({
-    renew: Effect.map(renew(ownerId, handle), ({ _tag }) => _tag),
-    release: (closedFor?: Duration.Duration) => release(ownerId, handle, { closedFor })
-  }))
-}
-
-const nextAttempt = (locks: Locks, key: string, part?: Part) =>
-  Effect.suspend(() => operations(locks, { key, part }).attemptOutcome(`next-${key}`))
-
-/** What a process does before the loss. It returns what the process does afterwards. */
-type Scenario = (locks: Locks, key: string) => Effect.Effect<Effect.Effect<string, unknown>, unknown>
-
-const holding =
-  (
-    then: (grant: Effect.Success<ReturnType<typeof take>>, locks: Locks, key: string) => Effect.Effect<string, unknown>,
-    part?: Part
-  ): Scenario =>
-  (locks, key) =>
-    Effect.gen(function*() {
-      return then(yield* take(locks, key, `old-${key}`, part), locks, key)
-    })
-
-const scenarios: Readonly<Record<string, readonly [Scenario, answer: string]>> = {
-  renewal: [holding(({ renew }) => renew), "Lost"],
-  release: [holding(({ release }) => release()), "NotHeld"],
-  cooldown: [holding(({ release }) => release(ttl)), "NotHeld"],
-  "part-renewal": [holding(({ renew }) => renew, part), "Lost"],
-  "part-release": [holding(({ release }) => release(), part), "NotHeld"],
-  "part-cached": [
-    holding((_, locks, key) => nextAttempt(locks, key, part), part),
-    "Held"
-  ],
-  cached: [(locks, key) =>
-    Effect.gen(function*() {
-      const first = yield* take(locks, key, `old-${key}`)
-      yield* first.release()
-      return nextAttempt(locks, key)
-    }), "Held"]
-}
-
-/** Each scenario's writes are lost, and a new holder's entry gets the same revision. That entry must stay. */
-const forgets = Effect.fnUntraced(function*(made: Made, port: number, lose: Effect.Effect<void, never, Scope.Scope>) {
-  const entries = Effect.gen(function*() {
-    const { Kvm } = yield* promise(() => import("@nats-io/kv"))
-    const client = yield* natsClient(port)
-    const kv = yield* promise(() => new Kvm(client as never).open("locks", { allow_direct: false }))
-    const found = yield* Effect.forEach(Object.keys(scenarios), (key) => Effect.tryPromise(() => kv.get(`n-/l-${key}`)))
-    return { kv, revisions: found.map((entry) => entry?.revision ?? 0) }
-  }).pipe(Effect.retry(Schedule.spaced(200)))
-  const [old, next] = [yield* made, yield* made]
-  const isUp = (locks: Locks) => Effect.retry(locks.inspect({ key: "up", budget }), Schedule.spaced(200))
-  // A gap before each scenario leaves room for the writes that a retry or the clock adds.
-  const advance = Effect.fnUntraced(function*(to: number) {
-    const { kv } = yield* entries
-    while ((yield* promise(() => kv.put("filler", ""))) < to) continue
-  })
-  const afterwards: Array<Effect.Effect<string, unknown>> = []
-  yield* isUp(old)
-  for (const [key, [scenario]] of Object.entries(scenarios)) {
-    yield* advance(40 + 10 * afterwards.length)
-    afterwards.push(yield* scenario(old, key))
-  }
-  const { revisions } = yield* entries
-  yield* lose
-  yield* Effect.all([isUp(old), isUp(next)])
-  for (const [index, key] of Object.keys(scenarios).entries()) {
-    const { renew } = yield* take(next, key, `new-${key}`)
-    yield* advance(revisions[index]! - 1)
-    yield* renew
-  }
-  assert.deepStrictEqual((yield* entries).revisions, revisions, "the revisions are reused")
-  assert.deepStrictEqual(yield* Effect.all(afterwards), Object.values(scenarios).map(([, answer]) => answer))
-  assert.deepStrictEqual((yield* entries).revisions, revisions, "nothing is written")
-})
-
-/** Copies the servers' data. The effect that it returns kills them, and starts them from the copies. */
-const copied = Effect.fnUntraced(function*(servers: ReadonlyArray<ServerProcess>) {
-  const whileDown = (end: "stop" | "kill", change: (data: string) => void) =>
-    Effect.gen(function*() {
-      yield* Effect.forEach(servers, (server) => server[end], { concurrency: "unbounded" })
-      for (const { directory } of servers) change(`${directory}/jetstream`)
-      yield* Effect.forEach(servers, ({ start }) => start, { concurrency: "unbounded" })
-    })
-  yield* whileDown("stop", (data) => cpSync(data, `${data}-copy`, { recursive: true }))
-  return whileDown("kill", (data) => {
-    rmSync(data, { recursive: true })
-    renameSync(`${data}-copy`, data)
-  })
-})
-
 describe.skipIf(!presentStores.includes(nats))("NATS after it has lost writes", () => {
   it.live("an old holder does not overwrite the new one after a restart from an older copy", () =>
     Effect.gen(function*() {
@@ -352,27 +170,4 @@ describe.skipIf(!presentStores.includes(nats))("NATS after it has lost writes", 
       })
       yield* forgets(backendAt(nats.url(port)), port, createAgain)
     }))
-
-  if (isWhole) {
-    it.live(
-      "an old holder does not overwrite the new one after a cluster is restored and loses its leader",
-      () =>
-        Effect.gen(function*() {
-          const { servers } = yield* Stores.natsCluster
-          const restore = yield* copied(servers)
-          // The test's own client needs the first server.
-          const failOver = Effect.gen(function*() {
-            const leader = yield* Stores.natsLeader(servers)
-            yield* leader.kill
-            yield* until(
-              "another server leads",
-              Effect.map(Stores.natsLeader(servers), (next) => next !== leader),
-              whileElecting
-            )
-            if (leader === servers[0]) yield* leader.start
-          })
-          yield* forgets(onNatsCluster(servers), servers[0]!.port, Effect.andThen(restore, failOver))
-        })
-    )
-  }
 })

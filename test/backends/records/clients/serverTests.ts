@@ -1,10 +1,9 @@
-/** What the files `*.serverTests.ts` share. */
-import { assert, it } from "@effect/vitest"
+/** What the tests on the stores' servers share. */
+import { assert } from "@effect/vitest"
 import { Clock, Effect, Exit } from "effect"
 import { Lock, LockBackend, type LockBackendError } from "effect-lock"
 import { type Made, patient, tried } from "../../../support/backends/storeLocks.ts"
 import { type ServerProcess } from "../../../support/servers/ServerProcess.ts"
-import { sized } from "../../../support/size.ts"
 import { type Limits, until } from "../../../support/until.ts"
 import { settableClock } from "../../../support/wrongClocks.ts"
 
@@ -33,9 +32,6 @@ export const assertPrunesOldLock = Effect.fnUntraced(
     assert.deepStrictEqual([yield* prune, yield* prune], [1, 0])
   }
 )
-
-/** Registers a test only in the full run. */
-export const whole = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
 
 /** A server may take long to start, or to elect a leader. */
 export const whileElecting: Limits = { pause: "200 millis", within: "10 minutes" }

@@ -299,10 +299,13 @@ it.live("a caller inside a transaction of the only connection fails alone", () =
     }
   }))
 
-for (const database of sized({ whole: databases(), sample: databases().slice(0, 3) })) {
+const everyDatabase = databases()
+const withEveryTest = sized({ whole: everyDatabase, sample: everyDatabase.slice(0, 1) })
+
+for (const database of everyDatabase) {
   describe.skipIf(!database.isThere)(`batched requests in ${database.name}`, { concurrent: true }, () => {
     costs(database)
-    if (!sized({ whole: true, sample: database.name === "SQLite" })) return
+    if (!withEveryTest.includes(database)) return
     attempts(database)
     changes(database)
   })

@@ -2,7 +2,7 @@
  * Permits and readers in a lock table, on every database: the races and faults that could admit too many holders.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber, identity, Logger, Stream } from "effect"
+import { Deferred, Effect, Fiber, Logger, Stream } from "effect"
 import { Fence, Lock, LockBackend } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
@@ -10,11 +10,10 @@ import { maxHolders } from "../../../../src/backends/sql/parts/columnFormat.ts"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import { reader } from "../../../../src/internal/contract/parts.ts"
 import { failureOf, refused, tokenOf } from "../../../support/backends/operations.ts"
-import { mysqlClient, on, onEveryConnection, postgresClient } from "../../../support/backends/sqlClients.ts"
+import { mysqlClient, on, onEveryConnection } from "../../../support/backends/sqlClients.ts"
 import { logged } from "../../../support/logged.ts"
 import { releases } from "../../../support/released/tables.ts"
 import { isEarly } from "../../../support/released/versions.ts"
-import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { sized } from "../../../support/size.ts"
 import { inTime, until } from "../../../support/until.ts"
 import {
@@ -463,10 +462,13 @@ const ofMysql = (database: Database) => {
     }))
 }
 
-// `npm test` asks PostgreSQL only what SQLite can't answer, and leaves MariaDB to the laws.
-for (const database of sized({ whole: databases(), sample: databases().slice(0, 2) })) {
+const everyDatabase = databases()
+// The sample asks the servers only what SQLite can't answer.
+const withEveryTest = sized({ whole: everyDatabase, sample: everyDatabase.slice(0, 1) })
+
+for (const database of everyDatabase) {
   describe.skipIf(!database.isThere)(`parts in ${database.name}`, { concurrent: true }, () => {
-    if (sized({ whole: true, sample: database.name === "SQLite" })) {
+    if (withEveryTest.includes(database)) {
       older(database)
       trust(database)
       contents(database)
@@ -476,18 +478,4 @@ for (const database of sized({ whole: databases(), sample: databases().slice(0, 
     if (database.name === "PostgreSQL") inLine(database)
     else ofMysql(database)
   })
-}
-
-if (hasPostgres && sized({ whole: true, sample: false })) {
-  it.live("a part that PostgreSQL has granted survives a crash, whatever synchronous_commit is", () =>
-    Effect.gen(function*() {
-      const server = yield* postgresServer("synchronous_commit=off", "wal_writer_delay=10s")
-      for (const [ownerId, path] of [["one statement", identity<SqlClient>], ["two", readingFirst]] as const) {
-        const { root } = yield* setUp({ database: Effect.succeed(postgresClient(server.port)) })
-        const part = yield* (yield* partsOn(path(root))).take(ownerId, one)
-        yield* server.kill
-        yield* server.start
-        assert.isTrue(yield* (yield* partsOn(yield* postgresClient(server.port))).tryRenew(part), ownerId)
-      }
-    }))
 }

@@ -6,7 +6,7 @@ import { Duration, Effect, Exit, Fiber, Logger, Result, Scope } from "effect"
 import { type Lease, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Migrator from "effect/sql/Migrator"
-import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
+import { type SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import { dialectOf } from "../../../../src/backends/sql/pool/client.ts"
 import * as Schema from "../../../../src/backends/sql/table/schema.ts"
@@ -362,40 +362,6 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       }))
       assert.strictEqual(yield* prune(root), 1)
     }))
-
-  // It takes minutes.
-  if (sized({ whole: true, sample: false })) {
-    it.live(
-      "an old snapshot slows the table but calls answer in time, and VACUUM restores its speed",
-      () =>
-        Effect.gen(function*() {
-          const open = yield* database
-          const [root, reader] = yield* Effect.all([open, open])
-          yield* on(root)(Sql.migrate())
-          const locks = yield* process(open)
-          const pages = Effect.map(
-            root.unsafe<Record<string, unknown>>(
-              "EXPLAIN (ANALYZE, BUFFERS) SELECT * FROM effect_lock WHERE namespace = '' AND name = 'k'"
-            ).unprepared,
-            (rows) => Number(/Buffers: shared hit=(\d+)/.exec(JSON.stringify(rows))?.[1])
-          )
-          yield* locks.acquire("first")
-          yield* locks.release("first")
-          const before = yield* pages
-          const worst = yield* reader.withTransaction(Effect.gen(function*() {
-            yield* reader`SELECT * FROM effect_lock`
-            for (let round = 0; round < 20_000; round++) {
-              const { handle } = yield* inTime("a grant", locks.acquire("a"))
-              yield* inTime("a release", locks.release("a", handle))
-            }
-            return yield* pages
-          })).pipe(Effect.provideService(BeginTransaction, "BEGIN ISOLATION LEVEL REPEATABLE READ"))
-          assert.isAbove(worst, 10 * before)
-          yield* root.unsafe("VACUUM effect_lock").unprepared
-          assert.isAtMost(yield* pages, 2 * before)
-        })
-    )
-  }
 
   it.live("three waiters are all served after the row of their held lock is deleted", () =>
     Effect.gen(function*() {

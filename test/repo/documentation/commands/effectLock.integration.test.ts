@@ -1,33 +1,13 @@
 /** The pages' commands for `effect-lock`, in a shell. `test/cli` has the recipes for `effect-lock run`. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Option, type Scope } from "effect"
+import { Effect, Option } from "effect"
 import { Job, LockBackend } from "effect-lock"
-import { mkdirSync, writeFileSync } from "node:fs"
-import * as path from "node:path"
 import { program, start } from "../../../support/commandLine.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
-import { sized } from "../../../support/size.ts"
 import { until } from "../../../support/until.ts"
+import { lineWith, project, withUrl } from "./effectLock.ts"
 import { canLock, connect, key, leaveStuck, ownerId } from "./locks.ts"
-import { blockWith, inlineCode, lacksAny, quoted, shell, temporaryFolder, type Terminal } from "./terminal.ts"
-
-/** A shell in a project that has the command. */
-const project = (env: Readonly<Record<string, string>>): Effect.Effect<Terminal, never, Scope.Scope> =>
-  Effect.map(temporaryFolder, (folder) => {
-    const bin = path.join(folder, "node_modules/.bin")
-    mkdirSync(bin, { recursive: true })
-    writeFileSync(path.join(bin, "effect-lock"), `#!/bin/sh\nexec ${quoted(...program)} "$@"\n`, { mode: 0o755 })
-    const npm = { npm_config_offline: "true", npm_config_update_notifier: "false" }
-    return shell(folder, { PATH: `${bin}${path.delimiter}${process.env["PATH"]}`, ...npm, ...env })
-  })
-
-const lineWith = (page: string, words: string): string =>
-  blockWith(page, words).split("\n").find((line) => line.includes(words))!
-
-const withUrl = (command: string, url: string): string => command.replace(/(?<=--url )\S+/, url)
-
-// `verify` takes more than a minute, because it waits for leases to expire.
-const inFullRun = sized<typeof it.live | (() => void)>({ whole: it.live, sample: () => {} })
+import { inlineCode, lacksAny, temporaryFolder } from "./terminal.ts"
 
 describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => {
   it.live("the steps for a stuck lock find its holder, drain it, and free it", () =>
@@ -90,14 +70,6 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
       )
       yield* until("the job is running", () => isRunning)
       assert.include(yield* command("stop"), "is stopped")
-    }))
-
-  inFullRun("the example of verify finds that the server keeps the laws", () =>
-    Effect.gen(function*() {
-      const { url } = yield* redisServer()
-      const paste = yield* project({})
-      const command = withUrl(lineWith("docs/cli.md", "effect-lock verify"), url)
-      assert.match(yield* paste(command), /keeps [1-9]\d+ laws, breaks 0;/)
     }))
 
   it.live("the example of drill passes, and draws its timeline", () =>

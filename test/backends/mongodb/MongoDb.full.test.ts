@@ -1,10 +1,12 @@
-/** The tests that apply only to MongoDB on its server. `allStores.integration.test.ts` runs them. */
+/** The tests that apply only to MongoDB on its server. */
 import { assert, it, vi } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as MongoDb from "effect-lock/layers/MongoDb"
 import { backendAt, patient, tried } from "../../support/backends/storeLocks.ts"
+import { describeStore } from "../../support/servers/describeStore.ts"
 import { faultProxy } from "../../support/servers/FaultProxy.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import * as Stores from "../../support/servers/stores.ts"
 import {
   assertLockSurvives,
@@ -12,15 +14,15 @@ import {
   hostsOf,
   old,
   scopedClient,
-  type Tests,
   twoDays,
-  untilItSucceeds,
-  whole
+  untilItSucceeds
 } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect
 
-export const mongodbTests: Tests = (port) => {
+describeStore(Stores.mongodb, () => {
+  const port = Effect.map(oncePerFile(Stores.mongodb.start), ({ port }) => port)
+
   const connect = Effect.flatMap(port, (port) =>
     scopedClient(async () => {
       const careless = "&w=0&readPreference=secondary&readConcernLevel=available"
@@ -97,7 +99,7 @@ export const mongodbTests: Tests = (port) => {
       assert.match(yield* Effect.provideService(held, LockBackend, locks), /is held by/)
     }))
 
-  whole(
+  it.live(
     "the error gives the reason when a server that was reachable becomes unreachable",
     () =>
       Effect.gen(function*() {
@@ -123,7 +125,7 @@ export const mongodbTests: Tests = (port) => {
       assert.strictEqual(yield* tried(locks, "slow"), "granted")
     }))
 
-  whole("a holder keeps its lock when the primary of three members is killed", () =>
+  it.live("a holder keeps its lock when the primary of three members is killed", () =>
     Effect.gen(function*() {
       const servers = yield* Effect.replicateEffect(Stores.mongoServer(), 3)
       const hosts = hostsOf(servers)
@@ -142,4 +144,4 @@ export const mongodbTests: Tests = (port) => {
         documents.updateOne({ _id }, { $inc: { at: -twoDays } }, { writeConcern: { w: "majority" } })
       yield* assertPrunesOldLock(MongoDb.make(where), MongoDb.prune({ ...where, ...old }), backdate)
     }))
-}
+})

@@ -1,181 +1,27 @@
-/**
- * The clients that the NATS and MongoDB layers create: one of three servers is killed or frozen while there is a holder
- * and a waiter, or the credentials are replaced. The same for etcd is in test/backends/etcd.
- */
+/** The clients of the NATS and MongoDB layers, while a server is killed or frozen, or the credentials are replaced. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber, Logger, Schedule, Schema, Scope } from "effect"
-import { LockBackend, type LockOptions, withLock } from "effect-lock"
+import { Effect } from "effect"
+import type { LockBackend } from "effect-lock"
 import * as MongoDb from "effect-lock/layers/MongoDb"
 import * as Nats from "effect-lock/layers/Nats"
-import { readFileSync, writeFileSync } from "node:fs"
-import type { Socket } from "node:net"
-import { addressesIn } from "../../../../src/backends/nats/connection.ts"
-import { backendAt, type Made, tried } from "../../../support/backends/storeLocks.ts"
+import { writeFileSync } from "node:fs"
+import { backendAt, tried } from "../../../support/backends/storeLocks.ts"
 import { folder } from "../../../support/commandLine.ts"
-import { immediately } from "../../../support/immediately.ts"
 import { certificateFor } from "../../../support/servers/certificate.ts"
-import { server as stage } from "../../../support/servers/connectionFailures.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
-import { freePort, type ServerProcess } from "../../../support/servers/ServerProcess.ts"
+import { type ServerProcess } from "../../../support/servers/ServerProcess.ts"
 import * as Stores from "../../../support/servers/stores.ts"
-import { sized } from "../../../support/size.ts"
 import { until } from "../../../support/until.ts"
-import { untilItSucceeds, whileElecting } from "./serverTests.ts"
+import { allFailWith, answered, at, cluster, failsWith, on, survives } from "./failover.ts"
+import { untilItSucceeds } from "./serverTests.ts"
 
 const { mongodb, nats, presentStores, secret, user } = Stores
 const { promise } = Effect
 
-const isWhole = sized({ whole: true, sample: false })
-
-const again = Schedule.spaced(200)
-
-const answered = (locks: LockBackend["Service"], key = "probe") =>
-  until(
-    "the store answers",
-    tried(Effect.succeed(locks), key),
-    (outcome) => !/Unreachable|TimedOut|Throttled|have worked/.test(outcome),
-    whileElecting
-  )
-
-/** After `fault` the holder can renew, and the waiter still waits. It gets the lock at the release. */
-const survives = Effect.fnUntraced(
-  function*(
-    made: Made,
-    fault: (
-      holder: LockBackend["Service"],
-      waiter: LockBackend["Service"]
-    ) => Effect.Effect<unknown, never, Scope.Scope>,
-    options: LockOptions = { ttl: "5 minutes" }
-  ) {
-    const [holder, waiter, held] = [yield* made, yield* made, yield* Scope.fork(yield* Effect.scope)]
-    for (const locks of [holder, waiter]) assert.strictEqual(yield* answered(locks), "granted")
-    const lease = yield* withLock("k", options).pipe(Effect.provideService(LockBackend, holder), Scope.provide(held))
-    const waiting = yield* withLock("k", { ...options, outageBudget: "5 minutes" }).pipe(
-      Effect.provideService(LockBackend, waiter),
-      Effect.forkChild(immediately)
-    )
-    yield* fault(holder, waiter)
-    yield* Effect.retry(lease.renew, { schedule: again, while: ({ _tag }) => _tag === "LockBackendError" })
-    assert.match(yield* answered(waiter, "other"), /^granted/)
-    assert.isUndefined(waiting.pollUnsafe())
-    yield* Scope.close(held, Exit.void)
-    yield* (yield* Fiber.join(waiting)).check
-  },
-  Effect.scoped,
-  Effect.provide(Logger.layer([]))
-)
-
 const freeze = (server: ServerProcess) =>
   Effect.acquireRelease(server.signal("SIGSTOP"), () => server.signal("SIGCONT"))
 
-/** Tries a lock until the error matches. */
-const failsWith = (locks: LockBackend["Service"], words: RegExp) =>
-  until(`an error matches ${words}`, tried(Effect.succeed(locks), "probe", 3000), (it) => words.test(it), whileElecting)
-
-const allFailWith = (backends: ReadonlyArray<LockBackend["Service"]>, words: RegExp) =>
-  Effect.forEach(backends, (locks) => failsWith(locks, words), { concurrency: "unbounded" })
-
-// -----------------------------------------------------------------------------
-// NATS
-// -----------------------------------------------------------------------------
-
-it("a string with commas is parsed as a list of NATS servers", () => {
-  assert.deepStrictEqual(addressesIn("nats://a:1, b:2,,[::1]:3,"), ["nats://a:1", "b:2", "[::1]:3"])
-  assert.deepStrictEqual(addressesIn("nats://u:p,q@a:1,tls://u:p,q@b"), ["nats://a:1", "tls://b"])
-})
-
-it.effect.prop("every server in a list of NATS servers is found, whatever characters its login has", {
-  logins: Schema.Array(Schema.Array(Schema.Literals([..."a:,@% "]))),
-  comma: Schema.Literals([",", ", ", ",,"])
-}, ({ comma, logins }) =>
-  Effect.sync(() => {
-    const urls = logins.map((login, index) => `nats://${login.length === 0 ? "" : `${login.join("")}@`}h${index}:1`)
-    assert.deepStrictEqual(addressesIn(urls.join(comma)), logins.map((_, index) => `nats://h${index}:1`))
-  }), { arbitrary: { runs: 200, seed: 1 } })
-
 describe.skipIf(!presentStores.includes(nats))("NATS", () => {
-  const login = { user, pass: secret }
-  const at = ({ port }: { readonly port: number }) => `127.0.0.1:${port}`
-  const on = (servers: string | Array<string>, more: object = {}, bucket = "locks") =>
-    Nats.make({ bucket, options: { servers, ...login, ...more } })
-
-  /** A server with the bucket, and two that forward requests to it. Several replicas would need a newer NATS. */
-  const cluster = Effect.fnUntraced(function*(settings: object = {}, tls?: object) {
-    const ports = yield* Effect.replicateEffect(freePort, 3)
-    const routes = ports.map((port) => `nats://127.0.0.1:${port}`)
-    const servers = yield* Effect.forEach(ports, (port, index) =>
-      Stores.natsServer({
-        server_name: `s${index}`,
-        cluster: { name: "c", listen: at({ port }), routes },
-        ...settings
-      }), { concurrency: 3 })
-    const keeper =
-      servers[Number((yield* untilItSucceeds(() => Stores.natsBucket(servers[0]!.port, "locks", 1, tls)))![1])]!
-    const [first, second] = servers.filter((server) => server !== keeper)
-    return { first: first!, keeper, second: second! }
-  })
-
-  it.live("the client moves to a server that the cluster announced, or to the next in its list", () =>
-    Effect.gen(function*() {
-      const { first, keeper, second } = yield* cluster()
-      // The servers keep running, so that no election is needed. Only the connection to them is cut.
-      const [one, last] = [yield* faultProxy(first.port), yield* faultProxy(second.port)]
-      yield* survives(on(at(one)), () => one.refuse)
-      const list = `nats://${at(last)},nats://${at(keeper)},nats://${at(last)}`
-      yield* survives(on(list, { ignoreClusterUpdates: true, noRandomize: true }), () => last.refuse)
-
-      const onlyKnownServer = yield* faultProxy(first.port)
-      const locks = yield* on(at(onlyKnownServer), { ignoreClusterUpdates: true })
-      assert.strictEqual(yield* answered(locks), "granted")
-      yield* onlyKnownServer.refuse
-      yield* failsWith(locks, /Unreachable: ECONNREFUSED/)
-    }))
-
-  it.live("the client skips a server that does not answer, and keeps only one connection", () =>
-    Effect.gen(function*() {
-      const { port } = yield* nats.start
-      const [slow, quick] = [yield* faultProxy(port), yield* faultProxy(port)]
-      const sockets: Array<Socket> = []
-      const silent = yield* stage((socket) => void sockets.push(socket))
-      yield* slow.set({ latency: 700 })
-      yield* Effect.scoped(Effect.gen(function*() {
-        const locks = yield* on([silent, slow, quick].map(at), { noRandomize: true, timeout: 600_000 })
-        assert.strictEqual(yield* tried(Effect.succeed(locks)), "granted")
-        yield* until("the later one is closed", () => slow.connections() + quick.connections() === 1)
-      }))
-      yield* until("both are closed", () => slow.connections() + quick.connections() === 0)
-      assert.lengthOf(sockets, 1)
-    }))
-
-  it.live("the layer reports a wrong password at once, although another server is down", () =>
-    Effect.gen(function*() {
-      const servers = [{ port: yield* freePort }, yield* nats.start, { port: yield* freePort }].map(at)
-      assert.match(
-        yield* tried(on(servers, { pass: "wrong", noRandomize: true })),
-        /Unauthorized: (?!the credentials have worked)/
-      )
-    }))
-
-  it.live("the client retries its login until it has the replaced password", () =>
-    Effect.gen(function*() {
-      // A reload drops the settings that are only on the command line.
-      const server = yield* Stores.natsServer({ jetstream: { store_dir: "." } }, false)
-      yield* untilItSucceeds(() => Stores.natsBucket(server.port, "locks"))
-      let pass = secret
-      const replace = (...backends: ReadonlyArray<LockBackend["Service"]>) =>
-        Effect.gen(function*() {
-          const file = `${server.directory}/nats.conf`
-          writeFileSync(file, readFileSync(file, "utf8").replace(secret, "next"))
-          yield* server.signal("SIGHUP")
-          yield* allFailWith(backends, /have worked, but fail now: AuthorizationError/)
-          pass = "next"
-        })
-      const options = { servers: at(server), authenticator: () => ({ user, pass }) }
-      yield* survives(Nats.make({ bucket: "locks", options }), replace)
-    }))
-
-  if (!isWhole) return
-
   it.live("behind a balancer, the client neither waits for silent announced servers nor uses another cluster's", () =>
     Effect.gen(function*() {
       const foreign = yield* faultProxy((yield* nats.start).port)
@@ -278,10 +124,6 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
     }))
 })
 
-// -----------------------------------------------------------------------------
-// MongoDB
-// -----------------------------------------------------------------------------
-
 if (presentStores.includes(mongodb)) {
   describe("MongoDB", () => {
     it.live("after its user was dropped, the client retries its login until the user is back", () =>
@@ -296,8 +138,6 @@ if (presentStores.includes(mongodb)) {
           })
         yield* survives(MongoDb.make({ url: mongodb.url(port) }), replace)
       }))
-
-    if (!isWhole) return
 
     for (const [what, injectFault] of Object.entries({ ends: ({ kill }: ServerProcess) => kill, freezes: freeze })) {
       it.live(`with default options, a holder keeps its lock when the primary, the only member in the URL, ${what}`, () =>

@@ -1,15 +1,19 @@
-/** The tests that apply only to Azure Blob Storage on Azurite. `allStores.integration.test.ts` runs them. */
+/** The tests that apply only to Azure Blob Storage on Azurite. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as AzureBlob from "effect-lock/layers/AzureBlob"
 import { request } from "node:http"
 import { answering, tried } from "../../support/backends/storeLocks.ts"
+import { describeStore } from "../../support/servers/describeStore.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { assertPrunesOldLock, old, type Tests, twoDays } from "../records/clients/serverTests.ts"
+import { assertPrunesOldLock, old, twoDays } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect
 
-export const azuriteTests: Tests = (port) => {
+describeStore(Stores.azurite, () => {
+  const port = Effect.map(oncePerFile(Stores.azurite.start), ({ port }) => port)
+
   it.live("the layer refuses a missing container, and does not treat a blob lease as contention", () =>
     Effect.gen(function*() {
       const { BlobServiceClient } = yield* promise(() => import("@azure/storage-blob"))
@@ -41,4 +45,4 @@ export const azuriteTests: Tests = (port) => {
         (name) => backdated.push(name)
       )
     }))
-}
+})

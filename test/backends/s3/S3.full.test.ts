@@ -1,16 +1,20 @@
-/** The tests that apply only to S3 on MinIO. `allStores.integration.test.ts` runs them. */
+/** The tests that apply only to S3 on MinIO. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as S3 from "effect-lock/layers/S3"
 import { operationsWith } from "../../support/backends/operations.ts"
 import { tried } from "../../support/backends/storeLocks.ts"
+import { describeStore } from "../../support/servers/describeStore.ts"
+import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import * as Stores from "../../support/servers/stores.ts"
-import { scopedClient, type Tests } from "../records/clients/serverTests.ts"
+import { scopedClient } from "../records/clients/serverTests.ts"
 
 const { promise } = Effect
 const operations = operationsWith({ ttl: "5 minutes", budget: "1 minute" })
 
-export const minioTests: Tests = (port) => {
+describeStore(Stores.minio, () => {
+  const port = Effect.map(oncePerFile(Stores.minio.start), ({ port }) => port)
+
   const connect = (more: object = {}) =>
     Effect.flatMap(port, (port) =>
       scopedClient(
@@ -62,4 +66,4 @@ export const minioTests: Tests = (port) => {
       assert.strictEqual(yield* tried(S3.make({ client, bucket: "my-locks", objectPrefix: "locks/" })), "granted")
       assert.match(yield* tried(S3.make({ client, bucket: "my-locks" })), /Unauthorized: AccessDenied/)
     }))
-}
+})

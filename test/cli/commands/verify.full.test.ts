@@ -1,0 +1,29 @@
+/** `verify` on a real server, and on two masters behind one address. Each run waits over a minute for leases to end. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { run } from "../../support/commandLine.ts"
+import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
+import { redisServer } from "../../support/servers/RedisServer.ts"
+import { isInstalled } from "../../support/servers/ServerProcess.ts"
+
+describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, () => {
+  it.live("verify reports that a Redis keeps all laws, and lists its guarantees", () =>
+    Effect.gen(function*() {
+      const { url } = yield* redisServer()
+      const { code, stderr, stdout } = yield* run(["verify", url])
+      assert.strictEqual(code, 0, stdout)
+      assert.match(stdout, /keeps \d{2,3} laws, breaks 0; \d+ don't apply\n {2}- fencing tokens grow, on a condition/)
+      assert.strictEqual(stderr, "")
+    }))
+
+  it.live("verify names the laws that two masters behind one address break", () =>
+    Effect.gen(function*() {
+      const servers = yield* Effect.all([redisServer(), redisServer()])
+      const { url } = yield* redisBalancer((connection) => servers[connection % 2]!.port)
+      const { code, stdout } = yield* run(["verify", "--json", url])
+      assert.strictEqual(code, 1, stdout)
+      const findings = stdout.trimEnd().split("\n").map((line) => JSON.parse(line))
+      assert.isAbove(findings.at(-1).Broken, 0)
+      assert.include(findings.filter(({ finding }) => finding === "Broken").map(({ law }) => law).join(), "exclusion/")
+    }))
+})
