@@ -24,10 +24,9 @@ export const servers: ReadonlyArray<Program> = [
   fromConda("kubectl", "kubernetes-client=1.34", ".servers")
 ]
 
-/** Too large to install for every run. */
+/** For S3, MongoDB and Azure Blob. They are too large to install for every run. */
 const stores: ReadonlyArray<Program> = [
   fromConda("minio", "minio-server", ".stores/minio"),
-  fromConda("weed", "seaweedfs", ".stores/weed"),
   fromConda("mongod", "mongodb", ".stores/mongod"),
   {
     program: "azurite-blob",
@@ -40,7 +39,14 @@ const stores: ReadonlyArray<Program> = [
 /** Evaluates the alerting rules of docs/operations.md in `npm run test:full`. It needs no running Prometheus. */
 export const promtool: Program = { program: "promtool", apt: "prometheus", brew: "prometheus" }
 
+const unlessOnPath = (programs: ReadonlyArray<Program>): ReadonlyArray<Program> =>
+  programs.filter(({ program }) => !isOnPath(program))
+
+/** For `npm test` in CI. */
+export const serversOfEveryBackend: ReadonlyArray<Program> = [...servers, ...unlessOnPath(stores)]
+
+/** With a second server for S3. */
 export const serversAndStores: ReadonlyArray<Program> = [
-  ...servers,
-  ...stores.filter(({ program }) => !isOnPath(program))
+  ...serversOfEveryBackend,
+  ...unlessOnPath([fromConda("weed", "seaweedfs", ".stores/weed")])
 ]

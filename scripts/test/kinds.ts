@@ -1,5 +1,5 @@
 /** A test file's name or folder decides which command runs it. */
-import { globSync } from "node:fs"
+import { globSync, readFileSync } from "node:fs"
 import * as path from "node:path"
 import { root } from "../setup/dependencies.mjs"
 
@@ -35,6 +35,12 @@ export const kindOf = (file: string): Kind => kinds.find((kind) => patterns[kind
 
 /** At full size the simulations take hours, so `test:full` runs them only if they are chosen. */
 export const isSimulation = (file: string): boolean => nameOf(file).startsWith("test/stress/simulation/")
+
+/** Whether a file checks laws on the servers of all five conditional-write backends. */
+export const isOfEveryStore = (file: string): boolean => /stores\.laws\.test\.ts$/i.test(file)
+
+export const hasTestsForRoot = (file: string): boolean =>
+  readFileSync(path.resolve(root, file), "utf8").includes("describeAsRoot(")
 
 const allFiles = (): ReadonlyArray<string> =>
   globSync("{examples,test}/**/*.test.ts", { cwd: root, exclude: ["**/node_modules"] }).map(nameOf).sort()

@@ -1,5 +1,5 @@
 // npm test                the unit tests, then the set-up, the checks, the build, the laws, test/repo and test/released,
-//                         on the latest released version
+//                         on the latest released version. Only with CI set does it install S3, Azure and MongoDB
 // npm run test:unit       the tests that need no server and no second process
 // npm run test:faults     *.integration.test.ts and test/stress: failovers, processes, crowds, older released versions
 // npm run test:full       the checks and the tests at full size, then Redis and SQL on the newest servers. It leaves out
@@ -16,6 +16,9 @@
 // test:unit also takes:
 //   --coverage            measures which lines of src the tests run, and writes a report to coverage/index.html
 //
+// test:faults also takes:
+//   --root                only the files with tests that need root, which other users skip
+//
 // test:full takes one of these, and then runs sweeps at their usual size:
 //   --busy                the tests of `npm test`, three times, beside eight busy processes, until a run fails
 //       [--faults]        those of test:faults instead
@@ -27,12 +30,12 @@
 // The last line counts the tests, and each check and the build as one.
 import { constants } from "node:os"
 import { argumentsOf, exitWithHelp } from "../flags.ts"
-import { adviceFor, installPrograms, isCi } from "../setup/programs.ts"
+import { adviceFor, installPrograms, isCi, isRoot } from "../setup/programs.ts"
 import type { Choice } from "../setup/releasedVersions.ts"
-import { promtool, servers, serversAndStores } from "../setup/servers.ts"
+import { promtool, servers, serversAndStores, serversOfEveryBackend } from "../setup/servers.ts"
 import { build, check, finish, type Results, sum } from "../steps.ts"
 import { besideBusyProcesses } from "./busy.ts"
-import { type Command, filesOf, isSimulation, kindOf } from "./kinds.ts"
+import { type Command, filesOf, hasTestsForRoot, isOfEveryStore, isSimulation, kindOf } from "./kinds.ts"
 import { onOtherServer, otherServers, programOf } from "./otherServers.ts"
 import { onPeerVersions } from "./peerVersions.ts"
 import { showSkipped, skippedInCi } from "./skipped.ts"
@@ -44,6 +47,7 @@ const { positionals: [name, ...words], values: flags } = argumentsOf(import.meta
   verbose: { type: "boolean" },
   workers: { type: "string" },
   coverage: { type: "boolean" },
+  root: { type: "boolean" },
   busy: { type: "boolean" },
   faults: { type: "boolean" },
   runs: { type: "string" },
@@ -57,6 +61,8 @@ const refuse = (problem: string) => exitWithHelp(import.meta.filename, problem)
 const [mode, otherMode] = (["busy", "lowest", "newest", "server"] as const).filter((flag) => flag in flags)
 if (mode !== undefined && command !== "test:full") refuse(`Only test:full takes --${mode}.`)
 if (flags.coverage && command !== "test:unit") refuse("Only test:unit takes --coverage.")
+if (flags.root && command !== "test:faults") refuse("Only test:faults takes --root.")
+if (flags.root && !isRoot && !flags.list) refuse("--root needs root: run this command with sudo.")
 if (otherMode !== undefined) refuse(`Choose either --${mode} or --${otherMode}.`)
 if (mode !== "busy" && ("faults" in flags || "runs" in flags)) refuse("--faults and --runs need --busy.")
 for (const flag of ["workers", "runs"] as const) {
@@ -70,7 +76,8 @@ for (const server of newestServers) if (!Object.hasOwn(otherServers, server)) re
 
 const suite = mode !== "busy" ? command : flags.faults ? "test:faults" : "test"
 const defaultFiles = filesOf(suite).filter((file) => !(isFullSize && isWhole && isSimulation(file)))
-const files = words.length === 0 ? defaultFiles : [...new Set(words.flatMap((word) => filesOf(suite, word)))]
+const chosen = words.length === 0 ? defaultFiles : [...new Set(words.flatMap((word) => filesOf(suite, word)))]
+const files = flags.root ? chosen.filter(hasTestsForRoot) : chosen
 for (const word of words) {
   if (filesOf(suite, word).length === 0) refuse(`No file of ${suite} has "${word}" in its path.`)
 }
@@ -83,6 +90,10 @@ if (flags.list) {
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
   process.on(signal, () => process.exit(128 + constants.signals[signal]))
 }
+
+// The slow servers of S3, Azure and MongoDB are for the laws and for the full size, even if they are installed.
+const hasOnlyQuickStores = suite === "test:faults" || (isCi && (mode === "lowest" || mode === "newest"))
+if (hasOnlyQuickStores && words.length === 0) process.env["EFFECT_LOCK_STORES"] ??= "dynalite,nats"
 
 const releasedBySuite: Readonly<Partial<Record<Command, Choice>>> = { "test": "latest", "test:faults": "older" }
 const run: Run = {
@@ -104,8 +115,9 @@ const rest: Run = { ...run, files: files.filter((file) => !isFirst(file)) }
 
 const ofUnitTests = first.files.length === 0 ? [] : [await unitTests(first)]
 
+const needsEveryBackend = isCi && suite === "test" && files.some(isOfEveryStore)
 const programs = [
-  ...isFullSize ? serversAndStores : servers,
+  ...isFullSize ? serversAndStores : needsEveryBackend ? serversOfEveryBackend : servers,
   ...suite === "test:full" ? [promtool] : [],
   ...newestServers.map(programOf)
 ]
@@ -130,6 +142,7 @@ const { failures, passed, skipped } = sum([...ofUnitTests, ...rest.files.length 
 // vitest reports the tests that -t leaves out as skipped.
 const unexpected = flags.title === undefined ? skipped : []
 const ranNothing = failures.length === 0 && passed <= (rest.files.length === 0 ? 0 : 1) && unexpected.length === 0
+const untested = mode !== "server" && files.some(isOfEveryStore) ? (await import("./untested.ts")).showUntested() : []
 finish(
   {
     passed,
@@ -140,5 +153,5 @@ finish(
       ...ranNothing ? [{ name: "the choice of tests", reason: "No test matches." }] : []
     ]
   },
-  [...showSkipped(unexpected), ...adviceFor(missing)]
+  [...showSkipped(unexpected), ...adviceFor(missing), ...untested]
 )

@@ -1,8 +1,9 @@
 /** What root creates would shut out the application's user, so the operator's subcommands create nothing. */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { readdirSync } from "node:fs"
 import { effectLock, folder, run } from "../support/commandLine.ts"
+import { describeAsRoot } from "../support/describeAsRoot.ts"
 import { until } from "../support/until.ts"
 
 const exitCodes = {
@@ -18,7 +19,7 @@ const exitCodes = {
   "prune --older-than 1d": 0
 }
 
-describe.skipIf(process.getuid?.() !== 0)("as root", () => {
+describeAsRoot("an operator's subcommands", {}, () => {
   it.live.each(Object.entries(exitCodes))(
     "%s creates no directory and no SQLite file",
     ([command, exitCode]) =>

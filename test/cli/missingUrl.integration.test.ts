@@ -1,11 +1,10 @@
 /** Without a URL, the command line uses a local directory. It says so where that can mislead. */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { spawnSync } from "node:child_process"
 import { program, start } from "../support/commandLine.ts"
+import { describeAsRoot } from "../support/describeAsRoot.ts"
 
 const directory = `/tmp/effect-lock-${process.getuid?.()}`
-const hasNamespaces = spawnSync("unshare", ["--mount", "true"]).status === 0
 
 /** Returns the output of the command line. A private mount keeps it away from the real default directory. */
 const outputWith = (env: Readonly<Record<string, string>>) => (...args: ReadonlyArray<string>) =>
@@ -30,7 +29,7 @@ const programs: Readonly<Record<string, string>> = {
 
 const silence = { stdout: "", stderr: "" }
 
-describe.skipIf(!hasNamespaces)("without EFFECT_LOCK_URL", { concurrent: true }, () => {
+describeAsRoot("without EFFECT_LOCK_URL", { concurrent: true, namespaces: true }, () => {
   const commands = ["list", "list --json", "inspect a --json", "break a 1 --json", "jobs --json", "stop a --json"]
   for (const command of [...commands, "resume a", "prune --older-than 1d", "migrate"]) {
     it.live(`${command} names the variable`, () =>

@@ -1,14 +1,13 @@
 /** Processes that `/proc` hides, or shows as zombies while they work, must end before the lock is released. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { execFileSync, spawnSync } from "node:child_process"
+import { execFileSync } from "node:child_process"
 import { chmodSync, chownSync, copyFileSync, existsSync, readdirSync, readFileSync } from "node:fs"
 import * as path from "node:path"
 import { childrenOf, folder, isRunning, program, start } from "../../support/commandLine.ts"
+import { describeAsRoot, hasNamespaces } from "../../support/describeAsRoot.ts"
 import { until } from "../../support/until.ts"
 
-const hasNamespaces = process.getuid?.() === 0 &&
-  spawnSync("unshare", ["--pid", "--fork", "--mount-proc", "true"]).status === 0
 const nobody = 65_534
 
 /** What to put before a program to run it as the user nobody, with a `/proc` that hides processes. */
@@ -70,7 +69,7 @@ describe("a process whose main thread has exited", () => {
     }))
 })
 
-describe.skipIf(!hasNamespaces)("a /proc that hides processes", { concurrent: true }, () => {
+describeAsRoot("a /proc that hides processes", { concurrent: true, namespaces: true }, () => {
   it.live("a hidden process is killed before the lock is released", () =>
     Effect.gen(function*() {
       const running = yield* runScript(withHidepid(), "./hidden & read line")

@@ -1,7 +1,7 @@
 /** A command of another user, and the command line as process 1 of a container. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { execFileSync, spawnSync } from "node:child_process"
+import { execFileSync } from "node:child_process"
 import { chmodSync, chownSync, copyFileSync, existsSync, mkdirSync, readFileSync, statSync } from "node:fs"
 import {
   effectLock,
@@ -15,14 +15,12 @@ import {
   runsUntil,
   start
 } from "../../support/commandLine.ts"
+import { describeAsRoot } from "../../support/describeAsRoot.ts"
 import { until } from "../../support/until.ts"
 
-const isRoot = process.getuid?.() === 0
 const nobody = 65_534
 
-const hasNamespaces = spawnSync("unshare", ["--pid", "--fork", "--mount-proc", "true"]).status === 0
-
-describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: true }, () => {
+describeAsRoot("a command that runs as another user", { concurrent: true }, () => {
   // Like sudo, this program makes its caller root. So only the test's user may enter its folder.
   const withSudo = Effect.map(folder, (at) => {
     const sudo = `${at}/sudo`
@@ -83,7 +81,7 @@ describe.skipIf(!isRoot)("a command that runs as another user", { concurrent: tr
     start(["setpriv", `--reuid=${nobody}`, `--regid=${nobody}`, "--clear-groups", ...program, ...args], { env })
 })
 
-describe.skipIf(!hasNamespaces)("the command line as process 1", { concurrent: true }, () => {
+describeAsRoot("the command line as process 1", { concurrent: true, namespaces: true }, () => {
   const contained = (args: ReadonlyArray<string>, env: Readonly<Record<string, string>>) =>
     start(["unshare", "--pid", "--fork", "--mount-proc", "--kill-child", ...program, ...args], { env })
 
