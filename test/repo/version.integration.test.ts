@@ -15,12 +15,13 @@ it("npm version renames the tarball in every install command", async () => {
   const scripts = { version: "node scripts/release/version.ts" }
   writeFileSync(path.join(cwd, "package.json"), JSON.stringify({ type: "module", version: "0.0.0", scripts }))
   writeFileSync(path.join(cwd, "CHANGELOG.md"), "## Unreleased\n\nA change.\n")
+  writeFileSync(path.join(cwd, "docs/new.md"), "npm install effect-lock-0.0.0.tgz effect-lock-effect3-0.0.0.tgz\n")
   await succeed("git", ["init"], { cwd })
 
   await succeed("npm", ["version", "98.7.6", "--no-git-tag-version"], { cwd })
 
   const pages = pagesOf(cwd).map((page) => readFileSync(path.join(cwd, page), "utf8")).join("")
-  assert.deepStrictEqual(
+  assert.sameMembers(
     [...new Set(pages.match(/effect-lock-\S*\.tgz/g))],
     ["effect-lock-98.7.6.tgz", "effect-lock-effect3-98.7.6.tgz"]
   )
