@@ -34,28 +34,41 @@ const keepsLockOnce = ({ part, ttl, url }: Parameters<Scenario>[0], one: Named, 
   Effect.gen(function*() {
     const at = { url, part, key: keyOf(`held by ${one.name}`, part) }
     const first = yield* one.send("take", { ...at, ttl, wait: longEnough })
-    const waiting = yield* Effect.forkScoped(other.send("take", { ...at, ttl, wait: longEnough }))
+    let isReleasing = false
+    // A takeover shows two holders only if the first lease is still trusted at that moment.
+    const isTrusted = Effect.suspend(() =>
+      isReleasing
+        ? Effect.succeed(false)
+        : Effect.map(one.send("state", at), (state) => state === "Held" || state === "InJeopardy")
+    )
+    const waiting = yield* Effect.forkScoped(
+      Effect.zip(other.send("take", { ...at, ttl, wait: longEnough }), isTrusted)
+    )
     yield* Effect.sleep(1.4 * first.ttl)
-    const isTaken = waiting.pollUnsafe() !== undefined
-    const complaints = isTaken
-      ? [`${other.name} takes the lock while ${one.name} holds and renews it: two holders`]
-      : []
     const [shown, listed] = [yield* other.send("inspect", at), yield* other.send("list", at)]
+    isReleasing = true
     const state = yield* one.send("give", at)
     const outcome = state === "Lost" ? yield* one.send("lost", at) : state
-    if (state !== "Held") {
-      complaints.push(`the lease of ${one.name} (ttl ${first.ttl} ms) was ${outcome} while ${other.name} waited`)
-    }
-    // A lease in jeopardy is still trusted, so nobody else may have had the lock.
-    const wasLate = outcome === "InJeopardy" ? !isTaken : outcome === "Expired"
-    const second = yield* Fiber.join(waiting)
+    const [second, hadTwoHolders] = yield* Fiber.join(waiting)
     yield* other.send("give", at)
+
+    const wasLate = !hadTwoHolders && (outcome === "InJeopardy" || outcome === "Expired")
+    const complaints: Array<string> = []
+    if (hadTwoHolders) {
+      complaints.push(`${other.name} takes the lock while ${one.name} holds and renews it: two holders`)
+    }
+    if (state !== "Held") {
+      const cause = wasLate ? ": it was not renewed in time, so the machine may be overloaded" : ""
+      complaints.push(
+        `the lease of ${one.name} (ttl ${first.ttl} ms) was ${outcome} while ${other.name} waited${cause}`
+      )
+    }
     return { complaints, wasLate, first, second, shown, isListed: listed === "can't" || listed.includes(at.key) }
   })
 
 /**
  * A try in which the holder could not renew in time proves nothing, so it is repeated with twice the ttl. The last try
- * always counts, and so does one in which the lease ends as `Taken` or `Gone`.
+ * always counts, and so does one with two holders, or in which the lease ends as `Taken` or `Gone`.
  */
 export const keepsLock = (at: Parameters<Scenario>[0], one: Named, other: Named): ReturnType<typeof keepsLockOnce> =>
   Effect.flatMap(

@@ -151,6 +151,7 @@ const orders: Answering<keyof Commands> = {
     return Option.getOrUndefined(lastSuccess)?.epochMilliseconds
   },
   take,
+  state: (request) => Effect.runPromise(leaseOf(request).lease.state),
   give: async (request) => {
     const { lease, scope } = leaseOf(request)
     const state = await Effect.runPromise(lease.state)

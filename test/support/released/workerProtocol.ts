@@ -38,6 +38,8 @@ export interface Closed {
 export interface Commands {
   /** Takes a lock and holds it until `give`. `wait` also limits the wait for a slow server. */
   readonly take: OnLock & { readonly ttl: number; readonly wait: number; readonly part?: Part | "reader" | undefined }
+  /** Returns the lease's current state. */
+  readonly state: OnLock
   /** Releases the lock, and returns the state that the lease had. */
   readonly give: OnLock
   /** Waits until the lease is lost, and returns the reason. */
@@ -136,6 +138,7 @@ export interface Commands {
 export interface Answers {
   /** `ttl` is more than was asked for if the server was too slow for that. */
   readonly take: Pick<Holder, "ownerId" | "token"> & { readonly ttl: number }
+  readonly state: string
   readonly give: string
   readonly lost: string
   readonly inspect: ReadonlyArray<Holder>
