@@ -1,4 +1,5 @@
 /** Names the backends that a run had no server for. Import it after the set-up, because it looks for them when it loads. */
+import { hasMysql } from "../../test/support/servers/MysqlServer.ts"
 import { hasPostgres } from "../../test/support/servers/PostgresServer.ts"
 import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
 import { azurite, dynalite, minio, mongodb, nats, presentStores } from "../../test/support/servers/stores.ts"
@@ -8,7 +9,8 @@ const hasServer: Readonly<Record<string, boolean>> = {
   "Redis": isInstalled("redis-server"),
   "Redlock": isInstalled("redis-server"),
   "PostgreSQL": hasPostgres,
-  "MySQL": isInstalled("mariadbd"),
+  "MariaDB": isInstalled("mariadbd"),
+  "MySQL": hasMysql,
   "etcd": isInstalled("etcd"),
   "Memcached": isInstalled("memcached"),
   "NATS": presentStores.includes(nats),
