@@ -9,7 +9,7 @@ const root = path.join(import.meta.dirname, "../..")
 
 /**
  * Commits the subfolder `repository`, and runs `command` in an empty project beside it, with the git URL in place of
- * the name effect-lock. Returns the project's folder.
+ * the name effect-lock, and the flag that npm 12 needs for it. Returns the project's folder.
  */
 export const installFromGit = async (folder: string, command: string): Promise<string> => {
   const repository = path.join(folder, "repository")
@@ -29,7 +29,11 @@ export const installFromGit = async (folder: string, command: string): Promise<s
   const env = { PATH: PATH.join(path.delimiter), npm_config_cache: await cacheIn(folder) }
   const url = `git+file://${repository}`
   // npm installs all development dependencies in the clone.
-  await succeed("sh", ["-c", command.replace("effect-lock", url)], { cwd: project, env, timeout: 1_200_000 })
+  await succeed("sh", ["-c", command.replace("effect-lock", `--allow-git=root ${url}`)], {
+    cwd: project,
+    env,
+    timeout: 1_200_000
+  })
   // The packed clone is never needed again.
   const { stdout: commit } = await git("rev-parse", "HEAD")
   await succeed("npm", ["cache", "rm", `pacote:tarball:${url}#${commit.trim()}`], { cwd: project, env })
