@@ -22,9 +22,9 @@ import { read, root } from "./pages.ts"
 
 /** The groups of the side bar and of the first page, with their modules in `src`. */
 const groups = {
-  "Locks": "Lock Lease LockOptions Permits Job Leader Once Flight Fence Holder Status index",
+  "Locks": "Lock Lease LockOptions Permits PersistentLock Job Leader Once Flight Fence Holder Status index",
   "Errors": "LockError",
-  "Promises": "promises/index promises/fromUrl promises/jobs promises/sql promises/testing",
+  "Promises": "promises/index promises/fromUrl promises/jobs promises/persistent promises/sql promises/testing",
   "Backends": "fromUrl layers/* LockBackend",
   "Fences": "fences/*",
   "Testing": "testing/{BackendLaws,Doubles,FaultyBackend,RecordLaws,simulation/Simulation,vitest}"

@@ -8,6 +8,7 @@ export const searches: ReadonlyArray<readonly [term: string, address: string]> =
   ["starvation", "backends/#starvation"],
   ["semaphore", "permits.html"],
   ["read-write lock", "permits.html"],
+  ["persistent lock", "persistent.html"],
   ["leader election", "leader.html"],
   ["idempotent", "job.html"],
   ["reentrant", "locks.html"],

@@ -9,16 +9,18 @@ import { durationOf } from "../urls/parsing/optionValues.ts"
  * A duration. The unit is required, except for 0, because some tools read a bare number as seconds and others as
  * milliseconds.
  */
-export const duration = (name: string, description: string, { mayBeZero = false } = {}) =>
+export const requiredDuration = (name: string, description: string, { mayBeZero = false } = {}) =>
   Flag.String(name).pipe(
     Flag.filterMap(
       (text) => Option.fromUndefinedOr(mayBeZero && isZero(text) ? Duration.zero : durationOf(text)),
       () => `a time with its unit, such as 500ms, 30s, 5m, 1h or 7d${mayBeZero ? "" : ", and more than 0"}`
     ),
     Flag.withMetavar("TIME"),
-    Flag.withDescription(description),
-    Flag.optional
+    Flag.withDescription(description)
   )
+
+/** An optional duration. */
+export const duration = (...args: Parameters<typeof requiredDuration>) => Flag.optional(requiredDuration(...args))
 
 const isZero = (text: string): boolean => /^0+(\.0+)?$/.test(parseShortTime(text)?.count ?? text)
 
@@ -36,3 +38,10 @@ export const asJson = toggle("json", "Print one JSON value per line")
 
 /** The `--quiet` flag, shared by subcommands such as `inspect` and `list`. */
 export const quiet = toggle("quiet", "Print nothing; report the result through the exit code")
+
+/** The flags that limit the wait for a lock, shared by `run` and `acquire`. */
+export const waitFlags = {
+  wait: duration("wait", "Give up after this time, with exit code 80 (default: wait forever)", { mayBeZero: true })
+    .pipe(Flag.withAlias("w")),
+  try: toggle("try", "Don't wait: exit with code 75 if the lock is held").pipe(Flag.withAlias("n"))
+}

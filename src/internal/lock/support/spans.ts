@@ -18,7 +18,15 @@ import { ignoreThrows, tryOr } from "./catchThrows.ts"
 import { errorType, type Telemetry } from "./telemetry.ts"
 
 /** The names of all spans. */
-export const spanNames = ["Lock.wait", "Lock.hold", "Lock.renew", "Flight.compute"] as const
+export const spanNames = [
+  "Lock.wait",
+  "Lock.hold",
+  "Lock.renew",
+  "Flight.compute",
+  "PersistentLock.acquire",
+  "PersistentLock.extend",
+  "PersistentLock.release"
+] as const
 
 type SpanName = (typeof spanNames)[number]
 type Attributes = Readonly<Record<string, unknown>>
