@@ -24,6 +24,7 @@ import {
   type Success
 } from "./jobRecords.ts"
 import { type Callers, captureParts, checkParts, maxTries, reserved } from "./partRecords.ts"
+import { capturePersistent, complaintsAboutPersistent, persistent } from "./persistentRecords.ts"
 import { moved, reservationsIn, secondsSince } from "./times.ts"
 import { captureTurn, complaintsAboutTurn, whileReserved, withTurn } from "./turnRecords.ts"
 import { captureWaiters, checkWaiter, type State, type Waiting } from "./waiterRecords.ts"
@@ -106,6 +107,7 @@ export const capture = (version: Version, store: Store): Effect.Effect<Records> 
     }
     if (can.alsoLock) locks[alsoLocked] = yield* captureAlsoLocked(version, store, long)
     if (can.assertHeld) locks[guarded] = yield* captureGuarded(version, url)
+    if (can.persist) locks[persistent] = yield* capturePersistent(version, url)
     // A fixed token, so that the reader knows a larger and a smaller one.
     if (hasFence(url)) {
       yield* send("claim", { url, resource: "ledger", ...(locks["fence"] = { ownerId: "b", token: "42" }) })
@@ -323,6 +325,7 @@ export const complaintsAbout = (
         }),
       [alsoLocked]: (known) => noted(complaintsAboutAlsoLocked(version, store, known)),
       [guarded]: (known) => noted(complaintsAboutGuarded(version, store, known)),
+      [persistent]: (known) => noted(complaintsAboutPersistent(version, url, known)),
       [withTurn]: (known) => noted(complaintsAboutTurn(version, url, known, loadedAt)),
       fence: ({ ownerId, token = "" }) =>
         Effect.gen(function*() {

@@ -318,15 +318,17 @@ export const backendsAndStores: ReadonlyArray<BackendUnderTest> = [
 // One machine has one clock.
 const byServerDate = { expiry: "serverDate", maxSkew: 0 } as const
 
+export const realKubernetesByDate: BackendUnderTest = {
+  ...realKubernetes,
+  name: "kubernetes serverDate",
+  start: Effect.flatMap(startKubeApiserver, (server) => onRealKubernetes(server, byServerDate))
+}
+
 /** With both kinds of expiry on Kubernetes and Cloud Storage. At full size on every real server that is installed. */
 export const withEitherExpiry: ReadonlyArray<BackendUnderTest> = sized({
   whole: [
     ...everyForm,
-    {
-      ...realKubernetes,
-      name: "kubernetes serverDate",
-      start: Effect.flatMap(startKubeApiserver, (server) => onRealKubernetes(server, byServerDate))
-    }
+    realKubernetesByDate
   ].filter((one) => !isMissing(one)),
   sample: [
     ...backendsAndStores,

@@ -84,8 +84,8 @@ const locksOf = (url: string): Promise<Locks> => {
 const runOn: RunOn = async (url, self) => (await locksOf(url)).runPromise(self)
 
 /** Retries calls that the library sends only once, because they may time out on a busy machine. */
-const withRetries = <A, R>(
-  self: Effects.Effect.Effect<A, Package.InvalidLockRequest | Package.LockBackendError, R>
+const withRetries = <A, E extends Package.LockError, R>(
+  self: Effects.Effect.Effect<A, E, R>
 ) =>
   Effect.retry(self, {
     schedule: Schedule.spaced("200 millis"),
@@ -143,6 +143,16 @@ const orders: Answering<keyof Commands> = {
   ...await answeringNotes(load),
   ...await answeringJobs(load, runOn),
   ...await answeringGuards(load, runOn),
+  persistent: async ({ key, operation, owner, url }) => {
+    const { PersistentLock } = await load<typeof Package>("effect-lock")
+    const options = { owner, ttl: "1 hour", wait: 0 } as const
+    const call: Effects.Effect.Effect<string, Package.LockError, Package.LockBackend> = operation === "release"
+      ? Effect.map(PersistentLock.release(key, options), String)
+      : Effect.gen(function*() {
+        return (yield* PersistentLock[operation](key, options)).fencingToken
+      })
+    return runOn(url, Effect.catch(withRetries(call), ({ _tag }) => Effect.succeed(_tag)))
+  },
   pause: ({ key, url }) => runOn(url, withRetries(Job.pause(key, "1 day"))),
   resume: ({ key, url }) => runOn(url, withRetries(Job.resume(key))),
   rerun: async ({ key, url }) => (await locksOf(url)).runPromise(withRetries(Job.rerun(key))),
@@ -190,7 +200,7 @@ const orders: Answering<keyof Commands> = {
     await locks.runPromise(withRetries(Lock.break(key, ownerId, { now: now || !drain })))
   },
   can: async ({ url }) => {
-    const { capabilities } = await (await locksOf(url)).runPromise(LockBackend)
+    const { capabilities, findHandle } = await (await locksOf(url)).runPromise(LockBackend)
     const { closes = false, drain, lateWrites, parts = false } = capabilities
     const [status, rerun] = [Lock.status !== undefined, Job?.rerun !== undefined]
     // It came with the same version as `Job.every`.
@@ -216,7 +226,8 @@ const orders: Answering<keyof Commands> = {
       alsoLock,
       turns,
       reserveUnqueued,
-      assertHeld
+      assertHeld,
+      persist: findHandle !== undefined
     }
   },
   awaitTurn: async ({ key, millis, ownerId, part, url }) => {

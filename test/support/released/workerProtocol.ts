@@ -118,6 +118,8 @@ export interface Commands {
   readonly guardAfterHandOver: OnLock
   /** Guards a transaction with the fields of another process's lease. */
   readonly guard: OnLock & Shown
+  /** Calls a function of `PersistentLock`, without waiting. */
+  readonly persistent: OnLock & { readonly owner: string; readonly operation: "acquire" | "extend" | "release" }
   /** Claims a resource with a token, at the fence in a database or in Redis. */
   readonly claim: Shown & { readonly url: string; readonly resource: string }
   /** Claims at a store that keeps a mark beside the value. `found` is the existing mark. */
@@ -163,6 +165,7 @@ export interface Answers {
     readonly reserveUnqueued: boolean
     /** Whether the locks are in a SQL database, and the version has `effect-lock/promises/sql`. */
     readonly assertHeld: boolean
+    readonly persist: boolean
   }
   readonly verb: {
     readonly said: string
@@ -207,6 +210,8 @@ export interface Answers {
   readonly guardAfterHandOver: Shown
   /** `"accepted"`, or the tag of the error. */
   readonly guard: string
+  /** The receipt's token, the result of a release, or the error's tag. */
+  readonly persistent: string
   /** `"accepted"`, or the tag of the error. */
   readonly claim: string
   readonly claimBeside: { readonly said: string; readonly left: string }
