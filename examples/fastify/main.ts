@@ -4,7 +4,7 @@
  *     REDIS_URL=redis://127.0.0.1 PORT=3000 node --conditions=effect-lock-source examples/fastify/main.ts
  *     curl --json '{"amount": 5}' 127.0.0.1:3000/accounts/7/deposits
  */
-import { isLockError } from "effect-lock/promises"
+import { isLockError, lockHealth, LockUnhealthy } from "effect-lock/promises"
 import { fromUrl } from "effect-lock/promises/fromUrl"
 import Fastify from "fastify"
 import { deposit } from "./accounts.ts"
@@ -20,6 +20,18 @@ app.setErrorHandler((error, request, reply) => {
   request.log.warn(error)
   const isDown = error._tag === "LockBackendError" && error.isRetryable
   return reply.code(error._tag === "LockContended" ? 409 : isDown ? 503 : 500).send()
+})
+
+// Only a restart stops work that has outlived its lock. An outage passes the probe, because a restart would not help.
+app.get("/live", async (request, reply) => {
+  try {
+    await lockHealth(locks)
+  } catch (error) {
+    if (!(error instanceof LockUnhealthy)) throw error
+    request.log.warn(error)
+    if (error.hasLostWork) reply.code(503)
+  }
+  return reply.send()
 })
 
 const integer = (name: string) => ({ type: "object", required: [name], properties: { [name]: { type: "integer" } } })

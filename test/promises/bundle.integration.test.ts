@@ -9,7 +9,7 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { createRequire } from "node:module"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
-import { failure, nameOf, never } from "./calls.ts"
+import { aborted, failure, nameOf, never } from "./calls.ts"
 
 const folder = mkdtempSync(path.join(tmpdir(), "effect-lock-copy-"))
 let sources: ReadonlyArray<string>
@@ -65,6 +65,17 @@ it("the errors of another copy are recognised, and their JSON is not", async () 
   assert.isFalse(Promises.isLockError(JSON.parse(JSON.stringify(contended))))
   await locks.close()
   assert.isTrue(await failure(locks.withLock("k", never)) instanceof Promises.LockBackendError)
+})
+
+it("lockHealth reports the lost work of another copy", async () => {
+  const locks = open()
+  let error: unknown
+  await failure(locks.withLock("k", { maxHold: "2s" }, async ({ signal }) => {
+    await aborted(signal)
+    error = await failure(Promises.lockHealth(locks))
+  }))
+  assert.isTrue(error instanceof Promises.LockUnhealthy && error.hasLostWork)
+  await locks.close()
 })
 
 it("inspect and detached work on the locks of another copy, and a leader refuses them", async () => {

@@ -37,7 +37,12 @@ const service = (file: string, env: Readonly<Record<string, string>>) =>
         }
         return response.status
       })
-    return { deposit, logs, stop }
+    const get = (route: string) =>
+      Effect.promise(async () => {
+        const response = await fetch(url + route)
+        return { status: response.status, text: await response.text() }
+      })
+    return { deposit, get, logs, stop }
   })
 
 const bank = (file: string) =>
@@ -120,3 +125,33 @@ for (const file of ["examples/fastify/main.ts", "test/repo/httpApiService.ts"]) 
       }))
   })
 }
+
+it.live.skipIf(!isInstalled("redis-server"))(
+  "the Fastify example reports lost work and an outage to its monitors",
+  () =>
+    Effect.gen(function*() {
+      const [redis, ACCOUNTS] = [yield* redisServer(), yield* temporaryFolder("accounts", tmpdir())]
+      const env = { REDIS_URL: redis.url, ACCOUNTS, WAIT_MILLIS: "600000" }
+      const { deposit, get, logs } = yield* service("examples/fastify/main.ts", env)
+      const assertProbe = (status: number) =>
+        Effect.map(get("/live"), (response) => assert.deepStrictEqual(response, { status, text: "" }))
+      yield* assertProbe(200)
+
+      // The work reads its balance from a pipe, so it outlives its lock until the test closes that.
+      const file = path.join(ACCOUNTS, "account-1")
+      execFileSync("mkfifo", [file])
+      const request = yield* Effect.forkChild(deposit(1))
+      const pipe = yield* Effect.promise(() => open(file, "w"))
+      yield* sendCommand(redis.port, "FLUSHALL")
+      yield* logs(/was lost/)
+      yield* assertProbe(503)
+      yield* Effect.promise(() => pipe.close())
+      yield* Fiber.join(request)
+      yield* assertProbe(200)
+
+      yield* redis.kill
+      yield* Effect.forkChild(Effect.forever(deposit(2)))
+      yield* Effect.raceFirst(logs(/callers are waiting/), Effect.forever(Effect.delay(assertProbe(200), "50 millis")))
+      yield* assertProbe(200)
+    })
+)

@@ -21,7 +21,7 @@ export class Promises {
 
   constructor(context: () => Context.Context<LockBackend>) {
     this.context = context
-    this.locks = locksOn({ fork: (effect) => Effect.runForkWith(context())(effect) })
+    this.locks = locksOn({ fork: (effect) => Effect.runForkWith(context())(effect), builtServices: context })
   }
 
   through(work: Running): Running {
