@@ -87,7 +87,7 @@ describe.skipIf(!isInstalled("redis-server"))("Redis Cluster", () => {
         yield* step
         assert.strictEqual(yield* outcomeOf(b.extend("moved", "run", receipt)), "ok")
         // An attempt uses several Redis keys, so Redis rejects it until the migration has ended.
-        assert.oneOf(yield* outcomeOf(withoutRetries.acquire("moved", "other")), ["WaitOver", "Unreachable"])
+        assert.match((yield* Effect.flip(withoutRetries.acquire("moved", "other"))).message, /slot is moving|is held/)
       }
       assert.strictEqual(yield* outcomeOf(a.acquire("moved", "other")), "WaitOver")
       assert.deepStrictEqual([yield* a.release("moved", "run"), yield* b.hours("moved")], [true, "free"])
