@@ -7,6 +7,7 @@
  */
 import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
+import { looksLikeContent } from "../../backends/support/errors/quotablePath.ts"
 import { Misconfigured } from "../../LockError.ts"
 import { type Kind, shownValue, type Unsupported, type Value, valueOf } from "./optionValues.ts"
 import { type Form, forms, paths, type Scheme } from "./schemes.ts"
@@ -278,6 +279,10 @@ const formatHost = (host: string): string => {
   return host.includes(":") ? `[${host}]` : host
 }
 
+// MongoDB's options for files, such as `tlsCertificateKeyFile`, accept any text. Ours accept only an absolute path.
+const isMisplacedContent = (name: string, value: Value): boolean =>
+  /file$/i.test(name) && typeof value === "string" && looksLikeContent(value)
+
 const formatMasked = (
   scheme: Scheme,
   { authority, hosts, options, password, path, user }: Omit<Address, "scheme" | "shown" | "warnings"> & {
@@ -295,7 +300,7 @@ const formatMasked = (
   const query = pairs.filter(([name], index) =>
     firstSecret < 0 || index <= firstSecret || Object.hasOwn(form.options, name)
   )
-    .map(([name, value]) => `${name}=${shownValue(value)}`)
+    .map(([name, value]) => `${name}=${isMisplacedContent(name, value) ? "***" : shownValue(value)}`)
   return `${scheme}:${authority === undefined ? "" : "//"}${credentials}${servers.join(",")}${
     path.split("/").map(encodeURIComponent).join("/")
   }${query.length === 0 ? "" : `?${query.join("&")}`}`

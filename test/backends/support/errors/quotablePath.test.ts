@@ -1,0 +1,28 @@
+import { assert, it } from "@effect/vitest"
+import { createHash } from "node:crypto"
+import { quotablePathOf, quotableTokenPathOf } from "../../../../src/backends/support/errors/quotablePath.ts"
+
+it.each([
+  "/var/run/secrets/kubernetes/serviceaccount/projected/production/token",
+  "/home/runner/work/app/gha-creds-2d16981e4684a292.json",
+  "/Users/JDOE/Library/CloudStorage/OneDrive/ACME/DevOps/EKS/config",
+  "C:\\Users\\Jane Doe\\.kube\\config",
+  "/etc/key.pem\n",
+  "/a-deep/folder".repeat(30),
+  "/etc/clusters/production.yaml:".repeat(20)
+])("an ordinary path is quoted: %#", (path) => {
+  assert.strictEqual(quotablePathOf(path), path)
+  assert.strictEqual(quotableTokenPathOf(path), path)
+})
+
+it("random keys in base64 are hidden, even without padding", () => {
+  for (let seed = 0; seed < 500; seed++) {
+    const key = ["a", "b"].map((half) => createHash("sha384").update(half + seed).digest("base64")).join("")
+    assert.match(quotablePathOf(`/app/${key}`), /^<redacted/)
+  }
+})
+
+it.each(["abcdef.0123456789abcdef", "sha256~Zm9vYmFyLWR1bW15", "31ada4fd-adec-460c-809a-9e56ceb75269"])(
+  "the opaque token %s is hidden",
+  (token) => assert.notInclude(quotableTokenPathOf(`/app/${token}`), token)
+)
