@@ -1,6 +1,7 @@
 /** The Role of the documentation, and what else decides who may lock where, on a real API server. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Stream } from "effect"
+import { Effect, Fiber, Stream } from "effect"
+import { TestClock } from "effect/testing"
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as https from "node:https"
 import { tmpdir } from "node:os"
@@ -12,6 +13,7 @@ import { type Operations } from "../../support/backends/operations.ts"
 import { startKubeApiserver } from "../../support/servers/KubeApiserver.ts"
 import { oncePerFile } from "../../support/servers/oncePerFile.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
+import { until } from "../../support/until.ts"
 
 const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/kubernetes.md"), "utf8")
 // The objects as they stand in the documentation.
@@ -94,6 +96,41 @@ describe.skipIf(!isInstalled("kube-apiserver") || !isInstalled("etcd"))("the doc
       const rule = role.slice(role.indexOf("  - apiGroups")).replace(/verbs: .*/, "verbs: [create]")
       const make = yield* pod("created", `${named}${rule}`)
       yield* everything([yield* make, yield* make])
+    }))
+
+  it.effect("a woken waiter does not replace a holder that came after the release", () =>
+    Effect.gen(function*() {
+      const make = yield* pod("woken", role)
+      const [one, two] = [yield* make, yield* make] as const
+      const { handle } = yield* one.acquire("a")
+      yield* two.queue("b", { takesTurns: true })
+      yield* one.release("a", handle)
+      yield* two.awaitTurn("b")
+      yield* one.acquire("c")
+      yield* two.queue("b", { takesTurns: true })
+      assert.strictEqual(yield* one.holder, "c")
+    }))
+
+  it.effect("every error during a restart is retryable, and a revoked Role is not after 15 seconds", () =>
+    Effect.gen(function*() {
+      const one = yield* yield* pod("restarting", role)
+      const { handle } = yield* one.acquire("a")
+      const { server: process } = yield* server
+      const read = Effect.match(one.inspect(), { onFailure: ({ reason }) => reason, onSuccess: () => undefined })
+      yield* process.kill
+      // The clock advances only while the layer evicts its dead connections, so a slow start does no harm.
+      const failed = yield* Effect.forkChild(Effect.replicateEffect(read, 3))
+      yield* until("failed reads", Effect.map(TestClock.adjust(100), () => failed.pollUnsafe() !== undefined))
+      const started = yield* Effect.forkChild(process.start)
+      const last = yield* until("the restart", read, (reason) => reason?.isRetryable !== true)
+      yield* Fiber.join(started)
+      assert.isUndefined(last)
+      assert.strictEqual(yield* one.renewalOutcome("a", handle), "Renewed")
+
+      yield* send("DELETE", "/apis/rbac.authorization.k8s.io/v1/namespaces/restarting/rolebindings/effect-lock")
+      assert.isTrue((yield* until("a denial", read, (reason) => reason?._tag === "Unauthorized"))?.isRetryable)
+      yield* TestClock.adjust("15 seconds")
+      assert.isFalse((yield* read)?.isRetryable)
     }))
 
   it.live("the error names a namespace that is being deleted, and does not blame the Role", () =>
