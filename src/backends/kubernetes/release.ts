@@ -33,6 +33,7 @@ export const release = (
     const cachedLease = store.lastWritten.get(ownerId)
     store.lastWritten.delete(ownerId)
     store.refusedAtVersion.delete(ownerId)
+    store.wokenBy.delete(ownerId)
     Tombstones.add(store.tombstones, ownerId, !unanswered, Lease.stamp(clock).monotonic)
     return yield* call(store, request, (call) => releaseGrant(call, clock, request, cachedLease))
   })

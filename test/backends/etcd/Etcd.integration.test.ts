@@ -25,7 +25,7 @@ import { TestClock } from "effect/testing"
 import { createServer } from "node:http"
 import { afterAll } from "vitest"
 import { maxRequestTimeout } from "../../../src/backends/etcd/gateway.ts"
-import { leaseId, namesOf } from "../../../src/backends/etcd/record.ts"
+import { leaseId, namesOf, reservationKeyOf } from "../../../src/backends/etcd/record.ts"
 import {
   answer,
   backend,
@@ -442,7 +442,7 @@ describe.skipIf(!installed)("a request to etcd without an answer", () => {
       }
       const observed = new Set<string>()
       const a = yield* backend({ endpoints, namespace }, holdBack)
-      const { handle } = yield* a.acquire("a")
+      const { handle } = yield* a.acquire("a", { budget: "5 seconds" })
       assert.strictEqual(yield* a.release("a", handle), "Released")
       yield* lost
       const remainingKeys = yield* keysUnder(url, `effect-lock/${namespace}/`)
@@ -732,4 +732,50 @@ describe("a server that is not the expected etcd", () => {
         assert.match(error.message, /endpoints of one cluster/)
       })
   )
+})
+
+describe.skipIf(!installed)("the attempt of a woken waiter", () => {
+  const inTurn = { willWait: true, takesTurns: true } as const
+
+  /** The release of `one` has woken "waiter" of `two`. */
+  const woken = Effect.gen(function*() {
+    const namespace = fresh()
+    const [one, two] = [yield* backend({ endpoints, namespace }), yield* backend({ endpoints, namespace })]
+    const { handle } = yield* one.acquire("owner")
+    yield* two.expectRefusal("waiter", inTurn)
+    yield* one.release("owner", handle)
+    yield* two.awaitTurn("waiter")
+    two.sent()
+    return { namespace, one, two }
+  })
+
+  it.effect("a woken waiter acquires the lock without a read", () =>
+    Effect.gen(function*() {
+      const { two } = yield* woken
+      yield* two.acquire("waiter", inTurn)
+      assert.deepStrictEqual(two.sent(), ["lease/keepalive", "kv/txn"])
+    }))
+
+  it.effect("a woken waiter does not replace a new holder, and its next attempt only reads", () =>
+    Effect.gen(function*() {
+      const { one, two } = yield* woken
+      yield* one.acquire("next")
+      assert.strictEqual(holderOf(yield* two.tryAcquire("waiter", inTurn)), "next")
+      two.sent()
+      yield* two.expectRefusal("waiter", inTurn)
+      assert.lengthOf(two.sent(), 1)
+    }))
+
+  it.effect("a woken waiter yields to a new reservation, and only reads after its next wake-up", () =>
+    Effect.gen(function*() {
+      const { namespace, two } = yield* woken
+      const { ID: lease } = yield* sendToEtcd(url, "lease/grant", { TTL: 600 })
+      const key = base64(reservationKeyOf(namesOf(namespace), "k"))
+      yield* sendToEtcd(url, "kv/put", { key, value: base64("1-0-rival"), lease })
+      assert.isTrue((yield* two.expectRefusal("waiter", inTurn)).yielded)
+      yield* Effect.all([two.awaitTurn("waiter"), TestClock.adjust(50)], { concurrency: 2 })
+      two.sent()
+      yield* two.expectRefusal("waiter", inTurn)
+      assert.lengthOf(two.sent(), 1)
+    }))
 })

@@ -1,6 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Redacted } from "effect"
 import { TestClock } from "effect/testing"
+import { annotation } from "../../../src/backends/kubernetes/readLease.ts"
 import { edit, fakeApi, type Process, processOn, remove, twoProcesses } from "../../support/backends/kubernetesLocks.ts"
 import { immediately } from "../../support/immediately.ts"
 import type { FakeApi } from "../../support/servers/kubernetesApi.ts"
@@ -270,5 +271,62 @@ describe("a watch", () => {
       assert.isTrue(yield* isOpen(wakeUp))
       yield* TestClock.adjust("10 seconds")
       yield* two.acquire("waiter")
+    }))
+})
+
+describe("the attempt of a woken waiter", () => {
+  const inTurn = { willWait: true, takesTurns: true } as const
+
+  /** The release of `one` has woken "waiter" of `two`. */
+  const woken = Effect.fnUntraced(function*(beforeRelease?: (api: FakeApi) => void) {
+    const { api, one, two } = yield* twoProcesses
+    const { handle } = yield* one.acquire("owner")
+    yield* two.expectRefusal("waiter", inTurn)
+    beforeRelease?.(api)
+    yield* one.release("owner", handle)
+    yield* two.awaitTurn("waiter")
+    two.methods()
+    return { api, one, two }
+  })
+
+  it.effect("a woken waiter acquires the lock with one request", () =>
+    Effect.gen(function*() {
+      const { two } = yield* woken()
+      yield* two.acquire("waiter", inTurn)
+      assert.deepStrictEqual(two.methods(), ["PUT"])
+    }))
+
+  it.effect("an outdated event does not replace a new holder, and is used only once", () =>
+    Effect.gen(function*() {
+      const { one, two } = yield* woken()
+      yield* one.acquire("next")
+      yield* two.expectRefusal("waiter", inTurn)
+      yield* two.expectRefusal("waiter", inTurn)
+      assert.deepStrictEqual(two.methods(), ["PUT", "GET", "GET"])
+      assert.strictEqual(yield* one.holder, "next")
+    }))
+
+  it.effect("an event that is a second old is not used", () =>
+    Effect.gen(function*() {
+      const { two } = yield* woken()
+      yield* TestClock.adjust("1 second")
+      yield* two.acquire("waiter", inTurn)
+      assert.deepStrictEqual(two.methods(), ["GET", "PUT"])
+    }))
+
+  it.effect("a standby reads first", () =>
+    Effect.gen(function*() {
+      const { two } = yield* woken()
+      yield* two.acquire("waiter", { willWait: true })
+      assert.deepStrictEqual(two.methods(), ["GET", "PUT"])
+    }))
+
+  it.effect("a woken waiter yields to a reservation that was made after its last attempt", () =>
+    Effect.gen(function*() {
+      const { two } = yield* woken((api) =>
+        edit(api, ({ metadata }) => void (metadata.annotations[annotation.reservation] = "1-0-rival 5000"))
+      )
+      yield* two.expectRefusal("waiter", inTurn)
+      assert.deepStrictEqual(two.methods(), ["GET"])
     }))
 })
