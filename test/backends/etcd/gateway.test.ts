@@ -60,6 +60,29 @@ describe("a request to a cluster", () => {
       }
     }))
 
+  it.effect("a raised budget gives the rest of an operation more time once every member has timed out", () =>
+    Effect.gen(function*() {
+      const { gateway, sent } = scriptedGateway(() => Effect.delay(Effect.sync(() => json({ header })), 1200))
+      const twoRequests = Gateway.withLimits(
+        Duration.seconds(12),
+        (limits) => Effect.replicateEffect(Gateway.call(gateway, limits, "x", {}, decode), 2)
+      )
+      const fiber = yield* Effect.forkChild(twoRequests, immediately)
+      yield* TestClock.adjust(4200)
+      yield* until("the second request", () => sent.length >= 5)
+      yield* TestClock.adjust(1200)
+      assert.deepStrictEqual(sent.map(([at]) => at), [0, 1000, 2000, 3000, 4200])
+      yield* Fiber.join(fiber)
+    }))
+
+  it.effect("a single endpoint is tried every second under the default budget", () =>
+    Effect.gen(function*() {
+      const { gateway, sent } = scriptedGateway(() => Effect.succeed("hangs"), ["http://balancer"])
+      yield* Effect.forkChild(Effect.flip(sendRequest(gateway, 5000)), immediately)
+      yield* TestClock.adjust(5000)
+      assert.deepStrictEqual(sent.map(([at]) => at), [0, 1000, 2000, 3000, 4000])
+    }))
+
   it.effect("a timeout reports how long a member was given, and not the rest of the budget", () =>
     Effect.gen(function*() {
       const { gateway } = scriptedGateway(() => Effect.succeed("hangs"))

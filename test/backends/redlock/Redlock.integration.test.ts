@@ -339,7 +339,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       stream.destroy()
     }))
 
-  it.live("a free lock is not reported as held if every token is too old when it arrives", () =>
+  it.live("a free lock is not reported as held if every token is too old, and the error states the limit", () =>
     Effect.gen(function*() {
       const distant = yield* master()
       const locks = operations(yield* backendOn([distant]))
@@ -348,7 +348,8 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       // From this reply on, the node's clock is known with a delay too.
       yield* Effect.ignore(locks.tryAcquire("c", { key: "another" }))
       const outcome = yield* Effect.catch(locks.tryAcquire("b"), ({ reason }) => Effect.succeed(reason))
-      assert.notStrictEqual(outcome._tag, "Held")
+      assert(outcome._tag === "TimedOut", outcome._tag)
+      assert.include(outcome.detail, "only if the nodes answer within one second")
     }))
 
   it.effect("every operation works on a master whose memory is full", () =>
