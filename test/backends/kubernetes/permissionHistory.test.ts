@@ -68,7 +68,7 @@ describe("a 403 of the API server", () => {
     Effect.gen(function*() {
       const { one } = yield* twoProcesses
       yield* one.acquire("first", { key: "allowed" })
-      const fields = { message: `admission webhook "names.example" denied the request` }
+      const fields = { reason: "Forbidden", message: `admission webhook "names.example" denied the request` }
       one.fault = ({ method }) => method === "POST" ? { when: "before", status: 403, fields } : undefined
       assert.isFalse((yield* reasonOf(one.tryAcquire("second"))).isRetryable)
     }))

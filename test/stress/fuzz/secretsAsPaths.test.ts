@@ -1,7 +1,7 @@
 /** The content of a credentials file is passed wherever its path belongs. No output may contain it. */
 import { assert, describe, it } from "@effect/vitest"
 import { Storage } from "@google-cloud/storage"
-import { Effect, Layer, Result, type Scope } from "effect"
+import { Effect, Layer, Redacted, Result, type Scope } from "effect"
 import { Lock, type LockBackend } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as Gcs from "effect-lock/layers/Gcs"
@@ -72,7 +72,7 @@ const inAwsVariable = (name: string): Place => (file, host) =>
   }, () => FromUrl.layer(`s3://locks/?region=us-east-1&endpoint=http://${host}`))
 
 const inUrl = (url: string): Place => (file, host) =>
-  FromUrl.layer(`${url.replace("HOST", host)}=${encodeURIComponent(file)}`)
+  FromUrl.layer(Redacted.make(`${url.replace("HOST", host)}=${encodeURIComponent(file)}`))
 
 const placesOf = (names: ReadonlyArray<string>, placeOf: (name: string) => Place): Record<string, Place> =>
   Object.fromEntries(names.map((name) => [name, placeOf(name)]))
