@@ -58,7 +58,7 @@ const silences: ReadonlyArray<Expected> = [
 ]
 
 describe("failed connections to etcd", { concurrent: true }, () => {
-  it.live.each(stages)(
+  it.effect.each(stages)(
     "the error has the right reason and outcome if etcd %s",
     ([, at, expected, options]) =>
       Effect.gen(function*() {
@@ -67,7 +67,7 @@ describe("failed connections to etcd", { concurrent: true }, () => {
       })
   )
 
-  it.live.skipIf(!isInstalled("openssl"))(
+  it.effect.skipIf(!isInstalled("openssl"))(
     "the error is Unreachable with the outcome none if etcd's certificate is not trusted",
     () =>
       Effect.gen(function*() {
