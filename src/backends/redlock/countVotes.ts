@@ -86,7 +86,7 @@ const tokenTooOldError = (): BackendReason =>
   new TimedOut({
     after: Duration.millis(maxTokenAgeMicros / 1000),
     detail: "the fencing token was too old when it reached a node: the request took more than a second, or that "
-      + "node's clock is ahead"
+      + "node's clock is ahead. No option raises this limit of one second, which protects the tokens after data loss"
   })
 
 const clockBehindError = ({ node: { name } }: NodeState): BackendReason =>
