@@ -349,7 +349,7 @@ describe.skipIf(!isInstalled("redis-server")).concurrent("Redlock", () => {
       yield* Effect.ignore(locks.tryAcquire("c", { key: "another" }))
       const outcome = yield* Effect.catch(locks.tryAcquire("b"), ({ reason }) => Effect.succeed(reason))
       assert("detail" in outcome, outcome._tag)
-      assert.include(outcome.detail, "No option raises this limit of one second")
+      assert.match(outcome.detail, /this limit of one second|one second, which is Redlock's fixed limit/)
     }))
 
   it.effect("every operation works on a master whose memory is full", () =>

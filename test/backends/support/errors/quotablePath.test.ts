@@ -4,8 +4,8 @@ import { quotablePathOf, quotableTokenPathOf } from "../../../../src/backends/su
 
 it.each([
   "/var/run/secrets/kubernetes/serviceaccount/projected/production/token",
-  "/home/runner/work/app/gha-creds-2d16981e4684a292.json",
-  "/Users/JDOE/Library/CloudStorage/OneDrive/ACME/DevOps/EKS/config",
+  "/srv/app/gha-creds-2d16981e4684a292.json",
+  "/Volumes/JDOE/Library/CloudStorage/OneDrive/ACME/DevOps/EKS/config",
   "C:\\Users\\Jane Doe\\.kube\\config",
   "/etc/key.pem\n",
   "/a-deep/folder".repeat(30),
