@@ -6,8 +6,20 @@ import { backendAt } from "../../../support/backends/storeLocks.ts"
 import { describeStore } from "../../../support/servers/describeStore.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { conformanceStores } from "../../../support/servers/stores.ts"
+import { sized } from "../../../support/size.ts"
 
-const laws = BackendLaws.all
+// The laws that depend on a store's own requests. test/backends/records checks all laws on the engine that they share.
+const sampled = [
+  // Only a race or a stale write shows whether a write is conditional.
+  /^concurrency\/race-|^renewal\/(replay|taken|stale-handle)$|^release\/(never-frees-anothers|late)$/,
+  /^(exclusion|inspect|namespace)\/|list-prefix|break\/now|release-wakes/,
+  /^expiry\/(not-before-ttl|after-ttl)$|^fencing\/over-releases$/,
+  /^parts\/(sum|inspect-all|keeps-room|wakes|batch)$/
+]
+const laws = sized({
+  whole: BackendLaws.all,
+  sample: BackendLaws.all.filter(({ id }) => sampled.some((pattern) => pattern.test(id)))
+})
 
 for (const store of conformanceStores) {
   describeStore(store, () => {
