@@ -83,6 +83,21 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       assert.match(lines.join(), /or a concurrent one created the lock table \w+\.effect_lock/)
     }))
 
+  it.live("with migrate: true, a dropped table stays missing until the restart that the error advises", () =>
+    Effect.gen(function*() {
+      const open = yield* database
+      const start = process(open, { migrate: true })
+      const locks = yield* start
+      yield* locks.acquire("a")
+      yield* (yield* open)`DROP TABLE effect_lock`
+      for (const ownerId of ["b", "c"]) {
+        const { message } = yield* failureOf(locks.tryAcquire(ownerId))
+        assert.match(message, /Misconfigured: effect_lock was dropped.*restart this process/)
+        assert.notInclude(message, "migrate: true")
+      }
+      yield* (yield* start).acquire("d")
+    }))
+
   it.live("the layer applies an inherited default", () =>
     Effect.gen(function*() {
       const { backend } = yield* process(yield* database, { defaults: Object.create({ ttl: 120_000 }) })
