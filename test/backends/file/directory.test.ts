@@ -70,7 +70,7 @@ describe("the lock directory", () => {
       const fs = yield* disk
       const directory = yield* freshDirectory
       yield* fs.makeDirectory(directory)
-      for (const mode of [0o777, 0o1777, 0o770, 0o702]) {
+      for (const mode of [0o777, 0o770, 0o702]) {
         yield* fs.chmod(directory, mode)
         assert.match(yield* refused(directory), /can be written by others .*chmod 700/)
       }
@@ -78,6 +78,33 @@ describe("the lock directory", () => {
       yield* open(directory)
       yield* fs.chmod(`${directory}/tmp`, 0o777)
       assert.match(yield* refused(directory), /tmp can be written by others/)
+    }))
+
+  it.live("the layer advises a subdirectory of a shared directory, and no chmod", () =>
+    Effect.gen(function*() {
+      const fs = yield* disk
+      const directory = yield* freshDirectory
+      yield* fs.makeDirectory(directory)
+      const foreign = seeing((info, path) => path === directory ? { ...info, uid: Option.some(4711) } : info)
+      for (const [mode, options] of [[0o1777, {}], [0o775, foreign]] as const) {
+        yield* fs.chmod(directory, mode)
+        const reason = yield* refused(directory, options)
+        assert.include(reason, `use a subdirectory of it, such as ${directory}/my-app`)
+        assert.notInclude(reason, "chmod")
+        yield* open(`${directory}/my-app`, options)
+      }
+    }))
+
+  it.live("the layer names a dangling link anywhere in the directory's path", () =>
+    Effect.gen(function*() {
+      const link = yield* freshDirectory
+      yield* (yield* disk).symlink(`${link}-gone`, link)
+      for (const directory of [link, `${link}/app`, `${link}/deep/er`]) {
+        assert.include(
+          yield* refused(directory),
+          `Misconfigured: ${link} is a symbolic link to ${link}-gone, which does not exist`
+        )
+      }
     }))
 
   it.live("the layer says how to mend a whole tree that Kubernetes has made writable for an fsGroup", () =>
