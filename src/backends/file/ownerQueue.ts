@@ -1,9 +1,9 @@
 /**
  * Runs the operations of one owner id one after another in this process, and tracks whether a release has arrived.
  *
- * A file system call can hang and take effect late. So a release sets `givenUp` and waits for the owner's earlier
- * operations, which see the flag and undo their work. No operation of an owner id therefore takes effect after its
- * release has returned. Operations of different owner ids never wait for each other here.
+ * A file system call can hang and take effect late. So a release waits for the owner's earlier operations, and no
+ * operation of an owner id takes effect after its release has returned. Unless the release starts a cooldown, it first
+ * sets `givenUp`, which makes them undo their work. Operations of different owner ids never wait for each other here.
  */
 import * as Effect from "effect/Effect"
 
@@ -13,7 +13,7 @@ export type OwnerQueue = Map<string, OwnerState>
 /** The state that one owner id's running and queued operations share. */
 export interface OwnerState {
   readonly waiting: Array<Waiter>
-  /** Whether a release was requested for this owner id. If so, the running operation must not keep the lock. */
+  /** Whether a release without a cooldown was requested. If so, the running operation must not keep the lock. */
   givenUp: boolean
   /** Whether a write that other processes can see has started. A failure before such a write has changed nothing. */
   hasWritten: boolean

@@ -23,7 +23,7 @@ import {
 import { type FileFailure, unapplied } from "./errors.ts"
 import * as Expiry from "./expiry.ts"
 import * as FileNames from "./fileNames.ts"
-import type { OwnerState } from "./ownerQueue.ts"
+import { giveUp, type OwnerState } from "./ownerQueue.ts"
 import * as RecentlyReleased from "./recentlyReleased.ts"
 import * as FileRecord from "./record.ts"
 
@@ -63,6 +63,15 @@ export const renew = Effect.fnUntraced(function*(
   const renewed = FileNames.formatHandle({ generation, ttl: granted, ownerId })
   return { _tag: "Renewed", handle: renewed, grantedTtl: Duration.millis(granted) }
 })
+
+/**
+ * Tells the owner's operations in flight to free the lock. Call it before the release waits for them. A release with a
+ * cooldown lets them keep the lock, because the cooldown can start only while the lock is held.
+ */
+export const announceRelease = (store: FileStore, { closedFor, handle, ownerId }: ReleaseRequest): void => {
+  const startsCooldown = closedFor !== undefined && Option.isSome(handle)
+  if (!startsCooldown) giveUp(store.queue, ownerId)
+}
 
 /**
  * Releases what an owner id holds. Must run uninterruptibly, inside `OwnerQueue.run` for that id.

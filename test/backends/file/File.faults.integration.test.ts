@@ -146,6 +146,30 @@ describe("a machine or process that dies between two steps", () => {
     }))
 })
 
+describe("a renewal that stalls", () => {
+  it.effect.each([1, 2, 3, 4])(
+    "a release during its file call %d still starts the cooldown",
+    (stalledCall) =>
+      Effect.gen(function*() {
+        const [reached, resume] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+        let callsLeft = Infinity
+        const fs = intercepted(() =>
+          --callsLeft === 0 ? Effect.andThen(Deferred.succeed(reached, undefined), Deferred.await(resume)) : undefined
+        )
+        const { acquire, release, renew, tryAcquire } = yield* open(yield* start, { fs })
+        const { handle } = yield* acquire("a")
+        callsLeft = stalledCall
+        yield* Effect.forkChild(renew("a", handle), immediately)
+        yield* Deferred.await(reached)
+        const releasing = yield* Effect.forkChild(release("a", handle, { closedFor: hour }), immediately)
+        yield* Deferred.succeed(resume, undefined)
+        assert.strictEqual(yield* Fiber.join(releasing), "Released")
+        yield* TestClock.adjust(hour - 1)
+        assert.strictEqual(holderOf(yield* tryAcquire("b")), "closed:a")
+      })
+  )
+})
+
 describe("a file system that fails", () => {
   const steps: ReadonlyArray<Method> = [
     "readDirectory",

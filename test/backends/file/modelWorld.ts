@@ -284,8 +284,8 @@ export class Process {
     const { ownerId, store, world } = this
     const handle = Option.fromUndefinedOr(world.trusts.get(this.name)?.handle)
     world.trusts.delete(this.name)
-    OwnerQueue.giveUp(store.queue, ownerId)
     const request = releaseRequest({ key: "k", ownerId, part: undefined, unanswered: false }, handle, 1000, closedFor)
+    RenewAndRelease.announceRelease(store, request)
     return OwnerQueue.run(store.queue, ownerId, (owner) => RenewAndRelease.release(store, request, owner))
   }
 
