@@ -95,6 +95,7 @@ export class Instance {
       atMostFor: "1 hour",
       ...mix.catchesUp && !isOld(this.life) && { catchUp },
       ...mix.ttl !== undefined && { ttl: mix.ttl },
+      ...mix.atLeastFor !== undefined && { atLeastFor: mix.atLeastFor },
       ...mix.sleeps && { pollEvery: Infinity },
       ...mix.skips && { ifCrashed: "skip" as const, atLeastFor: 200 * second }
     } as const

@@ -7,6 +7,7 @@ import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 import * as Memory from "../../../../src/layers/Memory.ts"
 import type { LockBackend } from "../../../../src/LockBackend.ts"
@@ -28,9 +29,10 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
   const texts = textStoreOf(history)
   return ({ core, records }, instance) =>
     Effect.gen(function*() {
-      const inner = backend === "records"
+      const exact = backend === "records"
         ? Context.get(yield* Effect.orDie(Layer.build(records.layer(texts))), core.LockBackend)
         : yield* Effect.orDie(Memory.make({ store }))
+      const inner = history.mix.rounding === undefined ? exact : withRounding(exact, history.mix.rounding, backend)
       // An instance that is frozen or dead never gets past a sleep.
       const travel = Effect.suspend(() => Effect.sleep(Math.ceil(maxLatency * chance())))
       const sent =
@@ -78,6 +80,22 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
       })
     })
 }
+
+/** Rounds cooldowns up. As on etcd, the refusals of the polled backend lack the remaining time. */
+const withRounding = (exact: LockBackend["Service"], step: number, backend: Backend): LockBackend["Service"] => ({
+  ...exact,
+  capabilities: { ...exact.capabilities, minTtl: Duration.millis(step) },
+  tryAcquire: (request) =>
+    Effect.map(exact.tryAcquire(request), (reply) =>
+      reply._tag === "Held" && backend === "polled"
+        ? { ...reply, holders: reply.holders.map((holder) => ({ ...holder, remaining: Option.none() })) }
+        : reply),
+  release: ({ closedFor, ...request }) =>
+    exact.release({
+      ...request,
+      closedFor: closedFor && Duration.millis(Math.ceil(Duration.toMillis(closedFor) / step) * step)
+    })
+})
 
 interface SentRequest {
   readonly key: string
