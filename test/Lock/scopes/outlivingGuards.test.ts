@@ -160,6 +160,27 @@ describe("a scope that closes during a guard", () => {
       })
   )
 
+  it.effect("warns if one branch of the guard closes it while another is running", () =>
+    Effect.gen(function*() {
+      const { after, close, lease, lines } = yield* setUp()
+      yield* fork(lease.guard(Effect.all([stopsIn(3), Effect.delay(close, 10)], { concurrency: 2 })))
+      assert.include(yield* after(1), "free")
+      assert.match(lines.join("\n"), /^lock "k" was released while other work.*$/)
+    }))
+
+  it.effect.each(["handler", "finalizer", "finalizer under a second lock"])(
+    "stays silent if the guard's own %s closes it",
+    (place) =>
+      Effect.gen(function*() {
+        const { after, close, lease, lines, locks } = yield* setUp()
+        const failing = Effect.delay(Effect.fail("stale"), 10)
+        const work = place === "handler" ? Effect.tapError(failing, () => close) : Effect.ensuring(failing, close)
+        yield* fork(lease.guard(place.includes("second") ? locks.guard(work, "l") : work))
+        assert.include(yield* after(1), "free")
+        assert.isEmpty(lines)
+      })
+  )
+
   it.effect.each([3, 10, 100])(
     "waits one timeout for all its leases, if each guard takes %d s to stop",
     (seconds) =>
