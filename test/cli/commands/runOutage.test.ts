@@ -1,11 +1,13 @@
 /** The rules of `run --outage-budget`, in virtual time. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Effect, Fiber, identity, Logger } from "effect"
+import { Clock, Duration, Effect, Fiber, identity, Logger } from "effect"
 import { Lock, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { acquireThroughOutage, outagePolicyOf } from "../../../src/cli/commands/runOutage.ts"
+import { acquireThroughOutage, outagePolicyOf, withOutageAdvice } from "../../../src/cli/commands/runOutage.ts"
+import { durationOf } from "../../../src/urls/parsing/optionValues.ts"
 import { immediately } from "../../support/immediately.ts"
+import { read } from "../../support/pages/pages.ts"
 import { unreachable } from "../../support/stubBackend.ts"
 
 describe("run --outage-budget", () => {
@@ -16,6 +18,20 @@ describe("run --outage-budget", () => {
       assert.strictEqual(code, 64)
       assert.include(text, "at most 30s")
     }))
+
+  it.each([0, 300_000])("the advice to retry names the ttl only with a cooldown: %d ms", (atLeastFor) => {
+    const { message } = withOutageAdvice(unreachable("acquire"), { wait: 0, outageBudget: undefined, atLeastFor })
+    assert.include(message, "add --outage-budget 30s")
+    assert.strictEqual(message.includes("--ttl higher than that budget plus the clock skew"), atLeastFor > 0)
+  })
+
+  it("the lease of the manual's cron line outlasts its retries", () => {
+    const [line] = /^0 2 .*/m.exec(read("docs/cli.md"))!
+    const words = line.split(" ")
+    const millisOf = (flag: string) => Duration.toMillis(durationOf(words[words.indexOf(flag) + 1]!)!)
+    assert.include(words, "--ttl")
+    assert.isAbove(millisOf("--ttl"), millisOf("--outage-budget"))
+  })
 
   it.effect.each([
     { wait: 0, releasesFailUntil: 20_000, expected: "ran" },
