@@ -19,6 +19,7 @@ describe("acquire, extend and release", { concurrent: true }, () => {
       const receipt = JSON.parse(yield* step("extend k --owner run-1 --ttl 3h --json"))
       assert.include(receipt, { key: "k", owner: "run-1", fencingToken })
 
+      yield* step("break k run-1 --now", 1, /Its owner id is persistent-/)
       const inspected = yield* step("inspect k")
       assert.match(inspected, /is held for "run-1"[^]*ttl left +[23]h/)
       assert.notInclude(inspected, "dead")

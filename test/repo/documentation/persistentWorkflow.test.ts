@@ -2,6 +2,7 @@ import { assert, it, onTestFinished } from "@effect/vitest"
 import { Effect, Fiber, Layer, Logger } from "effect"
 import { Lock, type LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
+import { FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
 import { WorkflowEngine } from "effect/workflow"
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
@@ -24,16 +25,26 @@ const loadSample = Effect.promise((): Promise<Sample> => {
   return import(/* @vite-ignore */ file)
 })
 
-it.effect("the page's workflow holds its lock while it is suspended, and releases it at its end", () =>
+it.effect("the page's workflow holds its lock while it is suspended, survives an outage, and releases the lock", () =>
   Effect.flatMap(loadSample, ({ Deploy, DeployLayer }) =>
     Effect.gen(function*() {
       const run = yield* Effect.forkChild(Deploy.execute({ id: "1" }))
       yield* until("the lock is held", Lock.inspect("production"), ({ length }) => length === 1)
       yield* TestClock.adjust("5 minutes")
       assert.lengthOf(yield* Lock.inspect("production"), 1)
-      yield* TestClock.adjust("15 minutes")
+      const network = yield* FaultyBackend.FaultyBackend
+      yield* network.inject({ _tag: "Outage" })
+      yield* TestClock.adjust("7 minutes")
+      yield* network.heal
+      yield* TestClock.adjust("1 minute")
       yield* Fiber.join(run)
       assert.isEmpty(yield* Lock.inspect("production"))
     }).pipe(
-      Effect.provide(Layer.provideMerge(DeployLayer, [WorkflowEngine.layerMemory, Memory.layer(), Logger.layer([])]))
+      Effect.provide(
+        Layer.provideMerge(DeployLayer, [
+          WorkflowEngine.layerMemory,
+          FaultyBackend.layer(Memory.layer()),
+          Logger.layer([])
+        ])
+      )
     )))
