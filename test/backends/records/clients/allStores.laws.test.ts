@@ -37,6 +37,8 @@ for (const store of conformanceStores) {
           budget: Duration.minutes(1),
           contenders: 12,
           acquisitions: 60,
+          // NATS reads before it writes, so a missing condition shows only in some races.
+          races: 20,
           positions: 40
         })
         const findings = yield* Stream.runCollect(BackendLaws.verify(laws, { concurrency: 8 })).pipe(
