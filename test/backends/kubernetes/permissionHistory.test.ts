@@ -75,16 +75,14 @@ describe("a 403 of the API server", () => {
 
   const callers: Record<string, (work: Effect.Effect<void>) => Effect.Effect<unknown, unknown, LockBackend>> = {
     standby: (work) => Leader.run("k", () => work),
-    waiter: (work) => Lock.guard(work, "k", { wait: "forever" }),
-    job: (work) => Job.schedule(work, "k", Schedule.cron("*/10 * * * * *", "UTC"), { atMostFor: "1 minute" })
+    waiter: (work) => Lock.guard(work, "k", { wait: "forever" })
   }
 
   it.effect.each(Object.keys(callers))(
     "a %s outlasts the denials of a starting server",
     (name) =>
       Effect.gen(function*() {
-        const api = yield* fakeApi()
-        const [one, two] = [yield* processOn(api), yield* processOn(api, { expiry: "serverDate" })]
+        const { one, two } = yield* twoProcesses
         const { handle } = yield* one.acquire("owner")
         yield* two.inspect()
         let denials = 0
@@ -99,4 +97,24 @@ describe("a 403 of the API server", () => {
         assert.isTrue(hasRun)
       })
   )
+
+  it.effect("a job runs the tick whose attempt a starting server has denied", () =>
+    Effect.gen(function*() {
+      const one = yield* processOn(yield* fakeApi(), { expiry: "serverDate" })
+      yield* one.acquire("owner", { key: "other" })
+      let denials = 0
+      one.fault = ({ body }) => body.includes(`"name":"k-`) && ++denials <= 2 ? forbidden : undefined
+      const ticks: Array<number> = []
+      const job = yield* Effect.map(Job.tick, ({ due }) => ticks.push(due.epochMilliseconds)).pipe(
+        Job.schedule("k", Schedule.cron("30 0 * * * *", "UTC"), { atMostFor: "10 minutes" }),
+        Effect.provideService(LockBackend, one.backend),
+        Effect.forkChild
+      )
+      yield* until(
+        "a run",
+        Effect.map(TestClock.adjust(250), () => ticks.length > 0 || job.pollUnsafe() !== undefined)
+      )
+      assert.isAbove(denials, 2)
+      assert.deepStrictEqual(ticks, [30_000])
+    }))
 })

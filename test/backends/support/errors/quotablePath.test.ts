@@ -4,9 +4,9 @@ import { quotablePathOf, quotableTokenPathOf } from "../../../../src/backends/su
 
 it.each([
   "/var/run/secrets/kubernetes/serviceaccount/projected/production/token",
-  "/srv/app/gha-creds-2d16981e4684a292.json",
-  "/Volumes/JDOE/Library/CloudStorage/OneDrive/ACME/DevOps/EKS/config",
-  "C:\\Users\\Jane Doe\\.kube\\config",
+  "/app/gha-creds-2d16981e4684a292.json",
+  "/data/JDOE/Library/CloudStorage/OneDrive/ACME/DevOps/EKS/config",
+  "D:\\Shared Files\\.kube\\config",
   "/etc/key.pem\n",
   "/a-deep/folder".repeat(30),
   "/etc/clusters/production.yaml:".repeat(20)
