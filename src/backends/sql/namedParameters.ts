@@ -3,7 +3,6 @@
  * for the lock table. In a statement for a batch, a trailing number selects a request: `:head0` is the value `head` of
  * the first request, `:head1` that of the second, and so on.
  */
-import { bytes } from "./mysql.ts"
 import type { Dialect } from "./pool/client.ts"
 
 /** A statement's parameters, by name. */
@@ -58,6 +57,9 @@ export const inline = (dialect: "pg" | "mysql", statement: string, table: string
 // -----------------------------------------------------------------------------
 
 const parameter = /(?<!:)[:#][a-z]\w*/g
+
+/** Encodes text as UTF-8 in a `Buffer`, the only type that the MySQL driver accepts for bytes. */
+const bytes = (text: string): Buffer => Buffer.from(text, "utf8")
 
 const getterOf = (name: string, isBytes: boolean): (values: Values, members: ReadonlyArray<Values>) => unknown => {
   const field = name.replace(/\d+$/, "")
