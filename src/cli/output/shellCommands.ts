@@ -44,6 +44,10 @@ export const howToFree = (backendArgs: ReadonlyArray<string>, key: string, holde
 export const drainCommand = (backendArgs: ReadonlyArray<string>, key: string, ownerId: string): string =>
   formatCommand("break", ...backendArgs, ...operands(key, ownerId))
 
+/** The command that releases a persistent lock. */
+export const releaseCommand = (backendArgs: ReadonlyArray<string>, key: string, owner: string): string =>
+  formatCommand("release", ...backendArgs, ...option("owner", owner), ...operands(key))
+
 /** An operator's command for the job `key`. */
 export const jobCommand = (
   name: "inspect" | "rerun" | "resume" | "stop",

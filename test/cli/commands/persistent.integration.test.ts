@@ -20,8 +20,10 @@ describe("acquire, extend and release", { concurrent: true }, () => {
       assert.include(receipt, { key: "k", owner: "run-1", fencingToken })
 
       yield* step("break k run-1 --now", 1, /Its owner id is persistent-/)
+      yield* step("release k --owner run-2", 0, /held by .*heldFor=run-1/)
+      yield* step("release k --owner run-1 --namespace other", 0, /The lock is held in namespace ""/)
       const inspected = yield* step("inspect k")
-      assert.match(inspected, /is held for "run-1"[^]*ttl left +[23]h/)
+      assert.match(inspected, /is held for "run-1"[^]*ttl left +[23]h[^]* release .*--owner run-1 k$/)
       assert.notInclude(inspected, "dead")
       assert.match(yield* step("list"), /persistent-.* [23]h.*heldFor=run-1/)
 
