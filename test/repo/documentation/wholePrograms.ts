@@ -98,20 +98,21 @@ export const hasServersFor = (programs: ReadonlyArray<CodeBlock>): boolean =>
 /** All that a program inherits: no variable of this machine leads it to a real service. */
 const sealed: Environment = {
   NO_COLOR: "1",
-  NODE_OPTIONS: "--conditions=effect-lock-source",
   METADATA_SERVER_DETECTION: "none",
   GOOGLE_APPLICATION_CREDENTIALS: devNull,
   AWS_EC2_METADATA_DISABLED: "true"
 }
 
-export const complaintsAboutWhole = (programs: ReadonlyArray<CodeBlock>) =>
+/** Runs the programs on the package that is installed in `project`, or by default on the sources. */
+export const complaintsAboutWhole = (programs: ReadonlyArray<CodeBlock>, project?: string) =>
   Effect.scoped(Effect.gen(function*() {
-    // Inside the repository, so that the package's own name leads to src.
-    const parent = path.join(import.meta.dirname, "../../../.tmp")
+    // Inside the repository, the package's own name leads to src.
+    const parent = project ?? path.join(import.meta.dirname, "../../../.tmp")
+    const NODE_OPTIONS = project === undefined ? "--conditions=effect-lock-source" : ""
     mkdirSync(parent, { recursive: true })
     const folder = yield* temporaryFolder("program", parent)
     const variables = yield* Effect.forEach(serversOf(programs), ({ start }) => start(folder))
-    const env = Object.assign({ ...sealed, HOME: folder, TMPDIR: folder }, ...variables)
+    const env = Object.assign({ ...sealed, NODE_OPTIONS, HOME: folder, TMPDIR: folder }, ...variables)
     const complaints: Array<string> = []
     for (const { code, file, line } of programs) {
       if (code.includes(`fromUrl(process.env["DATABASE_URL"])`)) yield* run(["migrate", "--url", env.DATABASE_URL])

@@ -4,7 +4,7 @@
 import { Effect, type Scope } from "effect"
 import * as assert from "node:assert/strict"
 import * as path from "node:path"
-import { blocksOf, type CodeBlock, printsOf } from "../../../../test/support/pages/CodeBlock.ts"
+import { blocksOf, type CodeBlock, isTest, printsOf } from "../../../../test/support/pages/CodeBlock.ts"
 import { read } from "../../../../test/support/pages/pages.ts"
 import { etcdServer } from "../../../../test/support/servers/EtcdServer.ts"
 import { redisServer } from "../../../../test/support/servers/RedisServer.ts"
@@ -42,7 +42,7 @@ const withServer = <Server>(start: Effect.Effect<Server, never, Scope.Scope>, us
 /** Runs a page's programs. Two copies of the first must take turns, and the others must print what they say. */
 const programsOf = (file: string, info: string, project: Project, runtime: Runtime): Promise<void> =>
   withServer(redisServer(), async ({ url }) => {
-    const [first, ...others] = blocksOf(file, read(file)).filter((block) => block.info === info)
+    const [first, ...others] = blocksOf(file, read(file)).filter((block) => block.info === info && !isTest(block))
     assert.ok(first, `${file} has no program`)
     await takeTurns(first, project, runtime)
     for (const program of others) {
