@@ -206,9 +206,9 @@ describe("a lost lock", () => {
     }))
     await locks.close()
     assert.instanceOf(error, Root.LockLost)
-    assert.deepStrictEqual(lines.slice(-2), [
+    assert.deepStrictEqual(lines.slice(-2).map((line) => line.split("\n    at ")[0]), [
       `warn: effect-lock: ${error.message}`,
-      "warn: effect-lock: work that was aborted has failed: Error: no rollback"
+      "warn: effect-lock: work that was aborted has failed under lock \"k\": Error: no rollback"
     ])
   })
 })
