@@ -1,13 +1,15 @@
 /**
- * A Fastify service without Effect. Any number of instances accept deposits, with one lock per account.
+ * A Fastify service in async code. Any number of instances accept deposits, with one lock per account.
  *
  *     REDIS_URL=redis://127.0.0.1 PORT=3000 node --conditions=effect-lock-source examples/fastify/main.ts
  *     curl --json '{"amount": 5}' 127.0.0.1:3000/accounts/7/deposits
+ *     curl 127.0.0.1:3000/metrics
  */
 import { isLockError, lockHealth, LockUnhealthy } from "effect-lock/promises"
 import { fromUrl } from "effect-lock/promises/fromUrl"
 import Fastify from "fastify"
 import { deposit } from "./accounts.ts"
+import { contentType, metrics } from "./metrics.ts"
 
 const { PORT = 3000, REDIS_URL, WAIT_MILLIS = 2000 } = process.env
 
@@ -21,6 +23,8 @@ app.setErrorHandler((error, request, reply) => {
   const isDown = error._tag === "LockBackendError" && error.isRetryable
   return reply.code(error._tag === "LockContended" ? 409 : isDown ? 503 : 500).send()
 })
+
+app.get("/metrics", async (_, reply) => reply.type(contentType).send(await metrics()))
 
 // Only a restart stops work that has outlived its lock. An outage passes the probe, because a restart would not help.
 app.get("/live", async (request, reply) => {

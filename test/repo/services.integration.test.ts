@@ -12,6 +12,7 @@ import { open } from "node:fs/promises"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
 import { temporaryFolder } from "../../src/cli/drill/temporaryFolder.ts"
+import { read } from "../support/pages/pages.ts"
 import { redisServer, sendCommand } from "../support/servers/RedisServer.ts"
 import { isInstalled } from "../support/servers/ServerProcess.ts"
 import { until } from "../support/until.ts"
@@ -153,5 +154,12 @@ it.live.skipIf(!isInstalled("redis-server"))(
       yield* Effect.forkChild(Effect.forever(deposit(2)))
       yield* Effect.raceFirst(logs(/callers are waiting/), Effect.forever(Effect.delay(assertProbe(200), "50 millis")))
       yield* assertProbe(200)
+
+      // The example has no job, so it lacks the series of the alerts for jobs.
+      const alerted = read("docs/operations.md").match(/effect_lock_(?!job_)\w+(?=[[{])/g)!
+      const { text } = yield* get("/metrics")
+      assert.includeMembers(text.match(/^\w+/gm)!, [...alerted, "process_cpu_seconds_total"])
+      assert.match(text, /^effect_lock_lost_total\{.*effect_lock_backend="redis".*\} 1$/m)
+      for (const line of text.split("\n")) assert.match(line, /^(|# .+|\w+(\{.*\})? \S+)$/)
     })
 )

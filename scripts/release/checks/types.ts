@@ -40,6 +40,7 @@ const typesOfOptions = [
   "fastify",
   "ioredis",
   "mongodb",
+  "prom-client",
   "@effect/platform-node",
   "@effect/sql-pg",
   "@effect/sql-sqlite-node"
