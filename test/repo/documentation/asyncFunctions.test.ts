@@ -2,7 +2,7 @@
 import { afterAll, assert, describe, it, onTestFinished } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Memory from "effect-lock/layers/Memory"
-import { acquire, fromLayer, type Handle, type Locks } from "effect-lock/promises"
+import { acquire, fromLayer, type Handle, type Locks, type Work } from "effect-lock/promises"
 import { schedule } from "effect-lock/promises/jobs"
 import { faultyServer, loseNow } from "effect-lock/promises/testing"
 import { once } from "node:events"
@@ -59,6 +59,16 @@ it("statusOf gives each lock error its status, and rethrows other errors", async
   await Promise.all([locks.close(), pass(60)])
 })
 
+it("statusOf gives 503 to a request that close interrupts or refuses", async () => {
+  const statusOf = await sample<Promise<number>>("statusOf")
+  const { locks } = setUp()
+  const work: Work<void> = ({ signal }) => sleep(5).then(() => signal.throwIfAborted())
+  const running = statusOf(locks, "k", work)
+  await pass(1)
+  await Promise.all([locks.close(), pass(60)])
+  assert.deepStrictEqual([await running, await statusOf(locks, "k", work)], [503, 503])
+})
+
 describe("a forgotten handle of acquireExpiring", () => {
   it("frees its key at maxHold, and a late release leaves the next holder alone", async () => {
     const acquireExpiring = await sample<Promise<Handle>>("acquireExpiring")
@@ -105,6 +115,19 @@ it("livenessStatus fails for an overrun and for lost work, but not for an outage
   assert.include(warn.mock.calls.join(), "LockUnhealthy")
   assert.deepStrictEqual([await after(20), await after(60)], [503, 200])
   await Promise.all([call, locks.close(), pass(60)])
+})
+
+it("livenessStatus passes while close waits for work, until that work loses its lock", async () => {
+  const livenessStatus = await sample<Promise<number>>("livenessStatus")
+  const { locks, server } = setUp()
+  const after = (seconds: number) => pass(seconds).then(() => livenessStatus(locks))
+  const call = Promise.allSettled([locks.withLock("k", () => sleep(60))])
+  await pass(1)
+  const closed = locks.close()
+  assert.strictEqual(await after(1), 200)
+  server.startOutage()
+  assert.strictEqual(await after(40), 503)
+  await Promise.all([call, closed, pass(120)])
 })
 
 it("lockMetrics has every series that the alerts use", async () => {
