@@ -146,6 +146,8 @@ const together = (parts: ReadonlyArray<Shapes>): Shapes =>
 
 /** Uses one member of a union of options with only its required fields. None if a program can't name their types. */
 const leastOf = (name: string, shape: Shapes[number]): ReadonlyArray<string> => {
+  // A member without fields, such as `string`, is not an object.
+  if (Object.keys(shape).length === 0) return []
   const required = Object.entries(shape).flatMap(([field, { isOptional, type }]) =>
     isOptional ? [] : `${field}: ${type}`
   )
@@ -385,7 +387,9 @@ class Uses {
     const last = name.replace(/.*\./, "")
     const names = [item.name.replace(/[^.]*$/, last), last, `${last}.${last}`]
     // The parent comes before the main entry: `Held` in `effect-lock/promises/jobs` is that of `effect-lock/promises`.
-    for (const subpath of [item.subpath, item.subpath.replace(/\/[^/]*$/, ""), main]) {
+    // A layer's name comes before both, as in `Memory.Options`.
+    const layer = name.includes(".") ? [`${main}/layers/${name.split(".")[0]}`] : []
+    for (const subpath of [...layer, item.subpath, item.subpath.replace(/\/[^/]*$/, ""), main]) {
       const there = this.items.filter((other) => other.subpath === subpath)
       const found = names.flatMap((each) => there.find((other) => other.name === each) ?? [])[0]
         ?? there.find((other) => other.name.endsWith(`.${last}`))
