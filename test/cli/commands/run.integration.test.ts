@@ -40,8 +40,11 @@ const codes: ReadonlyArray<
   ["a command that can't be run", ["a", "--", "/etc/passwd"], 126, /\/etc\/passwd: not executable/],
   ["no command", ["a"], 64, /run a -- \.\/backup\.sh/],
   ["no --", ["a", "true"], 64, /must follow --\. Write: .* run a -- true$/m],
-  ["no -- after options", ["-n", "-w", "5s", "a", "--read", "ls", "-l"], 64, /run -n -w 5s a --read -- ls -l$/m],
-  ["flock's -c", ["a", "-c", "ls | wc"], 64, /no -c.* run a -- sh -c 'ls \| wc'$/m],
+  ["no -- after options", ["-n", "-w", "5s", "a", "--read", "ls", "-l"], 64, /run -n -w 5s a --read -- ls ARGS\.{3}$/m],
+  ...["-h", "--help", "-v", "--version"].map((flag) =>
+    [`no -- before df ${flag}`, ["a", "df", flag], 64, /run a -- df ARGS\.{3}$/m] as const
+  ),
+  ["flock's -c", ["a", "-c", "ls | wc"], 64, /no -c.* run a -- sh -c SCRIPT$/m],
   ["no key", ["--", "true", "x"], 64, /KEY/],
   ["a key that begins with a dash", ["--try", "--", "-a", ...sh(`test "$EFFECT_LOCK_KEY" = -a`)], 0],
   ["an empty key", ["", "--", "true"], 64, /key/],
