@@ -168,6 +168,40 @@ describe("a scope that closes during a guard", () => {
       assert.match(lines.join("\n"), /^lock "k" was released while other work.*$/)
     }))
 
+  it.effect("warns if a detached fiber closes it while the work is running", () =>
+    Effect.gen(function*() {
+      const { after, close, lease, lines } = yield* setUp()
+      const daemon = Effect.forkScoped(Effect.andThen(Effect.delay(close, 10), Effect.never))
+      yield* fork(lease.guard(Effect.andThen(daemon, stopsIn(3))))
+      assert.include(yield* after(2), "free")
+      assert.match(lines.join("\n"), /^lock "k" was released while other work.*$/)
+    }))
+
+  const stale = Effect.delay(Effect.fail("stale"), 10)
+  const withoutOverlap: Record<string, (close: Effect.Effect<unknown>) => Effect.Effect<unknown, unknown>> = {
+    "a handler under a timeout": (close) => stale.pipe(Effect.catch(() => close), Effect.timeout(500)),
+    "a finalizer under a timeout": (close) => stale.pipe(Effect.ensuring(close), Effect.timeout(500)),
+    "a slow finalizer under a timeout": (close) =>
+      stale.pipe(Effect.ensuring(Effect.andThen(close, Effect.sleep(400))), Effect.timeout(500)),
+    "work that has timed out": (close) => Effect.never.pipe(Effect.onInterrupt(() => close), Effect.timeout(500)),
+    "a timeout in a handler": (close) => Effect.catch(stale, () => Effect.timeout(close, 500)),
+    "a branch whose sibling stops at once": (close) => Effect.race(Effect.never, Effect.delay(close, 10))
+  }
+  for (const [name, workOf] of Object.entries(withoutOverlap)) {
+    it.effect.each([0, 2000])(
+      `stays silent if ${name} closes it, and the release takes %d ms`,
+      (millis) =>
+        Effect.gen(function*() {
+          const { after, close, lease, lines } = yield* setUp({}, (real) => ({
+            release: (request) => Effect.delay(real.release(request), millis)
+          }))
+          yield* fork(lease.guard(workOf(close)))
+          assert.include(yield* after(10), "free")
+          assert.isEmpty(lines)
+        })
+    )
+  }
+
   it.effect.each(["handler", "finalizer", "finalizer under a second lock"])(
     "stays silent if the guard's own %s closes it",
     (place) =>

@@ -3,6 +3,7 @@
  * delay only the closing scope or layer. The grant keeps the lock until the guards have stopped or the lock expires.
  */
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
 import { unlessAbandoned } from "../support/testClock.ts"
 import type { Timer } from "../support/timer.ts"
@@ -63,9 +64,27 @@ export class OutlivingGuards {
   }
 }
 
+/**
+ * Calls `warn` if a guard of `lease` still runs shortly after its fiber `closer` has ended. Effect hides whether
+ * a forked fiber has siblings, or only parents that await it, as under `Effect.timeout`. Those end right after it.
+ */
+export const ifWorkOutlasts: (
+  closer: Fiber.Fiber<unknown, unknown>,
+  lease: HeldLease,
+  warn: () => void
+) => Effect.Effect<void> = Effect.fnUntraced(function*(closer, lease, warn) {
+  if (lease.isUsed) yield* Effect.timeoutOption(Fiber.await(closer), maxCloserWaitMillis)
+  if (lease.isUsed) yield* Effect.sleep(unwindMillis)
+  if (lease.isUsed) warn()
+})
+
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+/** The guard does not interrupt a detached fiber, so such a fiber may never end. */
+const maxCloserWaitMillis = 1000
+const unwindMillis = 50
 
 const slowGuardWarning = "was not released with its scope, because work under lease.guard is still stopping. "
   + "The lock stays held only until that work ends or the ttl runs out. Make the work interruptible, "
