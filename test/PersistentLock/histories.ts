@@ -127,7 +127,7 @@ const histories: Record<string, (setting: Setting) => Effect.gen.Return<void, un
       const reply = makeGate()
       a.once("tryAcquire", (send) => Effect.all([send, reply.pass, connectionReset]))
       const call = yield* Effect.forkChild(a.acquire(key, "run"))
-      yield* reply.reached
+      yield* Effect.raceFirst(reply.reached, Fiber.join(call))
       if (key.endsWith("joined")) yield* b.acquire(key, "run")
       if (key.startsWith("interrupted")) yield* Fiber.interrupt(call)
       if (key.startsWith("closed")) yield* Scope.close(scope, Exit.void)
