@@ -37,8 +37,9 @@ for (const { Machine, Operator, oldVersion, title } of pairs) {
     const { Job, LockBackend } = Machine
     const store = Memory.makeStoreUnsafe()
     const events: Array<string> = []
+    // After sleeps with jitter, floating-point error can leave the test clock just short of a whole millisecond.
     const note = (what: string) =>
-      Effect.map(Clock.currentTimeMillis, (now) => events.push(`${what} ${Math.floor(now / minute)}`))
+      Effect.map(Clock.currentTimeMillis, (now) => events.push(`${what} ${Math.floor(Math.round(now) / minute)}`))
     const work = Effect.onInterrupt(
       Effect.all([note("starts"), Effect.sleep("5 minutes"), note("ends")]),
       () => note("is interrupted")
