@@ -14,7 +14,7 @@ import type {
   RoundTask,
   Task
 } from "./harness/tasks.ts"
-import { restOfWarmUp, warmUpNearby } from "./harness/warmUp.ts"
+import { warmUp } from "./harness/warmUp.ts"
 
 const say = (kind: string, value?: unknown) => void process.send?.({ kind, value })
 
@@ -32,6 +32,12 @@ const awaitMessage = (kind: string): Promise<{ readonly at: number }> =>
     }
     process.on("message", listen)
   })
+
+/** Waits while the parent prepares the relays, the servers and their counters for a measurement. */
+const ready = (): Promise<{ readonly at: number }> => {
+  say("ready")
+  return awaitMessage("go")
+}
 
 const report = (error: unknown) => {
   say("problem", {
@@ -95,12 +101,8 @@ const rounds = async (task: RoundTask) => {
     }))
     return { milliseconds: now() - begin, acquisitions }
   }
-  const warm = now() + task.warmUp
-  do await once(ownKey("warm"), task.waiters)
-  while (now() < warm)
-  // The parent clears the server's counters.
-  say("ready")
-  await awaitMessage("go")
+  for (let locks = 0; locks < task.warmUp; locks += task.waiters) await once(ownKey("warm"), task.waiters)
+  await ready()
   const done: Array<Round> = []
   const since = processorTime()
   const deadline = now() + task.timeoutMillis
@@ -112,17 +114,9 @@ const rounds = async (task: RoundTask) => {
 }
 
 const member = async (task: MemberTask) => {
-  const contestant = await resolveContestant(task.contestant)
-  await warmUpNearby(contestant, task.location, [ownKey("warm")], task.warmUp)
-  const session = await contestant.open(task.location)
-  const warm = now() + restOfWarmUp(task.location, task.warmUp)
-  let taken = 0
-  await session.loop(ownKey("warm"), {
-    more: () => taken++ === 0 || now() < warm,
-    held: () => {}
-  })
-  say("ready")
-  const { at } = await awaitMessage("go")
+  const session = await (await resolveContestant(task.contestant)).open(task.location)
+  await warmUp([{ session, keys: [ownKey("warm")] }], task.warmUp)
+  const { at } = await ready()
   const from = at + task.runIn
   const until = from + task.milliseconds
   const work = workFor(task.work)
@@ -207,10 +201,9 @@ const phases = async (task: PhasesTask) => {
     const time = now()
     return { done: Math.max(done, 0), milliseconds: time - begin, longest: Math.max(longest, time - last), violations }
   }
-  await phase(ownKey("warm"), 100)
+  await warmUp([{ session, keys: [ownKey("warm")] }], task.warmUp)
   for (let index = 0; index < task.phases; index++) {
-    say("ready")
-    await awaitMessage("go")
+    await ready()
     say("phase", await phase(ownKey(index), task.milliseconds))
   }
 }
@@ -226,7 +219,7 @@ const renewal = async (task: RenewalTask) => {
 const run = (task: Task): Promise<void> => {
   switch (task.kind) {
     case "slices":
-      return slices(task).then((answer) => say("answer", answer))
+      return slices(task, ready).then((answer) => say("answer", answer))
     case "rounds":
       return rounds(task)
     case "member":

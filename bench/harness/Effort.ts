@@ -5,7 +5,12 @@ export interface Effort {
   /** Slices of each contestant, and their length in milliseconds. */
   readonly slices: number
   readonly slice: number
+  /** The locks that each contestant acquires before it is measured without contention. */
   readonly warmUp: number
+  /** The locks that each process acquires before it is measured under contention. */
+  readonly contendedWarmUp: number
+  /** How long processes compete before their locks are counted, so that the queue has formed. In milliseconds. */
+  readonly runIn: number
   /** Rounds of a crowd in one process, and how long they may take in all, in milliseconds. */
   readonly rounds: number
   readonly roundsWithin: number
@@ -32,7 +37,9 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     name: "full",
     slices: 9,
     slice: 60,
-    warmUp: 1600,
+    warmUp: 30_000,
+    contendedWarmUp: 1000,
+    runIn: 1600,
     rounds: 7,
     roundsWithin: 3000,
     waiters: 50,
@@ -49,7 +56,9 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     name: "quick",
     slices: 4,
     slice: 50,
-    warmUp: 400,
+    warmUp: 3000,
+    contendedWarmUp: 100,
+    runIn: 400,
     rounds: 2,
     roundsWithin: 1000,
     waiters: 50,
@@ -66,7 +75,9 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     name: "tiny",
     slices: 2,
     slice: 10,
-    warmUp: 20,
+    warmUp: 60,
+    contendedWarmUp: 4,
+    runIn: 20,
     rounds: 1,
     roundsWithin: 200,
     waiters: 4,
@@ -80,3 +91,6 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     imports: 1
   }
 }
+
+/** For the tables in which the whole warm-up would take minutes. It is shorter for all their contestants. */
+export const withShortWarmUp = (effort: Effort): Effort => ({ ...effort, warmUp: Math.ceil(effort.warmUp / 6) })

@@ -7,6 +7,8 @@ import { fineTimer } from "./fineTimer.ts"
 /** Milliseconds of a round trip. With 0 there is no relay. */
 let distance = 0
 const ofSuite: Array<Relay> = []
+/** The open relays, each with its delay in one direction. */
+const latencies = new Map<Relay, number>()
 
 export const setDistance = (millis: number): void => {
   distance = millis
@@ -20,7 +22,7 @@ export const distances = (): ReadonlyArray<number> => isAtDistance() ? [distance
 /** The servers of a place, each behind a relay with this round trip in milliseconds. */
 export const relayed = (
   direct: Location,
-  options: RelayOptions
+  { distance: roundTrip = 0, ...options }: RelayOptions
 ): Effect.Effect<{ readonly location: Location; readonly relays: ReadonlyArray<Relay> }, never, Scope.Scope> =>
   Effect.gen(function*() {
     const relays: Array<Relay> = []
@@ -36,8 +38,23 @@ export const relayed = (
       ...(url !== undefined && { url: yield* urlOf(url) }),
       ...(urls !== undefined && { urls: yield* Effect.forEach(urls, urlOf) })
     }
+    for (const one of relays) {
+      one.set({ latency: roundTrip / 2 })
+      latencies.set(one, roundTrip / 2)
+      yield* Effect.addFinalizer(() => Effect.sync(() => latencies.delete(one)))
+    }
     return { location, relays }
   })
+
+/** Suspends the relays' delay, and keeps their connections. At 20 ms, one warm-up would take twenty minutes. */
+export const withoutDelay = async <A>(during: () => Promise<A>): Promise<A> => {
+  for (const one of latencies.keys()) one.set({ latency: 0 })
+  try {
+    return await during()
+  } finally {
+    for (const [one, latency] of latencies) one.set({ latency })
+  }
+}
 
 /** The average milliseconds that a request and its reply spent in these relays. `NaN` if none was used. */
 export const roundTripOf = (relays: ReadonlyArray<Relay>): number => {

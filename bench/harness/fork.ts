@@ -1,6 +1,7 @@
 /** Each contestant is measured in a separate process, so that its leftovers and crashes affect no other. */
 import { type ChildProcess, fork } from "node:child_process"
 import { fileURLToPath } from "node:url"
+import { withoutDelay } from "./distance.ts"
 import type { Task } from "./tasks.ts"
 
 /** Why there is no answer. */
@@ -90,10 +91,19 @@ export const start = (task: Task): Child => {
   }
 }
 
-/** Asks for one answer. */
+/** A contestant that needs longer for its warm-up fails, so that none is measured after a partial one. */
+const longestWarmUpMillis = 900_000
+
+/** Waits until the children have warmed up. */
+export const warmedUp = (...children: ReadonlyArray<Child>): Promise<unknown> =>
+  withoutDelay(() => Promise.all(children.map((child) => child.next("ready", longestWarmUpMillis))))
+
+/** Asks for one answer. The timeout begins after the warm-up. */
 export const runTask = async <A>(task: Task, timeoutMillis: number): Promise<A> => {
   const child = start(task)
   try {
+    await warmedUp(child)
+    child.send({ kind: "go" })
     return await child.next<A>("answer", timeoutMillis)
   } finally {
     await child.end()

@@ -4,7 +4,7 @@ import { ownKey } from "./ownKey.ts"
 import { processorTime, serverTimeAt } from "./processorTime.ts"
 import { quantile, sorted } from "./statistics.ts"
 import type { Slice, SlicesAnswer, SlicesTask } from "./tasks.ts"
-import { restOfWarmUp, warmUpNearby } from "./warmUp.ts"
+import { warmUp } from "./warmUp.ts"
 
 /** Whether a module is not installed. */
 export const isMissing = (error: unknown): boolean =>
@@ -57,11 +57,11 @@ class Sliced {
 const opened = async (task: SlicesTask, reference: Reference, index: number): Promise<Sliced> => {
   const contestant = await resolveContestant(reference)
   const keys = Array.from({ length: task.keys }, (_, key) => ownKey(`${index}-${key}`))
-  await warmUpNearby(contestant, task.location, keys, 4 * task.warmUp)
   return new Sliced(await contestant.open(task.location), keys, await serverTimeAt(task.location))
 }
 
-export const slices = async (task: SlicesTask): Promise<SlicesAnswer> => {
+/** `ready` reports the end of the warm-up, and resolves when the measurement may begin. */
+export const slices = async (task: SlicesTask, ready: () => Promise<unknown>): Promise<SlicesAnswer> => {
   const contestant = await opened(task, task.contestant, 0)
   const floors: Array<Sliced | undefined> = []
   // One after the other, because two may create the same table.
@@ -73,11 +73,8 @@ export const slices = async (task: SlicesTask): Promise<SlicesAnswer> => {
       })
     )
   }
-  const warmUp = restOfWarmUp(task.location, task.warmUp)
-  // The floors run together, because each mostly waits during that time.
-  if (task.areRivals !== true) await Promise.all(floors.map((floor) => floor?.slice(warmUp)))
-  else for (const rival of floors) await rival?.slice(warmUp)
-  await contestant.slice(warmUp)
+  await warmUp([contestant, ...floors.filter((floor) => floor !== undefined)], task.warmUp)
+  await ready()
   const measured: Array<Slice> = []
   const measuredFloors: Array<Array<Slice>> = floors.map(() => [])
   const measureFloors = async () => {

@@ -7,14 +7,12 @@ export interface SlicesTask {
   readonly kind: "slices"
   readonly contestant: Reference
   readonly floors: ReadonlyArray<Reference>
-  /** The floors are contestants too, and each has a separate warm-up. */
-  readonly areRivals?: boolean
   readonly location: Location
   /** The number of concurrent callers, each with a separate key. */
   readonly keys: number
   readonly slices: number
   readonly slice: number
-  /** How long each runs before anything is measured, in milliseconds: until its code is compiled. */
+  /** The locks that each acquires before anything is measured. */
   readonly warmUp: number
 }
 
@@ -46,7 +44,7 @@ export interface RoundTask {
   readonly timeoutMillis: number
   /** How long a holder works, in milliseconds. */
   readonly work: number
-  /** How long rounds run before one is counted, in milliseconds. */
+  /** The locks that are acquired in rounds before one is counted. */
   readonly warmUp: number
 }
 
@@ -62,8 +60,8 @@ export interface RoundsAnswer {
 }
 
 /**
- * One process of many. It warms up alone, reports `ready`, and waits for the start message. Then all processes warm
- * up together, and only the turns after that count.
+ * One process of many. It warms up alone, reports `ready`, and waits for the start message. Then all processes
+ * compete, and only the locks after `runIn` count.
  */
 export interface MemberTask {
   readonly kind: "member"
@@ -78,7 +76,7 @@ export interface MemberTask {
   readonly work: number
   /** The longest that a caller rests between two locks, in milliseconds. */
   readonly rest: number
-  /** How long it first takes a private lock in a loop, in milliseconds. */
+  /** How often it first acquires a private lock. */
   readonly warmUp: number
   /** How long the crowd runs before its turns are counted, in milliseconds. */
   readonly runIn: number
@@ -95,6 +93,8 @@ export interface PhasesTask {
   readonly kind: "phases"
   readonly contestant: Reference
   readonly location: Location
+  /** The locks that it acquires before the first phase. */
+  readonly warmUp: number
   readonly phases: number
   readonly milliseconds: number
 }

@@ -1,25 +1,33 @@
-/** Behind a relay, a contestant takes too few locks to get its code compiled. So it warms up without the relay. */
-import type { Contestant, Location } from "./Contestant.ts"
+/**
+ * The warm-up before a measurement. It counts locks, because the JIT compiler counts calls: a time limit would leave
+ * the slower contestant less optimized.
+ */
+import type { Session } from "./Contestant.ts"
 
-/** No contestant gets faster after this many locks. effect-lock needs about 20,000 for that. */
-const enough = 30_000
-
-/** Ends early once the contestant has taken enough locks. Does nothing without a relay. */
-export const warmUpNearby = async (
-  contestant: Contestant,
-  { direct }: Location,
-  keys: ReadonlyArray<string>,
-  milliseconds: number
-): Promise<void> => {
-  if (direct === undefined) return
-  const session = await contestant.open(direct)
-  const end = performance.now() + milliseconds
-  let taken = 0
-  const steps = { more: () => taken++ < enough && performance.now() < end, held: () => {} }
-  await Promise.all(keys.map((key) => session.loop(key, steps)))
-  await session.close()
+/** The session that will be measured, and the key of each of its concurrent callers. */
+export interface Callers {
+  readonly session: Session
+  readonly keys: ReadonlyArray<string>
 }
 
-/** Milliseconds of warm-up at the place itself. Behind a relay, only connections are left to open. */
-export const restOfWarmUp = ({ direct }: Location, milliseconds: number): number =>
-  direct === undefined ? milliseconds : milliseconds / 8
+/**
+ * Acquires exactly this many locks on each session. The sessions advance in batches, because a pool would close its
+ * idle connections while the slowest contestant finishes.
+ */
+export const warmUp = async (all: ReadonlyArray<Callers>, locks: number): Promise<void> => {
+  const batch = Math.ceil(locks / batches)
+  for (let remaining = locks; remaining > 0; remaining -= batch) {
+    await Promise.all(all.map((callers) => acquire(callers, Math.min(batch, remaining))))
+  }
+}
+
+/** A sentence for the description of a table. */
+export const describeWarmUp = (locks: number): string =>
+  locks === 0 ? "No warm-up." : `Warm-up: ${locks.toLocaleString("en-US")} locks.`
+
+const batches = 20
+
+const acquire = async ({ keys, session }: Callers, locks: number): Promise<void> => {
+  let started = 0
+  await Promise.all(keys.map((key) => session.loop(key, { more: () => started++ < locks, held: () => {} })))
+}

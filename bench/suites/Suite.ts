@@ -6,6 +6,7 @@ import { NoAnswer, runTask } from "../harness/fork.ts"
 import { measure } from "../harness/statistics.ts"
 import { type Column, type Row, type Table, values } from "../harness/Table.ts"
 import type { Slice, SlicesAnswer } from "../harness/tasks.ts"
+import { describeWarmUp } from "../harness/warmUp.ts"
 
 export interface Suite {
   readonly name: string
@@ -168,7 +169,8 @@ const slicedTable = async (options: SlicedOptions): Promise<Table> => {
   return {
     id: options.id,
     title: options.title,
-    about: `${options.about} ${effort.slices} slices of ${effort.slice} ms each, alternating with each floor.`,
+    about: `${options.about} ${effort.slices} slices of ${effort.slice} ms each, alternating with each floor. `
+      + describeWarmUp(effort.warmUp),
     columns: sliceColumns(floors),
     rows: [...floors.map(({ contestant }, index) => floorRow(contestant, ofFloors, index)), ...rows],
     charts: [{ column: `ratio${options.chart ?? 0}`, scale: "linear" }]

@@ -5,6 +5,7 @@ import { runTask } from "../harness/fork.ts"
 import { exactly, type Measure } from "../harness/statistics.ts"
 import { type Column, type Row, type Table, values } from "../harness/Table.ts"
 import type { Slice, SlicesAnswer } from "../harness/tasks.ts"
+import { describeWarmUp } from "../harness/warmUp.ts"
 import { attempt, type Entry, inShape, reference, sliceColumns, sliceValues } from "./Suite.ts"
 
 const ratio: Column = { id: "ratio0", title: "× the best peer", unit: "", digits: 2, best: "highest" }
@@ -75,8 +76,7 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
       keys,
       slices: effort.slices,
       slice: effort.slice,
-      warmUp: effort.warmUp,
-      areRivals: true
+      warmUp: effort.warmUp
     }, 300_000)
     slices.set(first.name, answer.slices)
     // The others have one more slice, before the first turn.
@@ -98,7 +98,9 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
   return {
     ...table,
     columns: [...table.columns, ...(best?.values["serverCpu"] === undefined ? [] : [serverCpu])],
-    about: [about, acquisitions, ...(beside === undefined ? [naming(best)] : [])].join(" "),
+    about: [about, acquisitions, describeWarmUp(effort.warmUp), ...(beside === undefined ? [naming(best)] : [])].join(
+      " "
+    ),
     rows: rowsBeside(beside ?? [best?.name])
   }
 }

@@ -4,6 +4,7 @@ import type { Location } from "../harness/Contestant.ts"
 import type { Effort } from "../harness/Effort.ts"
 import { exactly, measure } from "../harness/statistics.ts"
 import { type Row, type Table, values } from "../harness/Table.ts"
+import { describeWarmUp } from "../harness/warmUp.ts"
 import { compete } from "./processes.ts"
 import type { Counter } from "./rounds.ts"
 import { attempt, type Entry, inShape, type Part, reference } from "./Suite.ts"
@@ -88,7 +89,8 @@ const measured = async (options: CrowdOptions): Promise<Table> => {
       `${processes === 1 ? "One caller acquires" : `${processes} processes with ${waiters} callers each compete for`} `
       + `${limit === 1 ? "one lock" : `one of ${limit} permits`}. Each holder keeps it for ${work} ms and then `
       + `sleeps for up to ${rest} ms. ${effort.crowd / 1000} s. Hand-over time runs from sending a release to the next `
-      + `acquisition by a waiter. The spread of the rate is computed over half-second intervals.`,
+      + `acquisition by a waiter. The spread of the rate is computed over half-second intervals. `
+      + describeWarmUp(effort.contendedWarmUp),
     columns: [
       { id: "perSecond", title: "locks per second", unit: "/s", digits: 0, best: "highest" },
       { id: "handOver50", title: "hand-over p50", unit: "ms", digits: 2 },

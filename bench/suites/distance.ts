@@ -1,15 +1,17 @@
 /** effect-lock with default options beside its peers, on servers that are 1 ms and 20 ms away. */
 import { Effect, type Scope } from "effect"
+import { etcdServer } from "../../test/support/servers/EtcdServer.ts"
 import { postgresProgram, postgresServer } from "../../test/support/servers/PostgresServer.ts"
 import { redisServer } from "../../test/support/servers/RedisServer.ts"
 import type { Location } from "../harness/Contestant.ts"
 import { distances, relayed, roundTripOf } from "../harness/distance.ts"
-import type { Effort } from "../harness/Effort.ts"
+import { type Effort, withShortWarmUp } from "../harness/Effort.ts"
 import type { Row, Table } from "../harness/Table.ts"
 import { besideBestPeer, inTurns } from "./bestPeer.ts"
 import { countColumns, countedLocks, countedRow, roundTrips } from "./counts.ts"
 import { crowdTable } from "./crowd.ts"
 import { entries, type Entry, isWanted, only, type Suite } from "./Suite.ts"
+import { visitorTable } from "./visitor.ts"
 
 interface Run {
   readonly id: string
@@ -55,8 +57,7 @@ const crowd = (id: string, title: string, waiters: number, limit: number, work: 
   title,
   measure: async ({ effort, ...run }) => {
     const processes = effort.crowds[0]?.[0] ?? 1
-    const shorter = { ...effort, warmUp: effort.warmUp / 2 }
-    return besideBestPeer(await crowdTable({ ...run, effort: shorter, limit, processes, waiters, work }).measure())
+    return besideBestPeer(await crowdTable({ ...run, effort, limit, processes, waiters, work }).measure())
   }
 })
 
@@ -65,6 +66,7 @@ const waiters = crowd("crowd", "8 processes × 10 waiters", 10, 1, 1)
 const ofLocks = [alone, ofKeys("keys", 100), waiters]
 const ofRedis = [alone, ofKeys("ten", 10), ofKeys("keys", 100), cold, ofKeys("thousand", 1000), waiters]
 const ofPermits = [alone, crowd("crowd", `200 callers for ${permits} permits`, 25, permits, 50)]
+const visitor: Shape = { id: "visitor", title: "a visitor beside a looping holder", measure: visitorTable }
 
 type Servers = Effect.Effect<Location, never, Scope.Scope>
 
@@ -78,6 +80,7 @@ const postgres: Servers = Effect.map(
   postgresServer("fsync=on"),
   ({ port }) => ({ url: `postgres://postgres@127.0.0.1:${port}/postgres`, permits, pool: 10 })
 )
+const etcd: Servers = Effect.map(etcdServer(), ({ url }) => ({ url }))
 
 /** `file` is the name of its contestants' files. */
 const grounds = [
@@ -85,7 +88,8 @@ const grounds = [
   { id: "permits", title: "Permits on Redis", file: "permits", servers: redis, shapes: ofPermits },
   { id: "redlock", title: "Redlock on five masters", file: "redlock", servers: masters, shapes: ofLocks },
   { id: "postgres", title: "PostgreSQL", file: "postgres", servers: postgres, shapes: ofLocks },
-  { id: "pgpermits", title: "Permits on PostgreSQL", file: "postgresPermits", servers: postgres, shapes: ofPermits }
+  { id: "pgpermits", title: "Permits on PostgreSQL", file: "postgresPermits", servers: postgres, shapes: ofPermits },
+  { id: "etcd", title: "etcd", file: "etcd", servers: etcd, shapes: [visitor] }
 ]
 
 const shown = new Set(["effect-lock", "effect-lock, polls", "effect-lock/promises"])
@@ -115,12 +119,13 @@ const tripsTable: Omit<Table, "rows"> = {
 
 export const distance: Suite = {
   name: "distance",
-  programs: ["redis-server", postgresProgram],
-  run: (effort, log) =>
+  programs: ["redis-server", postgresProgram, "etcd"],
+  run: (wholeEffort, log) =>
     Effect.gen(function*() {
       const tables: Array<Table> = []
       const counts: Array<Row> = []
       for (const ground of grounds) {
+        const effort = ground.id === "redis" ? wholeEffort : withShortWarmUp(wholeEffort)
         const wanted = ground.shapes
           .flatMap((shape) => distances().map((ms) => ({ id: `distance-${ground.id}-${shape.id}-${ms}ms`, ms, shape })))
           .filter(({ id }) => isWanted(id))

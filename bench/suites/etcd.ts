@@ -1,14 +1,16 @@
 import { Effect } from "effect"
 import { etcdServer } from "../../test/support/servers/EtcdServer.ts"
 import { atDistance } from "../harness/distance.ts"
+import { withShortWarmUp } from "../harness/Effort.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
 
 export const etcd: Suite = {
   name: "etcd",
   programs: ["etcd"],
-  run: (effort, log) =>
+  run: (wholeEffort, log) =>
     Effect.gen(function*() {
+      const effort = withShortWarmUp(wholeEffort)
       const { url } = yield* etcdServer()
       const location = yield* atDistance({ url })
       return yield* Effect.promise(async () => {

@@ -10,14 +10,14 @@ import { memcachedServer } from "../../test/support/servers/MemcachedServer.ts"
 import { postgresProgram, postgresServer } from "../../test/support/servers/PostgresServer.ts"
 import { redisServer } from "../../test/support/servers/RedisServer.ts"
 import { isInstalled } from "../../test/support/servers/ServerProcess.ts"
-import { checkAcquisitions, percentile } from "../harness/acquisitions.ts"
 import type { Location } from "../harness/Contestant.ts"
 import { atDistance, isAtDistance } from "../harness/distance.ts"
 import type { Effort } from "../harness/Effort.ts"
 import { exactly } from "../harness/statistics.ts"
 import { type Row, type Table, values } from "../harness/Table.ts"
-import { compete } from "./processes.ts"
+import { describeWarmUp } from "../harness/warmUp.ts"
 import { attempt, entries, type Entry, only, type Suite } from "./Suite.ts"
+import { measureVisitor } from "./visitor.ts"
 
 /** The callers of the process that never stops. */
 const queue = 10
@@ -107,30 +107,27 @@ const beside = async (kind: Kind, location: Location, effort: Effort, log: (line
     const entry = { module, name, wanted: true, contestant: { ...contestant, name: `${kind.name}: ${title}` } }
     rows.push(
       await attempt(entry, log, async () => {
-        const { answers: [those, other], from, until } = await compete({
-          members: [
-            { contestant: { module, name }, waiters: queue, rest: 0 },
-            { contestant: { module, name }, waiters: 1, rest }
-          ],
-          effort: { ...effort, crowd: effort.fairness, warmUp: effort.warmUp / 2 },
+        const { perSecond, violations, visits, wait } = await measureVisitor({
+          contestant: { module, name },
+          duration: effort.fairness,
+          effort,
           location,
+          looping: queue,
+          rest,
           work
         })
-        const acquisitions = [...(those?.acquisitions ?? []), ...(other?.acquisitions ?? [])]
-        const { grants, violations } = checkAcquisitions(acquisitions, 0, until)
-        const { grants: own, waits } = checkAcquisitions(other?.acquisitions ?? [], 0, until)
-        const longest = percentile(waits, 1) ?? effort.fairness
+        const longest = wait(1)
         const times = longest / longestAlone
         longestAlone = longest
         return {
           violations,
           values: values({
-            wait50: exactly(percentile(waits, 0.5) ?? effort.fairness),
-            wait99: exactly(percentile(waits, 0.99) ?? effort.fairness),
+            wait50: exactly(wait(0.5)),
+            wait99: exactly(wait(0.99)),
             longest: exactly(longest),
             times: Number.isFinite(times) ? exactly(times) : undefined,
-            own: exactly(own / (until - from) * 1000),
-            perSecond: exactly(grants / (until - from) * 1000)
+            own: exactly(visits / effort.fairness * 1000),
+            perSecond: exactly(perSecond)
           })
         }
       })
@@ -167,7 +164,8 @@ export const fairness: Suite = {
             effort.fairness / 1000
           } s each. The table shows that caller's waits, including any unfinished one. Each holder `
           + "in the first process either releases the lock (one by one) or passes it to the next local caller "
-          + "(`handOver`, 250 ms).",
+          + "(`handOver`, 250 ms). "
+          + describeWarmUp(effort.contendedWarmUp),
         columns: [
           { id: "wait50", title: "wait p50", unit: "ms", digits: 1 },
           { id: "wait99", title: "wait p99", unit: "ms", digits: 0 },

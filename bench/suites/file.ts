@@ -2,6 +2,7 @@ import { Effect } from "effect"
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import * as path from "node:path"
+import { withShortWarmUp } from "../harness/Effort.ts"
 import { inTurns } from "./bestPeer.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
@@ -9,8 +10,9 @@ import { entries, measured, sliced, type Suite } from "./Suite.ts"
 export const file: Suite = {
   name: "file",
   programs: [],
-  run: (effort, log) =>
+  run: (wholeEffort, log) =>
     Effect.gen(function*() {
+      const effort = withShortWarmUp(wholeEffort)
       const directory = yield* Effect.acquireRelease(
         Effect.sync(() => mkdtempSync(path.join(tmpdir(), "effect-lock-bench-"))),
         (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))

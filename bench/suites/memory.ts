@@ -34,7 +34,7 @@ export const memory: Suite = {
           id: "memory-waiters",
           title: `Memory: ${effort.waiters} waiters in one process`,
           all,
-          effort,
+          effort: { ...effort, contendedWarmUp: effort.warmUp },
           log,
           location,
           work: 0

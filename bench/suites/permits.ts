@@ -1,5 +1,6 @@
 import { Effect } from "effect"
 import { limit } from "../harness/Contestant.ts"
+import { withShortWarmUp } from "../harness/Effort.ts"
 import { crowdTable } from "./crowd.ts"
 import { served } from "./redis.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
@@ -36,7 +37,7 @@ export const permits: Suite = {
             title: `${limit} permits on Redis: one caller after another`,
             about: "Acquire and release one permit in a loop, over one connection.",
             all: [...floors, ...all],
-            effort,
+            effort: withShortWarmUp(effort),
             keys: 1,
             log,
             location,

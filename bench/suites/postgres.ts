@@ -1,14 +1,16 @@
 import { Effect } from "effect"
 import { postgresProgram, postgresServer } from "../../test/support/servers/PostgresServer.ts"
 import { atDistance } from "../harness/distance.ts"
+import { withShortWarmUp } from "../harness/Effort.ts"
 import { roundsTable } from "./rounds.ts"
 import { entries, measured, sliced, type Suite } from "./Suite.ts"
 
 export const postgres: Suite = {
   name: "postgres",
   programs: [postgresProgram],
-  run: (effort, log) =>
+  run: (wholeEffort, log) =>
     Effect.gen(function*() {
+      const effort = withShortWarmUp(wholeEffort)
       const { port } = yield* postgresServer("fsync=on")
       const location = yield* atDistance({ url: `postgres://postgres@127.0.0.1:${port}/postgres` })
       return yield* Effect.promise(async () => {

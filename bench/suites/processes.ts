@@ -1,7 +1,7 @@
 /** Processes that want one lock at the same time. */
 import type { Location, Reference } from "../harness/Contestant.ts"
 import type { Effort } from "../harness/Effort.ts"
-import { type Child, start } from "../harness/fork.ts"
+import { type Child, start, warmedUp } from "../harness/fork.ts"
 import type { MemberAnswer } from "../harness/tasks.ts"
 import type { Counted, Counter } from "./rounds.ts"
 
@@ -56,15 +56,14 @@ export const compete = async ({ counter, effort, members, location, sends, work 
         rest,
         work,
         milliseconds: effort.crowd,
-        // Processes that share the cores get equal shares.
-        warmUp: effort.warmUp * Math.max(1, members.length / 8),
-        runIn: effort.warmUp
+        warmUp: effort.contendedWarmUp,
+        runIn: effort.runIn
       }))
       first += waiters
     }
-    await Promise.all(children.map((child) => child.next("ready", 120_000)))
+    await warmedUp(...children)
     const begin = now() + 100
-    const from = begin + effort.warmUp
+    const from = begin + effort.runIn
     const until = from + effort.crowd
     for (const child of children) child.send({ kind: "go", at: begin })
     await pause(from - now())

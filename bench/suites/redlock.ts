@@ -2,10 +2,12 @@ import { Effect } from "effect"
 import { redisServer } from "../../test/support/servers/RedisServer.ts"
 import type { ServerProcess as RunningServer } from "../../test/support/servers/ServerProcess.ts"
 import { atDistance } from "../harness/distance.ts"
-import { start } from "../harness/fork.ts"
+import { withShortWarmUp } from "../harness/Effort.ts"
+import { start, warmedUp } from "../harness/fork.ts"
 import { exactly } from "../harness/statistics.ts"
 import { type Column, type Row, type Table, values } from "../harness/Table.ts"
 import type { Phase } from "../harness/tasks.ts"
+import { describeWarmUp } from "../harness/warmUp.ts"
 import { attempt, entries, inShape, measured, reference, sliced, type Suite } from "./Suite.ts"
 
 const states = ["all five up", "two killed", "two stopped"] as const
@@ -18,8 +20,9 @@ const columns: ReadonlyArray<Column> = states.flatMap((state, index) => [
 export const redlock: Suite = {
   name: "redlock",
   programs: ["redis-server"],
-  run: (effort, log) =>
+  run: (wholeEffort, log) =>
     Effect.gen(function*() {
+      const effort = withShortWarmUp(wholeEffort)
       const servers = yield* Effect.forEach(Array.from({ length: 5 }), () => redisServer(), {
         concurrency: "unbounded"
       })
@@ -63,13 +66,14 @@ export const redlock: Suite = {
                   kind: "phases",
                   contestant: reference(entry),
                   location,
+                  warmUp: effort.warmUp,
                   phases: states.length,
                   milliseconds
                 })
                 const phases: Array<Phase> = []
                 try {
                   for (const change of bringAbout) {
-                    await child.next("ready", 60_000)
+                    await warmedUp(child)
                     await change()
                     child.send({ kind: "go" })
                     phases.push(await child.next<Phase>("phase", milliseconds + 30_000))
@@ -97,7 +101,7 @@ export const redlock: Suite = {
                 effort.phase / 1000
               } s each with all running, with two killed, and (after a restart) with two paused `
               + "(SIGSTOP: connected, but unresponsive). The peers' clients use the ioredis defaults. The longest time "
-              + "includes calls that had not finished by the end.",
+              + `includes calls that had not finished by the end. ${describeWarmUp(effort.warmUp)}`,
             columns,
             rows,
             charts: [{ column: "longest2", scale: "logarithmic" }]

@@ -2,10 +2,11 @@
 import { checkAcquisitions, percentile } from "../harness/acquisitions.ts"
 import type { Location } from "../harness/Contestant.ts"
 import type { Effort } from "../harness/Effort.ts"
-import { start } from "../harness/fork.ts"
+import { start, warmedUp } from "../harness/fork.ts"
 import { exactly, measure } from "../harness/statistics.ts"
 import { type Column, type Row, type Table, values } from "../harness/Table.ts"
 import type { RoundsAnswer } from "../harness/tasks.ts"
+import { describeWarmUp } from "../harness/warmUp.ts"
 import { attempt, type Entry, inShape, type Part, reference } from "./Suite.ts"
 
 /** The server's counts. */
@@ -59,12 +60,12 @@ const measured = async (options: RoundsOptions): Promise<Table> => {
           location,
           waiters: effort.waiters,
           rounds: effort.rounds,
-          warmUp: effort.warmUp,
+          warmUp: effort.contendedWarmUp,
           timeoutMillis: effort.roundsWithin,
           work: options.work
         })
         try {
-          await child.next("ready", longest + effort.warmUp)
+          await warmedUp(child)
           await counter?.reset()
           child.send({ kind: "go" })
           const { cpu, rounds } = await child.next<RoundsAnswer>("answer", longest + effort.roundsWithin)
@@ -103,7 +104,8 @@ const measured = async (options: RoundsOptions): Promise<Table> => {
     id: options.id,
     title: options.title,
     about: `${effort.waiters} callers in one process request one lock concurrently; each ${work}. `
-      + `Up to ${effort.rounds} rounds. Hand-over time runs from sending a release to the next acquisition.`,
+      + `Up to ${effort.rounds} rounds. Hand-over time runs from sending a release to the next acquisition. `
+      + describeWarmUp(effort.contendedWarmUp),
     columns: [
       { id: "total", title: "all served after", unit: "ms", digits: 1 },
       { id: "handOver50", title: "hand-over p50", unit: "ms", digits: 3 },

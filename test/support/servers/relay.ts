@@ -37,7 +37,7 @@ export const healthy: Faults = { withholdRequests: false, withholdReplies: false
 
 export interface Relay {
   readonly port: number
-  /** Milliseconds that a request and a reply have really spent here, on average. `NaN` before the first reply. */
+  /** Milliseconds that a delayed request and reply have really spent here, on average. `NaN` before the first. */
   readonly roundTrip: () => number
   /** The connections that their clients have not ended. */
   readonly clients: () => ReadonlyArray<Socket>
@@ -260,8 +260,10 @@ class Lane {
       piece.dueAt = performance.now() + dripEvery
     } else {
       this.waiting.shift()
-      this.conditions.spent.millis += performance.now() - piece.enteredAt
-      this.conditions.spent.pieces++
+      if (piece.dueAt > piece.enteredAt) {
+        this.conditions.spent.millis += performance.now() - piece.enteredAt
+        this.conditions.spent.pieces++
+      }
     }
     const part = content.subarray(0, maxBytes)
     if (this.to.writable) this.to.write(part, () => this.passed(part))
