@@ -4,7 +4,7 @@
 //   --backend redis,nats    only these; also redis-cluster, postgresql, minio
 //   --scenario keys,busy    only these; also permits, flood, jobs
 //   --released NAME         runs the version in this folder of test/released instead
-//   --distance 20           milliseconds of a round trip
+//   --distance 20           milliseconds of a round trip; the time limit for jobs on PostgreSQL holds up to 30
 import { Cause, Effect, Exit } from "effect"
 import { scenarios, whole } from "../../test/stress/crowds/counts.ts"
 import { showReport } from "../../test/stress/crowds/report.ts"
