@@ -1,7 +1,7 @@
 /** A slow step excuses only the checks that depend on it, and the law says so. The faults here strike one run only. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, Option, Stream } from "effect"
-import { LockBackend } from "effect-lock"
+import { LockBackend, LockBackendError, Unreachable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { BackendLaws } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
@@ -122,4 +122,26 @@ describe("a violation that is excused is logged, and is part of the finding", ()
         assert.match(log[0]!, message)
       }))
   }
+})
+
+describe.each(["lease/if-available", "lease/contended"])("%s, if an attempt fails with Unreachable", (id) => {
+  const failsIfHeld = (afterMillis: number): Fault => (real) => ({
+    tryAcquire: (request) =>
+      Effect.tap(real.tryAcquire(request), (reply) => {
+        const reason = new Unreachable({ detail: "no reply" })
+        const error = new LockBackendError({ backend: "test", operation: "acquire", key: request.key, reason })
+        return reply._tag === "Held" ? Effect.delay(Effect.fail(error), afterMillis) : Effect.void
+      })
+  })
+
+  it.effect("runs again if the backend has waited for its server", () =>
+    Effect.map(check(id, failsIfHeld(1500)), ({ finding, log }) => {
+      assert.strictEqual(finding._tag, "Kept")
+      assert.match(log.join(), /because a request was slow/)
+    }))
+
+  it.effect("is broken if the attempt fails immediately", () =>
+    Effect.map(check(id, failsIfHeld(0)), ({ finding, log }) => {
+      assert.deepStrictEqual([finding._tag, log], ["Broken", []])
+    }))
 })

@@ -61,9 +61,11 @@ export const mustSucceed = <A>(
   probe: Probe,
   self: Effect.Effect<A, LockContended | LockBackendError | InvalidLockRequest | LockLost>
 ): Check<A> =>
-  Effect.catch(self, (error): Check<never> =>
-    (error._tag === "LockLost" && error.reason === "Expired") ||
-      (error._tag === "LockBackendError" && isLate(error))
+  Effect.flatMap(Effect.timed(Effect.result(self)), ([took, result]): Check<A> => {
+    if (result._tag === "Success") return Effect.succeed(result.success)
+    const error = result.failure
+    return (error._tag === "LockLost" && error.reason === "Expired") ||
+        (error._tag === "LockBackendError" && mayHaveTimedOut(error, took))
       ? Effect.fail(
         new Inconclusive({
           expected: "a lease that is granted and renewed in time",
@@ -71,7 +73,15 @@ export const mustSucceed = <A>(
           because: slowRequest
         })
       )
-      : probe.fail("success", error.message, error))
+      : probe.fail("success", error.message, error)
+  })
+
+/**
+ * Whether a call that took this long may have failed only because it was slow. Some backends give up just before the
+ * `operationTimeout` in order to name the cause, so their reason is not `TimedOut`.
+ */
+export const mayHaveTimedOut = (error: LockBackendError, took: Duration.Duration): boolean =>
+  isLate(error) || (error.isRetryable && Duration.toSeconds(took) >= 1)
 
 const step = Duration.millis(5)
 

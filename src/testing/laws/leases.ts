@@ -16,12 +16,12 @@ import {
   withLockIfAvailable
 } from "../../index.ts"
 import { Inconclusive, type Law } from "../Law.ts"
-import { drive, driveContenders, driveFiber, mustSucceed, soon } from "./drive.ts"
+import { drive, driveContenders, driveFiber, mayHaveTimedOut, mustSucceed, soon } from "./drive.ts"
 import { describeExit, describeHolders } from "./format.ts"
 import { expectAllFree, interruptEverywhere } from "./interruption.ts"
 import { law } from "./law.ts"
 import { acquire, expectLost, lockOn, releasing } from "./leaseHelpers.ts"
-import { type Check, isLate, type Probe, slowRequest } from "./probe.ts"
+import { type Check, type Probe, slowRequest } from "./probe.ts"
 
 type Service = LockBackend["Service"]
 type LockError = LockContended | LockBackendError | InvalidLockRequest
@@ -247,10 +247,10 @@ const runOn = <A>(
 // Expects the acquisition to fail with `LockContended`.
 const expectContended = <A>(probe: Probe, self: Effect.Effect<A, LockError>): Check<LockContended> =>
   Effect.flatMap(
-    drive(probe, Effect.exit(self), soon, "the acquisition to be refused"),
-    (exit): Check<LockContended> => {
+    drive(probe, Effect.timed(Effect.exit(self)), soon, "the acquisition to be refused"),
+    ([took, exit]): Check<LockContended> => {
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-      if (error?._tag === "LockBackendError" && isLate(error)) {
+      if (error?._tag === "LockBackendError" && mayHaveTimedOut(error, took)) {
         return Effect.fail(new Inconclusive({ expected: "LockContended", found: error.message, because: slowRequest }))
       }
       return error !== undefined && error._tag === "LockContended"
