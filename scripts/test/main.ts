@@ -30,6 +30,7 @@
 // The last line counts the tests, and each check and the build as one.
 import { constants } from "node:os"
 import { argumentsOf, exitWithHelp } from "../flags.ts"
+import { root } from "../setup/dependencies.mjs"
 import { adviceFor, installPrograms, isCi, isRoot } from "../setup/programs.ts"
 import type { Choice } from "../setup/releasedVersions.ts"
 import { promtool, servers, serversAndStores, serversOfEveryBackend } from "../setup/servers.ts"
@@ -37,6 +38,7 @@ import { build, check, finish, type Results, sum } from "../steps.ts"
 import { besideBusyProcesses } from "./busy.ts"
 import { type Command, filesOf, hasTestsForRoot, isOfEveryStore, isSimulation, kindOf } from "./kinds.ts"
 import { onOtherServer, otherServers, programOf } from "./otherServers.ts"
+import { restoreOwnership } from "./ownership.ts"
 import { onPeerVersions } from "./peerVersions.ts"
 import { showSkipped, skippedInCi } from "./skipped.ts"
 import { type Run, unitTests, vitest } from "./vitest.ts"
@@ -90,6 +92,7 @@ if (flags.list) {
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
   process.on(signal, () => process.exit(128 + constants.signals[signal]))
 }
+if (flags.root) process.once("exit", () => restoreOwnership(root))
 
 // The slow servers of S3, Azure and MongoDB are for the laws and for the full size, even if they are installed.
 const hasOnlyQuickStores = suite === "test:faults" || (isCi && (mode === "lowest" || mode === "newest"))
