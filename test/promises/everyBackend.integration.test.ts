@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as path from "node:path"
 import { succeed } from "../support/command.ts"
-import { presentStores } from "../support/servers/stores.ts"
+import { chosenStores, presentStores } from "../support/servers/stores.ts"
 import { urls } from "../support/servers/urls.ts"
 
 const runs = (url: string, hasParts: boolean) =>
@@ -22,7 +22,11 @@ describe("a script takes keys, read locks and permits, and ends by itself after 
     const hasParts = ["redis", "sqlite", "postgres", "mysql"].includes(backend)
     it.live.skipIf(!isInstalled)(`on ${scheme}:`, () => Effect.flatMap(url, (url) => runs(url, hasParts)))
   }
-  for (const { name, start, url } of presentStores) {
-    it.live(`on ${name}`, () => Effect.flatMap(start, ({ port }) => runs(url(port), true)))
+  for (const store of chosenStores) {
+    const { name, start, url } = store
+    it.live.skipIf(!presentStores.includes(store))(
+      `on ${name}`,
+      () => Effect.flatMap(start, ({ port }) => runs(url(port), true))
+    )
   }
 })

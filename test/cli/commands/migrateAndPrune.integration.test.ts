@@ -9,7 +9,7 @@ import { closedPort } from "../../support/servers/closedPort.ts"
 import { mariadbServer } from "../../support/servers/MariadbServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
-import { awsOptions, mongoCommand, presentStores } from "../../support/servers/stores.ts"
+import { awsOptions, chosenStores, mongoCommand, presentStores } from "../../support/servers/stores.ts"
 
 /** Runs a command that must succeed, and gives its output. */
 const stdout = (url: string, args: ReadonlyArray<string>, env: Readonly<Record<string, string>> = {}) =>
@@ -176,17 +176,19 @@ describe("prune elsewhere", () => {
     }
   }
 
-  for (const { backend, name, start, url } of presentStores) {
+  for (const store of chosenStores) {
+    const { backend, name, start, url } = store
+    const test = it.live.skipIf(!presentStores.includes(store))
     const backdate = backdates[name]
     if (backdate !== undefined) {
-      it.live(`removes an old lock of its namespace from ${name}`, () =>
+      test(`removes an old lock of its namespace from ${name}`, () =>
         Effect.gen(function*() {
           const { port } = yield* start
           yield* prunes(url(port), () => backdate(url(port), port), yield* later)
         }))
     } else if (/azure/.test(backend)) {
       // A blob can't be backdated.
-      it.live(`keeps a new lock on ${name}`, () =>
+      test(`keeps a new lock on ${name}`, () =>
         Effect.gen(function*() {
           const { port } = yield* start
           yield* stdout(url(port), lock())

@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { createRequire } from "node:module"
-import { presentStores } from "../../support/servers/stores.ts"
+import { chosenStores, presentStores } from "../../support/servers/stores.ts"
 import { showReplay, showReport } from "./report.ts"
 import { seed, shortRun } from "./shortRun.ts"
 import { testbedOf } from "./testbeds.ts"
@@ -13,8 +13,8 @@ const hasLeakyMongoDriver = createRequire(import.meta.url)("mongodb/package.json
 const isDriverLeak = (backend: string, what: string) =>
   backend === "mongodb" && hasLeakyMongoDriver && /more (TCPSocketWrap|file descriptor \(socket\))/.test(what)
 
-for (const store of presentStores) {
-  describe(`${store.backend} on ${store.name}`, () => {
+for (const store of chosenStores) {
+  describe.skipIf(!presentStores.includes(store))(`${store.backend} on ${store.name}`, () => {
     it.live("five processes exclude each other under kills, stops and cut connections", () =>
       Effect.gen(function*() {
         const report = yield* torture({ ...shortRun, testbed: testbedOf(store), seed, workers: 5, millis: 60_000 })

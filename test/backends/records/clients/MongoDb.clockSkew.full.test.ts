@@ -8,7 +8,14 @@ import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { serverClock } from "../../../support/servers/ServerClock.ts"
 import { isInstalled, programOf, serverProcess } from "../../../support/servers/ServerProcess.ts"
-import { mongoCommand, mongodb, mongoLocal, mongoServer, presentStores } from "../../../support/servers/stores.ts"
+import {
+  chosenStores,
+  mongoCommand,
+  mongodb,
+  mongoLocal,
+  mongoServer,
+  presentStores
+} from "../../../support/servers/stores.ts"
 import { attempt, keepsHolders, long, offset, takesOverExpired } from "./clockSkew.ts"
 
 const routerOf = (config: number) =>
@@ -41,8 +48,8 @@ const routerOf = (config: number) =>
 
 const command = (url: string, database: string, what: object) => Effect.promise(() => mongoCommand(url, database, what))
 
-if (presentStores.includes(mongodb) && isInstalled("cc")) {
-  describe("mongodb behind two routers", () => {
+if (chosenStores.includes(mongodb)) {
+  describe.skipIf(!presentStores.includes(mongodb) || !isInstalled("cc"))("mongodb behind two routers", () => {
     const routers = oncePerFile(Effect.gen(function*() {
       const shard = yield* mongoServer("--configsvr")
       const members = [{ _id: 0, host: `127.0.0.1:${shard.port}` }]

@@ -124,8 +124,8 @@ describe.skipIf(!presentStores.includes(nats))("NATS", () => {
     }))
 })
 
-if (presentStores.includes(mongodb)) {
-  describe("MongoDB", () => {
+if (Stores.chosenStores.includes(mongodb)) {
+  describe.skipIf(!presentStores.includes(mongodb))("MongoDB", () => {
     it.live("after its user was dropped, the client retries its login until the user is back", () =>
       Effect.gen(function*() {
         const { port } = yield* mongodb.start

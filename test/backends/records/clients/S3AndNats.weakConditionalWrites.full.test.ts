@@ -53,8 +53,8 @@ if (presentStores.includes(seaweedfs) && isOld()) {
   )
 }
 
-if (presentStores.includes(minio)) {
-  it.live(
+if (Stores.chosenStores.includes(minio)) {
+  it.live.skipIf(!presentStores.includes(minio))(
     "effect-lock verify detects that MinIO with two server pools grants a lock twice",
     () =>
       Effect.gen(function*() {

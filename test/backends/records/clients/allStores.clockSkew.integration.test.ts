@@ -7,11 +7,11 @@ import { Effect } from "effect"
 import { createServer, request } from "node:http"
 import type { AddressInfo } from "node:net"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { azurite, dynalite, minio, presentStores } from "../../../support/servers/stores.ts"
+import { azurite, chosenStores, dynalite, minio, presentStores } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
 import { keepsHolders, offset, takesOverExpired } from "./clockSkew.ts"
 
-const present = sized({ whole: presentStores, sample: presentStores.filter((store) => store === dynalite) })
+const tested = sized({ whole: chosenStores, sample: chosenStores.filter((store) => store === dynalite) })
 
 /** A proxy whose `Date` is ahead by so many milliseconds. */
 const proxyOf = (target: number, ahead: number) =>
@@ -34,8 +34,8 @@ const proxyOf = (target: number, ahead: number) =>
     return { port: (server.address() as AddressInfo).port, cut: Effect.sync(() => server.closeAllConnections()) }
   })
 
-for (const store of [minio, azurite, dynalite].filter((store) => present.includes(store))) {
-  describe(`${store.name} behind a proxy whose clock is ahead`, () => {
+for (const store of [minio, azurite, dynalite].filter((store) => tested.includes(store))) {
+  describe.skipIf(!presentStores.includes(store))(`${store.name} behind a proxy whose clock is ahead`, () => {
     const started = oncePerFile(store.start)
 
     it.live("no lease expires early, and a crashed holder's lease is taken over", () =>

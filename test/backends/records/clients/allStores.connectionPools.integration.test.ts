@@ -15,6 +15,7 @@ import { closedPort } from "../../../support/servers/closedPort.ts"
 import {
   awsOptions,
   azurite,
+  chosenStores,
   dynalite,
   minio,
   mongodb,
@@ -109,8 +110,9 @@ const bursts: ReadonlyArray<Burst> = [
 ]
 
 describe("a burst of keys", () => {
-  for (const { limit, make, request, store } of bursts.filter(({ store }) => presentStores.includes(store))) {
-    it.live(`on ${store.name}, operations beyond the limit wait in the core`, () =>
+  for (const { limit, make, request, store } of bursts.filter(({ store }) => chosenStores.includes(store))) {
+    const test = it.live.skipIf(!presentStores.includes(store))
+    test(`on ${store.name}, operations beyond the limit wait in the core`, () =>
       Effect.gen(function*() {
         const gate = yield* gateTo((yield* store.start).port, request)
         const made = make?.(gate.port, limit) ?? backendAt(`${store.url(gate.port)}&connections=${limit}`)

@@ -7,7 +7,7 @@ import { Lock, LockBackend, Permits } from "effect-lock"
 import { backendAt, patient } from "../../../support/backends/storeLocks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { relay } from "../../../support/servers/relay.ts"
-import { nats, presentStores } from "../../../support/servers/stores.ts"
+import { chosenStores, nats, presentStores } from "../../../support/servers/stores.ts"
 import { sized } from "../../../support/size.ts"
 
 type Guard = (work: Effect.Effect<unknown>, key: string) => Effect.Effect<unknown, unknown, LockBackend>
@@ -21,7 +21,7 @@ const cases = [["the lock", lock, lock], ["a read lock", lock, read], ["a permit
 // About 4 pass it. Without a reservation, all do.
 const backlog = 60
 
-for (const store of sized({ whole: presentStores, sample: [nats] })) {
+for (const store of sized({ whole: chosenStores, sample: [nats] })) {
   const server = oncePerFile(store.start)
 
   describe.skipIf(!presentStores.includes(store))(`a distant caller on ${store.name}`, () => {

@@ -6,11 +6,11 @@ import { backendAt, patient, tried } from "../../../support/backends/storeLocks.
 import { effectLock, run } from "../../../support/commandLine.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { presentStores } from "../../../support/servers/stores.ts"
+import { chosenStores, presentStores } from "../../../support/servers/stores.ts"
 import { until } from "../../../support/until.ts"
 
-for (const store of presentStores) {
-  describe(`${store.backend} on ${store.name}`, () => {
+for (const store of chosenStores) {
+  describe.skipIf(!presentStores.includes(store))(`${store.backend} on ${store.name}`, () => {
     const port = Effect.map(oncePerFile(store.start), ({ port }) => port)
     const url = Effect.map(port, (port) => store.url(port))
     const backend = (namespace?: string) => Effect.flatMap(url, (url) => backendAt(url, namespace))

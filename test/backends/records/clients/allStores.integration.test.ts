@@ -9,7 +9,7 @@ import { blocksOf } from "../../../support/pages/CodeBlock.ts"
 import { needsStore } from "../../../support/pages/pages.ts"
 import { faultProxy } from "../../../support/servers/FaultProxy.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { dynalite, pageOf, presentStores, secret } from "../../../support/servers/stores.ts"
+import { chosenStores, dynalite, pageOf, presentStores, secret } from "../../../support/servers/stores.ts"
 import { dynaliteTests } from "../../dynamodb/DynamoDb.serverTests.ts"
 import { natsTests } from "../../nats/Nats.serverTests.ts"
 import type { Tests } from "./serverTests.ts"
@@ -19,8 +19,8 @@ const storeSpecificTests: Readonly<Record<string, Tests>> = {
   nats: natsTests
 }
 
-for (const store of presentStores) {
-  describe(`${store.backend} on ${store.name}`, () => {
+for (const store of chosenStores) {
+  describe.skipIf(!presentStores.includes(store))(`${store.backend} on ${store.name}`, () => {
     const port = Effect.map(oncePerFile(store.start), ({ port }) => port)
     const url = Effect.map(port, (port) => store.url(port))
     const backend = (namespace?: string) => Effect.flatMap(url, (url) => backendAt(url, namespace))

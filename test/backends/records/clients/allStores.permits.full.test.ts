@@ -5,10 +5,10 @@ import { Lock, LockBackend, Permits } from "effect-lock"
 import { maxHolders } from "../../../../src/backends/records/parts.ts"
 import { backendAt, patient } from "../../../support/backends/storeLocks.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
-import { presentStores } from "../../../support/servers/stores.ts"
+import { chosenStores, presentStores } from "../../../support/servers/stores.ts"
 
-for (const store of presentStores) {
-  describe(`parts on ${store.name}`, () => {
+for (const store of chosenStores) {
+  describe.skipIf(!presentStores.includes(store))(`parts on ${store.name}`, () => {
     const backend = Effect.flatMap(oncePerFile(store.start), ({ port }) => backendAt(store.url(port)))
 
     it.live(
