@@ -155,7 +155,8 @@ const memcached = (url: string): Store => {
   return {
     url,
     read: Effect.gen(function*() {
-      const dump = yield* say("lru_crawler metadump all\r\n", /^END\r?\n$/m)
+      // `all` walks the LRU lists, and can miss an item that moves between them.
+      const dump = yield* say("lru_crawler metadump hash\r\n", /^END\r?\n$/m)
       const keys = [...dump.matchAll(/^key=(\S+)/gm)].map(([, key = ""]) => decodeURIComponent(key)).sort()
       return yield* Effect.forEach(
         keys,
