@@ -136,8 +136,10 @@ export class LawEnvironment extends Context.Service<LawEnvironment, {
 export class Inconclusive extends Data.TaggedError("Inconclusive")<{
   readonly expected: string
   readonly found: string
-  /** Says which step was too slow, such as "a request was slow". */
+  /** Says which step was too slow, such as "a request was slow or unanswered". */
   readonly because: string
+  /** The error of the request that failed, if any. */
+  readonly cause?: unknown
   /** Whether the slow step may have outlasted `Probe.longTtl`. If so, the test runs again with that ttl doubled. */
   readonly isLongLease?: boolean
 }> {}

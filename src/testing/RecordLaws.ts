@@ -7,6 +7,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { fileName } from "../internal/contract/encodedName.ts"
@@ -16,7 +17,7 @@ import { type BackendReason, type LockBackendError, shape } from "../LockError.t
 import * as BackendLaws from "./BackendLaws.ts"
 import { Inconclusive, type Law, LawEnvironment } from "./Law.ts"
 import { law } from "./laws/law.ts"
-import type { Check, Probe } from "./laws/probe.ts"
+import { type Check, type Probe, slowRequest } from "./laws/probe.ts"
 
 // Loads the types of `BackendLaws`, so that a user's declaration files can name them. It emits no JavaScript.
 export type {} from "./BackendLaws.ts"
@@ -263,15 +264,19 @@ const entryOf = Effect.fnUntraced(function*(probe: Probe, store: Records.TextSto
   ): Check<A> =>
     Effect.suspend(() => store.ready?.(budget) ?? Effect.void).pipe(
       Effect.flatMap(() => request(budget)),
-      Effect.catchCause((cause) => {
+      Effect.catchCause((cause): Check<never> => {
         const failure = Cause.squash(cause)
-        return probe.fail(`${method} to answer`, String(Object(failure).detail ?? failure), failure)
+        const expected = `${method} to answer`
+        const found = String(Object(failure).detail ?? failure)
+        return Predicate.isTagged(failure, "Unreachable") || Predicate.isTagged(failure, "TimedOut")
+          ? Effect.fail(new Inconclusive({ expected, found, because: slowRequest, cause: failure }))
+          : probe.fail(expected, found, failure)
       }),
       Effect.timeoutOrElse({
         duration: budget,
         orElse: () =>
           Effect.fail(
-            new Inconclusive({ expected: `${method} to answer`, found: "no answer", because: "a request was slow" })
+            new Inconclusive({ expected: `${method} to answer`, found: "no answer", because: slowRequest })
           )
       })
     )

@@ -1,7 +1,7 @@
-/** A slow step excuses only the checks that depend on it, and the law says so. The faults here strike one run only. */
+/** A slow step excuses only the checks that depend on it, and the law says so. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger, Option, Stream } from "effect"
-import { LockBackend, LockBackendError, Unreachable } from "effect-lock"
+import { LockBackend, LockBackendError, Protocol, Throttled, Unreachable } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { BackendLaws } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
@@ -9,14 +9,14 @@ import { TestClock } from "effect/testing"
 type Service = LockBackend["Service"]
 type Fault = (real: Service) => Partial<Pick<Service, "tryAcquire" | "renew" | "release" | "inspect">>
 
-/** Checks a law on Memory, which has the fault for the key of the first run. Returns the finding and the log. */
-const check = (id: string, fault: Fault) =>
+/** Checks a law on Memory, which by default has the fault only in the first run. Returns the finding and the log. */
+const check = (id: string, fault: Fault, { inEveryRun = false } = {}) =>
   Effect.gen(function*() {
     const store = yield* Memory.makeStore()
     let firstKey: string | undefined
     const make = Effect.flatMap(Memory.make({ store }), (real) => {
       const faulty = { ...real, ...fault(real) }
-      const serviceOf = (key: string) => (firstKey ??= key) === key ? faulty : real
+      const serviceOf = (key: string) => inEveryRun || (firstKey ??= key) === key ? faulty : real
       return LockBackend.make({
         ...real,
         // The laws about the order of waiters apply only to a fair backend.
@@ -124,24 +124,41 @@ describe("a violation that is excused is logged, and is part of the finding", ()
   }
 })
 
-describe.each(["lease/if-available", "lease/contended"])("%s, if an attempt fails with Unreachable", (id) => {
-  const failsIfHeld = (afterMillis: number): Fault => (real) => ({
+const lawsWithRefusal = ["exclusion/second-is-refused", "lease/if-available", "lease/contended"]
+
+describe.each(lawsWithRefusal)("%s, if an attempt fails", (id) => {
+  const failsIfHeld = (reason: LockBackendError["reason"], afterMillis: number): Fault => (real) => ({
     tryAcquire: (request) =>
       Effect.tap(real.tryAcquire(request), (reply) => {
-        const reason = new Unreachable({ detail: "no reply" })
         const error = new LockBackendError({ backend: "test", operation: "acquire", key: request.key, reason })
         return reply._tag === "Held" ? Effect.delay(Effect.fail(error), afterMillis) : Effect.void
       })
   })
+  const closed = new Unreachable({ detail: "the connection was closed" })
+  const busy = new Throttled({ detail: "busy", retryAfter: Option.none() })
 
-  it.effect("runs again if the backend has waited for its server", () =>
-    Effect.map(check(id, failsIfHeld(1500)), ({ finding, log }) => {
+  it.effect.each(
+    [
+      ["the backend has waited for a busy server", failsIfHeld(busy, 1700)],
+      ["the connection fails after a wait", failsIfHeld(closed, 1500)],
+      ["the connection fails immediately", failsIfHeld(closed, 0)]
+    ] as const
+  )("runs again if %s", ([, fault]) =>
+    Effect.map(check(id, fault), ({ finding, log }) => {
       assert.strictEqual(finding._tag, "Kept")
-      assert.match(log.join(), /because a request was slow/)
+      assert.match(log.join(), /because a request was slow or unanswered/)
     }))
 
-  it.effect("is broken if the attempt fails immediately", () =>
-    Effect.map(check(id, failsIfHeld(0)), ({ finding, log }) => {
+  it.effect("is broken if the error is not retryable", () =>
+    Effect.map(check(id, failsIfHeld(new Protocol({ detail: "malformed" }), 0)), ({ finding, log }) => {
       assert.deepStrictEqual([finding._tag, log], ["Broken", []])
+    }))
+
+  it.effect("is broken, and shows the error, if the connection fails in every run", () =>
+    Effect.map(check(id, failsIfHeld(closed, 0), { inEveryRun: true }), ({ finding, log }) => {
+      assert(finding._tag === "Broken")
+      assert.match(finding.violation.found, /^no result in 5 runs.*the connection was closed/)
+      assert.instanceOf(finding.violation.cause, LockBackendError)
+      assert.lengthOf(log, 5)
     }))
 })

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { InvalidLockRequest, LockBackendError, LockContended, LockLost } from "../../LockError.ts"
 import { elapsed, Inconclusive, type LawViolation } from "../Law.ts"
-import { type Check, isLate, type Probe, slowRequest } from "./probe.ts"
+import { type Check, isUnanswered, type Probe, slowRequest } from "./probe.ts"
 
 /** The time limit for something that should happen at once, but may need a poll or a round trip. */
 export const soon = Duration.seconds(15)
@@ -54,8 +54,8 @@ export const driveContenders = (probe: Probe, contender: (index: number) => Chec
 }
 
 /**
- * Expects `self` to succeed. An expired lease or a timeout may only mean that the machine is slow, so these fail with
- * `Inconclusive`, which makes the law run again.
+ * Expects `self` to succeed. An expired lease or an unanswered request may only mean that the machine is slow, so these
+ * fail with `Inconclusive`, which makes the law run again.
  */
 export const mustSucceed = <A>(
   probe: Probe,
@@ -70,7 +70,8 @@ export const mustSucceed = <A>(
         new Inconclusive({
           expected: "a lease that is granted and renewed in time",
           found: error.message,
-          because: slowRequest
+          because: slowRequest,
+          cause: error
         })
       )
       : probe.fail("success", error.message, error)
@@ -81,7 +82,7 @@ export const mustSucceed = <A>(
  * `operationTimeout` in order to name the cause, so their reason is not `TimedOut`.
  */
 export const mayHaveTimedOut = (error: LockBackendError, took: Duration.Duration): boolean =>
-  isLate(error) || (error.isRetryable && Duration.toSeconds(took) >= 1)
+  isUnanswered(error) || (error.isRetryable && Duration.toSeconds(took) >= 1)
 
 const step = Duration.millis(5)
 

@@ -30,7 +30,7 @@ export const law = (
         )
       }),
       "Inconclusive",
-      ({ because, expected, found, isLongLease }) => {
+      ({ because, cause, expected, found, isLongLease }) => {
         // Double `longTtl` only if a lease with that ttl has expired, because doubling may exceed a backend's maximum.
         const doubled = { short: scale.short * 2, long: isLongLease ? scale.long * 2 : scale.long }
         const runNumber = Math.log2(scale.short) + 1
@@ -40,7 +40,9 @@ export const law = (
           new LawViolation({
             law: id,
             expected,
-            found: "no result, because the machine or the server is too slow: leases expire before the replies arrive"
+            found: `no result in ${runNumber} runs, because the machine or the server is too slow or unreachable. `
+              + `The last run found ${found}`,
+            ...(cause === undefined ? {} : { cause })
           })
         )
         return Effect.andThen(Effect.flatMap(OnExcused, (notify) => notify(message)), again)

@@ -251,7 +251,9 @@ const expectContended = <A>(probe: Probe, self: Effect.Effect<A, LockError>): Ch
     ([took, exit]): Check<LockContended> => {
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
       if (error?._tag === "LockBackendError" && mayHaveTimedOut(error, took)) {
-        return Effect.fail(new Inconclusive({ expected: "LockContended", found: error.message, because: slowRequest }))
+        return Effect.fail(
+          new Inconclusive({ expected: "LockContended", found: error.message, because: slowRequest, cause: error })
+        )
       }
       return error !== undefined && error._tag === "LockContended"
         ? Effect.succeed(error)

@@ -1,5 +1,6 @@
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Stream } from "effect"
+import { Duration, Effect, Stream } from "effect"
+import { TimedOut, Unreachable } from "effect-lock"
 import type { Store, StoredText } from "effect-lock/layers/Records"
 import { BackendLaws, RecordLaws } from "effect-lock/testing"
 import { virtualTime } from "effect-lock/testing/vitest"
@@ -32,11 +33,13 @@ describe("the laws of a store", () => {
     return reading(({ age = 0, writtenAt = 0 }) => ({ writtenAt: change(writtenAt, age) }))(real, memory)
   }
   const unconditional: Mistake = (_, memory) => ({ write: (name, text) => Effect.sync(() => memory.set(name, text)) })
+  const closed = new Unreachable({ detail: "the connection was closed" })
 
   const mistakes: ReadonlyArray<readonly [law: string, what: string, Mistake]> = [
     ["reads-what-was-written", "cuts off texts", reading(({ text }) => ({ text: text.slice(0, 4000) }))],
     ["reads-what-was-written", "quotes versions in read only", reading(({ version }) => ({ version: `"${version}"` }))],
     ["reads-what-was-written", "throws", () => ({ read: () => assert.fail("thrown") })],
+    ["reads-what-was-written", "is never reachable", () => ({ read: () => Effect.fail(closed) })],
     ["creates-once", "ignores conditions", unconditional],
     ["refuses-old-versions", "ignores conditions", unconditional],
     ["one-writer-wins", "compares and writes in two steps", (real, memory) => ({
@@ -85,6 +88,21 @@ describe("the laws of a store", () => {
         Effect.provideServiceEffect(BackendLaws.LawEnvironment, RecordLaws.environment(store, options))
       )
     }))
+
+  for (const reason of [closed, new TimedOut({ detail: "no reply", after: Duration.seconds(1) })]) {
+    it.effect(`a law runs again after one read fails with ${reason._tag}`, () =>
+      Effect.gen(function*() {
+        const real = new MemoryRecords().store()
+        let reads = 0
+        const store: Store = { ...real, read: (...args) => reads++ === 0 ? Effect.fail(reason) : real.read(...args) }
+        const [finding] = yield* BackendLaws.verify(RecordLaws.storeLaws(store).slice(0, 1)).pipe(
+          Stream.runCollect,
+          Effect.provideServiceEffect(BackendLaws.LawEnvironment, RecordLaws.environment(real, options))
+        )
+        assert(finding?._tag === "Kept")
+        assert.include(finding.excused?.join(), reason.detail)
+      }))
+  }
 
   for (const [id, what, mistake] of mistakes) {
     it.effect(`store/${id} fails on a store that ${what}`, () =>
