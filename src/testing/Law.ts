@@ -129,22 +129,23 @@ export class LawEnvironment extends Context.Service<LawEnvironment, {
 }
 
 /**
- * The machine was too slow to check the law: a lease that had to be valid may have expired during the check.
+ * A run of a law (a conformance test) failed in a way that a delay or a failed connection can explain. The backend may
+ * still be correct, so the law runs again.
  *
  * @internal
  */
 export class Inconclusive extends Data.TaggedError("Inconclusive")<{
   readonly expected: string
   readonly found: string
-  /** Says which step was too slow, such as "a request was slow or unanswered". */
+  /** Why the run proves nothing about the backend. The warning prints this text after the word "because". */
   readonly because: string
-  /** The error of the request that failed, if any. */
+  /** The error that ended the run. If no retries are left, it becomes the `cause` of the `LawViolation`. */
   readonly cause?: unknown
   /** Whether the slow step may have outlasted `Probe.longTtl`. If so, the test runs again with that ttl doubled. */
   readonly isLongLease?: boolean
 }> {}
 
-/** @internal Called with a message whenever a law's failure is blamed on a slow machine and not on the backend. */
+/** @internal Called with a message whenever a run of a law ends as `Inconclusive`. */
 export const OnExcused = Context.Reference<(message: string) => Effect.Effect<void>>("effect-lock/OnExcused", {
   defaultValue: () => (message) => Effect.logWarning(message)
 })

@@ -162,3 +162,13 @@ describe.each(lawsWithRefusal)("%s, if an attempt fails", (id) => {
       assert.lengthOf(log, 5)
     }))
 })
+
+it.effect("a law that calls the backend directly is broken by an immediate Throttled with an unknown outcome", () => {
+  const reason = new Throttled({ detail: "busy", retryAfter: Option.none() })
+  const fault: Fault = () => ({
+    tryAcquire: ({ key }) => Effect.fail(new LockBackendError({ backend: "test", operation: "acquire", key, reason }))
+  })
+  return Effect.map(check("exclusion/free-is-granted", fault), ({ finding, log }) => {
+    assert.deepStrictEqual([finding._tag, log], ["Broken", []])
+  })
+})

@@ -7,8 +7,8 @@ import { type Law, LawEnvironment, LawViolation, OnExcused, type Problem } from 
 import { Probe, type Scale } from "./probe.ts"
 
 /**
- * Makes a law. If `body` fails with `Inconclusive`, the machine was too slow. The law then reports this and retries up
- * to four times, doubling its time limits each time.
+ * Makes a law. If `body` fails with `Inconclusive`, the law reports this and retries up to four times, doubling its
+ * time limits each time.
  */
 export const law = (
   id: string,
