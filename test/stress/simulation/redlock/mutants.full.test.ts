@@ -4,6 +4,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { withChange } from "../../../support/changedSources.ts"
 import { everyNth } from "../../../support/size.ts"
+import type * as Breaks from "./breaks.ts"
 import { mixes } from "./mixes.ts"
 import { mutants } from "./mutants.ts"
 import type * as Simulate from "./simulate.ts"
@@ -18,8 +19,10 @@ describe("mutants of Redlock", () => {
     it(`a history of ${mutant.mix} fails if ${mutant.name}`, () =>
       withChange(mutant, async (load) => {
         const { simulate } = await load<typeof Simulate>("test/stress/simulation/redlock/simulate.ts")
+        const { simulateBreaks } = await load<typeof Breaks>("test/stress/simulation/redlock/breaks.ts")
         for (let seed = 0; seed < maxSeeds; seed++) {
-          if (simulate(seed, mixes[mutant.mix]).violations.length > 0) return
+          const { violations } = mutant.mix === "breaks" ? simulateBreaks(seed, 3) : simulate(seed, mixes[mutant.mix])
+          if (violations.length > 0) return
         }
         assert.fail(`${maxSeeds} seeds of ${mutant.mix} passed although ${mutant.name}`)
       }))

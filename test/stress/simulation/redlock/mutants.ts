@@ -6,7 +6,8 @@ import type { MixName } from "./mixes.ts"
 
 export interface QuorumMutant extends Change {
   readonly name: string
-  readonly mix: MixName
+  /** `breaks` selects the histories of `breaks.ts`. */
+  readonly mix: MixName | "breaks"
 }
 
 export const mutants: ReadonlyArray<QuorumMutant> = [
@@ -60,5 +61,19 @@ export const mutants: ReadonlyArray<QuorumMutant> = [
     find: "if (ok >= majority) {",
     replace: "if (ok >= 1) {",
     mix: "partitions"
+  },
+  {
+    name: "a master that has seen a waiter's token never gets the lease",
+    file: "backends/redlock/restore.ts",
+    find: "const maxRounds = 8",
+    replace: "const maxRounds = 0",
+    mix: "longHolds"
+  },
+  {
+    name: "a lease is copied without a majority's confirmation",
+    file: "backends/redlock/restore.ts",
+    find: "if (!(yield* confirm(lease))) return",
+    replace: "",
+    mix: "breaks"
   }
 ]
