@@ -5,8 +5,10 @@ import * as Sql from "effect-lock/layers/Sql"
 import { visitor } from "../support/backends/redisLocks.ts"
 import { on, postgresClient } from "../support/backends/sqlClients.ts"
 import { backendAt } from "../support/backends/storeLocks.ts"
+import { closedPort } from "../support/servers/closedPort.ts"
 import { oncePerFile } from "../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../support/servers/PostgresServer.ts"
+import { redisBalancer } from "../support/servers/RedisBalancer.ts"
 import { redisCluster } from "../support/servers/RedisCluster.ts"
 import { redisPair } from "../support/servers/RedisPair.ts"
 import { redisServer } from "../support/servers/RedisServer.ts"
@@ -34,14 +36,27 @@ const roundTripsAt = Effect.fnUntraced(function*(direct: string) {
       assert.strictEqual(yield* outcomeOf(a[operation](key, "run")), "ok")
       counts[operation] = count
     }
+    count = 0
+    assert.strictEqual(yield* outcomeOf(a.extend(key, "run")), "Gone")
+    counts["loss"] = count
   }
   return counts
 })
 
+const assertReportsLoss = Effect.fnUntraced(function*(url: string) {
+  const a = yield* instanceOf(yield* backendAt(url), { outageBudget: 0 })
+  assert.deepStrictEqual([yield* outcomeOf(a.extend("k", "run")), yield* a.release("k", "run")], ["Gone", false])
+})
+
 describe.skipIf(!isInstalled("redis-server"))("Redis", () => {
-  it.effect("an uncontended call takes two round trips", () =>
+  it.effect("an uncontended call takes two round trips, and reporting a loss one", () =>
     Effect.gen(function*() {
-      assert.deepStrictEqual(yield* roundTripsAt((yield* redisServer()).url), { acquire: 2, extend: 2, release: 2 })
+      assert.deepStrictEqual(yield* roundTripsAt((yield* redisServer()).url), {
+        acquire: 2,
+        extend: 2,
+        release: 2,
+        loss: 1
+      })
     }))
 
   it.live("a planned failover keeps the lock, and extend reports one that a crash has lost", () =>
@@ -56,6 +71,34 @@ describe.skipIf(!isInstalled("redis-server"))("Redis", () => {
       assert.strictEqual(yield* outcomeOf(a.extend("lost", "run")), "Gone")
       yield* a.acquire("lost", "run")
       assert.strictEqual(yield* outcomeOf(a.extend("lost", "run", lost)), "Taken")
+    }))
+
+  it.live.each(["", "?alsoLock=mutex:*"])(
+    "extend and release leave a demoted master that lacks the lock: %j",
+    (query) =>
+      Effect.gen(function*() {
+        const [demoted, promoted] = [yield* redisServer(), yield* redisServer()]
+        const { route, url } = yield* redisBalancer(() => demoted.port)
+        const [a, b] = [yield* instanceAt(url + query), yield* instanceAt(url + query)]
+        yield* Effect.all([a.holder("k"), b.holder("k")])
+        const { call } = yield* visitor(demoted.port)
+        // With `alsoLock`, a stale key of the other library must not count either.
+        yield* call("SET", "mutex:k", "stale")
+        yield* call("REPLICAOF", "127.0.0.1", String(yield* closedPort))
+        yield* route(() => promoted.port)
+
+        const direct = yield* instanceAt(promoted.url + query)
+        const receipt = yield* direct.acquire("k", "run")
+        assert.strictEqual(yield* outcomeOf(a.extend("k", "run", receipt)), "ok")
+        assert.strictEqual(yield* outcomeOf(direct.acquire("k", "rival")), "WaitOver")
+        assert.isTrue(yield* b.release("k", "run", receipt))
+        assert.strictEqual(yield* outcomeOf(direct.acquire("k", "rival")), "ok")
+      })
+  )
+
+  it.live("a master that refuses writes still reports a loss", () =>
+    Effect.gen(function*() {
+      yield* assertReportsLoss((yield* redisServer("--min-replicas-to-write", "1")).url)
     }))
 
   it.live("another library's key lasts as long as the lock", () =>
@@ -108,9 +151,26 @@ describe.skipIf(!isInstalled("redis-server"))("Redis Cluster", () => {
 describe.skipIf(!hasPostgres)("PostgreSQL", () => {
   const urlOf = ({ port }: { port: number }) => `postgres://postgres@127.0.0.1:${port}/postgres?migrate=true`
 
-  it.effect("an uncontended call takes two round trips, and a release three", () =>
+  it.effect("an uncontended call takes two round trips, a release three, and reporting a loss one", () =>
     Effect.gen(function*() {
-      assert.deepStrictEqual(yield* roundTripsAt(urlOf(yield* postgresServer())), { acquire: 2, extend: 2, release: 3 })
+      assert.deepStrictEqual(yield* roundTripsAt(urlOf(yield* postgresServer())), {
+        acquire: 2,
+        extend: 2,
+        release: 3,
+        loss: 1
+      })
+    }))
+
+  it.live("reporting a loss needs no permission to write", () =>
+    Effect.gen(function*() {
+      const { port } = yield* postgresServer()
+      const sql = yield* postgresClient(port)
+      yield* Effect.all([
+        on(sql)(Sql.migrate()),
+        sql`CREATE ROLE reader LOGIN`,
+        sql`GRANT SELECT ON effect_lock TO reader`
+      ])
+      yield* assertReportsLoss(`postgres://reader@127.0.0.1:${port}/postgres`)
     }))
 
   it.live("extensions and releases survive a crash with synchronous_commit off", () =>

@@ -4,6 +4,7 @@
 import { PgClient } from "@effect/sql-pg"
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Layer, Scope } from "effect"
+import { LockBackend, PersistentLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import * as Reactivity from "effect/reactivity/Reactivity"
 import type { SqlClient } from "effect/sql/SqlClient"
@@ -145,6 +146,35 @@ for (const { isThere, name, open, pair, session, unfit } of databases) {
         yield* Effect.ignore(operations(yield* locksOn(client)).tryAcquire("behind a proxy"))
         yield* until("the pool's connections have ended", () => host.ended >= before.length)
       }))
+
+    it.live.each(["extend", "release"] as const)(
+      "a persistent %s believes only the primary, and moves to it",
+      (call) =>
+        Effect.gen(function*() {
+          const { primary, replica } = yield* pair
+          const host = yield* hostName(replica)
+          const client = yield* open(host.port)
+          yield* sessionsOf(client)
+          const onPool = Effect.provideService(LockBackend, yield* locksOn(client))
+          const onPrimary = Effect.provideService(LockBackend, yield* locksOn(yield* open(primary)))
+          const options = { owner: "run", ttl: "1 hour", wait: 0, outageBudget: "2 minutes" } as const
+          const send: (
+            key: string,
+            options: PersistentLock.ExtendOptions
+          ) => Effect.Effect<unknown, Error, LockBackend> = call === "extend"
+            ? PersistentLock.extend
+            : PersistentLock.release
+
+          const { message } = yield* Effect.flip(onPool(send("not replicated", { ...options, outageBudget: 0 })))
+          assert.match(message, /read-only server/)
+
+          yield* onPrimary(PersistentLock.acquire(call, options))
+          host.target = primary
+          assert.isOk(yield* onPool(send(call, options)))
+          const rival = onPrimary(PersistentLock.acquire(call, { ...options, owner: "rival" }))
+          assert.strictEqual(yield* Effect.isSuccess(rival), call === "release")
+        })
+    )
 
     it.live("names the remedy where it must not or can't end a connection", () =>
       Effect.gen(function*() {
