@@ -16,7 +16,7 @@ const locks = RedisLock.layerConfig({
 })
 
 // Never send a lock's error: its message names hosts and holders.
-const toHttp = Effect.fnUntraced(function*(error: LockError) {
+const toHttp = Effect.fnUntraced(function*<E extends LockError>(error: E) {
   if (error._tag === "LockContended") return yield* new HttpApiError.Conflict()
   if (error._tag !== "LockBackendError") return yield* Effect.die(error)
   yield* Effect.logError(error)
