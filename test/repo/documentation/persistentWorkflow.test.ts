@@ -1,14 +1,13 @@
-import { assert, it, onTestFinished } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Logger } from "effect"
 import { Lock, type LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
 import { WorkflowEngine } from "effect/workflow"
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
-import * as path from "node:path"
 import { blocksOf } from "../../support/pages/CodeBlock.ts"
-import { read, root } from "../../support/pages/pages.ts"
+import { importSample } from "../../support/pages/importSample.ts"
+import { sectionOf } from "../../support/pages/pages.ts"
 import { until } from "../../support/until.ts"
 
 interface Sample {
@@ -16,14 +15,7 @@ interface Sample {
   readonly DeployLayer: Layer.Layer<never, never, WorkflowEngine.WorkflowEngine | LockBackend>
 }
 
-const loadSample = Effect.promise((): Promise<Sample> => {
-  // Inside the repository, so that the package's own name leads to src.
-  mkdirSync(path.join(root, ".tmp"), { recursive: true })
-  const file = path.join(mkdtempSync(path.join(root, ".tmp/workflow-")), "sample.ts")
-  onTestFinished(() => rmSync(path.dirname(file), { recursive: true }))
-  writeFileSync(file, blocksOf("", read("docs/persistent.md")).find(({ code }) => code.includes("Workflow"))!.code)
-  return import(/* @vite-ignore */ file)
-})
+const loadSample = importSample<Sample>(blocksOf("", sectionOf("docs/persistent.md", "A durable workflow"))[0]!.code)
 
 it.effect("the page's workflow holds its lock while it is suspended, survives an outage, and releases the lock", () =>
   Effect.flatMap(loadSample, ({ Deploy, DeployLayer }) =>
