@@ -31,8 +31,14 @@ export const useInstances = (): void => {
     log = linesAndLogger()
   })
 
-  afterEach(async () => {
-    await Promise.all(instances.splice(0).map((locks) => locks.close()))
+  afterEach(async ({ task }) => {
+    const closed = Promise.all(instances.splice(0).map((locks) => locks.close()))
+    // A failed test may have left work under a lock, and `close` would wait for that work until the hook times out.
+    if (task.result?.state === "fail") {
+      vi.useRealTimers()
+      return
+    }
+    await closed
     const timers = vi.getTimerCount()
     vi.useRealTimers()
     assert.strictEqual(timers, 0)
