@@ -1,5 +1,6 @@
 /** A process that measures one contestant. Its first message is the task: see `harness/tasks.ts`. */
-import { resolveContestant } from "./harness/Contestant.ts"
+import type { KeyedAcquisition } from "./harness/acquisitions.ts"
+import { resolveContestant, type Session } from "./harness/Contestant.ts"
 import { ownKey } from "./harness/ownKey.ts"
 import { processorTime } from "./harness/processorTime.ts"
 import { isMissing, slices } from "./harness/slices.ts"
@@ -114,18 +115,25 @@ const rounds = async (task: RoundTask) => {
 }
 
 const member = async (task: MemberTask) => {
-  const session = await (await resolveContestant(task.contestant)).open(task.location)
-  await warmUp([{ session, keys: [ownKey("warm")] }], task.warmUp)
+  const contestant = await resolveContestant(task.contestant)
+  // Keys share no session, because an etcd3 client that runs several elections at once opens its circuit breaker.
+  const locks = await Promise.all(
+    task.keys.map(async (key) => ({ key, session: await contestant.open(task.location) }))
+  )
+  await warmUp(
+    locks.map(({ session }, index) => ({ session, keys: [ownKey(`warm-${index}`)] })),
+    Math.ceil(task.warmUp / locks.length)
+  )
   const { at } = await ready()
   const from = at + task.runIn
   const until = from + task.milliseconds
   const work = workFor(task.work)
-  const acquisitions: Array<Open> = []
-  await pause(Math.max(0, at - now()))
-  for (let waiter = 0; waiter < task.waiters; waiter++) {
-    let acquisition: Open
+  const acquisitions: Array<Open & KeyedAcquisition> = []
+  const startCaller = (session: Session, key: string, waiter: number) => {
+    let acquisition: Open & KeyedAcquisition
     const begin = () => {
       acquisition = {
+        key,
         waiter: task.first + waiter,
         requestedAt: now(),
         granted: Number.POSITIVE_INFINITY,
@@ -135,7 +143,7 @@ const member = async (task: MemberTask) => {
       acquisitions.push(acquisition)
       return true
     }
-    const loop = session.loop(task.key, {
+    const loop = session.loop(key, {
       more: () => pause(Math.random() * task.rest).then(begin),
       held: () => {
         const mine = acquisition
@@ -151,6 +159,11 @@ const member = async (task: MemberTask) => {
       }
     })
     loop.catch(report)
+  }
+  for (const [index, { key, session }] of locks.entries()) {
+    // Stagger the keys, or their holders would all release at the same moment.
+    await pause(Math.max(0, at + index * task.work / locks.length - now()))
+    for (let waiter = 0; waiter < task.waiters; waiter++) startCaller(session, key, waiter)
   }
   await pause(Math.max(0, from - now()))
   const since = processorTime()

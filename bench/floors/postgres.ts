@@ -1,9 +1,10 @@
 import { PgClient } from "@effect/sql-pg"
 import { Effect, Redacted } from "effect"
 import { SqlClient } from "effect/sql/SqlClient"
-import { Client, Pool } from "pg"
+import { Client } from "pg"
 import { session } from "../contestants/effectLoop.ts"
-import { type Contestant, type Location, looping, polling, type Session } from "../harness/Contestant.ts"
+import { type Contestant, type Location, looping, polling } from "../harness/Contestant.ts"
+import { pooledAdvisory } from "./pooledAdvisory.ts"
 
 const connected = async ({ url = "" }: Location) => {
   const client = new Client({ connectionString: url })
@@ -56,19 +57,6 @@ const advisory = async (location: Location) => {
     return row?.taken === true ? () => free(key) : undefined
   }
   return { loop: looping(polling(50, tryAcquire)), close }
-}
-
-/** Each holder occupies one connection of the pool. */
-const pooledAdvisory = async ({ pool: max = 3, url = "" }: Location): Promise<Session> => {
-  const pool = new Pool({ connectionString: url, max })
-  const acquire = async (key: string) => {
-    const client = await pool.connect()
-    const call = (name: string) =>
-      client.query({ name, text: `SELECT ${name}(hashtextextended($1, 0))`, values: [key] })
-    await call("pg_advisory_lock")
-    return () => call("pg_advisory_unlock").finally(() => client.release())
-  }
-  return { loop: looping(acquire), close: () => pool.end() }
 }
 
 export const contestants: ReadonlyArray<Contestant> = [

@@ -21,6 +21,8 @@ export interface Effort {
   readonly crowds: ReadonlyArray<readonly [processes: number, waiters: number]>
   /** How long a process competes with a queue that never empties, in milliseconds. */
   readonly fairness: number
+  /** The fewest waits in a row of the visitor's table. */
+  readonly visitorWaits: number
   /** How long each state of the five masters is measured, in milliseconds. */
   readonly phase: number
   readonly leases: ReadonlyArray<number>
@@ -46,6 +48,7 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     crowd: 4000,
     crowds: [[8, 10], [50, 20]],
     fairness: 5000,
+    visitorWaits: 200,
     phase: 1500,
     leases: [1000, 10_000, 100_000],
     ttl: 22_500,
@@ -65,6 +68,7 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     crowd: 1500,
     crowds: [[8, 10]],
     fairness: 3000,
+    visitorWaits: 50,
     phase: 1000,
     leases: [1000, 10_000],
     ttl: 9000,
@@ -84,6 +88,7 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     crowd: 150,
     crowds: [[2, 2]],
     fairness: 150,
+    visitorWaits: 1,
     phase: 100,
     leases: [20],
     ttl: 450,

@@ -11,6 +11,10 @@ export interface Acquisition {
   readonly ended: number
 }
 
+export interface KeyedAcquisition extends Acquisition {
+  readonly key: string
+}
+
 export interface Verdict {
   readonly grants: number
   /** How often a caller got the lock while another held it, or a permit while all were held. */
@@ -53,6 +57,10 @@ export const checkAcquisitions = (
     starved: new Set(acquisitions.map(({ waiter }) => waiter)).size - served.size
   }
 }
+
+/** One verdict for each key, because the holders of different keys may overlap. */
+export const checkEachKey = (acquisitions: ReadonlyArray<KeyedAcquisition>, until: number): ReadonlyArray<Verdict> =>
+  [...Map.groupBy(acquisitions, ({ key }) => key).values()].map((ofKey) => checkAcquisitions(ofKey, 0, until))
 
 const inversions = (acquisitions: ReadonlyArray<Acquisition>, sameTime: number): number => {
   const byArrival = [...acquisitions].sort((a, b) => a.requestedAt - b.requestedAt)

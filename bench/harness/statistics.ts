@@ -21,6 +21,8 @@ export const quantile = (sorted: ArrayLike<number>, p: number): number => {
 
 export const sorted = (values: Iterable<number>): Float64Array => Float64Array.from(values).sort()
 
+export const sum = (values: ReadonlyArray<number>): number => values.reduce((total, value) => total + value, 0)
+
 /** Undefined if there is nothing to measure. */
 export const measure = (values: Iterable<number>): Measure | undefined => {
   const all = sorted(values)

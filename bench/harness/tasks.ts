@@ -1,5 +1,5 @@
 /** The tasks of a child process, and its replies. */
-import type { Acquisition } from "./acquisitions.ts"
+import type { Acquisition, KeyedAcquisition } from "./acquisitions.ts"
 import type { Location, Reference } from "./Contestant.ts"
 
 /** The contestant and its floors alternate in slices in one process, so that a disturbance affects all of them. */
@@ -67,9 +67,9 @@ export interface MemberTask {
   readonly kind: "member"
   readonly contestant: Reference
   readonly location: Location
-  /** The lock that all processes want. */
-  readonly key: string
-  /** The number of its first caller. Numbers are unique across processes. */
+  /** The locks that all processes want. Each has its own session and its own `waiters` callers. */
+  readonly keys: ReadonlyArray<string>
+  /** The number of its first caller. For one key, numbers are unique across processes. */
   readonly first: number
   readonly waiters: number
   readonly milliseconds: number
@@ -83,7 +83,7 @@ export interface MemberTask {
 }
 
 export interface MemberAnswer {
-  readonly acquisitions: ReadonlyArray<Acquisition>
+  readonly acquisitions: ReadonlyArray<KeyedAcquisition>
   /** Processor time while turns were counted, in microseconds. */
   readonly cpu: number
 }

@@ -1,3 +1,4 @@
+import { pooledAdvisory } from "../floors/pooledAdvisory.ts"
 import { type Contestant, type Location, looping, polling, type Session } from "../harness/Contestant.ts"
 
 /** The same for all contestants. */
@@ -29,7 +30,7 @@ const advisoryLock = async ({ url = "" }: Location) => {
   return { loop: looping(polling(50, tryAcquire)), close: async () => {} }
 }
 
-/** Each caller has a connection, and waits in the server's own queue. */
+/** Each caller connects for each lock, and waits in the server's own queue. */
 const advisoryQueue = async ({ url = "" }: Location) => {
   const { default: advisory } = await import("advisory-lock")
   const locks = advisory.default(url)
@@ -51,5 +52,12 @@ export const contestants: ReadonlyArray<Contestant> = [
     package: "advisory-lock",
     shapes: ["processes"],
     open: advisoryQueue
+  },
+  {
+    name: "pg_advisory_lock on a pool",
+    role: "peer",
+    package: "pg",
+    shapes: ["one process", "processes"],
+    open: pooledAdvisory
   }
 ]

@@ -1,11 +1,11 @@
-/** Many processes with many callers each, all competing for one lock. */
+/** Many processes whose callers all compete for one lock. */
 import { type Acquisition, checkAcquisitions, percentile } from "../harness/acquisitions.ts"
 import type { Location } from "../harness/Contestant.ts"
 import type { Effort } from "../harness/Effort.ts"
 import { exactly, measure } from "../harness/statistics.ts"
 import { type Row, type Table, values } from "../harness/Table.ts"
 import { describeWarmUp } from "../harness/warmUp.ts"
-import { compete } from "./processes.ts"
+import { compete, type Competition } from "./processes.ts"
 import type { Counter } from "./rounds.ts"
 import { attempt, type Entry, inShape, type Part, reference } from "./Suite.ts"
 
@@ -22,6 +22,7 @@ export interface CrowdOptions {
   readonly work?: number
   readonly log: (line: string) => void
   readonly counter?: Counter
+  readonly openConnections?: Competition["openConnections"]
   readonly clear?: () => Promise<unknown>
 }
 
@@ -34,7 +35,7 @@ const sameTime = 5
 export const crowdTable = (options: CrowdOptions): Part => ({ id: options.id, measure: () => measured(options) })
 
 const measured = async (options: CrowdOptions): Promise<Table> => {
-  const { all, counter, effort, limit = 1, log, location, processes, waiters, work = 1 } = options
+  const { all, counter, effort, limit = 1, log, location, openConnections, processes, waiters, work = 1 } = options
   log(options.title)
   const rows: Array<Row> = []
   const shape = processes * waiters < 1000 ? "processes" : "many processes"
@@ -42,11 +43,12 @@ const measured = async (options: CrowdOptions): Promise<Table> => {
     await options.clear?.()
     rows.push(
       await attempt(entry, log, async () => {
-        const { answers, count, from, until } = await compete({
+        const { answers, connections, count, from, until } = await compete({
           members: Array.from({ length: processes }, () => ({ contestant: reference(entry), waiters, rest })),
           counter,
           effort,
           location,
+          openConnections,
           sends: entry.contestant.sends,
           work
         })
@@ -70,6 +72,7 @@ const measured = async (options: CrowdOptions): Promise<Table> => {
             handOver99: one(percentile(handOver, 0.99)),
             requests: perLock(count?.requests),
             commands: perLock(count?.commands),
+            connections: one(connections),
             cpu: perLock(answers.reduce((sum, { cpu }) => sum + cpu, 0)),
             wait50: one(percentile(waits, 0.5)),
             wait99: one(percentile(waits, 0.99)),
@@ -82,11 +85,11 @@ const measured = async (options: CrowdOptions): Promise<Table> => {
       })
     )
   }
+  const callers = waiters === 1 ? "one caller" : `${waiters} callers`
   return {
     id: options.id,
     title: options.title,
-    about:
-      `${processes === 1 ? "One caller acquires" : `${processes} processes with ${waiters} callers each compete for`} `
+    about: `${processes === 1 ? "One caller acquires" : `${processes} processes with ${callers} each compete for`} `
       + `${limit === 1 ? "one lock" : `one of ${limit} permits`}. Each holder keeps it for ${work} ms and then `
       + `sleeps for up to ${rest} ms. ${effort.crowd / 1000} s. Hand-over time runs from sending a release to the next `
       + `acquisition by a waiter. The spread of the rate is computed over half-second intervals. `
@@ -99,6 +102,7 @@ const measured = async (options: CrowdOptions): Promise<Table> => {
         { id: "requests", title: "requests per lock", unit: "", digits: 2 },
         { id: "commands", title: "commands in the server per lock", unit: "", digits: 1 }
       ]),
+      ...(openConnections === undefined ? [] : [{ id: "connections", title: "open connections", unit: "", digits: 0 }]),
       { id: "cpu", title: "clients' CPU per lock", unit: "µs", digits: 0 },
       { id: "wait50", title: "wait p50", unit: "ms", digits: 0 },
       { id: "wait99", title: "wait p99", unit: "ms", digits: 0 },

@@ -1,6 +1,6 @@
 /** The published results claim that each lock excluded. These tests show that the benchmark would notice otherwise. */
 import { assert, describe, it } from "@effect/vitest"
-import { type Acquisition, checkAcquisitions } from "../../bench/harness/acquisitions.ts"
+import { type Acquisition, checkAcquisitions, checkEachKey } from "../../bench/harness/acquisitions.ts"
 import type { Row, Table } from "../../bench/harness/Table.ts"
 import { text } from "../../bench/report.ts"
 
@@ -30,6 +30,11 @@ describe("the benchmark's check for two holders", () => {
       checkAcquisitions([acquisition(0, 1, 9), acquisition(1, 2, 5), acquisition(2, 4, 6)], 0, 10, 2).violations,
       1
     )
+  })
+
+  it("with parallel keys, only the holders of the same key must not overlap", () => {
+    const overlapping = ["a", "b", "a"].map((key, waiter) => ({ ...acquisition(waiter, waiter, 9), key }))
+    assert.deepStrictEqual(checkEachKey(overlapping, 10).map(({ violations }) => violations), [1, 0])
   })
 
   it("the report marks the row of a lock with violations", () => {
