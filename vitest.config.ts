@@ -17,6 +17,8 @@ const alone = [
   "test/stress/simulation/**/*.test.ts",
   "test/Lock/telemetry/**/*.test.ts",
   "test/stress/torture/**/*.test.ts",
+  // This fakes the monotonic clock, and abandons its fibers.
+  "test/effect3/releaseOrder/*.test.ts",
   // These fake all timers and `Intl`. Effect caches a cron's time zone with the fake formatter, which reads the time
   // 0 as its own "now". A later test's cron would then go wrong, because a `TestClock` starts at 0.
   "test/promises/{fakeTimers,fakeTimersAtImport,jobs,options}.test.ts",

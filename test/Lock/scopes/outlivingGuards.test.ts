@@ -71,6 +71,28 @@ describe("a scope that closes during a guard", () => {
       assert.match(lines.join("\n"), oneWarning)
     }))
 
+  it.effect.each(
+    [
+      ["one by one", "sequential", true, 2],
+      ["at once with awaitRelease: false", "sequential", false, 0],
+      ["at once in a parallel scope", "parallel", true, 0]
+    ] as const
+  )("stops the guards of several leases %s", ([, strategy, awaitRelease, stillHeld]) =>
+    Effect.gen(function*() {
+      const { locks } = yield* setUp()
+      const scope = yield* Scope.make(strategy)
+      const keys = ["a", "b", "c"]
+      for (const key of keys) {
+        const lease = yield* Scope.provide(locks.withLock(key, { awaitRelease }), scope)
+        yield* fork(lease.guard(stopsIn(1)))
+      }
+      yield* fork(Scope.close(scope, Exit.void))
+      yield* TestClock.adjust(1500)
+      const holders = yield* Effect.forEach(keys, (key) => locks.inspect(key))
+      yield* TestClock.adjust(2000)
+      assert.lengthOf(holders.flat(), stillHeld)
+    }))
+
   it.effect("lets its own fiber wait for the lock again, without a warning of a deadlock", () =>
     Effect.gen(function*() {
       const { lease, locks } = yield* setUp()
