@@ -16,9 +16,11 @@ it("the table of limits agrees with Doubles.like", () => {
   const rows = sectionOf(backends, "Limits").split("\n").filter((line) => line.startsWith("|")).slice(2)
   const documented = rows.flatMap((row) => {
     const [, names = "", ttl, holders, tokens, persists, lacks] = row.split("|").map((cell) => cell.trim())
+    // `Doubles.like` has the limits of the default options.
+    const persistsByDefault = persists?.replace(/, unless .*/, "")
     return [...names.matchAll(/`(.+?)`/g)].map((
       [, name]
-    ) => [name, ttl, holders, tokens, persists, lacks?.match(/\w+/)?.[0]])
+    ) => [name, ttl, holders, tokens, persistsByDefault, lacks?.match(/\w+/)?.[0]])
   })
   assert.deepStrictEqual(documented, Object.entries(limits).map(([name, own]) => [name, ...cellsOf(own)]))
 })
