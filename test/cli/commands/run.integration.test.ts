@@ -44,6 +44,11 @@ const codes: ReadonlyArray<
   ...["-h", "--help", "-v", "--version"].map((flag) =>
     [`no -- before df ${flag}`, ["a", "df", flag], 64, /run a -- df ARGS\.{3}$/m] as const
   ),
+  ["no -- before a command with its own", ["a", "echo", "-v", "--", "f"], 64, /must follow the first --/],
+  ["no -- after combined flags", ["-nE", "0", "a", "echo", "-h", "--", "x"], 64, /must follow the first --/],
+  ["no -- after an unknown flag", ["-x", "a", "echo", "-v", "--", "f"], 64, /flag: -x/],
+  ["combined flags", ["-nE", "0", "a", ...sh("exit 7")], 7],
+  ["times with whitespace around them", ["--ttl", " 30s\r", "--wait=0\r\n", "a", ...sh("exit 7")], 7],
   ["flock's -c", ["a", "-c", "ls | wc"], 64, /no -c.* run a -- sh -c SCRIPT$/m],
   ["no key", ["--", "true", "x"], 64, /KEY/],
   ["a key that begins with a dash", ["--try", "--", "-a", ...sh(`test "$EFFECT_LOCK_KEY" = -a`)], 0],
