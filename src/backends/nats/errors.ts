@@ -4,6 +4,7 @@
 import { type BackendReason, Unreachable } from "../../LockError.ts"
 import * as Requests from "../records/clients/requests.ts"
 import * as CredentialLapses from "../support/errors/credentialLapses.ts"
+import { connectTimeout } from "../support/errors/errorOutcome.ts"
 
 /** The settings and connection state that are needed to explain a failed request. */
 export interface ErrorContext extends CredentialLapses.CredentialHistory {
@@ -58,7 +59,7 @@ export const reasonOf = (failure: Requests.Failure, errorContext: ErrorContext):
 // internal
 // -----------------------------------------------------------------------------
 
-const loginTimeout = new Unreachable({ detail: "the server did not get the login in time" })
+const loginTimeout = connectTimeout({ detail: "the server did not get the login in time" })
 
 const unusedLogin = Requests.misconfiguration(
   "the server needs a login, and the driver ignores the one in servers: pass it as user and pass, or as token"
