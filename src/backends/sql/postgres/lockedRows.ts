@@ -10,7 +10,8 @@
  */
 import * as Effect from "effect/Effect"
 import { monotonic } from "../../../Lease.ts"
-import { type Failure, isLockTimeout, rowLockedError } from "../errors.ts"
+import { type Failure, isLockTimeout } from "../errors.ts"
+import { rowLockedError } from "../reasons.ts"
 
 /**
  * An always-true SQL condition that sets `lock_timeout`, which limits the wait for each transaction that locks the row.

@@ -7,7 +7,8 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
-import { type Failure, reasonOf } from "../errors.ts"
+import type { Failure } from "../errors.ts"
+import { reasonOf } from "../reasons.ts"
 
 /**
  * The most callers that can await removal. Any more stay queued, and each delays the other waiters by `turnDuration`.

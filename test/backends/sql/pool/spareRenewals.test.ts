@@ -3,8 +3,9 @@ import { assert, it } from "@effect/vitest"
 import { Duration, Effect, Fiber, Logger } from "effect"
 import type { LockBackend } from "effect-lock"
 import { TestClock } from "effect/testing"
-import { type Failure, rowLockedError } from "../../../../src/backends/sql/errors.ts"
+import type { Failure } from "../../../../src/backends/sql/errors.ts"
 import { withSpareFallback } from "../../../../src/backends/sql/pool/spareRenewals.ts"
+import { rowLockedError } from "../../../../src/backends/sql/reasons.ts"
 import { immediately } from "../../../support/immediately.ts"
 
 const second = Duration.seconds(1)

@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { ConnectionError, SqlError } from "effect/sql/SqlError"
 import * as Requests from "../../../../src/backends/records/clients/requests.ts"
 import * as Redis from "../../../../src/backends/redis/errors.ts"
-import * as Sql from "../../../../src/backends/sql/errors.ts"
+import * as Sql from "../../../../src/backends/sql/reasons.ts"
 import { isFailedHandshake } from "../../../../src/backends/support/errors/socketErrors.ts"
 
 it.each([
