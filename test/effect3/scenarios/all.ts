@@ -1,0 +1,7 @@
+import { jobs } from "./jobs.ts"
+import { leaders } from "./leaders.ts"
+import { locks } from "./locks.ts"
+import type { Scenario } from "./scenario.ts"
+import { shutdowns } from "./shutdowns.ts"
+
+export const scenarios: ReadonlyArray<Scenario> = [...jobs, ...shutdowns, ...leaders, ...locks]
