@@ -9,6 +9,7 @@ import * as BackendLaws from "../../src/testing/BackendLaws.ts"
 import { LawEnvironment } from "../../src/testing/BackendLaws.ts"
 import * as FaultyBackend from "../../src/testing/FaultyBackend.ts"
 import { virtualTime } from "../../src/testing/vitest.ts"
+import { failoverMutants } from "./wrongOnce.ts"
 import { partMutants } from "./wrongParts.ts"
 import { statusMutants } from "./wrongStatus.ts"
 
@@ -948,6 +949,7 @@ const mutants: ReadonlyArray<Mutant> = [
         )
     })
   },
+  ...failoverMutants,
   ...partMutants,
   ...statusMutants
 ]

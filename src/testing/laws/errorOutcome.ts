@@ -27,8 +27,9 @@ export const errorOutcome: ReadonlyArray<Law> = [
         const exit = yield* Effect.exit(probe.first.tryAcquire(request))
         const error = Option.getOrUndefined(Exit.findErrorOption(exit))
         const holders = error?.outcome === "none" ? yield* probe.inspect(probe.second, key) : []
-        yield* probe.release(probe.first, key, ownerId, Option.none())
+        const release = yield* Effect.result(probe.release(probe.first, key, ownerId, Option.none()))
         yield* probe.expect(holders.length === 0, `no holder after: ${error?.message}`, "a holder")
+        yield* Effect.fromResult(release)
       }
     }
   ),

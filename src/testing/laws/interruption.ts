@@ -7,7 +7,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Scheduler from "effect/Scheduler"
 import type { Law } from "../Law.ts"
-import { drive, driveFiber } from "./drive.ts"
+import { drive, driveFiber, endsWithin, unlessOutage } from "./drive.ts"
 import { law } from "./law.ts"
 import type { Check, Probe } from "./probe.ts"
 import * as needs from "./requirements.ts"
@@ -104,7 +104,10 @@ export const expectAllFree = (probe: Probe, keys: ReadonlyArray<string>): Check 
   Effect.gen(function*() {
     if (probe.first.capabilities.lateWrites === "untilTtl") yield* probe.pass(probe.ttl)
     for (const key of keys) {
-      yield* probe.grantWithinSlack(probe.second, key, {}, "its caller was interrupted and gave up")
+      yield* unlessOutage(
+        probe,
+        probe.grantWithinSlack(probe.second, key, {}, "its caller was interrupted and gave up")
+      )
     }
   })
 
@@ -138,9 +141,9 @@ const interruptAtOperation = (
       probe.scope,
       { startImmediately: true }
     )
-    const ended = yield* Effect.exit(drive(probe, Fiber.await(fiber), replyTimeout, "the call to end"))
+    const hasEnded = yield* endsWithin(probe, fiber, replyTimeout)
     const reached = operations >= position
-    if (ended._tag === "Failure") yield* interruptedInTime(probe, fiber)
+    if (!hasEnded) yield* interruptedInTime(probe, fiber)
     return reached
   })
 

@@ -3,7 +3,9 @@
  */
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
-import { type Law, LawEnvironment, LawViolation, OnExcused, type Problem } from "../Law.ts"
+import { LockBackendError } from "../../LockError.ts"
+import { elapsed, type Law, LawEnvironment, LawViolation, OnExcused, type Problem, Supervisor } from "../Law.ts"
+import { unlessOutage } from "./drive.ts"
 import { Probe, type Scale } from "./probe.ts"
 
 /**
@@ -22,13 +24,19 @@ export const law = (
     leftOver: Set<string>
   ): Effect.Effect<void, LawViolation> =>
     Effect.catchTag(
-      Effect.scopedWith((scope) => {
-        const probe = new Probe(id, environment, scope, scale, leftOver)
-        return Effect.andThen(
-          Scope.addFinalizer(scope, Effect.suspend(() => probe.cleanUp)),
-          probe.excusingExpiredLongLeases(Effect.gen(() => body(probe)))
+      Effect.scopedWith(Effect.fnUntraced(function*(scope) {
+        const probe = new Probe(id, environment, scope, scale, leftOver, yield* elapsed)
+        const supervisor = yield* Supervisor
+        yield* Scope.addFinalizer(scope, Effect.suspend(() => probe.cleanUp))
+        yield* probe.excusingExpiredLongLeases(Effect.gen(() => body(probe))).pipe(
+          // A server that is stopping or starting can answer with any error.
+          Effect.catchIf(
+            ({ cause }) => cause instanceof LockBackendError,
+            (problem) => unlessOutage(probe, Effect.fail(problem))
+          ),
+          Effect.tapErrorTag("LawViolation", (violation) => Effect.sync(() => supervisor?.onViolation(violation)))
         )
-      }),
+      })),
       "Inconclusive",
       ({ because, cause, expected, found, isLongLease }) => {
         // Double `longTtl` only if a lease with that ttl has expired, because doubling may exceed a backend's maximum.

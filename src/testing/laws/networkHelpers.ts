@@ -4,6 +4,7 @@
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import * as FaultyBackend from "../FaultyBackend.ts"
+import { unlessOutage } from "./drive.ts"
 import { type Check, isSlow, type Probe } from "./probe.ts"
 
 export type Network = FaultyBackend.FaultyBackend["Service"]
@@ -17,7 +18,11 @@ export const faultyNetwork = (probe: Probe, service: Probe["first"] = probe.firs
  * number. So if an attempt was slow, a failed check is only `Inconclusive`.
  */
 export const ifAttemptsWereFast = <A>(probe: Probe, network: Network, check: Check<A>): Check<A> =>
-  probe.excusing("an attempt was slow", wasSlow(probe, network, ({ operation }) => operation === "acquire"), check)
+  probe.excusing(
+    "an attempt was slow",
+    wasSlow(probe, network, ({ operation }) => operation === "acquire"),
+    unlessOutage(probe, check)
+  )
 
 /**
  * Runs `check`, which expects a free lock. Its failure becomes `Inconclusive` if a slow request may have left the lock
@@ -26,7 +31,11 @@ export const ifAttemptsWereFast = <A>(probe: Probe, network: Network, check: Che
 export const ifNothingIsLate = <A>(probe: Probe, network: Network, check: Check<A>): Check<A> => {
   const mayBeLate = ({ ended, operation }: FaultyBackend.Call): boolean =>
     operation === "acquire" ? probe.first.capabilities.lateWrites === "untilTtl" : ended?.outcome !== "success"
-  return probe.excusing("a slow request may have arrived late, or never", wasSlow(probe, network, mayBeLate), check)
+  return probe.excusing(
+    "a slow request may have arrived late, or never",
+    wasSlow(probe, network, mayBeLate),
+    unlessOutage(probe, check)
+  )
 }
 
 /** Whether a call that `isRelevant` selects was slow. Calls that the law itself delayed are ignored. */
