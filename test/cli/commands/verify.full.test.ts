@@ -1,7 +1,7 @@
 /** `verify` on a real server, and on two masters behind one address. Each run waits over a minute for leases to end. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { run } from "../../support/commandLine.ts"
+import { effectLock, run, runsUntil } from "../../support/commandLine.ts"
 import { redisBalancer } from "../../support/servers/RedisBalancer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
@@ -13,8 +13,23 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
       const { code, stderr, stdout } = yield* run(["verify", url])
       assert.strictEqual(code, 0, stdout)
       assert.match(stdout, /keeps \d{2,3} laws, breaks 0; \d+ don't apply\n {2}- fencing tokens grow, on a condition/)
-      assert.strictEqual(stderr, "")
+      assert.include(stdout, "- persistent locks are supported")
+      assert.match(stderr, /^(effect-lock: \d+ of \d+ laws checked\n)+effect-lock: .*They expire after 2 days\n$/)
     }))
+
+  it.live("verify passes a Redis that restarts with its data, and exits with 69 if it stays down", () =>
+    Effect.forEach(
+      [0, 69],
+      Effect.fnUntraced(function*(code) {
+        const server = yield* redisServer("--appendonly", "yes")
+        const verify = yield* effectLock(["verify", "--json", server.url])
+        yield* runsUntil(verify, "verify passes a test", () => verify.stdout().includes("Kept"))
+        yield* server.stop
+        if (code === 0) yield* Effect.delay(server.start, "3 seconds")
+        assert.strictEqual(yield* verify.ended, code, verify.stdout() + verify.stderr())
+      }),
+      { concurrency: 2 }
+    ))
 
   it.live("verify names the laws that two masters behind one address break", () =>
     Effect.gen(function*() {

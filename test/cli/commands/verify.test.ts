@@ -1,7 +1,13 @@
-/** What `verify` prints of a law. */
+/** What `verify` prints of a law, of its progress, and at its end. */
 import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Stream } from "effect"
+import { LockBackendError, Unreachable } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
 import { BackendLaws } from "effect-lock/testing"
-import { linesOf } from "../../../src/cli/commands/verify.ts"
+import { TestClock } from "effect/testing"
+import { vi } from "vitest"
+import { linesOf, report } from "../../../src/cli/commands/verify.ts"
+import type { Verification } from "../../../src/cli/verification.ts"
 
 const law = { ...BackendLaws.all[0]!, id: "a/law", claim: "its claim" }
 const violation = new BackendLaws.LawViolation({ law: law.id, expected: "this", found: "that" })
@@ -20,3 +26,55 @@ it("verify prints each violation that was excused, whether the law was kept in t
     [{ law: "a/law", claim: "its claim", finding: "Kept", excused }]
   )
 })
+
+const output = { print: vi.fn(), printError: vi.fn(), printLine: vi.fn() }
+
+const reportOf = Effect.fnUntraced(
+  function*(findings: Verification["findings"], { json = false, persists = true } = {}) {
+    vi.clearAllMocks()
+    const memory = yield* Memory.make()
+    const backend = persists ? memory : { ...memory, findHandle: undefined }
+    yield* report({ backend, findings, isRateLimited: false, total: 2 }, { json, shown: "a://server" }, output)
+  }
+)
+
+it.effect.each([false, true])(
+  "without a terminal, verify shows progress during a long test (json: %s)",
+  (json) =>
+    Effect.gen(function*() {
+      const findings = Stream.concat(Stream.succeed({ _tag: "Kept", law } as const), Stream.never)
+      const fiber = yield* Effect.forkChild(reportOf(findings, { json }))
+      for (let round = 0; round < 3; round++) {
+        yield* TestClock.adjust("30 seconds")
+        assert.deepStrictEqual(output.printError.mock.lastCall, ["1 of 2 laws checked"])
+        vi.clearAllMocks()
+      }
+      yield* Fiber.interrupt(fiber)
+    })
+)
+
+it.effect.each([false, true])(
+  "the summary says whether persistent locks are supported (%s)",
+  (persists) =>
+    Effect.gen(function*() {
+      yield* reportOf(Stream.empty, { json: true, persists })
+      const summary = JSON.parse(output.printLine.mock.lastCall![0])
+      assert.hasAllKeys(summary, ["backend", "promises", "Kept", "Broken", "Inapplicable"])
+      assert.include(summary.promises, `persistent locks are ${persists ? "" : "not "}supported`)
+    })
+)
+
+it.effect("an outage after a broken law keeps the exit code 1", () =>
+  Effect.gen(function*() {
+    const outage = new LockBackendError({
+      backend: "a",
+      operation: "acquire",
+      reason: new Unreachable({ detail: "down" })
+    })
+    const errorAfter = (finding: BackendLaws.Finding) =>
+      Effect.flip(reportOf(Stream.concat(Stream.succeed(finding), Stream.fail(outage))))
+    assert.strictEqual(yield* errorAfter({ _tag: "Kept", law }), outage)
+    const error = yield* errorAfter({ _tag: "Broken", law, violation })
+    assert.propertyVal(error, "code", 1)
+    assert.include(error.message, outage.message)
+  }))

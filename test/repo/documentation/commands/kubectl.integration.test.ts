@@ -6,11 +6,12 @@ import * as path from "node:path"
 import { startKubeApiserver } from "../../../support/servers/KubeApiserver.ts"
 import { canLock, connect, leaveStuck, ownerId } from "./locks.ts"
 import { blockWith, inlineCode, lacksAny, quoted, shellWith, temporaryFolder } from "./terminal.ts"
+import { verifyBriefly } from "./verifyAndDrill.ts"
 
 const page = "docs/backends/kubernetes.md"
 
 it.live.skipIf(lacksAny("kube-apiserver", "etcd", "kubectl"))(
-  "kubectl applies the Role, shows a holder and frees its lock",
+  "kubectl applies the Role, removes only the Leases of verify, shows a holder and frees its lock",
   () =>
     Effect.gen(function*() {
       const server = yield* startKubeApiserver
@@ -36,11 +37,14 @@ it.live.skipIf(lacksAny("kube-apiserver", "etcd", "kubectl"))(
       yield* paste("kubectl create namespace production; kubectl create serviceaccount billing")
       yield* paste(`kubectl apply -f - <<< ${quoted(blockWith(page, "kind: Role"))}`)
       const token = (yield* paste("kubectl create token billing")).trim()
-      const backend = yield* connect(
-        `k8s://production?kubeconfig=${encodeURIComponent(writeKubeconfig("billing", token))}`
-      )
+      const url = `k8s://production?kubeconfig=${encodeURIComponent(writeKubeconfig("billing", token))}`
+      const backend = yield* connect(url)
       // The server's authorizer learns of a new Role after a delay.
       yield* Effect.retry(leaveStuck(backend), { schedule: Schedule.spaced("200 millis"), times: 300 })
+
+      const [cleanUp] = /kubectl delete .*/.exec(yield* verifyBriefly(url)) ?? assert.fail("no command")
+      assert.include(yield* paste(cleanUp), "deleted")
+      assert.match(yield* paste("kubectl get leases --selector effect-lock/namespace -o name"), /^\S+invoices\S+\n$/)
 
       assert.include(yield* paste(inlineCode(page, "kubectl get")), ownerId)
       const [show = "", free = ""] = blockWith("docs/operations.md", "kubectl get").split("\n")
