@@ -115,6 +115,14 @@ describe("an outage", () => {
       }))
   }
 
+  it.effect("a clean-up whose request has no timeout, as on SQL, does not keep the verification from ending", () =>
+    Effect.gen(function*() {
+      yield* runClock
+      const verdict = yield* verify(laws("exclusion/keys-are-independent"), outage(() => Effect.sleep("5 minutes"), 3))
+      assert.deepStrictEqual(verdict, { broken: [], error: "TimedOut" })
+      assert.isBelow(yield* Clock.currentTimeMillis, 180_000)
+    }))
+
   it.effect("a server that takes 25 seconds for each answer is not taken for dead", () =>
     Effect.gen(function*() {
       yield* runClock
@@ -129,7 +137,7 @@ describe("an outage", () => {
       let isDead = false
       const dies = before((request) => {
         if (!isDead) return Effect.void
-        return Effect.delay(refused(request), request.key.startsWith("law-") ? "40 seconds" : 0)
+        return Effect.delay(refused(request), request.key.startsWith("law-") ? "1 minute" : 0)
       })
       const { broken, error } = yield* verify(laws("expiry/after-ttl", "exclusion/second-is-refused"), (real) =>
         dies({
