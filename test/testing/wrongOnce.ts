@@ -10,14 +10,20 @@ interface Counters {
 const reason = new Unreachable({ detail: "the connection was reset" })
 const reset = Effect.fail(new LockBackendError({ backend: "wrong", operation: "acquire", reason }))
 
-/** Attempts are numbered from 1. The backend grants those in `granted` without taking the lock. */
+/** Numbers the attempts for the first key from 1. A later run of a law has another key, whose attempts get 0. */
+const numberOf = (shared: Counters, key: string): number => {
+  const attempt = shared.count("attempts")
+  return shared.count(key) === attempt ? attempt : 0
+}
+
+/** The backend grants the attempts in `granted` without taking the lock. */
 const failover = (granted: ReadonlyArray<number>, dropped: number, caughtBy: ReadonlyArray<string>) => ({
   name: `attempts ${granted.join(", ")} ignore the lock, and attempt ${dropped} loses its connection`,
   caughtBy,
   mutate: (inner: Implementation, shared: Counters): Partial<Implementation> => ({
     tryAcquire: (request) =>
       Effect.suspend(() => {
-        const attempt = shared.count("attempts")
+        const attempt = numberOf(shared, request.key)
         if (attempt === dropped) return reset
         return inner.tryAcquire(granted.includes(attempt) ? { ...request, key: request.ownerId } : request)
       })
@@ -46,7 +52,7 @@ export const failoverMutants = [
     mutate: (inner: Implementation, shared: Counters): Partial<Implementation> => ({
       tryAcquire: (request) =>
         Effect.suspend(() => {
-          const attempt = shared.count("attempts")
+          const attempt = numberOf(shared, request.key)
           return attempt === 1 ? reset : inner.tryAcquire(attempt === 3 ? { ...request, ownerId: "another" } : request)
         })
     })
