@@ -95,6 +95,17 @@ describe.skipIf(!hasPostgres || !isInstalled("redis-server"))("the editing examp
         await first.heartbeat("ann", 7, reloaded.loadId)
       })))
 
+  it.live("an open that fails does not leave the page locked", () =>
+    Effect.flatMap(webServers(), ([server]) =>
+      Effect.promise(async () => {
+        await expect(server.open("ann", 8)).rejects.toThrow("missing")
+        assert.isEmpty(await inspect(server.locks, "page/8"))
+        server.link.refuse()
+        await expect(server.open("ann", 7)).rejects.toThrow()
+        server.link.accept()
+        assert.strictEqual((await server.open("bob", 7)).body, "Draft")
+      })))
+
   it.live("a made-up token, or another user's, changes nothing", () =>
     Effect.flatMap(webServers(), ([server]) =>
       Effect.promise(async () => {
