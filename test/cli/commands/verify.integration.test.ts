@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { run } from "../../support/commandLine.ts"
 import { closedPort } from "../../support/servers/closedPort.ts"
+import { redisServer } from "../../support/servers/RedisServer.ts"
 import { isInstalled } from "../../support/servers/ServerProcess.ts"
 
 describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, () => {
@@ -10,6 +11,19 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
     Effect.gen(function*() {
       const url = `s3://user:password@my-locks/locks?region=us-east-1&endpoint=http://127.0.0.1:${yield* closedPort}`
       assert.include((yield* run(["verify", url])).stderr, "objectPrefix \"locks\" has no slash at its end")
+    }))
+
+  it.live.each(
+    [
+      ["resetchannels", "cannot subscribe to their channel"],
+      ["-pubsub", "may not run PUBSUB NUMSUB"]
+    ] as const
+  )("verify reports a permission without which Redis's waiters poll (%s)", ([rule, cause]) =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer("--user", "locks", "on", ">secret", "~*", "&*", "+@all", rule)
+      const { code, stderr, stdout } = yield* run(["verify", `redis://locks:secret@127.0.0.1:${port}`])
+      assert.deepStrictEqual([code, stdout], [77, ""])
+      assert.include(stderr, cause)
     }))
 
   it.live("verify fails if the server is down, or the URL has no server", () =>

@@ -8,10 +8,11 @@
  * We learn that the permission is missing only when a script fails. That script may already have removed the first
  * waiter from the queue. The removed waiter is queued again at its next poll.
  */
-import type * as Duration from "effect/Duration"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { BackendReason } from "../../../LockError.ts"
 import type { RedisClient } from "../connection/client.ts"
+import type { Inbox } from "./wakeUps.ts"
 
 /** Remembers whether the current connection's user may run PUBSUB NUMSUB, which queues need. */
 export class QueuePermission {
@@ -52,6 +53,21 @@ export class QueuePermission {
 /** Whether the server has refused a command for good, because the user may not run it. */
 export const isMissingPermission = (reason: BackendReason): boolean =>
   reason._tag === "Unauthorized" && !reason.isRetryable
+
+/** Names a permission for queues that the user lacks. `undefined` if there is none, or the server does not answer. */
+export const missingQueuePermission = (queues: QueuePermission, inbox: Inbox): Effect.Effect<string | undefined> =>
+  Effect.gen(function*() {
+    const timeout = Duration.seconds(5)
+    if (!(yield* queues.probe(timeout))) return queues.problem
+    yield* Effect.timeoutOption(inbox.open, timeout)
+    return undefined
+  }).pipe(
+    Effect.catch((reason) =>
+      Effect.succeed(
+        isMissingPermission(reason) ? `waiters cannot subscribe to their channel: ${reason.detail}` : undefined
+      )
+    )
+  )
 
 /** Pass this to a script in place of the prefix of the wake-up channels, and the script skips the queue of waiters. */
 export const noChannels = ""
