@@ -65,6 +65,12 @@ describe("a value in place of the options", () => {
       ({ result }) => assert.match(String(Result.merge(result)), /options is a string; allowed: an object$/)
     ))
 
+  it.effect("is named if it is a Config that a layer refuses", () =>
+    Effect.map(
+      built(Memcached.layer(Config.String("LOCKS") as never)),
+      ({ result }) => assert.include(String(Result.merge(result)), "options is a Config or an Effect; allowed")
+    ))
+
   it.effect("is not confused with a Config of the options or the defaults", () =>
     Effect.gen(function*() {
       for (const given of [Config.succeed({ namespace: "app" }), { defaults: Config.succeed({ ttl: 5000 }) }]) {
