@@ -26,6 +26,17 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
       assert.include(stderr, cause)
     }))
 
+  it.live("verify refuses a maxTtl that is too short for its tests", () =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer()
+      const { code, stderr, stdout } = yield* run([
+        "verify",
+        `redlock://127.0.0.1:${port}?maxTtl=1m&restartGuard=false`
+      ])
+      assert.deepStrictEqual([code, stdout], [78, ""])
+      assert.include(stderr, "Remove maxTtl from the URL")
+    }))
+
   it.live("verify fails if the server is down, or the URL has no server", () =>
     Effect.gen(function*() {
       assert.strictEqual((yield* run(["verify", `redis://127.0.0.1:${yield* closedPort}`])).code, 69)
