@@ -28,11 +28,9 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
 
   it.live("verify refuses a maxTtl that is too short for its tests", () =>
     Effect.gen(function*() {
-      const { port } = yield* redisServer()
-      const { code, stderr, stdout } = yield* run([
-        "verify",
-        `redlock://127.0.0.1:${port}?maxTtl=1m&restartGuard=false`
-      ])
+      const masters = yield* Effect.replicateEffect(redisServer(), 3)
+      const url = `redlock://${masters.map(({ port }) => `127.0.0.1:${port}`).join()}?maxTtl=1m&restartGuard=false`
+      const { code, stderr, stdout } = yield* run(["verify", url])
       assert.deepStrictEqual([code, stdout], [78, ""])
       assert.include(stderr, "Remove maxTtl from the URL")
     }))
