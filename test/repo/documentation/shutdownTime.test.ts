@@ -1,43 +1,74 @@
 /** The time that the manual allows for a shutdown in an outage. */
-import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Logger } from "effect"
-import { Job, LockBackend, type LockBackendError } from "effect-lock"
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Fiber, Layer, Logger } from "effect"
+import { Job, Lock, LockBackend, type LockBackendError } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
 import { immediately } from "../../support/immediately.ts"
 import { read } from "../../support/pages/pages.ts"
 import { unreachable } from "../../support/stubBackend.ts"
 
-const allowedSeconds = Number(/(\d+) seconds for the release/.exec(read("docs/deploying.md"))?.[1])
+const secondsOnPage = (pattern: RegExp) => Number(pattern.exec(read("docs/deploying.md"))?.[1])
+const withJob = secondsOnPage(/(\d+) seconds for the release/)
+const withoutJob = secondsOnPage(/(\d+) without jobs/)
+const perFurtherLock = secondsOnPage(/(\d+) seconds for each further lock/)
 
-// The slowest case is a request that fails just before its timeout, because the write of the job's record is retried.
-it.effect.each([0, 1700, 4800, 60_000])(
-  "a running job stops in time if each request fails after %d ms",
-  (millis) =>
-    Effect.gen(function*() {
-      const real = yield* Memory.make()
-      let isDown = false
-      const failing =
-        <Request, A>(send: (request: Request) => Effect.Effect<A, LockBackendError>) => (request: Request) =>
-          isDown ? Effect.delay(Effect.fail(unreachable("release")), millis) : send(request)
-      const backend = LockBackend.make({
-        ...real,
-        name: "a real server",
-        tryAcquire: failing(real.tryAcquire),
-        renew: failing(real.renew),
-        release: failing(real.release),
-        inspect: failing(real.inspect),
-        break: failing(real.break!)
+const asJob = <E, R>(work: Effect.Effect<void, E, R>) =>
+  Job.schedule(work, "job", Job.every("1 minute"), { atMostFor: "1 hour" })
+
+// A lease's expiry also ends its release, which would hide a slow one.
+const options = { ttl: "10 minutes" } as const
+
+const programs: ReadonlyArray<{
+  readonly name: string
+  readonly hold: (work: Effect.Effect<void>) => Effect.Effect<unknown, unknown, LockBackend>
+  readonly allowedSeconds: number
+}> = [
+  { name: "a running job", hold: asJob, allowedSeconds: withJob },
+  {
+    name: "a job with an inner guard",
+    hold: (work) => asJob(Lock.guard(work, "a", options)),
+    allowedSeconds: withJob + perFurtherLock
+  },
+  { name: "a guard", hold: Lock.guard("a", options), allowedSeconds: withoutJob },
+  {
+    name: "a guard of four keys",
+    hold: Lock.guardAll(["a", "b", "c", "d"], options),
+    allowedSeconds: withoutJob + 3 * perFurtherLock
+  }
+]
+
+describe.each(programs)("$name", ({ allowedSeconds, hold }) => {
+  // The slowest case is a request that fails just before its timeout, because the write of the job's record is retried.
+  it.effect.each([0, 1700, 4800, 60_000])(
+    "stops in time if each request fails after %d ms",
+    (millis) =>
+      Effect.gen(function*() {
+        const real = yield* Memory.make()
+        let isDown = false
+        const failing =
+          <Request, A>(send: (request: Request) => Effect.Effect<A, LockBackendError>) => (request: Request) =>
+            isDown ? Effect.delay(Effect.fail(unreachable("release")), millis) : send(request)
+        const backend = LockBackend.make({
+          ...real,
+          name: "a real server",
+          tryAcquire: failing(real.tryAcquire),
+          renew: failing(real.renew),
+          release: failing(real.release),
+          inspect: failing(real.inspect),
+          break: failing(real.break!)
+        })
+        const work = Effect.andThen(Effect.sync(() => isDown = true), Effect.never)
+        const holder = yield* hold(work).pipe(
+          Effect.provide(Layer.merge(Layer.effect(LockBackend, backend), Logger.layer([]))),
+          Effect.forkChild(immediately)
+        )
+        yield* TestClock.adjust("61 seconds")
+        assert.isTrue(isDown)
+        const stopping = yield* Effect.forkChild(Effect.timed(Fiber.interrupt(holder)), immediately)
+        yield* TestClock.adjust("15 minutes")
+        const [duration] = yield* Fiber.join(stopping)
+        assert.isAtMost(Duration.toSeconds(duration), allowedSeconds)
       })
-      const work = Effect.andThen(Effect.sync(() => isDown = true), Effect.never)
-      const job = yield* Job.schedule(work, "k", Job.every("1 minute"), { atMostFor: "1 hour" }).pipe(
-        Effect.provide(Layer.merge(Layer.effect(LockBackend, backend), Logger.layer([]))),
-        Effect.forkChild(immediately)
-      )
-      yield* TestClock.adjust("61 seconds")
-      assert.isTrue(isDown)
-      yield* Effect.forkChild(Fiber.interrupt(job), immediately)
-      yield* TestClock.adjust(allowedSeconds * 1000)
-      assert.isDefined(job.pollUnsafe())
-    })
-)
+  )
+})
