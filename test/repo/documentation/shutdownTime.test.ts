@@ -16,7 +16,7 @@ const perFurtherLock = secondsOnPage(/(\d+) seconds for each further lock/)
 const asJob = <E, R>(work: Effect.Effect<void, E, R>) =>
   Job.schedule(work, "job", Job.every("1 minute"), { atMostFor: "1 hour" })
 
-// A lease's expiry also ends its release, which would hide a slow one.
+// A release gives up when its lease expires. The ttl is long, so that expiry cannot shorten the measured shutdown.
 const options = { ttl: "10 minutes" } as const
 
 const programs: ReadonlyArray<{
