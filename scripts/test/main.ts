@@ -94,9 +94,8 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
 }
 if (flags.root) process.once("exit", () => restoreOwnership(root))
 
-// The slow servers of S3, Azure and MongoDB are for the laws and for the full size, even if they are installed.
-const hasOnlyQuickStores = suite === "test:faults" || (isCi && (mode === "lowest" || mode === "newest"))
-if (hasOnlyQuickStores && words.length === 0) process.env["EFFECT_LOCK_STORES"] ??= "dynalite,nats"
+// The slow servers of S3, Azure and MongoDB are for the laws and for `test:full`, even if they are installed.
+if (suite === "test:faults" && words.length === 0) process.env["EFFECT_LOCK_STORES"] ??= "dynalite,nats"
 
 const releasedBySuite: Readonly<Partial<Record<Command, Choice>>> = { "test": "latest", "test:faults": "older" }
 const run: Run = {
@@ -118,9 +117,10 @@ const rest: Run = { ...run, files: files.filter((file) => !isFirst(file)) }
 
 const ofUnitTests = first.files.length === 0 ? [] : [await unitTests(first)]
 
+const needsEveryStore = isFullSize || mode === "lowest" || mode === "newest"
 const needsEveryBackend = isCi && suite === "test" && files.some(isOfEveryStore)
 const programs = [
-  ...isFullSize ? serversAndStores : needsEveryBackend ? serversOfEveryBackend : servers,
+  ...needsEveryStore ? serversAndStores : needsEveryBackend ? serversOfEveryBackend : servers,
   ...suite === "test:full" ? [promtool] : [],
   ...newestServers.map(programOf)
 ]
