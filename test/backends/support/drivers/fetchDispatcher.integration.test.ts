@@ -26,7 +26,10 @@ const assertKept = (code: string): void => {
 describe("the application's dispatcher for fetch is kept", () => {
   it.each(Object.entries({
     "when the HTTP client loads": `await runPromise((await driver("nodeHttp")).undici)`,
-    "when the Kubernetes client loads": `await runPromise((await driver("kubernetesClient")).kubernetesClient)`,
+    // The oldest client does not load undici. After a client that does, the second import has no effect.
+    "when the Kubernetes client loads": `
+      await runPromise((await driver("kubernetesClient")).kubernetesClient)
+      await keeping(() => import("undici"))()`,
     "when another import ends first":
       `await Promise.all([keeping(async () => {})(), keeping(() => import("undici"))()])`,
     "if it is set during the import, before undici loads": `await keeping(() => (setLegacy(), import("undici")))()`,
