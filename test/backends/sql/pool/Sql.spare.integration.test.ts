@@ -2,6 +2,7 @@
  * Leases are renewed while the program has taken every connection of the pool that it shares with its locks.
  */
 import { MysqlClient } from "@effect/sql-mysql2"
+import { PgClient } from "@effect/sql-pg"
 import { assert, it } from "@effect/vitest"
 import { Config, Effect, Layer, Result } from "effect"
 import { Lock, LockBackend, Permits, withLock } from "effect-lock"
@@ -30,8 +31,18 @@ const options = { ttl: "10 minutes", operationTimeout: "1 second" } as const
 
 const fill = (client: SqlClient) => Effect.replicateEffect(client.reserve, 4)
 
-/** Holds a lock, a read lock and a permit, and renews each three times while the pool is full. Tells if any worked. */
-const renewInFullPool = (client: SqlClient, locks: LockBackend["Service"]) =>
+/** Renews all leases at once, and tells for each whether that worked. */
+type Round = Effect.Effect<ReadonlyArray<boolean>>
+
+/** Allows many rounds: on a busy machine the spare can time out, which sends the next round to the pool. */
+const untilAllRenew = (round: Round): Round =>
+  Effect.repeat(round, { until: (renewed) => renewed.every(Boolean), times: 60 })
+
+const anyOfThree = (round: Round): Round =>
+  Effect.map(Effect.replicateEffect(round, 3), (rounds) => rounds[0]!.map((_, n) => rounds.some((each) => each[n])))
+
+/** Holds a lock, a read lock and a permit, and renews them in rounds while the pool is full. */
+const renewInFullPool = (client: SqlClient, locks: LockBackend["Service"], repeat = untilAllRenew) =>
   Effect.gen(function*() {
     const patient = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.retry(self, { times: 20 })
     const leases = [
@@ -40,8 +51,7 @@ const renewInFullPool = (client: SqlClient, locks: LockBackend["Service"]) =>
       yield* patient(Permits.make("p", 2, options).takeScoped(1))
     ]
     const all = Effect.forEach(leases, ({ renew }) => Effect.isSuccess(renew), { concurrency: "unbounded" })
-    const rounds = yield* Effect.scoped(Effect.andThen(fill(client), Effect.replicateEffect(all, 3)))
-    return leases.map((_, n) => rounds.some((round) => round[n]))
+    return yield* Effect.scoped(Effect.andThen(fill(client), repeat(all)))
   }).pipe(
     Effect.scoped,
     Effect.provideService(LockBackend, locks),
@@ -88,6 +98,20 @@ for (const { database, isThere, name } of databases) {
         assert.deepStrictEqual((yield* renewInFullPool(client, yield* locksOn(client))).renewed, [true, true, true])
       }))
 
+    it.live("is made again if the first one does not connect in time", () =>
+      Effect.gen(function*() {
+        const client = yield* migrated
+        const driver = name === "PostgreSQL" ? PgClient : MysqlClient
+        let spares = 0
+        const spare = (config: never) =>
+          Layer.suspend((): Layer.Layer<SqlClient, unknown> =>
+            ++spares === 1 ? Layer.effectContext(Effect.never) : driver.layer(config)
+          )
+        const { renewed } = yield* renewInFullPool(client, yield* locksOn(client, { spare }))
+        assert.deepStrictEqual(renewed, [true, true, true])
+        assert.isAbove(spares, 1)
+      }))
+
     it.live("is not made if it is turned off, and the log says why if it can't be made", () =>
       Effect.gen(function*() {
         const cases: ReadonlyArray<readonly [Sql.Options["spare"], boolean, RegExp]> = [
@@ -103,7 +127,7 @@ for (const { database, isThere, name } of databases) {
           Effect.gen(function*() {
             const client = yield* migrated
             const locks = yield* locksOn(isWrapped ? rewriting(client, (text) => text) : client, { spare })
-            const { lines, renewed } = yield* renewInFullPool(client, locks)
+            const { lines, renewed } = yield* renewInFullPool(client, locks, anyOfThree)
             assert.deepStrictEqual(renewed, [false, false, false])
             assert.match(lines.join("\n"), line)
           }), { concurrency: "unbounded" })
@@ -134,7 +158,10 @@ for (const mysql of mysqls) {
         yield* on(client)(Sql.migrate())
         const built = yield* on(client)(Layer.build(Sql.layerConfig({ spare: Config.succeed(MysqlClient.layer) })))
         const locks = yield* Effect.provide(LockBackend, built)
-        assert.deepStrictEqual((yield* renewInFullPool(client, locks)).renewed, [true, true, true])
+        const { lines, renewed } = yield* renewInFullPool(client, locks)
+        assert.deepStrictEqual(renewed, [true, true, true])
+        // A spare that inherited the option would reject the third renewal of a round, and that is logged.
+        assert.notMatch(lines.join("\n"), /have no spare client/)
       })
   )
 }
