@@ -14,6 +14,7 @@ import { listen, type Listener } from "./events.ts"
 import { forgetDatabase, type Socket, socketOf } from "./ioredisInternals.ts"
 import { type LockLocation, write } from "./location.ts"
 import { isCluster, isEncrypted } from "./options.ts"
+import { dropSilentNodes } from "./silentNodes.ts"
 
 /** The client that sends commands over the connection. */
 export interface ConnectionUser {
@@ -161,7 +162,9 @@ export class CommandConnection implements Listener {
    */
   checkForFailover(): void {
     const { driver } = this
-    if (isCluster(driver) && (driver.status === "ready" || driver.status === "connect")) driver.refreshSlotsCache()
+    if (!isCluster(driver) || (driver.status !== "ready" && driver.status !== "connect")) return
+    driver.refreshSlotsCache()
+    dropSilentNodes(driver)
   }
 
   readonly onNodeLost = (): void => {
