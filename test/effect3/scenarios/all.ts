@@ -3,5 +3,6 @@ import { leaders } from "./leaders.ts"
 import { locks } from "./locks.ts"
 import type { Scenario } from "./scenario.ts"
 import { shutdowns } from "./shutdowns.ts"
+import { stepDowns } from "./stepDowns.ts"
 
-export const scenarios: ReadonlyArray<Scenario> = [...jobs, ...shutdowns, ...leaders, ...locks]
+export const scenarios: ReadonlyArray<Scenario> = [...jobs, ...shutdowns, ...leaders, ...stepDowns, ...locks]
