@@ -118,5 +118,48 @@ export const leaders: ReadonlyArray<Scenario> = [
       yield* Effect.provide(Effect.scoped(program), FaultyBackend.layer(memory()))
     },
     notes: ["CannotCampaign true true", "true", "None", "Some"]
+  },
+  {
+    name: "Lock.health reports a lost lease while a leader's work outlives its term",
+    *program({ DateTime, Doubles, Duration, Effect, Layer, Leader, Lock, adjust, note }) {
+      let terms = 0
+      const slowToStop = Effect.uninterruptible(Effect.sleep("20 seconds"))
+      yield* Layer.build(Leader.layer("l", () => ++terms === 1 ? slowToStop : Effect.never))
+      yield* adjust("1 second")
+      yield* Doubles.loseNow("l")
+      yield* adjust("10 seconds")
+      const error = yield* Effect.flip(Lock.health)
+      const { key, lastConfirmed, remaining, state } = error.leases[0]!
+      yield* note(error instanceof Lock.LockUnhealthy, error.message)
+      yield* note(key, state, DateTime.formatIso(lastConfirmed), Duration.toMillis(remaining))
+      yield* adjust("20 seconds")
+      yield* note(yield* Lock.health)
+    },
+    notes: [
+      `true memory: lock "l" is lost, and the work under it still runs`,
+      "l Lost 2030-01-01T11:59:55.000Z 0",
+      `{"held":1,"waiting":0}`
+    ]
+  },
+  {
+    name: "Lock.health reports an outage for a waiting caller, but not for a standby",
+    *program({ DateTime, Effect, FaultyBackend, Leader, Lock, LockBackendError, Option, adjust, fork, memory, note }) {
+      const program = Effect.gen(function*() {
+        const network = yield* FaultyBackend.FaultyBackend
+        yield* network.inject({ _tag: "Outage" })
+        yield* Leader.make("l")
+        yield* adjust("10 seconds")
+        yield* note(yield* Lock.health)
+        yield* fork(Lock.guard(Effect.void, "k"))
+        yield* adjust("10 seconds")
+        const { error, since } = Option.getOrThrow((yield* Effect.flip(Lock.health)).outage)
+        yield* note(error instanceof LockBackendError, DateTime.formatIso(since))
+        yield* network.heal
+        yield* adjust("10 seconds")
+        yield* note(yield* Lock.health)
+      })
+      yield* Effect.provide(Effect.scoped(program), FaultyBackend.layer(memory()))
+    },
+    notes: [`{"held":0,"waiting":0}`, "true 2030-01-01T11:59:55.000Z", `{"held":1,"waiting":0}`]
   }
 ]
