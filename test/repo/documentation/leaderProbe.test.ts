@@ -1,0 +1,52 @@
+import { assert, it } from "@effect/vitest"
+import { Effect, Exit, Layer, Logger, Scope } from "effect"
+import { Leader, LockBackend } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
+import { Doubles } from "effect-lock/testing"
+import { TestClock } from "effect/testing"
+import { blocksOf } from "../../support/pages/CodeBlock.ts"
+import { importSample } from "../../support/pages/importSample.ts"
+import { sectionOf } from "../../support/pages/pages.ts"
+
+interface Sample {
+  readonly ConsumerLive: Layer.Layer<never, never, LockBackend>
+  readonly probe: Effect.Effect<number, never, LockBackend>
+}
+
+const loadSample = importSample<Sample>(blocksOf("", sectionOf("docs/leader.md", "A liveness probe"))[0]!.code)
+
+it.effect("the page's standby does the work after it has replaced the leader", () =>
+  Effect.gen(function*() {
+    const { ConsumerLive, probe } = yield* loadSample
+    const store = Memory.makeStoreUnsafe()
+    const lines: Array<string> = []
+    const start = Effect.fnUntraced(function*(name: string) {
+      const backend = Layer.succeed(LockBackend, yield* Memory.make({ store }))
+      const logger = Logger.layer([Logger.make(({ message }) => void lines.push(`${name}: ${String(message)}`))])
+      const scope = yield* Scope.fork(yield* Effect.scope)
+      yield* Layer.buildWithScope(Layer.provide(ConsumerLive, [backend, logger]), scope)
+      yield* TestClock.adjust("5 seconds")
+      return { probe: Effect.provide(probe, backend), stop: Scope.close(scope, Exit.void) }
+    })
+    const [first, second] = [yield* start("first"), yield* start("second")]
+    assert.deepStrictEqual([yield* first.probe, yield* second.probe], [200, 200])
+    assert.deepStrictEqual(lines, ["first: consuming the queue"])
+    yield* first.stop
+    yield* TestClock.adjust("5 seconds")
+    assert.deepStrictEqual(lines, ["first: consuming the queue", "second: consuming the queue"])
+    assert.strictEqual(yield* second.probe, 200)
+  }))
+
+it.effect("the page's probe fails while the work outlives its term", () =>
+  Effect.gen(function*() {
+    const { probe } = yield* loadSample
+    let terms = 0
+    const slowToStop = Effect.uninterruptible(Effect.sleep("20 seconds"))
+    yield* Layer.build(Leader.layer("k", () => ++terms === 1 ? slowToStop : Effect.never))
+    yield* TestClock.adjust("1 second")
+    yield* Doubles.loseNow("k")
+    yield* TestClock.adjust("10 seconds")
+    const whileStuck = yield* probe
+    yield* TestClock.adjust("20 seconds")
+    assert.deepStrictEqual([whileStuck, yield* probe], [503, 200])
+  }).pipe(Effect.scoped, Effect.provide([Memory.layer(), Logger.layer([])])))
