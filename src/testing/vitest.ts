@@ -6,6 +6,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as TestClock from "effect/testing/TestClock"
+import { logWarning } from "../internal/contract/log.ts"
 import * as BackendLaws from "./BackendLaws.ts"
 import { type Law, OnExcused } from "./Law.ts"
 
@@ -83,7 +84,7 @@ export const testLaws = <E>(
   })))
 
 // Logs in a separate runtime, because logs inside an `it.effect` test are not printed.
-const print = (message: string): Effect.Effect<void> => Effect.sync(() => Effect.runSync(Effect.logWarning(message)))
+const print = (message: string): Effect.Effect<void> => Effect.sync(() => Effect.runSync(logWarning(message)))
 
 // These laws wait the longest. They start first, so that the others run meanwhile.
 const isLong = ({ id }: Law): boolean => id === "lease/renewed" || id === "renewal/extends"

@@ -12,6 +12,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Random from "effect/Random"
+import { logWarning } from "../../../internal/contract/log.ts"
 import { isSamePart, type Part, shared } from "../../../internal/contract/parts.ts"
 import { monotonic } from "../../../Lease.ts"
 import type { Acquired, AcquireRequest, Held } from "../../../LockBackend.ts"
@@ -321,7 +322,7 @@ const makeMaxHoldersWarning = (dialect: Dialect): (key: string) => Effect.Effect
     const text = `lock ${JSON.stringify(key)} has ${maxHolders} holders, the most that a row of the lock table `
       + "can store: further callers are refused until one of them leaves"
     return throttled(Effect.annotateLogs(
-      Effect.logWarning(text),
+      logWarning(text),
       { "effect_lock.backend": backendNames[dialect], "effect_lock.key": key }
     ))
   }

@@ -6,6 +6,7 @@
  * The statement is then sent again without the NOTIFY, and waiters find the free lock by polling.
  */
 import * as Effect from "effect/Effect"
+import { logWarning } from "../../../internal/contract/log.ts"
 import { type Failure, isQueueFull } from "../errors.ts"
 import { oncePerMinute, type Row, type Send } from "../pool/client.ts"
 
@@ -22,7 +23,7 @@ export const makeNotifyingSend = (
   const throttled = oncePerMinute()
   const warn = (key: string) =>
     throttled(Effect.annotateLogs(
-      Effect.logWarning(
+      logWarning(
         `waiters for lock ${JSON.stringify(key)} get no wake-up and fall back to polling: ${fullQueue}`
       ),
       { "effect_lock.backend": "postgres", "effect_lock.key": key }

@@ -6,13 +6,14 @@
  */
 import * as Effect from "effect/Effect"
 import type { SqlClient } from "effect/sql/SqlClient"
+import { logWarning } from "../../../internal/contract/log.ts"
 
 /** Warns of each table that the quoted `table` shadows. Logs nothing if the check fails. */
 export const warnOfShadowedTables = (sql: SqlClient, table: string): Effect.Effect<void> =>
   sql.unsafe<Shadowing>(shadowings, [table]).unprepared.pipe(
     // The savepoint keeps a failure from aborting the caller's transaction.
     sql.withTransaction,
-    Effect.flatMap(Effect.forEach((shadowing) => Effect.logWarning(warningOf(shadowing)))),
+    Effect.flatMap(Effect.forEach((shadowing) => logWarning(warningOf(shadowing)))),
     Effect.ignore
   )
 
