@@ -38,6 +38,8 @@ export const logLinesOf = (source: Source): ReadonlyArray<LogLine> => {
         }, [""])
       case "BinaryExpression":
         return textsOf(node.left).flatMap((left) => textsOf(node.right).map((right) => `${left}${right}`))
+      case "ParenthesizedExpression":
+        return textsOf(node.expression, isWhole)
       case "ConditionalExpression":
         return isWhole ? [...textsOf(node.consequent), ...textsOf(node.alternate)] : []
       case "Identifier": {
