@@ -23,7 +23,7 @@ export const tokensPerGrant = 64
 
 /**
  * The minimum lifetime of a tombstone, which keeps a released owner id from taking the lock. New tombstones go into the
- * column `dead`. At most once in this period, `dead` is moved to `dead_before`, whose old tombstones are dropped.
+ * column `dead`. At most once in this period, `dead` replaces `dead_before`, whose old tombstones are dropped.
  */
 export const tombstoneRotationMillis = 120_000
 
