@@ -4,9 +4,12 @@ import { Storage } from "@google-cloud/storage"
 import { Effect } from "effect"
 import { once } from "node:events"
 import { createServer } from "node:http"
+import { createRequire } from "node:module"
 import type { AddressInfo } from "node:net"
 import { authClientOf } from "../../../src/backends/gcs/endpoint.ts"
 import { sourcesOf } from "../../../src/backends/gcs/googleAuth.ts"
+import { answering } from "../../support/backends/storeLocks.ts"
+import { until } from "../../support/until.ts"
 
 const token = "canary-token"
 const impersonation = "/serviceAccounts/locks:generateAccessToken"
@@ -62,4 +65,28 @@ it.effect.each([
     assert.strictEqual(reason._tag, "Unauthorized")
     assert.include(reason.detail, advice)
     assert.notInclude(reason.detail, token)
+  }))
+
+it.effect("a first request for a token that times out is an outage, and a later one succeeds", () =>
+  Effect.gen(function*() {
+    let isSilent = true
+    const port = yield* answering((response) => {
+      if (isSilent) return
+      response.setHeader("content-type", "application/json").end(JSON.stringify({ access_token: token }))
+    })
+    const url = `http://127.0.0.1:${port}`
+    // The version of the library that Storage depends on.
+    const { UserRefreshClient } = createRequire(createRequire(import.meta.url).resolve("@google-cloud/storage"))(
+      "google-auth-library"
+    )
+    const client = new UserRefreshClient({
+      refreshToken: "made-up",
+      endpoints: { oauth2TokenUrl: url },
+      transporterOptions: { timeout: 200, retryConfig: { retry: 0 } }
+    })
+    const [source] = sourcesOf(client, url, undefined)
+    const { _tag, detail } = yield* Effect.flip(source)
+    assert.match(`${_tag}: ${detail}`, /^Unreachable: .*did not answer in time/)
+    isSilent = false
+    yield* until("a token is issued", Effect.isSuccess(source))
   }))
