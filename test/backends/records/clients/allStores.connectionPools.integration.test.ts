@@ -52,8 +52,9 @@ describe("the number of concurrent operations", () => {
     assert.strictEqual(handlerOf(finished), finished)
     assert.deepStrictEqual(
       handlerOf(Object.freeze({ requestTimeout: 9, httpsAgent })),
-      { requestTimeout: 9, httpsAgent, httpAgent: { maxSockets: 30 } }
+      { requestTimeout: 9, httpsAgent, httpAgent: { maxSockets: 30 }, socketTimeout: 40_000 }
     )
+    assert.include(handlerOf({ socketTimeout: 0 }), { socketTimeout: 0 })
   })
 
   it.live("on MongoDB, the limit is the size of the pool, and can't be set higher", () =>

@@ -1,8 +1,11 @@
-/** Stand-ins for S3, Azure Blob Storage and DynamoDB, on loopback, whose answers a test can change. */
+/** Stand-ins for S3, Azure Blob Storage, DynamoDB and STS, on loopback, whose answers a test can change. */
 import { Effect } from "effect"
 import { createHash } from "node:crypto"
+import { writeFileSync } from "node:fs"
 import type { IncomingHttpHeaders } from "node:http"
 import { answering, table } from "../../../support/backends/storeLocks.ts"
+import { folder } from "../../../support/commandLine.ts"
+import { withVariables } from "../../../support/servers/variables.ts"
 
 export interface ReceivedRequest {
   readonly method: string
@@ -12,7 +15,7 @@ export interface ReceivedRequest {
   readonly headers: IncomingHttpHeaders
 }
 
-export type Refusal = readonly [status: number, code: string]
+export type Refusal = readonly [status: number, code: string, message?: string]
 
 /** A bucket `my-locks` or a container `locks`. A page of its listing has `pageSize` objects. */
 export const bucket = Effect.fnUntraced(function*(kind: "s3" | "azure" = "s3") {
@@ -29,7 +32,7 @@ export const bucket = Effect.fnUntraced(function*(kind: "s3" | "azure" = "s3") {
     const name = decodeURIComponent(pathname.split("/").slice(kind === "s3" ? 2 : 3).join("/"))
     const xml = (status: number, text: string) =>
       void response.writeHead(status, { "content-type": "application/xml" }).end(text)
-    const fail = (...[status, code]: Refusal) => xml(status, `<Error><Code>${code}</Code></Error>`)
+    const fail = (...refusal: Refusal) => xml(refusal[0], xmlError(refusal))
     self.received.push({ method, name, query, headers })
     const refusal = self.refuse(self.received.at(-1)!)
     if (refusal !== undefined) return fail(...refusal)
@@ -54,6 +57,9 @@ export const bucket = Effect.fnUntraced(function*(kind: "s3" | "azure" = "s3") {
   })
   return Object.assign(self, { port })
 })
+
+const xmlError = ([, code, message]: Refusal) =>
+  `<Error><Code>${code}</Code>${message === undefined ? "" : `<Message>${message}</Message>`}</Error>`
 
 const listings = {
   s3: (names: ReadonlyArray<string>, next: string) =>
@@ -86,7 +92,7 @@ export const dynamoTable = Effect.fnUntraced(function*() {
     const json = (status: number, answer: object) => void response.writeHead(status).end(JSON.stringify(answer))
     self.received.push(received)
     const refusal = self.refuse(received)
-    if (refusal !== undefined) return json(refusal[0], { __type: `aws#${refusal[1]}` })
+    if (refusal !== undefined) return json(refusal[0], { __type: `aws#${refusal[1]}`, message: refusal[2] })
     if (received.method === "DescribeTable") return json(200, { Table: { ...table, ...self.describe(received) } })
     if (received.method === "GetItem") return json(200, { Item: items.get(name) })
     if (items.get(name)?.version.S !== values?.[":version"].S) {
@@ -96,4 +102,31 @@ export const dynamoTable = Effect.fnUntraced(function*() {
     json(200, {})
   })
   return Object.assign(self, { port })
+})
+
+/** STS, and the environment of a pod that gets its credentials there. */
+export const webIdentity = Effect.fnUntraced(function*() {
+  const self = { requests: 0, isSilent: (): boolean => false, refusal: undefined as Refusal | undefined }
+  const port = yield* answering((response) => {
+    self.requests++
+    if (self.isSilent()) return
+    const tag = (name: string, text: string) => `<${name}>${text}</${name}>`
+    response.setHeader("content-type", "text/xml")
+    if (self.refusal !== undefined) {
+      return void response.writeHead(self.refusal[0]).end(tag("ErrorResponse", xmlError(self.refusal)))
+    }
+    const keys = ["AccessKeyId", "SecretAccessKey", "SessionToken"].map((name) => tag(name, "madeup")).join("")
+    const credentials = tag("Credentials", keys + tag("Expiration", new Date(Date.now() + 3_600_000).toISOString()))
+    response.end(tag("AssumeRoleWithWebIdentityResponse", tag("AssumeRoleWithWebIdentityResult", credentials)))
+  })
+  const tokenFile = `${yield* folder}/token`
+  writeFileSync(tokenFile, "made-up")
+  yield* withVariables({
+    AWS_ACCESS_KEY_ID: undefined,
+    AWS_PROFILE: undefined,
+    AWS_ENDPOINT_URL_STS: `http://127.0.0.1:${port}`,
+    AWS_ROLE_ARN: "arn:aws:iam::111122223333:role/locks",
+    AWS_WEB_IDENTITY_TOKEN_FILE: tokenFile
+  })
+  return self
 })

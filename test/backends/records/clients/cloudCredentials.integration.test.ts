@@ -1,6 +1,7 @@
 /** Credentials that fail for a while, on each backend whose credentials expire. No SDK asks the machine for any. */
+import { BlobServiceClient } from "@azure/storage-blob"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Logger, Redacted } from "effect"
+import { Duration, Effect, Fiber, Logger, Redacted } from "effect"
 import { Leader, Lock, LockBackend } from "effect-lock"
 import * as AzureBlob from "effect-lock/layers/AzureBlob"
 import * as DynamoDb from "effect-lock/layers/DynamoDb"
@@ -12,12 +13,14 @@ import { writeFileSync } from "node:fs"
 import { endpoint, fakeApi } from "../../../support/backends/kubernetesLocks.ts"
 import { answering, backendAt, type Made, patient, tried } from "../../../support/backends/storeLocks.ts"
 import { folder } from "../../../support/commandLine.ts"
+import { closedPort } from "../../../support/servers/closedPort.ts"
 import { GcsServer, problem } from "../../../support/servers/GcsServer.ts"
 import { makeClient } from "../../../support/servers/kubernetesClient.ts"
 import { awsOptions, azurite, dynalite, minio } from "../../../support/servers/stores.ts"
 import { withVariables } from "../../../support/servers/variables.ts"
 import { until } from "../../../support/until.ts"
 import { bucket, dynamoTable, type ReceivedRequest, type Refusal } from "./awsAndAzureDoubles.ts"
+import { assertOutlastsSilentSts } from "./silentSts.ts"
 
 /** Whether the next request is refused for its credentials, or for a missing right. */
 type Verdict = () => "credentials" | "right" | undefined
@@ -225,6 +228,9 @@ describe("the AWS SDK", () => {
       assert.strictEqual(yield* tried(same), "granted")
     }))
 
+  it.live("the handler's socket timeout also ends a request that STS never answers", () =>
+    assertOutlastsSilentSts({ socketTimeout: 1000 }))
+
   it.live("the layer retries a role that can't be assumed for a moment", () =>
     Effect.gen(function*() {
       const service = yield* bucket()
@@ -282,4 +288,20 @@ it.live("an unreachable Azure credential is an outage, and a missing one is Unau
       yield* failing("AggregateAuthenticationError", "no variables; EHOSTUNREACH"),
       /Unauthorized: (?!the credentials have worked)/
     )
+  }))
+
+it.live("a silent Azure credential is an outage, and is asked again after its request was aborted", () =>
+  Effect.gen(function*() {
+    let requests = 0
+    const getToken = (_: unknown, options?: { readonly abortSignal?: unknown }) =>
+      new Promise<never>((_, reject) => {
+        requests++
+        const signal = options?.abortSignal as AbortSignal
+        signal.addEventListener("abort", () => reject(signal.reason))
+      })
+    const client = new BlobServiceClient(`https://127.0.0.1:${yield* closedPort}/account`, { getToken })
+    const locks = yield* AzureBlob.make({ container: "locks", client })
+    const attempt = Effect.flip(locks.inspect({ key: "k", budget: Duration.millis(300) }))
+    const outage = Effect.map(attempt, ({ reason }) => assert.isTrue(reason.isRetryable, reason.detail))
+    yield* until("the credential is asked again", outage, () => requests > 1)
   }))
