@@ -25,7 +25,9 @@ export const streamOf = <A>(send: Requests.Send, start: () => Promise<Items<A>>)
     let started: Promise<Items<A>> | undefined
     yield* Effect.addFinalizer(() => Effect.sync(() => void started?.then(stop).catch(() => {})))
     const items = (yield* send(() => started = start()))[Symbol.asyncIterator]()
-    return Requests.pages(() => Effect.map(send(() => items.next()), (it) => [it.done ? [] : [it.value], !it.done]))
+    return Stream.flattenIterable(
+      Requests.pages(() => Effect.map(send(() => items.next()), (it) => [it.done ? [] : [it.value], !it.done]))
+    )
   }))
 
 /**

@@ -59,13 +59,13 @@ export const open = Effect.fnUntraced(function*(settings: Settings) {
       if (typeof revision === "object") return yield* revision
       return revision === undefined ? undefined : { version: versionOf(revision, text) }
     }),
-    list: Effect.fnUntraced(function*(prefix: string) {
+    listPages: Effect.fnUntraced(function*(prefix: string) {
       const session = yield* currentSession
       const { kv } = session
       const now = yield* readServerTime(session)
       const names = Stream.map(keysOf(send, () => kv.keys()), (key) => key.replaceAll("=", "%"))
       const found = Requests.readAll(
-        Stream.filter(names, (name) => name.startsWith(prefix)),
+        Stream.map(names, (name) => name.startsWith(prefix) ? [name] : []),
         (name) => get(kv, name, now)
       )
       // The driver's listing ends silently if the connection closes. A final request detects such a truncated listing.

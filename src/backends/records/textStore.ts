@@ -126,8 +126,23 @@ export const backgroundTimeout: Duration.Duration = Duration.seconds(30)
 /** Returns the reason why the store's requests are slow at the moment, if known. It replaces a plain timeout error. */
 export type CauseOfDelay = () => BackendReason | undefined
 
+/** A text and the name that it is stored under. */
+export type NamedText = StoredText & { readonly name: string }
+
+/** A listing, page by page. An empty page shows that the store still answers, so it restarts the listing's timeout. */
+export type Pages<A> = Stream.Stream<ReadonlyArray<A>, BackendReason>
+
+/** What the built-in stores have beyond a `TextStore`. */
+export interface Extras {
+  /** The failure that the client is retrying by itself, if any. It is reported in place of a timeout. */
+  readonly causeOfDelay?: CauseOfDelay
+  /** Replaces `list`. A large store can return pages without a match for longer than the listing's timeout. */
+  readonly listPages?: (prefix: string) => Pages<NamedText>
+}
+
 /** Adapts a `TextStore` to a `RecordStore`. Calls its functions as methods, because it may be a class instance. */
-export const recordsIn = (store: TextStore, causeOfDelay?: CauseOfDelay): RecordStore => {
+export const recordsIn = (store: TextStore, { causeOfDelay, listPages }: Extras = {}): RecordStore => {
+  const pagesOf = listPages ?? (store.list && ((prefix: string) => Stream.chunks(store.list!(prefix))))
   const timedOut = (after: Duration.Duration): Effect.Effect<never, BackendReason> =>
     Effect.fail(causeOfDelay?.() ?? timeoutError(after))
   const request = <A>(method: string, send: Request<A>): Request<A> => (timeout) =>
@@ -178,12 +193,13 @@ export const recordsIn = (store: TextStore, causeOfDelay?: CauseOfDelay): Record
           store.remove!(name, version, timeout),
           (answer) => typeof answer === "boolean" ? Effect.succeed(answer) : invalid("remove", "true or false")
         ))),
-    list: store.list && ((prefix) =>
-      stream("list", () => store.list!(prefix)).pipe(
+    list: pagesOf && ((prefix) =>
+      stream<ReadonlyArray<NamedText>>("list", () => pagesOf(prefix)).pipe(
         Stream.timeoutOrElse({
           duration: backgroundTimeout,
           orElse: () => Stream.fromEffect(timedOut(backgroundTimeout))
         }),
+        Stream.flattenIterable,
         Stream.mapEffect((answer) => {
           if (!isStoredText(answer) || typeof answer.name !== "string") {
             return invalid("list", `items of { name: a string, ${textFields} }`)

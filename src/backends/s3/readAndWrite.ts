@@ -121,7 +121,7 @@ export const open = Effect.fnUntraced(
       ready: () => ready,
       read,
       write,
-      list: (prefix) =>
+      listPages: (prefix) =>
         Requests.readAll(listNames({ Sdk, Bucket, objectPrefix, request, send }, objectPrefix + prefix), getObject)
     } satisfies StoreLayer.OpenedStore
   }
