@@ -186,7 +186,9 @@ describe("a 403", () => {
     ["a scope, in other words", "insufficientPermissions", "Request had insufficient authentication scopes.", /scopes/],
     ["the quota project", "forbidden", "a@b does not have serviceusage.services.use access", /quota project/],
     ["the bucket's key", "forbidden", "Permission denied on Cloud KMS key.", /cryptoKeyEncrypterDecrypter/],
-    ["a perimeter", "vpcServiceControls", "Request is prohibited by organization's policy.", /VPC Service Controls/]
+    ["a perimeter", "vpcServiceControls", "Request is prohibited by organization's policy.", /VPC Service Controls/],
+    ["an IP filter", "forbidden", "There is an IP filtering condition that is preventing access.", /the IP filter/],
+    ["a hold", "forbidden", "Object 'a' is under active Event-Based hold and cannot be deleted", /release the hold/]
   ] as const
   for (const [cause, reason, message, advice] of causes) {
     it.effect(`it names ${cause}, and no role on the bucket`, () =>

@@ -9,7 +9,12 @@ import type { AddressInfo } from "node:net"
 import { authClientOf } from "../../../src/backends/gcs/endpoint.ts"
 import { sourcesOf } from "../../../src/backends/gcs/googleAuth.ts"
 import { answering } from "../../support/backends/storeLocks.ts"
+import { withVariables } from "../../support/servers/variables.ts"
 import { until } from "../../support/until.ts"
+
+// The version of the library that Storage depends on.
+const requireBesideStorage = createRequire(createRequire(import.meta.url).resolve("@google-cloud/storage"))
+const { Compute, UserRefreshClient } = requireBesideStorage("google-auth-library")
 
 const token = "canary-token"
 const impersonation = "/serviceAccounts/locks:generateAccessToken"
@@ -75,10 +80,6 @@ it.effect("a first request for a token that times out is an outage, and a later 
       response.setHeader("content-type", "application/json").end(JSON.stringify({ access_token: token }))
     })
     const url = `http://127.0.0.1:${port}`
-    // The version of the library that Storage depends on.
-    const { UserRefreshClient } = createRequire(createRequire(import.meta.url).resolve("@google-cloud/storage"))(
-      "google-auth-library"
-    )
     const client = new UserRefreshClient({
       refreshToken: "made-up",
       endpoints: { oauth2TokenUrl: url },
@@ -89,4 +90,19 @@ it.effect("a first request for a token that times out is an outage, and a later 
     assert.match(`${_tag}: ${detail}`, /^Unreachable: .*did not answer in time/)
     isSilent = false
     yield* until("a token is issued", Effect.isSuccess(source))
+  }))
+
+it.effect("the error for a pod on GKE without its binding names Workload Identity", () =>
+  Effect.gen(function*() {
+    const port = yield* answering((response) =>
+      response.writeHead(403, { "metadata-flavor": "Google", "content-type": "text/plain" }).end(
+        "Unable to generate access token; IAM returned 403 Forbidden: Permission 'iam.serviceAccounts.getAccessToken' "
+          + `denied on resource ${token}`
+      )
+    )
+    yield* withVariables({ GCE_METADATA_IP: undefined, GCE_METADATA_HOST: `127.0.0.1:${port}` })
+    const [source] = sourcesOf(new Compute(), `http://127.0.0.1:${port}`, undefined)
+    const { _tag, detail } = yield* Effect.flip(source)
+    assert.match(`${_tag}: ${detail}`, /^Unauthorized: .*Workload Identity binding is missing/)
+    assert.notInclude(detail, token)
   }))

@@ -119,6 +119,8 @@ const gcs = section(
     ["the paying project refuses", ["insert", json(403, "userProjectAccessDenied")]],
     ["the bucket's key is refused", ["insert", json(403, "forbidden", "Permission denied on Cloud KMS key")]],
     ["a perimeter refuses", ["insert", json(403, "vpcServiceControls")]],
+    ["an IP filter refuses", ["insert", json(403, "forbidden", "There is an IP filtering condition")]],
+    ["a hold keeps the object", ["delete", json(403, "forbidden", "Object is under active Temporary hold")]],
     ["the bucket lacks uniform access", ["get", json(412, "conditionNotMet", "Uniform Bucket Level Access")]],
     ["an organization policy refuses", ["insert", json(412, "orgPolicyConstraintFailed")]],
     ["a read is refused without a cause", ["get", json(412, "conditionNotMet")]],

@@ -49,14 +49,15 @@ const answers = (store: Store, status: number, body: string, headers: Record<str
     (port) => backendAt(store.url(port))
   )
 
-const xml = (store: Store, status: number, code: string) =>
-  answers(store, status, `<Error><Code>${code}</Code><Message>s3cr3t</Message></Error>`, {
+const xml = (store: Store, status: number, code: string, message = "") =>
+  answers(store, status, `<Error><Code>${code}</Code><Message>${message} s3cr3t</Message></Error>`, {
     "content-type": "application/xml"
   })
 
 const dynamo = (type: string) => answers(dynalite, 400, JSON.stringify({ __type: `aws#${type}`, message: "s3cr3t" }))
 
-const failing = (name: string) => () => Promise.reject(Object.assign(new Error("s3cr3t"), { name }))
+const failing = (name: string, message = "", httpStatusCode?: number) => () =>
+  Promise.reject(Object.assign(new Error(`${message} s3cr3t`), { name, $metadata: { httpStatusCode } }))
 
 export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope.Scope>>> = {
   s3: section(minio, (closed) => {
@@ -69,7 +70,17 @@ export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope
       "the endpoint has no scheme": withOptions({ endpoint: `127.0.0.1:${closed}` }),
       "there is no region": withOptions({ region: failing("Error") }),
       "there are no credentials": withOptions({ credentials: failing("CredentialsProviderError") }),
+      "the SSO login has expired": withOptions({ credentials: failing("CredentialsProviderError", "aws sso login") }),
+      "the role does not trust the pod": withOptions({
+        credentials: failing("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity", 403)
+      }),
+      "the role may not be assumed": withOptions({
+        credentials: failing("AccessDenied", "User: a is not authorized to perform: sts:AssumeRole", 403)
+      }),
       "a permission is missing": xml(minio, 403, "AccessDenied"),
+      "the KMS key is missing": xml(minio, 400, "KMS.NotFoundException"),
+      "the KMS key is disabled": xml(minio, 400, "KMS.DisabledException"),
+      "the KMS key is forbidden": xml(minio, 403, "AccessDenied", "User: a is not authorized to perform: kms:Decrypt"),
       "the bucket is missing": xml(minio, 404, "NoSuchBucket"),
       "the bucket is in another region": xml(minio, 301, "PermanentRedirect"),
       "the service has no conditional writes": xml(minio, 501, "NotImplemented"),
@@ -123,6 +134,7 @@ export const stores: Readonly<Record<string, Effect.Effect<Section, never, Scope
     "a permission is missing": xml(azurite, 403, "AuthorizationPermissionMismatch"),
     "the container is missing": xml(azurite, 404, "ContainerNotFound"),
     "the blob is archived": xml(azurite, 409, "BlobArchived"),
+    "the blob is written during a read": xml(azurite, 409, "BlobModifiedWhileReading"),
     "the service is busy": xml(azurite, 503, "ServerBusy")
   }))
 }
