@@ -4,12 +4,13 @@
 import { MysqlClient } from "@effect/sql-mysql2"
 import { PgClient } from "@effect/sql-pg"
 import { assert, it } from "@effect/vitest"
-import { Config, Effect, Layer, Result } from "effect"
+import { Config, type Duration, Effect, Layer, Result } from "effect"
 import { Lock, LockBackend, Permits, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"
+import { operationsWith } from "../../../support/backends/operations.ts"
 import {
   locksOn,
   mysqlClient,
@@ -24,7 +25,7 @@ import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { oncePerFile } from "../../../support/servers/oncePerFile.ts"
 import { hasPostgres, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { isInstalled } from "../../../support/servers/ServerProcess.ts"
-import { until } from "../../../support/until.ts"
+import { inTime, until } from "../../../support/until.ts"
 import { describeDatabase } from "../describeDatabase.ts"
 
 const options = { ttl: "10 minutes", operationTimeout: "1 second" } as const
@@ -174,6 +175,38 @@ it.live.skipIf(!hasPostgres)("a spare renews beside a full pool with an acquireT
     yield* until("the pool is connected", Effect.isSuccess(Effect.scoped(fill(client))))
     assert.deepStrictEqual((yield* renewInFullPool(client, yield* locksOn(client))).renewed, [true, true, true])
   }))
+
+describeDatabase("a client with multiplex", hasPostgres, () => {
+  const multiplexed = postgresDatabase()
+
+  it.live("renews its other leases while one renewal waits for a locked row", () =>
+    Effect.gen(function*() {
+      const root = (yield* Effect.flatten(multiplexed)) as PgClient.PgClient
+      yield* on(root)(Sql.migrate())
+      const client = yield* postgresClient(root.config.port!, { ...root.config, multiplex: true })
+      const locks = operationsWith({ ttl: "10 minutes", budget: "1 minute" })(yield* locksOn(client))
+      const [blocked, other] = [yield* locks.acquire("a", { key: "blocked" }), yield* locks.acquire("b")]
+      const waiting =
+        root`SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()`
+      const transaction = yield* root.reserve
+      yield* Effect.acquireRelease(
+        transaction.executeUnprepared("BEGIN", [], undefined),
+        () => Effect.orDie(transaction.executeUnprepared("ROLLBACK", [], undefined))
+      )
+      yield* transaction.executeUnprepared("SELECT 1 FROM effect_lock WHERE name = 'blocked' FOR UPDATE", [], undefined)
+
+      // The first renewal occupies the shared connection. Once it is overdue, the next ones go to the spare client.
+      const renewBlocked = (budget: Duration.Input) => locks.renew("a", blocked.handle, { key: "blocked", budget })
+      for (const [count, budget] of [[1, "1 millis"], [2, "1 minute"]] as const) {
+        yield* Effect.forkChild(renewBlocked(budget))
+        yield* until("the renewal waits for its row", Effect.map(waiting, ({ length }) => length >= count))
+      }
+      assert.strictEqual(
+        yield* inTime("the other lease is renewed", locks.renewalOutcome("b", other.handle)),
+        "Renewed"
+      )
+    }))
+})
 
 const mariadb = oncePerFile(mariadbServer())
 
