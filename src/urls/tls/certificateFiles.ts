@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { SecureContextOptions } from "node:tls"
 import { caCertificatesToPem, checkCaCertificates } from "../../backends/support/connection/caCertificates.ts"
+import type { Reloaded } from "../../backends/support/connection/rotatingTls.ts"
 import { Misconfigured } from "../../LockError.ts"
 import type { Address } from "../parsing/parse.ts"
 import { text } from "../parsing/urlOptions.ts"
@@ -32,14 +33,13 @@ export type PathOptions = { readonly [Part in keyof Tls]: string }
  */
 export const pemOf = (
   address: Address,
-  names: PathOptions = { ca: "ca", cert: "cert", key: "key" },
+  names: PathOptions = usualNames,
   checksKeyPair = true,
   requiresCa = checksKeyPair
 ): Effect.Effect<Tls, Misconfigured> => {
   const files = Object.entries(names).flatMap(([part, name]) => {
-    const file = text(address, name)
-    // `system` means Node's built-in CA certificates.
-    return file === undefined || file === "system" ? [] : [[part, name, file] as const]
+    const file = fileIn(address, name)
+    return file === undefined ? [] : [[part, name, file] as const]
   })
   const read = Effect.forEach(files, ([part, name, file]) =>
     Effect.map(
@@ -60,6 +60,10 @@ export const pemOf = (
     Effect.flatMap((initial) => makeReloadingTls(files, new Map(initial)))
   )
 }
+
+/** The settings that the result of `pemOf` reloads from files. */
+export const reloadedFilesOf = (address: Address, names: PathOptions = usualNames): Reloaded =>
+  (["ca", "cert"] as const).filter((part) => names[part] !== undefined && fileIn(address, names[part]) !== undefined)
 
 /** Like `pemOf`, plus the name that the server's certificate must have. */
 export const tlsOf = (
@@ -86,6 +90,14 @@ export const asLazyArrays = (pem: Tls): { readonly [Part in keyof Tls]: Array<st
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
+
+const usualNames: PathOptions = { ca: "ca", cert: "cert", key: "key" }
+
+const fileIn = (address: Address, option: string): string | undefined => {
+  const file = text(address, option)
+  // `system` means Node's built-in CA certificates.
+  return file === "system" ? undefined : file
+}
 
 const textOf = (part: string, bytes: Buffer): string => part === "ca" ? caCertificatesToPem(bytes) : bytes.toString()
 

@@ -209,6 +209,33 @@ describe.skipIf(!installed)("a login to etcd", () => {
       assert.isTrue(yield* isRetried)
     }))
 
+  it.effect("a password getter that throws fails only logins, and is retryable once a login has worked", () =>
+    Effect.gen(function*() {
+      const key = fresh()
+      const exception = new Error("the file is being replaced")
+      let throws = false
+      const auth = {
+        user: "locks",
+        get password() {
+          if (throws) throw exception
+          return Redacted.make(password)
+        }
+      }
+      const open = backend({ endpoints, auth, namespace: "billing" })
+      const [used, unused] = [yield* open, yield* open]
+      const { handle } = granted(yield* used.tryAcquire("a", { key }))
+      throws = true
+      assert.strictEqual((yield* used.renew("a", handle, { key }))._tag, "Renewed")
+      yield* endLogins("locks")
+      const { isRetryable, message, outcome, reason } = yield* Effect.flip(used.tryAcquire("b", { key: fresh() }))
+      assert.deepStrictEqual([reason._tag, isRetryable, outcome], ["Unauthorized", true, "none"])
+      assert.include(message, "the option auth could not be read: \"Error: the file is being replaced\"")
+      assert.strictEqual(reason.cause, exception)
+      assert.isFalse((yield* Effect.flip(unused.inspect({ key }))).isRetryable)
+      throws = false
+      assert.strictEqual(yield* used.release("a", handle, { key }), "Released")
+    }))
+
   it.effect("concurrent requests share one login, also when it is repeated", () =>
     Effect.gen(function*() {
       const keys = Array.from({ length: 8 }, fresh)

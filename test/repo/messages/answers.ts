@@ -212,6 +212,7 @@ const mariadb = sql("mysql", [
   ["the user lacks a permission", { errno: 1142 }],
   ["there is no lock table", { errno: 1146 }],
   ["it is a replica", { errno: 1290 }],
+  ["the session is read-only", { errno: 1792 }],
   ["it has too many clients", { errno: 1040 }],
   ["the row stays locked", { errno: 1205 }],
   ["ProxySQL can't reach it", { errno: 9001 }],

@@ -7,6 +7,7 @@
 import type { Cluster, Redis } from "ioredis"
 import type { BackendReason } from "../../../LockError.ts"
 import { isDiscoveryFailure, reasonOf } from "../errors.ts"
+import { failIfTlsThrows } from "./ioredisInternals.ts"
 import { endpointOf, isCluster, isEncrypted, sentinelOptions, subscriberOptions } from "./options.ts"
 import { startReplyTimeout } from "./replyTimeout.ts"
 
@@ -18,6 +19,7 @@ export const diagnose = (driver: Redis | Cluster, error: unknown): Promise<Backe
   if (!isDiscoveryFailure(error)) return undefined
   const probe = isCluster(driver) ? driver.nodes()[0]?.duplicate(probeOptions) : sentinelOf(driver)
   if (probe === undefined) return undefined
+  failIfTlsThrows(probe)
   let firstError: unknown
   probe.on("error", (error) => {
     firstError ??= error
