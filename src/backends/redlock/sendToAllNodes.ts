@@ -19,6 +19,10 @@ export type Vote<A> =
   | { readonly _tag: "Answered"; readonly reply: A }
   | { readonly _tag: "Failed"; readonly reason: BackendReason }
 
+/** The replies of the nodes that have answered. */
+export const answersOf = <A>(votes: ReadonlyArray<Vote<A>>): ReadonlyArray<A> =>
+  votes.flatMap((vote) => vote._tag === "Answered" ? [vote.reply] : [])
+
 /**
  * One request to all nodes.
  *

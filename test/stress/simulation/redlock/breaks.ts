@@ -11,6 +11,7 @@ import * as Quorum from "../../../../src/backends/redlock/quorum.ts"
 import * as RenewAndRelease from "../../../../src/backends/redlock/renewAndRelease.ts"
 import { Process } from "../../../../src/testing/simulation/Process.ts"
 import { chance, World } from "../../../../src/testing/simulation/World.ts"
+import { linkTo, stalling } from "./link.ts"
 import { ModelNode } from "./master.ts"
 
 const endsAt = 6000
@@ -29,33 +30,15 @@ export const simulateBreaks = (seed: number, count: number) => {
   )
   let latest = { ownerId: "", token: 0 }
 
-  // A connection keeps its requests in order, so one that stalls delays those behind it.
   const connect = (node: ModelNode): QuorumNode => {
-    let arrivesAt = 0
-    const send = <A>(work: () => A) =>
-      Effect.callback<A>((resume) => {
-        arrivesAt = Math.max(arrivesAt + 0.001, world.now + (next() < 0.12 ? next() * 500 : 1 + next() * 8))
-        world.after(arrivesAt - world.now, () => {
-          const reply = work()
-          world.after(1 + next() * 8, () => resume(Effect.succeed(reply)))
-        })
-      })
+    const link = linkTo(world, node, stalling(next))
     return {
-      name: node.name,
-      isReady: () => true,
-      connections: () => 1,
-      identify: () => send(() => node.identify()),
-      take: (take) =>
-        send(() => {
-          const reply = node.take(take)
+      ...link,
+      take: (take, timeout) =>
+        Effect.map(link.take(take, timeout), (reply) => {
           if (take.observedToken !== undefined && reply._tag === "Ok") outcome.overrides++
           return reply
-        }),
-      renew: (renewal) => send(() => node.renew(renewal)),
-      release: (release) => send(() => node.release(release)),
-      inspect: () => send(() => node.inspect()),
-      break: () => Effect.die("nobody leaves a cooldown here"),
-      list: () => Effect.die("nobody lists locks here")
+        })
     }
   }
 

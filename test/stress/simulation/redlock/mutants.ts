@@ -6,8 +6,8 @@ import type { MixName } from "./mixes.ts"
 
 export interface QuorumMutant extends Change {
   readonly name: string
-  /** `breaks` selects the histories of `breaks.ts`. */
-  readonly mix: MixName | "breaks"
+  /** `breaks`, `pauses` and `races` select the histories of the files with these names. */
+  readonly mix: MixName | "breaks" | "pauses" | "races"
 }
 
 export const mutants: ReadonlyArray<QuorumMutant> = [
@@ -75,5 +75,33 @@ export const mutants: ReadonlyArray<QuorumMutant> = [
     find: "if (!(yield* confirm(lease))) return",
     replace: "",
     mix: "breaks"
+  },
+  {
+    name: "a cooldown is removed without a majority's confirmation",
+    file: "backends/redlock/staleCooldowns.ts",
+    find: "yield* confirm(quorum, key, copies, timeout)",
+    replace: "copies",
+    mix: "pauses"
+  },
+  {
+    name: "a master that still has the lease counts as lacking its cooldown",
+    file: "backends/redlock/staleCooldowns.ts",
+    find: "acquirerOf(other) !== acquirerOf(cooldown)",
+    replace: "other.ownerId !== cooldown.ownerId",
+    mix: "pauses"
+  },
+  {
+    name: "a refused caller leaves ended cooldowns in place",
+    file: "backends/redlock/splitVote.ts",
+    find: "observeStale(quorum, observationOf(votes))",
+    replace: "[]",
+    mix: "pauses"
+  },
+  {
+    name: "nobody tries again after a split vote",
+    file: "backends/redlock/splitVote.ts",
+    find: "const maxTries = 12",
+    replace: "const maxTries = 1",
+    mix: "races"
   }
 ]
