@@ -1,10 +1,10 @@
 /** What a refused fencing token does to its holder, and the faults that a fence with conditional writes survives. */
 import { assert, describe, it } from "@effect/vitest"
-import { Cause, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effect"
+import { Cause, Deferred, Effect, Exit, Fiber, Layer, Logger, Option, Random, Schema } from "effect"
 import { Fence, Job, Leader, type Lease, type LockLost, withLock } from "effect-lock"
 import * as MemoryLock from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
-import { conditionalStore, type Way } from "../support/conditionalStore.ts"
+import { conditionalStore, Lost, type Way } from "../support/conditionalStore.ts"
 import { immediately } from "../support/immediately.ts"
 import { backend } from "../support/stubBackend.ts"
 import { leaseWith } from "./leases.ts"
@@ -240,6 +240,57 @@ describe("a fence in a store with conditional writes", () => {
         assert.strictEqual(yield* value, 2)
       }))
   }
+
+  /** Starts an update whose write is stored or not, and then fails once `loseReply` runs. */
+  const updateWithoutReply = Effect.fnUntraced(function*(isStored: boolean) {
+    const { store, value } = conditionalStore()
+    const lease = yield* leaseWith(1n)
+    const reply = yield* Deferred.make<never, Lost>()
+    const write: typeof store.write = (resource, next, version) =>
+      next.value === 100 && !Deferred.isDoneUnsafe(reply)
+        ? Effect.andThen(isStored ? store.write(resource, next, version) : Effect.void, Deferred.await(reply))
+        : store.write(resource, next, version)
+    const { update } = yield* Fence.conditional({ ...store, write }).claim(lease)
+    const updating = yield* Effect.forkChild(update((value) => Effect.succeed(value + 100)), immediately)
+    const loseReply = Effect.andThen(Deferred.fail(reply, new Lost()), Fiber.join(updating))
+    return { fence: Fence.conditional(store), lease, loseReply, update, value }
+  })
+
+  for (const isStored of [true, false]) {
+    const what = isStored ? "reply" : "write"
+
+    it.effect(`an update is applied once if its ${what} is lost while another fiber updates`, () =>
+      Effect.gen(function*() {
+        const { loseReply, update, value } = yield* updateWithoutReply(isStored)
+        yield* update(increment)
+        assert.strictEqual(yield* loseReply, isStored ? 100 : 101)
+        assert.strictEqual(yield* value, 101)
+      }))
+
+    it.effect(`an update is applied once if its ${what} is lost while its holder claims through another fence`, () =>
+      Effect.gen(function*() {
+        const { fence, lease, loseReply, value } = yield* updateWithoutReply(isStored)
+        yield* fence.claim(lease)
+        yield* loseReply
+        assert.strictEqual(yield* value, 100)
+      }))
+  }
+
+  it.effect("concurrent updates are each applied once, although writes and replies are delayed or lost", () =>
+    Effect.gen(function*() {
+      const { store, value } = conditionalStore()
+      const delay = Effect.flatMap(Random.nextIntBetween(1, 20), Effect.sleep)
+      const travel = Effect.filterOrFail(Effect.andThen(delay, Random.next), (chance) => chance > 0.1, () => new Lost())
+      const fence = Fence.conditional({
+        initial: 0,
+        read: (resource) => Effect.tap(Effect.andThen(delay, store.read(resource)), delay),
+        write: (...request) => Effect.tap(Effect.andThen(travel, store.write(...request)), travel)
+      })
+      const { update } = yield* withRetries(fence.claim(yield* leaseWith(1n)))
+      const results = yield* withRetries(Effect.replicateEffect(update(increment), 300, { concurrency: 4 }))
+      assert.strictEqual(yield* value, 300)
+      assert.strictEqual(new Set(results).size, 300)
+    }).pipe(Random.withSeed("updates")))
 
   it.effect("an update is rejected if a later holder claimed the fence while the reply was lost", () =>
     Effect.gen(function*() {

@@ -1,6 +1,6 @@
 /** A holder's guarded writes leak no memory, also if it looks its lease up for each write. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer, Option, type Scope } from "effect"
+import { Effect, Fiber, Layer, Option, type Scope } from "effect"
 import { Fence, type Lease, Lock, LockBackend } from "effect-lock"
 import * as HttpFence from "effect-lock/fences/Http"
 import * as RedisFence from "effect-lock/fences/Redis"
@@ -8,6 +8,8 @@ import * as SqlFence from "effect-lock/fences/Sql"
 import * as Sql from "effect-lock/layers/Sql"
 import { HttpClient, HttpClientResponse } from "effect/http"
 import { SqlClient } from "effect/sql/SqlClient"
+import { randomBytes } from "node:crypto"
+import { OwnerIds } from "../../../src/internal/lock/support/ownerId.ts"
 import { isInstalled, start } from "../../support/backends/redisLocks.ts"
 import { locksOn, mysqlClient, on, type Open, postgresClient, sqliteClient } from "../../support/backends/sqlClients.ts"
 import { conditionalStore } from "../../support/conditionalStore.ts"
@@ -83,6 +85,22 @@ describe("the memory of guarded writes", () => {
       const { claim } = Fence.conditional(conditionalStore().store)
       return (lease) => Effect.flatMap(claim(lease), ({ update }) => update((n) => Effect.succeed(n + 1)))
     })))
+
+  const endings = { fails: Effect.fail("lost"), "is interrupted": Effect.never }
+  for (const [title, ending] of Object.entries(endings)) {
+    it.live(`a write behind a conditional fence leaks no memory if it ${title}`, () =>
+      keepsNothing(Effect.succeed(Effect.fnUntraced(function*(lease) {
+        let isDown = false
+        const { claim } = Fence.conditional({
+          initial: 0,
+          read: () => Effect.suspend(() => isDown ? ending : Effect.undefined),
+          write: () => Effect.andThen(Effect.sync(() => isDown = true), ending)
+        })
+        // A leaked id of the usual length would be too small to stand out from the heap's noise.
+        const claiming = Effect.provideService(claim(lease), OwnerIds, () => randomBytes(500).toString("hex"))
+        yield* Effect.flatMap(Effect.forkChild(claiming, { startImmediately: true }), Fiber.interrupt)
+      }))))
+  }
 
   it.live("a request through an HTTP fence leaks no memory", () => {
     const http = HttpClient.make((request) => Effect.succeed(HttpClientResponse.fromWeb(request, new Response())))
