@@ -17,6 +17,15 @@ describe.skipIf(!isInstalled("redis-server"))("verify", { concurrent: true }, ()
       assert.match(stderr, /^(effect-lock: \d+ of \d+ laws checked\n)+effect-lock: .*They expire after 2 days\n$/)
     }))
 
+  it.live("verify passes a Redis whose user may not list locks, and says which laws it skips", () =>
+    Effect.gen(function*() {
+      const { port } = yield* redisServer("--user", "locks", "on", ">secret", "~*", "&*", "+@all", "-scan")
+      const { code, stderr, stdout } = yield* run(["verify", `redis://locks:secret@127.0.0.1:${port}`])
+      assert.strictEqual(code, 0, stdout + stderr)
+      assert.match(stdout, /^SKIPPED names\/listed: .*\n +the optional permission to list locks is missing: .*SCAN/m)
+      assert.include(stdout, "; 3 skipped for a missing permission")
+    }))
+
   it.live("verify passes a Redis that restarts with its data, and exits with 69 if it stays down", () =>
     Effect.forEach(
       [0, 69],

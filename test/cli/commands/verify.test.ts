@@ -59,10 +59,25 @@ it.effect.each([false, true])(
     Effect.gen(function*() {
       yield* reportOf(Stream.empty, { json: true, persists })
       const summary = JSON.parse(output.printLine.mock.lastCall![0])
-      assert.hasAllKeys(summary, ["backend", "promises", "Kept", "Broken", "Inapplicable"])
+      assert.hasAllKeys(summary, ["backend", "promises", "Kept", "Broken", "Inapplicable", "Skipped"])
       assert.include(summary.promises, `persistent locks are ${persists ? "" : "not "}supported`)
     })
 )
+
+it.effect("verify succeeds if a law is skipped, and names the law and the reason", () =>
+  Effect.gen(function*() {
+    const findings = Stream.make({ _tag: "Kept", law } as const, { _tag: "Skipped", law, reason: "denied" } as const)
+    const lines = () => output.printLine.mock.calls.map(([line]) => line)
+    yield* reportOf(findings)
+    assert.deepStrictEqual(lines().slice(0, 2), [
+      "SKIPPED a/law: its claim\n        denied",
+      "a://server keeps 1 laws, breaks 0; 0 don't apply; 1 skipped for a missing permission"
+    ])
+    yield* reportOf(findings, { json: true })
+    const [, skipped, summary] = lines().map((line) => JSON.parse(line))
+    assert.deepStrictEqual(skipped, { law: "a/law", claim: "its claim", finding: "Skipped", why: "denied" })
+    assert.include(summary, { Kept: 1, Broken: 0, Inapplicable: 0, Skipped: 1 })
+  }))
 
 it.effect("an outage after a broken law keeps the exit code 1", () =>
   Effect.gen(function*() {

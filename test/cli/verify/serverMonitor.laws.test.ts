@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Clock, Duration, Effect, Logger, Option, Result, Stream } from "effect"
 import { TestClock } from "effect/testing"
-import { checkLaws, prepare } from "../../../src/cli/verification.ts"
+import { checkLaws, type Finding, prepare } from "../../../src/cli/verification.ts"
 import { monitorServer } from "../../../src/cli/verify/serverMonitor.ts"
 import * as Memory from "../../../src/layers/Memory.ts"
 import { type Implementation, LockBackend } from "../../../src/LockBackend.ts"
@@ -10,12 +10,13 @@ import {
   backendError,
   type BackendReason,
   type LockBackendError,
+  Protocol,
   Throttled,
   TimedOut,
   Unauthorized,
   Unreachable
 } from "../../../src/LockError.ts"
-import { all, type Finding, type Law, LawEnvironment, leaseLaws } from "../../../src/testing/BackendLaws.ts"
+import { all, type Law, LawEnvironment, leaseLaws } from "../../../src/testing/BackendLaws.ts"
 import { persistent } from "../../../src/testing/laws/persistent.ts"
 import { sized } from "../../support/size.ts"
 
@@ -61,17 +62,28 @@ const runClock = Effect.forkChild(Effect.forever(TestClock.adjust(100)))
 const pass = (duration: Duration.Duration) => Effect.sleep(Duration.max(duration, Duration.millis(50)))
 const laws = (...ids: ReadonlyArray<string>): ReadonlyArray<Law> => ids.map((id) => all.find((law) => law.id === id)!)
 
-/** The messages of the broken laws, and the reason of the error that ended the verification. */
-const verdictOf = Effect.fnUntraced(function*<R>(findings: Stream.Stream<Finding, LockBackendError, R>) {
-  const broken: Array<string> = []
-  const result = yield* Effect.result(
-    Stream.runForEach(
-      findings,
-      (finding) => Effect.sync(() => finding._tag === "Broken" && broken.push(finding.violation.message))
-    )
-  )
-  return { broken, error: Result.isFailure(result) ? result.failure.reason._tag : undefined }
-}, Effect.provide(Logger.layer([])))
+interface Verdict {
+  /** The messages of the broken laws. */
+  readonly broken: ReadonlyArray<string>
+  /** The ids of the skipped laws, if there are any. */
+  readonly skipped?: ReadonlyArray<string>
+  /** The reason of the error that ended the verification. */
+  readonly error: BackendReason["_tag"] | undefined
+}
+
+const verdictOf = Effect.fnUntraced(
+  function*<R>(findings: Stream.Stream<Finding, LockBackendError, R>): Effect.fn.Return<Verdict, never, R> {
+    const found: Array<Finding> = []
+    const result = yield* Effect.result(Stream.runForEach(findings, (each) => Effect.sync(() => found.push(each))))
+    const skipped = found.flatMap(({ _tag, law }) => _tag === "Skipped" ? law.id : [])
+    return {
+      broken: found.flatMap((finding) => finding._tag === "Broken" ? finding.violation.message : []),
+      ...(skipped.length > 0 && { skipped }),
+      error: Result.isFailure(result) ? result.failure.reason._tag : undefined
+    }
+  },
+  Effect.provide(Logger.layer([]))
+)
 
 const verifyAll = (change: Change) =>
   verdictOf(Stream.unwrap(Effect.map(prepare(serverWith(change), pass), ({ findings }) => findings)))
@@ -131,6 +143,36 @@ describe("an outage", () => {
       assert.deepStrictEqual(verdict, { broken: [], error: undefined })
     }))
 
+  it.effect("an outage that ended before a law began does not excuse its violation", () =>
+    Effect.gen(function*() {
+      yield* runClock
+      const law = laws("lease/early-release")[0]!
+      const startsLate: Law = { ...law, check: Effect.delay(law.check, "30 seconds") }
+      let refusals = 0
+      const restarts = before((request) =>
+        Effect.flatMap(Clock.currentTimeMillis, (now) => {
+          if (now > 10_000) return Effect.void
+          refusals++
+          return refused(request)
+        })
+      )
+      // The violation occurs only once, so an excused law would pass in its second run.
+      let hasViolated = false
+      const violatesOnce = ({ key }: Request) =>
+        Effect.suspend(() => {
+          if (hasViolated || !key.startsWith("law-")) return Effect.void
+          hasViolated = true
+          return failWith(new Protocol({ detail: "a garbled reply" }))
+        })
+      const { broken, error } = yield* verify(
+        [startsLate],
+        (real) => restarts({ ...real, ...before(violatesOnce)(real) })
+      )
+      assert.isAbove(refusals, 0)
+      assert.match(broken.join("\n"), /^law lease\/early-release .*a garbled reply$/)
+      assert.isUndefined(error)
+    }))
+
   it.effect("a violation is reported although its clean-up and an earlier law still wait for the dead server", () =>
     Effect.gen(function*() {
       yield* runClock
@@ -160,15 +202,64 @@ describe.each([false, true])("a missing permission (haveWorked: %s)", (haveWorke
   it.effect("to write ends the verification at once", () =>
     Effect.map(verifyAll(() => ({ tryAcquire: () => denied })), (found) => assert.deepStrictEqual(found, verdict)))
 
-  it.effect("to list or release locks breaks no law", () =>
+  it.effect("to release or break locks ends the verification, and breaks no law", () =>
     Effect.gen(function*() {
       yield* runClock
-      assert.deepStrictEqual(
-        yield* verify(laws("parts/listed"), () => ({ list: () => Stream.fromEffect(denied) })),
-        verdict
-      )
+      const breaking = all.filter(({ id }) => id.startsWith("break/"))
+      assert.deepStrictEqual(yield* verify(breaking, () => ({ break: () => denied })), verdict)
       assert.deepStrictEqual(yield* verify(laws("lease/early-release"), () => ({ release: () => denied })), verdict)
     }))
+})
+
+describe("a refusal to list locks", () => {
+  const listing = ["names/listed", "names/list-prefix", "parts/listed"]
+  const denial = (haveWorked: boolean) => new Unauthorized({ detail: "denied", haveWorked })
+  const deniedList = (haveWorked: boolean) => Stream.fail(backendError("test", "list", undefined, denial(haveWorked)))
+
+  it.effect("skips the laws about listing, and the later laws are checked", () =>
+    Effect.gen(function*() {
+      yield* runClock
+      const later: Law = { ...persistent, check: Effect.delay(persistent.check, "1 minute") }
+      const { broken, ...verdict } = yield* verify([...laws(...listing), later], () => ({
+        list: () => deniedList(false),
+        findHandle: () => Effect.undefined
+      }))
+      assert.deepStrictEqual(verdict, { skipped: listing, error: undefined })
+      assert.match(broken.join("\n"), /^law persistent\/by-token .*found none$/)
+    }))
+
+  it.effect("that is about the credentials ends the verification if it lasts", () =>
+    Effect.gen(function*() {
+      yield* runClock
+      const verdict = yield* verify(laws("parts/listed"), () => ({ list: () => deniedList(true) }))
+      assert.deepStrictEqual(verdict, { broken: [], error: "Unauthorized" })
+    }))
+
+  describe.each([false, true])("because a token has expired (haveWorked: %s)", (haveWorked) => {
+    it.effect("skips no law if the token is renewed", () =>
+      Effect.gen(function*() {
+        yield* runClock
+        let lists = 0
+        const verdict = yield* verify(laws("parts/listed"), (real) => ({
+          list: (prefix) => ++lists === 1 ? deniedList(haveWorked) : real.list!(prefix)
+        }))
+        assert.deepStrictEqual([verdict, lists], [{ broken: [], error: undefined }, 2])
+      }))
+
+    it.effect("ends the verification if the token stays expired", () =>
+      Effect.gen(function*() {
+        yield* runClock
+        let isExpired = false
+        const verdict = yield* verify(laws("parts/listed"), (real) => ({
+          ...before(() => isExpired ? failWith(denial(haveWorked)) : Effect.void)(real),
+          list: () => {
+            isExpired = true
+            return deniedList(haveWorked)
+          }
+        }))
+        assert.deepStrictEqual(verdict, { broken: [], error: "Unauthorized" })
+      }))
+  })
 })
 
 describe("persistent locks", () => {
