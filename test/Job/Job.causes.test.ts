@@ -114,6 +114,21 @@ describe("the cause of a missed tick", () => {
       ])
     }))
 
+  it.effect("is left open if another caller has the lock, which may be free when a slower clock reaches the tick", () =>
+    Effect.gen(function*() {
+      const all = yield* instances
+      const first = yield* all.begin("a", Effect.void, everyMinute)
+      const second = yield* all.begin("b", Effect.void, everyMinute)
+      second.clock.set(-5000)
+      yield* Effect.forkChild(first.on(Lock.guard(Effect.sleep("62 seconds"), "k")), immediately)
+      yield* at(70)
+      assert.deepStrictEqual(all.begun(), ["b begins 1"])
+      assert.match(
+        missesOf(all).join("\n"),
+        /^may have missed its tick of 01:00: the lock is held by another caller.*$/
+      )
+    }))
+
   it.effect("is the late start, if an instance without a cooldown wakes up after the next tick", () =>
     Effect.gen(function*() {
       const all = yield* instances
