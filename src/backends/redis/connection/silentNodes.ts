@@ -30,7 +30,7 @@ const dropUnlessAnswering = (node: Redis): void => {
   if (socket?.writable !== true || watchedSockets.has(socket) || oldestCommand(node) === undefined) return
   watchedSockets.add(socket)
   const stop = startReplyTimeout(node)
-  node.stream.once("data", () => {
+  socket.once("data", () => {
     watchedSockets.delete(socket)
     stop()
   })
