@@ -15,6 +15,7 @@ describe("rotating TLS settings", () => {
     ["CERT_SIGNATURE_FAILURE", ["ca"], true],
     ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA", ["cert"], true],
     ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA", ["ca"], false],
+    ["ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR", ["cert"], true],
     ["ERR_OSSL_X509_KEY_VALUES_MISMATCH", [], true],
     ["ERR_TLS_CERT_ALTNAME_INVALID", ["ca", "cert"], false],
     ["ERR_SSL_WRONG_VERSION_NUMBER", ["ca", "cert"], false]
