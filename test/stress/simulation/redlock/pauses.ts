@@ -49,6 +49,11 @@ export const simulatePauses = (seed: number, count: number) => {
   }
   const open = Effect.suspend(() => Quorum.make(nodes.map(connect), settings))
 
+  const someMinority = (): Set<ModelNode> => {
+    const first = Math.floor(next() * count)
+    return new Set(nodes.filter((_, index) => (first + index) % count < (count - 1) / 2))
+  }
+
   const release = (quorum: Quorum.Quorum, ownerId: string, closedFor?: Duration.Duration) =>
     RenewAndRelease.release(quorum, { ...request, ownerId, handle: Option.none(), unanswered: false, closedFor })
 
@@ -58,8 +63,12 @@ export const simulatePauses = (seed: number, count: number) => {
   })
 
   const operator = Effect.gen(function*() {
-    const quorum = yield* open
+    let away = new Set<ModelNode>()
+    const links = nodes.map((node) => ({ ...connect(node), isReady: () => !away.has(node) }))
+    const quorum = yield* Quorum.make(links, settings)
     for (let call = 0; world.now < endsAt; call++) {
+      // A master that is away during the grant keeps its copy of an earlier pause.
+      away = next() < 0.5 ? someMinority() : new Set()
       const ownerId = `pause-${call}`
       const isGranted = yield* tryOnce(quorum, ownerId, false)
       yield* release(quorum, ownerId, isGranted ? Duration.days(7) : undefined)
@@ -67,8 +76,8 @@ export const simulatePauses = (seed: number, count: number) => {
       // A break that overtakes the pause on a master ends nothing there, so the resume waits for the pause's requests.
       while (quorum.stragglers.size > 0) yield* Effect.sleep(50)
       resumed.add(closedBy(ownerId))
-      const first = Math.floor(next() * count)
-      for (let index = 0; 2 * index < count; index++) nodes[(first + index) % count]!.break(closedBy(ownerId))
+      const missing = someMinority()
+      for (const node of nodes) if (!missing.has(node)) node.break(closedBy(ownerId))
       yield* Effect.sleep(1 + next() * 200)
     }
   })
