@@ -26,9 +26,9 @@ const start = Effect.fnUntraced(function*(owners: ReadonlyArray<string | undefin
     const [ownerId, grant] = [owners[index], node.take]
     const take: QuorumNode["take"] = (request, timeout) => {
       const granted = grant(request, timeout)
-      const reply = ownerId === undefined || request.attempt >= freeFrom
+      const reply: typeof granted = ownerId === undefined || request.attempt >= freeFrom
         ? granted
-        : Effect.succeed({ _tag: "Held", record: { ...record, ownerId, since: clock / 1000 - age }, clock } as const)
+        : Effect.succeed({ _tag: "Held", record: { ...record, ownerId, since: clock / 1000 - age }, clock })
       return roundTrip === 0 ? reply : Effect.delay(reply, roundTrip)
     }
     Object.assign(node, { take })
