@@ -6,6 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
+import { logWarning } from "../../internal/contract/log.ts"
 import { SharedFiber } from "../support/sharedFiber.ts"
 
 /** Loads a user's credentials. */
@@ -25,7 +26,7 @@ export const loaderOf = <A, E>(
 ): Loader<A, E> => {
   if (command === undefined) return { load, isPluginRunning: () => false }
   const run = new SharedFiber<A, E>(scope)
-  const warnIfSlow = Effect.logWarning(
+  const warnIfSlow = logWarning(
     `the exec plugin ${JSON.stringify(command)} in ${from} has not ended after ${slowAfter}, and no credentials can be `
       + "loaded until it does. It may be waiting for a login: complete that, or end the plugin and run it by hand to "
       + "see why"
