@@ -1,6 +1,6 @@
 /** A getter or a file with certificates fails for a while, as in a rotation. The same backend must work afterwards. */
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Duration, Effect, Exit, Fiber, Layer, Logger, Scope } from "effect"
+import { Context, Duration, Effect, Exit, Fiber, Layer, Logger, Redacted, Scope } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as FromUrl from "effect-lock/fromUrl"
 import * as Memcached from "effect-lock/layers/Memcached"
@@ -169,7 +169,8 @@ const hasPooler = hasPostgres && isInstalled("pgbouncer")
 const plainPortOf = (server: Effect.Effect<{ readonly port: number }>) => Effect.map(server, ({ port }) => port)
 const tlsPortOf = (server: Effect.Effect<{ readonly tlsPort: number }>) => Effect.map(server, ({ tlsPort }) => tlsPort)
 
-const fromUrl = (url: string): Opened => Effect.map(Layer.build(FromUrl.layer(url)), Context.get(LockBackend))
+const fromUrl = (url: string): Opened =>
+  Effect.map(Layer.build(FromUrl.layer(Redacted.make(url))), Context.get(LockBackend))
 
 /** Reaches the master on `port`, whatever the Sentinel reports. */
 const behindSentinel = (port: number, isSentinelEncrypted: boolean, options: RedisOptions): Opened =>

@@ -181,7 +181,7 @@ describeDatabase("a client with multiplex", hasPostgres, () => {
 
   it.live("renews its other leases while one renewal waits for a locked row", () =>
     Effect.gen(function*() {
-      const root = (yield* Effect.flatten(multiplexed)) as PgClient.PgClient
+      const root = (yield* Effect.flatten(multiplexed)) as PgClient.PgClient & SqlClient
       yield* on(root)(Sql.migrate())
       const client = yield* postgresClient(root.config.port!, { ...root.config, multiplex: true })
       const locks = operationsWith({ ttl: "10 minutes", budget: "1 minute" })(yield* locksOn(client))
