@@ -7,6 +7,7 @@ import { createSecureContext, type SecureContextOptions } from "node:tls"
 import { refuseFields } from "../../internal/contract/optionWarnings.ts"
 import { invalid, Misconfigured } from "../../LockError.ts"
 import { caCertificatesToPem } from "../support/connection/caCertificates.ts"
+import { unreadableTls } from "../support/connection/rotatingTls.ts"
 
 /** The layer's options that say how to reach the server. */
 export interface AddressOptions {
@@ -124,7 +125,9 @@ const checkAddress = (
     }
   }
   const secure = tls === true ? {} : tls || undefined
-  if (secure !== undefined && Result.isFailure(Result.try(() => createSecureContext(secureContextOf(secure))))) {
+  const pems = Result.try(() => ({ ca: secure?.ca, cert: secure?.cert, key: secure?.key }))
+  if (Result.isFailure(pems)) return Result.fail(unreadableTls(pems.failure))
+  if (secure !== undefined && Result.isFailure(Result.try(() => createSecureContext(secureContextOf(pems.success))))) {
     return misconfigured("tls: ca, cert and key must be PEM, and cert must match key")
   }
   if (secure?.servername !== undefined && typeof secure.servername !== "string") {
