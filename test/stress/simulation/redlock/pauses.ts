@@ -5,7 +5,7 @@
  *
  * The invariants: no master loses a stored pause before its resume, and ended pauses never block the lock for good.
  */
-import { Duration, Effect, Option } from "effect"
+import { Duration, Effect, Option, Schedule } from "effect"
 import * as Acquire from "../../../../src/backends/redlock/acquire.ts"
 import type { QuorumNode } from "../../../../src/backends/redlock/node.ts"
 import * as Quorum from "../../../../src/backends/redlock/quorum.ts"
@@ -54,8 +54,11 @@ export const simulatePauses = (seed: number, count: number) => {
     return new Set(nodes.filter((_, index) => (first + index) % count < (count - 1) / 2))
   }
 
+  // Like the core, this retries a release that a slow master has kept from a majority.
   const release = (quorum: Quorum.Quorum, ownerId: string, closedFor?: Duration.Duration) =>
-    RenewAndRelease.release(quorum, { ...request, ownerId, handle: Option.none(), unanswered: false, closedFor })
+    RenewAndRelease.release(quorum, { ...request, ownerId, handle: Option.none(), unanswered: false, closedFor }).pipe(
+      Effect.retry({ times: 20, schedule: Schedule.spaced(100) })
+    )
 
   const tryOnce = Effect.fnUntraced(function*(quorum: Quorum.Quorum, ownerId: string, willWait: boolean) {
     const reply = yield* Effect.option(Acquire.tryAcquire(quorum, { ...request, ownerId, willWait }))
