@@ -58,6 +58,9 @@ const inFinalizer = (seconds: number) => ([where, withFinalizer]: [string, WithF
     const call = yield* fork(Effect.flip(leader.whileLeader(work)))
     yield* adjust(seconds * 1000)
     yield* note(Object(yield* Fiber.join(call))._tag)
+    // In some of these forms, Effect 3 drops the work's error before it can be logged. Another scenario checks that line.
+    const others = tools.logs.filter(({ message }) => !message.endsWith("failed while it was being stopped"))
+    tools.logs.splice(0, Infinity, ...others)
   },
   notes: ["flushed", "rival leads", "LockLost"]
 })
@@ -79,6 +82,21 @@ const outsideWork: Readonly<Record<string, (tools: Tools, leader: Leader.Leader,
 export const stepDowns: ReadonlyArray<Scenario> = [
   ...Object.entries(inInterruptedFiber).map(inFinalizer(10)),
   ...Object.entries(inOwnFiber).map(inFinalizer(70)),
+  {
+    name: "an error that stepDown replaces is logged once, and one that reaches the caller is not",
+    *program(tools) {
+      const { Cause, Effect, adjust, fork, logs, note } = tools
+      const leader = yield* besideRival(tools)
+      const branches = Effect.all([Effect.never, Effect.fail("no table")], { concurrency: 2 })
+      yield* note(String(yield* Effect.flip(leader.whileLeader(branches))))
+      yield* fork(Effect.exit(leader.whileLeader(Effect.onError(Effect.fail("no queue"), () => leader.stepDown))))
+      yield* adjust("5 seconds")
+      for (const { cause, message } of logs.filter(({ level }) => level === "WARN")) {
+        yield* note(`${message}: ${String(Cause.squash(cause))}`)
+      }
+    },
+    notes: ["no table", "rival leads", "the work of leader \"l\" failed while it was being stopped: no queue"]
+  },
   ...Object.entries(outsideWork).map(([where, call]): Scenario => ({
     name: `stepDown in ${where} waits for the release, even for longer than a ttl`,
     *program(tools) {
