@@ -62,8 +62,8 @@ export const faults: ReadonlyArray<Fault> = [
         certificate,
         (other) => site.presenting?.(other) ?? onFronts(({ presenting }) => presenting(other))(site)
       ),
-    endsWaiter: ["Misconfigured"],
-    endsStart: []
+    endsWaiter: [],
+    endsStart: ["Misconfigured"]
   },
   {
     name: "a proxy's error page",

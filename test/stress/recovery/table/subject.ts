@@ -56,12 +56,15 @@ const holdAndWatchRenewals = Effect.gen(function*() {
   }
 })
 
+// Without `catchUp`, a busy machine could be too late for every tick.
+const jobOptions = { ttl, atMostFor: "1 minute", catchUp: "1 minute" } as const
+
 const plays: Readonly<Record<Role, Effect.Effect<unknown, unknown, LockBackend>>> = {
   caller: repeated("caller", Lock.guard(worked("caller"), keyOf("caller"), { ttl, wait: 0 })),
   // A single call, which a passing fault must not end.
   waiter: Lock.guard(worked("waiter"), keyOf("waiter"), { ttl, outageBudget: "1 hour" }),
   holder: repeated("holder", Lock.scoped(holdAndWatchRenewals)),
-  job: Layer.launch(Job.layer(worked("job"), keyOf("job"), Job.every("3 seconds"), { ttl, atMostFor: "1 minute" })),
+  job: Layer.launch(Job.layer(worked("job"), keyOf("job"), Job.every("3 seconds"), jobOptions)),
   leader: Layer.launch(
     Leader.layer(keyOf("leader"), () => Effect.repeat(worked("leader"), Schedule.spaced("1 second")), { ttl })
   )

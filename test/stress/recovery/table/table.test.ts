@@ -9,7 +9,7 @@ import { backends } from "./backends.ts"
 import { type Fault, faults } from "./faults.ts"
 import { type Cell, run } from "./run.ts"
 
-/** Each fault at least once, and each backend whose server `test:faults` installs. */
+/** Each fault at least once, and each kind of backend whose server `test:faults` installs. */
 const sample: Readonly<Record<string, ReadonlyArray<string>>> = {
   "redis": ["a source that throws"],
   "redis Cluster": ["silent connections"],
@@ -23,6 +23,11 @@ const sample: Readonly<Record<string, ReadonlyArray<string>>> = {
   "gcs": ["a proxy's error page"],
   "dynamodb": ["refused connections"],
   "nats": ["an error page in place of the protocol"]
+}
+
+const backendsFor = ({ name, onlyIf = () => true }: Fault) => {
+  const whole = backends.filter((backend) => !(name in backend.lacks) && onlyIf(backend))
+  return sized({ whole, sample: whole.filter((backend) => sample[backend.name]?.includes(name)) })
 }
 
 // Each run has a server and three processes.
@@ -41,9 +46,7 @@ const isAllowed = ({ outcome, subject }: Cell, { endsStart, endsWaiter }: Fault)
 
 describe("a process recovers", { concurrent: true }, () => {
   for (const fault of faults) {
-    for (const backend of backends) {
-      const isChosen = sized({ whole: true, sample: sample[backend.name]?.includes(fault.name) === true })
-      if (!isChosen || fault.name in backend.lacks || fault.onlyIf?.(backend) === false) continue
+    for (const backend of backendsFor(fault)) {
       it.live.skipIf(!backend.isInstalled)(`from ${fault.name} on ${backend.name}`, () =>
         Effect.gen(function*() {
           const cells = yield* machine.withPermit(run(backend, fault))
