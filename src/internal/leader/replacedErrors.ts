@@ -7,10 +7,6 @@ import * as Effect from "effect/Effect"
 import { LockLost } from "../../LockError.ts"
 import { logWarning } from "../contract/log.ts"
 
-/** The line that reports a replaced error. */
-export const failedWhileStopped = (key: string): string =>
-  `the work of leader ${JSON.stringify(key)} failed while it was being stopped`
-
 /** Logs the typed errors with which `work` ends after its term. Its defects are reported by `runUntilStopped`. */
 export const logReplacedErrors = <A, E, R>(
   work: Effect.Effect<A, E, R>,
@@ -19,7 +15,10 @@ export const logReplacedErrors = <A, E, R>(
 ): Effect.Effect<A, E, R> =>
   Effect.onError(work, ({ reasons }) => {
     const own = reasons.filter((reason) => Cause.isFailReason(reason) && !(reason.error instanceof LockLost))
-    return own.length > 0 && hasTermEnded()
-      ? Effect.annotateLogs(logWarning(failedWhileStopped(key), Cause.fromReasons(own)), "effect_lock.key", key)
-      : Effect.void
+    if (own.length === 0 || !hasTermEnded()) return Effect.void
+    const log = logWarning(
+      `the work of leader ${JSON.stringify(key)} failed while it was being stopped`,
+      Cause.fromReasons(own)
+    )
+    return Effect.annotateLogs(log, "effect_lock.key", key)
   })
