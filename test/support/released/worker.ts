@@ -31,7 +31,9 @@ const load = async <Module>(name: string): Promise<Module> => import(pathToFileU
 
 const effect = await load<typeof Effects>("effect")
 const { Duration, Effect, Exit, Layer, Logger, ManagedRuntime, Option, Schedule, Scope, Stream } = effect
-const { Job, Lock, LockBackend, LockBackendError, Permits, withLock } = await load<typeof Package>("effect-lock")
+const { Job, Lock, LockBackend, LockBackendError, LockDefaults, Permits, withLock } = await load<typeof Package>(
+  "effect-lock"
+)
 
 // -----------------------------------------------------------------------------
 // locks
@@ -93,6 +95,13 @@ const withRetries = <A, E extends Package.LockError, R>(
     while: (error) => error._tag === "LockBackendError" && error.isRetryable
   })
 
+/**
+ * For calls whose answer depends on their own earlier try. A `resume` that times out may still end the pause, and its
+ * retry then answers `NotPaused`. So these calls get a timeout that a busy machine does not reach.
+ */
+const patiently = <A, E extends Package.LockError, R>(self: Effects.Effect.Effect<A, E, R>) =>
+  withRetries(Effect.provideService(self, LockDefaults, { ttl: "3 minutes", operationTimeout: "1 minute" }))
+
 const held = new Map<string, { readonly lease: Package.Lease; readonly scope: Effects.Scope.Closeable }>()
 const leaseOf = ({ key, url }: Commands["give"]) => {
   const one = held.get(`${url} ${key}`)
@@ -151,11 +160,11 @@ const orders: Answering<keyof Commands> = {
       : Effect.gen(function*() {
         return (yield* PersistentLock[operation](key, options)).fencingToken
       })
-    return runOn(url, Effect.catch(withRetries(call), ({ _tag }) => Effect.succeed(_tag)))
+    return runOn(url, Effect.catch(patiently(call), ({ _tag }) => Effect.succeed(_tag)))
   },
-  pause: ({ key, url }) => runOn(url, withRetries(Job.pause(key, "1 day"))),
-  resume: ({ key, url }) => runOn(url, withRetries(Job.resume(key))),
-  rerun: async ({ key, url }) => (await locksOf(url)).runPromise(withRetries(Job.rerun(key))),
+  pause: ({ key, url }) => runOn(url, patiently(Job.pause(key, "1 day"))),
+  resume: ({ key, url }) => runOn(url, patiently(Job.resume(key))),
+  rerun: ({ key, url }) => runOn(url, patiently(Job.rerun(key))),
   lastSuccess: async ({ key, url }) => {
     const { lastSuccess } = await (await locksOf(url)).runPromise(withRetries(Job.status(key)))
     return Option.getOrUndefined(lastSuccess)?.epochMilliseconds
