@@ -1,4 +1,5 @@
 /** A process that measures one contestant. Its first message is the task: see `harness/tasks.ts`. */
+import { setImmediate as nextTurn } from "node:timers/promises"
 import type { KeyedAcquisition } from "./harness/acquisitions.ts"
 import { resolveContestant, type Session } from "./harness/Contestant.ts"
 import { ownKey } from "./harness/ownKey.ts"
@@ -67,7 +68,8 @@ const workFor = (milliseconds: number) => milliseconds > 0 ? () => pause(millise
 
 const rounds = async (task: RoundTask) => {
   const session = await (await resolveContestant(task.contestant)).open(task.location)
-  const work = workFor(task.work)
+  // A holder that never yields would release a lock in memory before the next caller asks, so nobody would wait.
+  const work = () => task.work > 0 ? pause(task.work) : nextTurn()
   const once = async (key: string, waiters: number): Promise<Round> => {
     const acquisitions: Array<Open> = []
     const begin = now()
@@ -89,12 +91,7 @@ const rounds = async (task: RoundTask) => {
         },
         held: () => {
           acquisition.granted = now()
-          const working = work()
-          if (working === undefined) {
-            acquisition.ended = now()
-            return
-          }
-          return working.then(() => {
+          return work().then(() => {
             acquisition.ended = now()
           })
         }

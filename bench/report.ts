@@ -1,6 +1,7 @@
 /** Results for people: Markdown beside the charts, and text for the terminal. */
 import { chart, format } from "./chart.ts"
 import type { Column, Conditions, Results, Row, Table } from "./harness/Table.ts"
+import { noiseMark } from "./noise.ts"
 import { summary } from "./summary.ts"
 
 /** All charts, by file name. */
@@ -9,12 +10,12 @@ export const charts = ({ tables }: Results): ReadonlyArray<readonly [file: strin
     table.charts.map(({ column, scale }) => [`${table.id}-${column}.svg`, chart(table, column, scale)] as const)
   )
 
-const cell = (row: Row, column: Column): string => {
+const cell = (table: Table, row: Row, column: Column): string => {
   const found = row.values[column.id]
   if (found === undefined) return ""
   const text = format(found.median, column.digits)
-  if (found.n === 1) return text
-  return `${text} (${format(found.p10, column.digits)}–${format(found.p90, column.digits)})`
+  const spread = found.n === 1 ? "" : ` (${format(found.p10, column.digits)}–${format(found.p90, column.digits)})`
+  return text + spread + noiseMark(found.median, row, table.rows.find(({ name }) => name === column.ratioTo))
 }
 
 const violated = (row: Row): boolean => (row.violations ?? 0) > 0
@@ -36,7 +37,11 @@ const headings = (table: Table): ReadonlyArray<string> => [
 const lines = (table: Table, name: (row: Row) => string): ReadonlyArray<ReadonlyArray<string>> =>
   table.rows.map((
     row
-  ) => [name(row), ...table.columns.map((column) => cell(row, column)), ...(hasStatus(table) ? [status(row)] : [])])
+  ) => [
+    name(row),
+    ...table.columns.map((column) => cell(table, row, column)),
+    ...(hasStatus(table) ? [status(row)] : [])
+  ])
 
 const markdownCell = (text: string): string => text.replaceAll("|", "\\|").replaceAll("<", "&lt;")
 
@@ -74,8 +79,8 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
     markdownLines(summary(all.flatMap(({ tables }) => tables))),
     "",
     "One lock means one acquisition and its release. If a process has several waiters, the count includes "
-    + "hand-overs, which need no request. Without contention, the ratio compares alternating time slices, so it can "
-    + "differ from the quotient of the two rates.",
+    + "hand-overs, which need no request. Without contention, the ratio compares alternating time slices. It is "
+    + "marked as too noisy if it differs by more than 10% from the quotient of the two rates.",
     "",
     "`npm run bench` generates this page from the JSON files. [The method](../README.md) says what each table measures.",
     "",

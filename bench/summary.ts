@@ -1,6 +1,7 @@
 /** The table that opens the results: for each shape, effect-lock with its default options beside the best peer. */
 import { format } from "./chart.ts"
 import type { Row, Table } from "./harness/Table.ts"
+import { noiseMark } from "./noise.ts"
 
 /** The headings, and one line for each table that has a speed and a peer. */
 export const summary = (tables: ReadonlyArray<Table>): ReadonlyArray<ReadonlyArray<string>> => [
@@ -11,8 +12,9 @@ export const summary = (tables: ReadonlyArray<Table>): ReadonlyArray<ReadonlyArr
       .sort((a, b) => speed(b) - speed(a))
     if (ours === undefined || best === undefined) return []
     const line = (title: string, row: Row, peer: Row = best) => {
-      const ratio = (row.violations ?? 0) > 0 ? "VIOLATED" : format(speed(row) / speed(peer), 2)
-      return [title, result(row), peer.name, result(peer), ratio, longestWaits([row, peer])]
+      const ratio = speed(row) / speed(peer)
+      const verdict = (row.violations ?? 0) > 0 ? "VIOLATED" : format(ratio, 2) + noiseMark(ratio, row, peer)
+      return [title, result(row), peer.name, result(peer), verdict, longestWaits([row, peer])]
     }
     // Listening matters only where callers wait for each other.
     const showsListening = listening !== undefined && median(listening, "longest") !== undefined

@@ -55,7 +55,14 @@ export const variants = <E>(layer: LayerOf<E>, isHandedOver: boolean): ReadonlyA
   {
     name: "effect-lock, awaitRelease: false",
     role: "effect-lock",
-    shapes: ["alone", "keys", "one process", "processes"],
+    shapes: ["one process", "processes"],
     open: ours(layer, scoped, { awaitRelease: false })
+  },
+  // Without `handOver: false`, a caller in a loop would take over its own lock, and send no request at all.
+  {
+    name: "effect-lock, awaitRelease and handOver: false",
+    role: "effect-lock",
+    shapes: ["alone", "keys"],
+    open: ours(layer, scoped, { awaitRelease: false, handOver: false })
   }
 ]

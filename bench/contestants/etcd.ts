@@ -15,9 +15,9 @@ const rotatingKeys: Locked<LockBackend> = (key, body) => scoped(`${key}-${taken+
 export const contestants: ReadonlyArray<Contestant> = [
   ...variants(layer, true),
   {
-    name: "effect-lock, awaitRelease: false, 16 locks in turn",
+    name: "effect-lock, awaitRelease and handOver: false, 16 locks in turn",
     role: "effect-lock",
     shapes: ["alone"],
-    open: ours(layer, rotatingKeys, { awaitRelease: false })
+    open: ours(layer, rotatingKeys, { awaitRelease: false, handOver: false })
   }
 ]

@@ -3,7 +3,7 @@ import { type LockOptions, withLock } from "effect-lock"
 import * as RedisLock from "effect-lock/layers/Redis"
 import { fromLayer } from "effect-lock/promises"
 import type { Contestant, Location, Session } from "../harness/Contestant.ts"
-import { guarded, ours, scoped, variants } from "./effectLoop.ts"
+import { guarded, ours, variants } from "./effectLoop.ts"
 
 const layer = ({ url = "" }: Location, defaults: LockOptions) => RedisLock.layer({ url, defaults })
 
@@ -21,12 +21,6 @@ const promises = async (location: Location): Promise<Session> => {
 
 export const contestants: ReadonlyArray<Contestant> = [
   ...variants(layer, true),
-  {
-    name: "effect-lock, awaitRelease and handOver: false",
-    role: "effect-lock",
-    shapes: ["alone"],
-    open: ours(layer, scoped, { awaitRelease: false, handOver: false })
-  },
   {
     name: "effect-lock, ttl with the call",
     role: "effect-lock",

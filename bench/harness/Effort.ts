@@ -2,9 +2,11 @@
 
 export interface Effort {
   readonly name: "full" | "quick" | "tiny"
-  /** Slices of each contestant, and their length in milliseconds. */
+  /** Slices of each contestant, and their least length in milliseconds. */
   readonly slices: number
   readonly slice: number
+  /** The fewest locks for each caller in a slice, on average. With fewer, the slice's start and end dominate its rate. */
+  readonly locksPerCaller: number
   /** The locks that each contestant acquires before it is measured without contention. */
   readonly warmUp: number
   /** The locks that each process acquires before it is measured under contention. */
@@ -38,7 +40,8 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
   full: {
     name: "full",
     slices: 9,
-    slice: 60,
+    slice: 200,
+    locksPerCaller: 4,
     warmUp: 30_000,
     contendedWarmUp: 1000,
     runIn: 1600,
@@ -59,6 +62,7 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     name: "quick",
     slices: 4,
     slice: 50,
+    locksPerCaller: 2,
     warmUp: 3000,
     contendedWarmUp: 100,
     runIn: 400,
@@ -79,6 +83,7 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     name: "tiny",
     slices: 2,
     slice: 10,
+    locksPerCaller: 1,
     warmUp: 60,
     contendedWarmUp: 4,
     runIn: 20,
@@ -96,6 +101,10 @@ export const efforts: Readonly<Record<Effort["name"], Effort>> = {
     imports: 1
   }
 }
+
+/** A part of a table's description. */
+export const describeSlices = ({ locksPerCaller, slice, slices }: Effort): string =>
+  `${slices} slices, each of at least ${slice} ms and ${locksPerCaller} locks per caller`
 
 /** For the tables in which the whole warm-up would take minutes. It is shorter for all their contestants. */
 export const withShortWarmUp = (effort: Effort): Effort => ({ ...effort, warmUp: Math.ceil(effort.warmUp / 6) })

@@ -9,6 +9,8 @@ export interface Column {
   readonly digits: number
   /** Which values are better. By default, the lower ones. */
   readonly best?: "highest"
+  /** For a ratio of paired slices, the name of the row that it compares with. */
+  readonly ratioTo?: string
 }
 
 export type Status = "measured" | "not installed" | "failed"

@@ -22,7 +22,7 @@ class Sliced {
     this.keys = keys
   }
 
-  async slice(milliseconds: number): Promise<Slice> {
+  async slice({ locksPerCaller, slice: milliseconds }: SlicesTask): Promise<Slice> {
     const times: Array<number> = []
     const serverSince = await this.serverTime()
     const since = processorTime()
@@ -39,7 +39,7 @@ class Sliced {
             held--
           }
           last = time
-          return time < end
+          return time < end || times.length < locksPerCaller * this.keys.length
         },
         held: () => {
           if (++held !== 1) this.violations++
@@ -79,12 +79,12 @@ export const slices = async (task: SlicesTask, ready: () => Promise<unknown>): P
   const measuredFloors: Array<Array<Slice>> = floors.map(() => [])
   const measureFloors = async () => {
     for (const [index, floor] of floors.entries()) {
-      if (floor !== undefined) measuredFloors[index]?.push(await floor.slice(task.slice))
+      if (floor !== undefined) measuredFloors[index]?.push(await floor.slice(task))
     }
   }
   await measureFloors()
   for (let slice = 0; slice < task.slices; slice++) {
-    measured.push(await contestant.slice(task.slice))
+    measured.push(await contestant.slice(task))
     await measureFloors()
   }
   return { slices: measured, floors: measuredFloors, violations: contestant.violations }

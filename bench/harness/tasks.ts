@@ -11,7 +11,9 @@ export interface SlicesTask {
   /** The number of concurrent callers, each with a separate key. */
   readonly keys: number
   readonly slices: number
+  /** A slice lasts at least this many milliseconds, and until its callers have averaged `locksPerCaller` locks. */
   readonly slice: number
+  readonly locksPerCaller: number
   /** The locks that each acquires before anything is measured. */
   readonly warmUp: number
 }
@@ -42,7 +44,7 @@ export interface RoundTask {
   readonly waiters: number
   readonly rounds: number
   readonly timeoutMillis: number
-  /** How long a holder works, in milliseconds. */
+  /** How long a holder works, in milliseconds. With 0, it keeps the lock for one turn of the event loop. */
   readonly work: number
   /** The locks that are acquired in rounds before one is counted. */
   readonly warmUp: number

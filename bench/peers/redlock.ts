@@ -1,5 +1,5 @@
 /** The peers' Redlock. The clients are ioredis with its default timeouts and queues. */
-import { type Contestant, type Location, looping } from "../harness/Contestant.ts"
+import { type Contestant, type Location, looping, pause } from "../harness/Contestant.ts"
 import { peer } from "./redis.ts"
 
 const ttl = 10_000
@@ -28,20 +28,34 @@ const redlock4 = async (location: Location) => {
 }
 
 /** redlock 5 and its fork have the same calls. */
-type Redlock5 = new(clients: Clients, settings: { retryCount: number } & Retry) => {
+type Redlock5 = new(clients: Clients, settings: { retryCount: number }) => {
   on(event: "error", listener: () => void): unknown
   acquire(keys: Array<string>, ttl: number): Promise<{ release(): Promise<unknown> }>
 }
-type Retry = { retryDelay?: number; retryJitter?: number }
+type Retry = { readonly delay: number; readonly jitter: number }
 type Clients = Awaited<ReturnType<typeof ioredis>>["clients"]
 
-const likeRedlock5 = async (location: Location, Redlock: Redlock5, retry?: Retry) => {
+/** The defaults of redlock 5, in milliseconds. */
+const defaultRetry: Retry = { delay: 200, jitter: 100 }
+
+/**
+ * Retries outside the library. redlock 5 gives back the masters of a failed attempt only after its last retry, so with
+ * unlimited retries of its own, one split vote would block every caller until the ttl expires.
+ */
+const likeRedlock5 = async (location: Location, Redlock: Redlock5, { delay, jitter }: Retry = defaultRetry) => {
   const { clients, close } = await ioredis(location)
-  const redlock = new Redlock(clients, { retryCount: -1, ...retry })
+  const redlock = new Redlock(clients, { retryCount: 0 })
   redlock.on("error", () => {})
   const acquire = async (key: string) => {
-    const lock = await redlock.acquire([key], ttl)
-    return () => lock.release()
+    for (;;) {
+      try {
+        const lock = await redlock.acquire([key], ttl)
+        return () => lock.release()
+      } catch (error) {
+        if (!(error instanceof Error && error.name === "ExecutionError")) throw error
+      }
+      await pause(delay + (2 * Math.random() - 1) * jitter)
+    }
   }
   return { loop: looping(acquire), close }
 }
@@ -76,7 +90,7 @@ const semaphore = async (location: Location) => {
 export const contestants: ReadonlyArray<Contestant> = [
   peer("redlock 4.2", "redlock4", ["alone", "keys"], redlock4),
   peer("redlock 5 beta", "redlock5", ["alone", "keys", "processes"], redlock5()),
-  peer("redlock 5 beta, retry 10±5 ms", "redlock5", ["processes"], redlock5({ retryDelay: 10, retryJitter: 5 })),
+  peer("redlock 5 beta, retry 10±5 ms", "redlock5", ["processes"], redlock5({ delay: 10, jitter: 5 })),
   peer("@sesamecare-oss/redlock", "@sesamecare-oss/redlock", ["alone"], sesame),
   peer("redlock-universal", "redlock-universal", ["alone"], universal),
   peer("redis-semaphore RedlockMutex", "redis-semaphore", ["alone", "keys", "processes"], semaphore)

@@ -1,7 +1,7 @@
 /** The interface of a suite, and the helpers that suites share. */
 import type { Effect, Scope } from "effect"
 import { type Contestant, type Location, type Reference, resolveContestant, type Shape } from "../harness/Contestant.ts"
-import type { Effort } from "../harness/Effort.ts"
+import { describeSlices, type Effort } from "../harness/Effort.ts"
 import { NoAnswer, runTask } from "../harness/fork.ts"
 import { measure } from "../harness/statistics.ts"
 import { type Column, type Row, type Table, values } from "../harness/Table.ts"
@@ -91,7 +91,8 @@ export const sliceColumns = (floors: ReadonlyArray<Entry>): ReadonlyArray<Column
     title: `× ${name}`,
     unit: "",
     digits: 3,
-    best: "highest"
+    best: "highest",
+    ratioTo: name
   })),
   { id: "perSecond", title: "locks per second", unit: "/s", digits: 0, best: "highest" },
   { id: "p50", title: "p50", unit: "ms", digits: 3 },
@@ -158,6 +159,7 @@ const slicedTable = async (options: SlicedOptions): Promise<Table> => {
           keys,
           slices: effort.slices,
           slice: effort.slice,
+          locksPerCaller: effort.locksPerCaller,
           warmUp: effort.warmUp
         }, 60_000 + effort.slices * (floors.length + 1) * effort.slice * 10)
         const { slices, violations } = answer
@@ -169,7 +171,7 @@ const slicedTable = async (options: SlicedOptions): Promise<Table> => {
   return {
     id: options.id,
     title: options.title,
-    about: `${options.about} ${effort.slices} slices of ${effort.slice} ms each, alternating with each floor. `
+    about: `${options.about} ${describeSlices(effort)}, alternating with each floor. `
       + describeWarmUp(effort.warmUp),
     columns: sliceColumns(floors),
     rows: [...floors.map(({ contestant }, index) => floorRow(contestant, ofFloors, index)), ...rows],

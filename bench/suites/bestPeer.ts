@@ -1,6 +1,6 @@
 /** Tables that give each contestant as a ratio to the best peer of the same run. */
 import type { Location } from "../harness/Contestant.ts"
-import type { Effort } from "../harness/Effort.ts"
+import { describeSlices, type Effort } from "../harness/Effort.ts"
 import { runTask } from "../harness/fork.ts"
 import { exactly, type Measure } from "../harness/statistics.ts"
 import { type Column, type Row, type Table, values } from "../harness/Table.ts"
@@ -62,8 +62,7 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
   const { about, beside, effort, id, keys, log, location, title } = options
   log(title)
   const all = inShape(options.all, keys === 1 ? "alone" : "keys").filter(({ wanted }) => wanted)
-  const ratios = beside?.map((name, index) => ({ ...ratio, id: `ratio${index}`, title: `× ${name}` })) ?? [ratio]
-  const table = { id, title, about, columns: [...ratios, ...sliceColumns([])], rows: [], charts: [] }
+  const table = { id, title, about, columns: sliceColumns([]), rows: [], charts: [] }
   const [first, ...others] = all
   if (first === undefined) return table
   const slices = new Map<string | undefined, ReadonlyArray<Slice>>()
@@ -76,6 +75,7 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
       keys,
       slices: effort.slices,
       slice: effort.slice,
+      locksPerCaller: effort.locksPerCaller,
       warmUp: effort.warmUp
     }, 300_000)
     slices.set(first.name, answer.slices)
@@ -94,10 +94,12 @@ export const inTurns = async (options: InTurnsOptions): Promise<Table> => {
       return { ...(name === first.name && measured), name, role, status, values: sliceValues(own, peers.map(over)) }
     })
   const best = bestPeer(rowsBeside([]))
-  const acquisitions = `Contestants alternate in one process, in ${effort.slices} slices of ${effort.slice} ms.`
+  const acquisitions = `Contestants alternate in one process, in ${describeSlices(effort)}.`
+  const ratios = beside?.map((name, index) => ({ ...ratio, id: `ratio${index}`, title: `× ${name}`, ratioTo: name }))
+    ?? (best === undefined ? [] : [{ ...ratio, ratioTo: best.name }])
   return {
     ...table,
-    columns: [...table.columns, ...(best?.values["serverCpu"] === undefined ? [] : [serverCpu])],
+    columns: [...ratios, ...table.columns, ...(best?.values["serverCpu"] === undefined ? [] : [serverCpu])],
     about: [about, acquisitions, describeWarmUp(effort.warmUp), ...(beside === undefined ? [naming(best)] : [])].join(
       " "
     ),

@@ -34,7 +34,8 @@ export const memory: Suite = {
           id: "memory-waiters",
           title: `Memory: ${effort.waiters} waiters in one process`,
           all,
-          effort: { ...effort, contendedWarmUp: effort.warmUp },
+          // A round takes only milliseconds, so one garbage collection would decide the median of a few.
+          effort: { ...effort, contendedWarmUp: effort.warmUp, rounds: 30 * effort.rounds },
           log,
           location,
           work: 0

@@ -15,9 +15,9 @@ export const postgres: Suite = {
       const location = yield* atDistance({ url: `postgres://postgres@127.0.0.1:${port}/postgres` })
       return yield* Effect.promise(async () => {
         const all = await entries("floors/postgres.ts", "contestants/postgres.ts", "peers/postgres.ts")
-        // A slice must be long enough for each of the 100 callers to commit several times.
+        // The time of a commit varies with the disk, so these tables need longer slices.
         const pooled = {
-          effort: { ...effort, slice: 10 * effort.slice },
+          effort: { ...effort, slice: 4 * effort.slice },
           keys: 100,
           location: { ...location, pool: 10 },
           log

@@ -99,7 +99,7 @@ const measured = async (options: RoundsOptions): Promise<Table> => {
   }
   const work = options.work > 0
     ? `holds it for ${options.work} ms (plus timer latency)`
-    : "releases it immediately"
+    : "holds it for one turn of the event loop"
   return {
     id: options.id,
     title: options.title,
