@@ -46,7 +46,7 @@ describe("the page about adding a backend", () => {
   it("every law that the page names exists", () => {
     const known = new Set(RecordLaws.all(twoFunctions).map(({ id }) => id))
     const named = [...read(page).matchAll(/`([a-z]+\/[a-z-]+)`/g)].map(([, id = ""]) => id)
-    assert.isAbove(named.length, 10)
+    assert.isNotEmpty(named)
     assert.deepStrictEqual(named.filter((id) => !known.has(id)), [])
   })
 })

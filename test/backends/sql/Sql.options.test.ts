@@ -5,13 +5,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Logger, Option, Result, Stream } from "effect"
 import { Lock, LockBackend, withLock } from "effect-lock"
 import * as Sql from "effect-lock/layers/Sql"
-import { readFileSync } from "node:fs"
-import * as path from "node:path"
 import { locksOn, on } from "../../support/backends/sqlClients.ts"
 import { sqliteDatabase } from "../../support/backends/sqlDatabases.ts"
 import { logged } from "../../support/logged.ts"
-
-const page = readFileSync(path.join(import.meta.dirname, "../../../docs/backends/sql.md"), "utf8")
 
 /** Two clients of an empty database. */
 const two = Effect.flatMap(sqliteDatabase, (open) => Effect.all([open, open]))
@@ -71,12 +67,6 @@ describe("the options of locks in SQL", () => {
 })
 
 describe("the lock table", () => {
-  it("the documentation shows the statements that create the table", () => {
-    for (const dialect of ["pg", "mysql", "sqlite"] as const) {
-      for (const statement of Sql.ddl(dialect)) assert.include(page, `${statement};\n`)
-    }
-  })
-
   it.live("without the table, a call fails with Misconfigured and points to migrate", () =>
     Effect.gen(function*() {
       const [client] = yield* two

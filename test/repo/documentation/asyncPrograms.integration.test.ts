@@ -22,7 +22,7 @@ db.query = (text, values) => {
 }
 // prints: the write was rejected
 await withdraw(7, 99).catch((error) => console.warn("failed with", error._tag)) // prints: failed with LockLost
-console.warn("balance", (await query("SELECT balance FROM accounts")).rows[0].balance) // prints: balance 70`
+console.warn("balance", (await query("SELECT balance FROM demo_accounts")).rows[0].balance) // prints: balance 70`
 
 /** Stays idle after the guard until PostgreSQL has ended the session, as a paused holder does. */
 const idleAfterGuard = `
@@ -32,7 +32,7 @@ await ended`
 
 const failedWithdrawal = `
 await withdraw(7, 30).catch(() => console.warn("it failed")) // prints: it failed
-console.warn("balance", (await pool.query("SELECT balance FROM wallets")).rows[0].balance) // prints: balance 100`
+console.warn("balance", (await pool.query("SELECT balance FROM demo_wallets")).rows[0].balance) // prints: balance 100`
 
 /** Shuts down while both steps of a pipeline run. Each ignores SIGTERM, and has written its pid. */
 const shutdownDuringPipeline = `

@@ -15,6 +15,14 @@ const takeTurns = (first: FirstProgram) =>
 describe("the code in the documentation", () => {
   it.live("two processes of the README's first program take turns", () => takeTurns(firstProgramOf(readme)))
 
+  it.live("two processes of the README's first program take turns with its line for Lock.guard", () => {
+    const first = firstProgramOf(readme)
+    const line = readme.find(({ code }) => /^const program = .*Lock\.guard/.test(code))!.code
+    const code = first.program.code.replace(/^const program = .*$/m, () => line)
+    assert.notInclude(code, "withLock(")
+    return takeTurns({ ...first, program: { ...first.program, code } })
+  })
+
   it.live.skipIf(!isInstalled("redis-server"))(
     "two processes of the README's first program take turns with its line for Redis",
     () => takeTurns(onRedis(readme))

@@ -2,7 +2,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Layer, Logger, Scope } from "effect"
 import { Leader, LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
-import { Doubles } from "effect-lock/testing"
+import { Doubles, FaultyBackend } from "effect-lock/testing"
 import { TestClock } from "effect/testing"
 import { blocksOf } from "../../support/pages/CodeBlock.ts"
 import { importSample } from "../../support/pages/importSample.ts"
@@ -50,3 +50,23 @@ it.effect("the page's probe fails while the work outlives its term", () =>
     yield* TestClock.adjust("20 seconds")
     assert.deepStrictEqual([whileStuck, yield* probe], [503, 200])
   }).pipe(Effect.scoped, Effect.provide([Memory.layer(), Logger.layer([])])))
+
+it.effect.each([
+  { role: "standby", pattern: /about (\d+) seconds into an outage on a standby/ },
+  { role: "former leader", pattern: /about (\d+) on the former leader/ }
+])("a $role reports CannotCampaign after about the page's time", ({ pattern, role }) =>
+  Effect.gen(function*() {
+    const stated = Number(pattern.exec(sectionOf("docs/leader.md", "Serve requests on the leader"))?.[1])
+    const first = yield* Leader.make("k")
+    yield* TestClock.adjust("1 second")
+    const candidate = role === "standby" ? yield* Leader.make("k") : first
+    yield* TestClock.adjust("1 minute")
+    yield* FaultyBackend.FaultyBackend.use(({ inject }) => inject({ _tag: "Outage" }))
+    let seconds = 0
+    for (; seconds < 200 && Exit.isSuccess(yield* Effect.exit(candidate.health)); seconds++) {
+      yield* TestClock.adjust("1 second")
+    }
+    console.log("SECONDS", role, seconds)
+    assert.strictEqual((yield* Effect.flip(candidate.health)).reason, "CannotCampaign")
+    assert.closeTo(seconds, stated, 10)
+  }).pipe(Effect.scoped, Effect.provide([FaultyBackend.layer(Memory.layer()), Logger.layer([])])))

@@ -1,8 +1,9 @@
 /** Runs the functions of the editing example in docs/persistent.md through the accidents that they must survive. */
 import { assert, describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { Lock, type LockBackend, type LockError, PersistentLock } from "effect-lock"
+import * as Memory from "effect-lock/layers/Memory"
 import { inspect, type Locks } from "effect-lock/promises"
-import { releasePersistent } from "effect-lock/promises/persistent"
 import type { Pool } from "pg"
 import { blocksOf } from "../../support/pages/CodeBlock.ts"
 import { importSample } from "../../support/pages/importSample.ts"
@@ -17,6 +18,7 @@ interface Sample {
   readonly locks: Locks
   readonly db: Pool
   open(user: string, id: number): Promise<{ loadId: string; token: string; body: string }>
+  takeOver: Sample["open"]
   save(user: string, id: number, token: string, body: string): Promise<boolean>
   heartbeat(user: string, id: number, loadId: string): Promise<unknown>
   close(user: string, id: number, loadId: string): Promise<boolean>
@@ -26,17 +28,11 @@ const functions = blocksOf("", sectionOf("docs/persistent.md", "An editing lock"
 
 /** The obvious but wrong fence: `open` only reads, and `save` stores its token unless a greater one is there. */
 const withoutClaim = functions
-  .replace(/(?<=const claim = ).*/, () => `"SELECT body, $2::text, $3::text FROM pages WHERE id = $1"`)
+  .replace(/(?<=const claim = ).*/, () => `"SELECT body, $2::text, $3::text FROM demo_pages WHERE id = $1"`)
   .replace(
     /(?<=const write = ).*/,
-    () => `"UPDATE pages SET body = $4, fence = $2, editor = $3 WHERE id = $1 AND fence <= $2"`
+    () => `"UPDATE demo_pages SET body = $4, fence = $2, editor = $3 WHERE id = $1 AND fence <= $2"`
   )
-
-const takeOver = async (server: Sample, user: string) => {
-  const [holder] = await inspect(server.locks, "page/7")
-  await releasePersistent(server.locks, "page/7", { owner: holder!.metadata["heldFor"]! })
-  return await server.open(user, 7)
-}
 
 describe.skipIf(!hasPostgres || !isInstalled("redis-server"))("the editing example", () => {
   const postgres = oncePerFile(postgresServer())
@@ -48,12 +44,12 @@ describe.skipIf(!hasPostgres || !isInstalled("redis-server"))("the editing examp
       const link = yield* relayedUrl(`postgres://postgres@127.0.0.1:${port}/postgres`)
       const env = JSON.stringify({ DATABASE_URL: link.url, REDIS_URL: redis.url })
       const sample = yield* importSample<Sample>(
-        `const process = { env: ${env} }\n${code}\nexport { close, db, heartbeat, locks, open, save }`
+        `const process = { env: ${env} }\n${code}\nexport { close, db, heartbeat, locks, open, save, takeOver }`
       )
       yield* Effect.addFinalizer(() =>
         Effect.promise(async () => {
           link.heal("arrives")
-          await sample.db.query("DROP TABLE IF EXISTS pages")
+          await sample.db.query("DROP TABLE IF EXISTS demo_pages")
           await Promise.all([sample.locks.close(), sample.db.end()])
         })
       )
@@ -70,11 +66,11 @@ describe.skipIf(!hasPostgres || !isInstalled("redis-server"))("the editing examp
         assert.isTrue(await first.save("ann", 7, ann.token, "early"))
         first.link.set({ withholdRequests: true })
         const lateSave = first.save("ann", 7, ann.token, "early, late")
-        const bob = await takeOver(second, "bob")
+        const bob = await second.takeOver("bob", 7)
         first.link.heal("arrives")
         const confirmed = await lateSave ? "early, late" : "early"
         assert.isTrue(await second.save("bob", 7, bob.token, `${bob.body}, Bob's`))
-        return (await takeOver(first, "ann")).body !== `${confirmed}, Bob's`
+        return (await first.takeOver("ann", 7)).body !== `${confirmed}, Bob's`
       }))
 
   it.live("a takeover during a save loses no confirmed edit", () =>
@@ -87,12 +83,22 @@ describe.skipIf(!hasPostgres || !isInstalled("redis-server"))("the editing examp
     Effect.flatMap(webServers(), ([first, second]) =>
       Effect.promise(async () => {
         const old = await first.open("ann", 7)
-        const reloaded = await takeOver(second, "ann")
+        const reloaded = await second.takeOver("ann", 7)
         assert.isFalse(await first.close("ann", 7, old.loadId))
         assert.isFalse(await first.save("ann", 7, old.token, "old"))
         await expect(first.heartbeat("ann", 7, old.loadId)).rejects.toMatchObject({ _tag: "LockLost" })
         await expect(first.open("bob", 7)).rejects.toMatchObject({ _tag: "LockContended" })
         await first.heartbeat("ann", 7, reloaded.loadId)
+      })))
+
+  it.live("a takeover opens a free page, and leaves an ordinary lock alone", () =>
+    Effect.flatMap(webServers(), ([first, second]) =>
+      Effect.promise(async () => {
+        await first.locks.withLock(
+          "page/7",
+          () => expect(second.takeOver("bob", 7)).rejects.toMatchObject({ _tag: "LockContended" })
+        )
+        assert.strictEqual((await second.takeOver("bob", 7)).body, "Draft")
       })))
 
   it.live("an open that fails does not leave the page locked", () =>
@@ -117,3 +123,15 @@ describe.skipIf(!hasPostgres || !isInstalled("redis-server"))("the editing examp
         assert.strictEqual((await server.open("bob", 7)).body, ann.body)
       })))
 })
+
+it.effect("the takeover in Effect acquires a free lock, replaces an owner, and leaves an ordinary lock alone", () =>
+  Effect.gen(function*() {
+    const { takeOver } = yield* importSample<{
+      takeOver(key: string, owner: string): Effect.Effect<PersistentLock.Receipt, LockError, LockBackend>
+    }>(blocksOf("", sectionOf("docs/persistent.md", "An editing lock"))[1]!.code)
+    const ann = yield* takeOver("page/7", "ann")
+    assert.strictEqual((yield* takeOver("page/7", "bob")).owner, "bob")
+    const late = yield* Effect.flip(PersistentLock.extend("page/7", { ...ann, ttl: "2 minutes" }))
+    const refused = yield* Lock.guard(Effect.flip(takeOver("page/8", "bob")), "page/8")
+    assert.deepStrictEqual([late._tag, refused._tag], ["LockLost", "LockContended"])
+  }).pipe(Effect.provide(Memory.layer())))

@@ -12,6 +12,8 @@ const secondsOnPage = (pattern: RegExp) => Number(pattern.exec(read("docs/deploy
 const withJob = secondsOnPage(/(\d+) seconds for the release/)
 const withoutJob = secondsOnPage(/(\d+) without jobs/)
 const perFurtherLock = secondsOnPage(/(\d+) seconds for each further lock/)
+const beyondTtl = secondsOnPage(/the `ttl` plus (\d+) seconds/)
+const perExpiredLock = secondsOnPage(/(\d+) seconds per remaining lock/)
 
 const asJob = <E, R>(work: Effect.Effect<void, E, R>) =>
   Job.schedule(work, "job", Job.every("1 minute"), { atMostFor: "1 hour" })
@@ -35,6 +37,12 @@ const programs: ReadonlyArray<{
     name: "a guard of four keys",
     hold: Lock.guardAll(["a", "b", "c", "d"], options),
     allowedSeconds: withoutJob + 3 * perFurtherLock
+  },
+  {
+    name: "a guard of twenty keys, whose leases expire after 30 seconds",
+    hold: Lock.guardAll(Array.from({ length: 20 }, (_, index) => `key ${index}`)),
+    // The first three releases last until the leases expire.
+    allowedSeconds: 30 + beyondTtl + 17 * perExpiredLock
   }
 ]
 

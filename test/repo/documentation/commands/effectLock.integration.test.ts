@@ -27,7 +27,7 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
       assert.isTrue(yield* canLock(backend))
     }))
 
-  it.live("the examples of the command line show a lock and free it", () =>
+  it.live("the examples of the command line show a lock, and break it without admitting a second holder", () =>
     Effect.gen(function*() {
       const { url } = yield* redisServer()
       const paste = yield* project({ EFFECT_LOCK_URL: `${url}?namespace=billing` })
@@ -38,7 +38,8 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
       const watch = yield* start([...program, ...args], { env: { EFFECT_LOCK_URL: `${url}?namespace=billing` } })
       yield* until("the list shows the lock", () => watch.stdout().includes("backup"))
       yield* paste(lineWith("docs/cli.md", "effect-lock break"))
-      assert.isTrue(yield* canLock(backend, "backup"))
+      assert.include(yield* paste(lineWith("docs/cli.md", "effect-lock inspect")), "draining")
+      assert.isFalse(yield* canLock(backend, "backup"))
     }))
 
   it.live("the commands of the page on jobs list, check, pause, resume, rerun and stop the job", () =>

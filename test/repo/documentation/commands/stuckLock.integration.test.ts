@@ -2,6 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, type Scope } from "effect"
 import { hostname } from "node:os"
+import { run } from "../../../support/commandLine.ts"
 import { etcdServer } from "../../../support/servers/EtcdServer.ts"
 import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { memcachedServer } from "../../../support/servers/MemcachedServer.ts"
@@ -37,14 +38,12 @@ interface Case {
   readonly start: Effect.Effect<Server, unknown, Scope.Scope>
 }
 
-/** Creates the table with the statement that the SQL page prints for this database. */
-const withTable = (database: string, server: Server): Effect.Effect<Server> => {
-  const statements = blockWith("docs/backends/sql.md", "-- PostgreSQL").split("\n\n")
-  return Effect.as(server.paste(statements.find((text) => text.startsWith(`-- ${database}`))!), server)
-}
+/** Creates the table by pasting the output of `migrate --print` into the database's own client. */
+const withTable = (server: Server): Effect.Effect<Server> =>
+  Effect.flatMap(run(["migrate", "--print", "--url", server.url]), ({ stdout }) => Effect.as(server.paste(stdout), server))
 
 const withMysqlTable = ({ port }: { readonly port: number }): Effect.Effect<Server> =>
-  withTable("MySQL", { url: `mysql://root@127.0.0.1:${port}/mysql`, paste: mariadb(port) })
+  withTable({ url: `mysql://root@127.0.0.1:${port}/mysql`, paste: mariadb(port) })
 
 const redisCli = (port: number): Terminal => shellWith("redis-cli", "-p", String(port))
 
@@ -94,7 +93,7 @@ const cases: Readonly<Record<string, Case>> = {
     start: Effect.flatMap(
       postgresServer(),
       ({ port }) =>
-        withTable("PostgreSQL", { url: `postgres://postgres@127.0.0.1:${port}/postgres`, paste: psql(port) })
+        withTable({ url: `postgres://postgres@127.0.0.1:${port}/postgres`, paste: psql(port) })
     )
   },
   MariaDB: {
@@ -113,7 +112,7 @@ const cases: Readonly<Record<string, Case>> = {
     start: Effect.flatMap(
       temporaryFolder,
       (folder) =>
-        withTable("SQLite", {
+        withTable({
           url: `sqlite://${folder}/locks.db`,
           paste: promptOf("sqlite3", "-bail", `${folder}/locks.db`)
         })
