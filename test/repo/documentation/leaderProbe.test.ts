@@ -54,19 +54,21 @@ it.effect("the page's probe fails while the work outlives its term", () =>
 it.effect.each([
   { role: "standby", pattern: /about (\d+) seconds into an outage on a standby/ },
   { role: "former leader", pattern: /about (\d+) on the former leader/ }
-])("a $role reports CannotCampaign after about the page's time", ({ pattern, role }) =>
-  Effect.gen(function*() {
+])("a $role reports CannotCampaign after about the page's time", ({ pattern, role }) => {
+  const store = Memory.makeStoreUnsafe()
+  return Effect.gen(function*() {
     const stated = Number(pattern.exec(sectionOf("docs/leader.md", "Serve requests on the leader"))?.[1])
-    const first = yield* Leader.make("k")
+    // The rival has its own backend, as another process would.
+    if (role === "standby") yield* Effect.provideService(Leader.make("k"), LockBackend, yield* Memory.make({ store }))
     yield* TestClock.adjust("1 second")
-    const candidate = role === "standby" ? yield* Leader.make("k") : first
+    const candidate = yield* Leader.make("k")
     yield* TestClock.adjust("1 minute")
     yield* FaultyBackend.FaultyBackend.use(({ inject }) => inject({ _tag: "Outage" }))
     let seconds = 0
     for (; seconds < 200 && Exit.isSuccess(yield* Effect.exit(candidate.health)); seconds++) {
       yield* TestClock.adjust("1 second")
     }
-    console.log("SECONDS", role, seconds)
     assert.strictEqual((yield* Effect.flip(candidate.health)).reason, "CannotCampaign")
     assert.closeTo(seconds, stated, 10)
-  }).pipe(Effect.scoped, Effect.provide([FaultyBackend.layer(Memory.layer()), Logger.layer([])])))
+  }).pipe(Effect.scoped, Effect.provide([FaultyBackend.layer(Memory.layer({ store })), Logger.layer([])]))
+})

@@ -40,7 +40,10 @@ interface Case {
 
 /** Creates the table by pasting the output of `migrate --print` into the database's own client. */
 const withTable = (server: Server): Effect.Effect<Server> =>
-  Effect.flatMap(run(["migrate", "--print", "--url", server.url]), ({ stdout }) => Effect.as(server.paste(stdout), server))
+  Effect.flatMap(
+    run(["migrate", "--print", "--url", server.url]),
+    ({ stdout }) => Effect.as(server.paste(stdout), server)
+  )
 
 const withMysqlTable = ({ port }: { readonly port: number }): Effect.Effect<Server> =>
   withTable({ url: `mysql://root@127.0.0.1:${port}/mysql`, paste: mariadb(port) })
@@ -92,8 +95,7 @@ const cases: Readonly<Record<string, Case>> = {
     words: "SELECT owner_id",
     start: Effect.flatMap(
       postgresServer(),
-      ({ port }) =>
-        withTable({ url: `postgres://postgres@127.0.0.1:${port}/postgres`, paste: psql(port) })
+      ({ port }) => withTable({ url: `postgres://postgres@127.0.0.1:${port}/postgres`, paste: psql(port) })
     )
   },
   MariaDB: {
