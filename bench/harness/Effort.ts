@@ -2,7 +2,7 @@
 
 export interface Effort {
   readonly name: "full" | "quick" | "tiny"
-  /** Slices of each contestant, and their least length in milliseconds. */
+  /** Slices of each contestant, and their minimum length in milliseconds. */
   readonly slices: number
   readonly slice: number
   /** The fewest locks for each caller in a slice, on average. With fewer, the slice's start and end dominate its rate. */

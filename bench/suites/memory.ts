@@ -34,7 +34,7 @@ export const memory: Suite = {
           id: "memory-waiters",
           title: `Memory: ${effort.waiters} waiters in one process`,
           all,
-          // A round takes only milliseconds, so one garbage collection would decide the median of a few.
+          // A round takes only milliseconds, so many are needed to keep garbage collection out of the median.
           effort: { ...effort, contendedWarmUp: effort.warmUp, rounds: 30 * effort.rounds },
           log,
           location,
