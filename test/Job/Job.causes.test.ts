@@ -33,6 +33,63 @@ const makeNetwork = () => {
 
 const everyMinute = { schedule: Job.every("1 minute") }
 
+describe("a standby that has seen another instance hold the lock", () => {
+  const often = { schedule: Job.every("20 seconds") }
+
+  /** An instance acquires the lock at 20 s, and hangs before it gets the reply. Its lease lasts until 50 s. */
+  const besideUnusedLock = Effect.gen(function*() {
+    const all = yield* instances
+    const [first, second] = [makeNetwork(), makeNetwork()]
+    const hang = Effect.andThen(Effect.sync(() => first.isCut = true), Effect.never)
+    const holder = yield* all.begin("a", Effect.void, often, (real) => {
+      const connected = first.connect(real)
+      return {
+        ...connected,
+        tryAcquire: (request) => Effect.tap(connected.tryAcquire!(request), request.key === "k" ? hang : Effect.void)
+      }
+    })
+    yield* at(20.5)
+    yield* Effect.forkChild(Fiber.interrupt(holder.fiber))
+    yield* all.begin("b", Effect.void, often, second.connect)
+    yield* at(25)
+    return { all, standby: second }
+  })
+
+  it.effect("says that the run was cut short if its start is recorded", () =>
+    Effect.gen(function*() {
+      const all = yield* instances
+      const runner = yield* all.begin("a", Effect.never, often)
+      yield* at(20.5)
+      yield* all.begin("b", Effect.void, often)
+      yield* at(22)
+      yield* Fiber.interrupt(runner.fiber)
+      yield* at(30)
+      assert.match(all.linesWith("is taken over").join(), /was cut short \(tick of/)
+    }))
+
+  it.effect("leaves open whether a run began if no start is recorded", () =>
+    Effect.gen(function*() {
+      const { all } = yield* besideUnusedLock
+      yield* at(55)
+      assert.deepStrictEqual(all.begun(), ["b begins 1"])
+      assert.match(all.linesWith("is taken over").join(), /was cut short or never began \(tick of/)
+      assert.include(
+        missesOf(all),
+        "misses its tick of 00:40: an earlier tick was taken over only after this tick"
+      )
+    }))
+
+  it.effect("leaves open whether a run began if it loses the server", () =>
+    Effect.gen(function*() {
+      const { all, standby } = yield* besideUnusedLock
+      standby.isCut = true
+      yield* at(55)
+      standby.isCut = false
+      assert.isEmpty(all.begun())
+      assert.match(missesOf(all).join("\n"), /tick of 00:20: another instance had the lock for that tick/)
+    }))
+})
+
 describe("the cause of a missed tick", () => {
   /** A runner crashes at 10.5 s, during a run of one second. Its lease lasts until 40 s. */
   const afterCrash = Effect.fnUntraced(function*(ifCrashed: "again" | "skip") {
