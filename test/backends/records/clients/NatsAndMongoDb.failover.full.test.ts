@@ -139,8 +139,13 @@ if (Stores.chosenStores.includes(mongodb)) {
         yield* survives(MongoDb.make({ url: mongodb.url(port) }), replace)
       }))
 
-    for (const [what, injectFault] of Object.entries({ ends: ({ kill }: ServerProcess) => kill, freezes: freeze })) {
-      it.live(`with default options, a holder keeps its lock when the primary, the only member in the URL, ${what}`, () =>
+    // A frozen primary can block majority writes for over 20 seconds, so the manual advises a longer ttl for that fault.
+    const failovers = [
+      { what: "ends", injectFault: ({ kill }: ServerProcess) => kill, ttl: 30_000 },
+      { what: "freezes", injectFault: freeze, ttl: 60_000 }
+    ]
+    for (const { injectFault, ttl, what } of failovers) {
+      it.live(`with a ttl of ${ttl} ms, a holder keeps its lock when the primary, the only member in the URL, ${what}`, () =>
         Effect.gen(function*() {
           const servers = yield* Effect.replicateEffect(Stores.mongoServer(), 3, { concurrency: 3 })
           const hosts = servers.map(({ port }) => `127.0.0.1:${port}`)
@@ -154,8 +159,9 @@ if (Stores.chosenStores.includes(mongodb)) {
           yield* untilItSucceeds(() => Stores.mongoCommand(url, "app", write))
           const { primary } = yield* untilItSucceeds(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
           // The worst moment: just before a renewal.
-          const fault = () => Effect.andThen(Effect.sleep("8500 millis"), injectFault(servers[hosts.indexOf(primary)]!))
-          yield* survives(backendAt(`mongodb://${primary}/app`), fault, {})
+          const fault = () =>
+            Effect.andThen(Effect.sleep(0.85 * ttl / 3), injectFault(servers[hosts.indexOf(primary)]!))
+          yield* survives(backendAt(`mongodb://${primary}/app`), fault, { ttl })
         }))
     }
   })
