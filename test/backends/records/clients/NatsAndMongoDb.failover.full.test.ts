@@ -141,11 +141,12 @@ if (Stores.chosenStores.includes(mongodb)) {
 
     // A frozen primary can block majority writes for over 20 seconds, so the manual advises a longer ttl for that fault.
     const failovers = [
-      { what: "ends", injectFault: ({ kill }: ServerProcess) => kill, ttl: 30_000 },
-      { what: "freezes", injectFault: freeze, ttl: 60_000 }
+      { what: "ends", injectFault: ({ kill }: ServerProcess) => kill, options: {}, faultAt: 8500 },
+      { what: "freezes", injectFault: freeze, options: { ttl: 60_000 }, faultAt: 17_000 }
     ]
-    for (const { injectFault, ttl, what } of failovers) {
-      it.live(`with a ttl of ${ttl} ms, a holder keeps its lock when the primary, the only member in the URL, ${what}`, () =>
+    for (const { faultAt, injectFault, options, what } of failovers) {
+      const settings = options.ttl === undefined ? "default options" : "the advised ttl"
+      it.live(`with ${settings}, a holder keeps its lock when the primary, the only member in the URL, ${what}`, () =>
         Effect.gen(function*() {
           const servers = yield* Effect.replicateEffect(Stores.mongoServer(), 3, { concurrency: 3 })
           const hosts = servers.map(({ port }) => `127.0.0.1:${port}`)
@@ -159,9 +160,8 @@ if (Stores.chosenStores.includes(mongodb)) {
           yield* untilItSucceeds(() => Stores.mongoCommand(url, "app", write))
           const { primary } = yield* untilItSucceeds(() => Stores.mongoCommand(url, "admin", { hello: 1 }))
           // The worst moment: just before a renewal.
-          const fault = () =>
-            Effect.andThen(Effect.sleep(0.85 * ttl / 3), injectFault(servers[hosts.indexOf(primary)]!))
-          yield* survives(backendAt(`mongodb://${primary}/app`), fault, { ttl })
+          const fault = () => Effect.andThen(Effect.sleep(faultAt), injectFault(servers[hosts.indexOf(primary)]!))
+          yield* survives(backendAt(`mongodb://${primary}/app`), fault, options)
         }))
     }
   })
