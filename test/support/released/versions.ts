@@ -49,12 +49,13 @@ export const isBeforeOperators = (version: string): boolean => isBefore(version,
 /** A worker process for one version. Its failures are defects. */
 export interface Version {
   readonly send: <Name extends keyof Commands>(name: Name, request: Commands[Name]) => Effect.Effect<Answers[Name]>
+  readonly pid: number
   readonly kill: Effect.Effect<void>
 }
 
-/** Starts a worker for the version that resolves from `folder`. */
-export const startVersion = Effect.fn(function*(folder: string) {
-  const child = yield* start(import.meta.resolve("./worker.ts"), [folder])
+/** Starts a worker for the version that resolves from `folder`. `flags` are Node's own. */
+export const startVersion = Effect.fn(function*(folder: string, flags: ReadonlyArray<string> = []) {
+  const child = yield* start(import.meta.resolve("./worker.ts"), [folder], flags)
   yield* child.expect("ready")
   const waiting = new Map<number, (reply: Partial<Reply>) => void>()
   yield* child.rest.pipe(
@@ -81,6 +82,7 @@ export const startVersion = Effect.fn(function*(folder: string) {
     })
   const version: Version = {
     send: send as Version["send"],
+    pid: child.pid,
     kill: Effect.andThen(child.signal("SIGKILL"), child.ended)
   }
   return version
