@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import { Job, LockBackend } from "effect-lock"
 import { program, start } from "../../../support/commandLine.ts"
+import { realUrl } from "../../../support/pages/realUrl.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { until } from "../../../support/until.ts"
 import { lineWith, project, withUrl } from "./effectLock.ts"
@@ -75,9 +76,8 @@ describe.skipIf(lacksAny("redis-server"))("the pages' commands on Redis", () => 
 
   it.live("the example of drill passes, and draws its timeline", () =>
     Effect.gen(function*() {
-      const { url } = yield* redisServer()
       const paste = yield* project({})
-      const command = withUrl(lineWith("docs/cli.md", "effect-lock drill"), url)
+      const command = withUrl(lineWith("docs/cli.md", "effect-lock drill"), yield* realUrl)
       yield* paste(command.replace(/(?<=--for )\d+m\b/, "3s"))
       assert.include(yield* paste("cat drill.svg"), "<svg")
     }))

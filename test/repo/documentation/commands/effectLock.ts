@@ -18,4 +18,5 @@ export const project = (env: Readonly<Record<string, string>>): Effect.Effect<Te
 export const lineWith = (page: string, words: string): string =>
   blockWith(page, words).split("\n").find((line) => line.includes(words))!
 
-export const withUrl = (command: string, url: string): string => command.replace(/(?<=--url )\S+/, url)
+/** Replaces the command's URL as a reader would: inside the page's own quotes. */
+export const withUrl = (command: string, url: string): string => command.replace(/(?<=--url ['"]?)[^\s'"]+/, url)
