@@ -116,7 +116,7 @@ const grow = ({ ttl, url }: Parameters<Scenario>[0]) => {
   if (open === undefined) return Effect.void
   const migrated = Effect.flatMap(
     open,
-    (sql) => Schema.migrate(sql, dialectOf(sql)!, { schema: undefined, name: "effect_lock" }, [later])
+    (sql) => Schema.migrate(sql, dialectOf(sql)!, { schema: undefined, name: "effect_lock" }, { later: [later] })
   )
   return Effect.delay(Effect.scoped(migrated), ttl / 2)
 }

@@ -18,6 +18,8 @@ describe("the options of locks in SQL", () => {
     [{ table: "a.b.c" }, /table .*"table" or "schema.table"/],
     [{ table: 7 }, /table .*"table" or "schema.table"/],
     [{ table: "x".repeat(64) }, /1 to 63 bytes/],
+    [{ createSchema: "true" }, /createSchema is "true"; allowed: true or false/],
+    [{ createSchema: true, table: "main.locks" }, /createSchema is only for PostgreSQL/],
     [{ namespace: "a\nb" }, /namespace/],
     [{ wakeUp: "push" }, /wakeUp is "push"; allowed: "poll" or "listen"/],
     [{ wakeUp: "listen" }, /PostgreSQL client that can listen/],

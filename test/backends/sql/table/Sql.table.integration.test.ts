@@ -115,7 +115,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
       assert.strictEqual((yield* failureOf(on(root)(Sql.migrate())))._tag, "Misconfigured")
       assert.hasAllKeys((yield* root`SELECT * FROM effect_lock`)[0], ["name"])
       yield* root`DROP TABLE effect_lock`
-      yield* Schema.migrate(root, dialectOf(root)!, { schema: undefined, name: "effect_lock" }, [])
+      yield* Schema.migrate(root, dialectOf(root)!, { schema: undefined, name: "effect_lock" }, { later: [] })
       yield* locks.acquire("a", { part: { permits: 1, limit: 2 } })
     }))
 
@@ -133,7 +133,7 @@ const onEveryDatabase = (database: Database, options?: Sql.Options) => {
         const newer = yield* some
         const migration = Effect.forEach(
           newer,
-          (client) => Schema.migrate(client, dialect, { schema: undefined, name: "effect_lock" }, [later]),
+          (client) => Schema.migrate(client, dialect, { schema: undefined, name: "effect_lock" }, { later: [later] }),
           { concurrency: "unbounded" }
         )
         const guarded = Effect.gen(function*() {
@@ -346,7 +346,7 @@ describeDatabase("a lock table in PostgreSQL", hasPostgres, () => {
       const open = yield* database
       const root = yield* open
       const migrate = (client: SqlClient) =>
-        Schema.migrate(client, "pg", { schema: undefined, name: "effect_lock" }, [later])
+        Schema.migrate(client, "pg", { schema: undefined, name: "effect_lock" }, { later: [later] })
       yield* on(root)(Sql.migrate())
       const limit = root.withTransaction(Effect.gen(function*() {
         yield* root`SET LOCAL lock_timeout = '7s'`
