@@ -5,6 +5,7 @@ import { writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { startKubeApiserver } from "../../../support/servers/KubeApiserver.ts"
 import { canLock, connect, leaveStuck, ownerId } from "./locks.ts"
+import { encodedLock } from "./storedNames.ts"
 import { blockWith, inlineCode, lacksAny, quoted, shellWith, temporaryFolder } from "./terminal.ts"
 import { verifyBriefly } from "./verifyAndDrill.ts"
 
@@ -53,5 +54,12 @@ it.live.skipIf(lacksAny("kube-apiserver", "etcd", "kubectl"))(
       assert.isFalse(yield* canLock(backend))
       yield* paste(free.replace("NAME", row.split(" ")[0]!))
       assert.isTrue(yield* canLock(backend))
+
+      const other = yield* connect(url, encodedLock.namespace)
+      yield* leaveStuck(other, encodedLock.key)
+      const [name] = /^order-42\S*/m.exec(yield* paste(show)) ?? assert.fail("no Lease")
+      assert.isFalse(yield* canLock(other, encodedLock.key))
+      yield* paste(free.replace("NAME", name))
+      assert.isTrue(yield* canLock(other, encodedLock.key))
     })
 )

@@ -12,7 +12,7 @@ export const ownerId = "7d4a07c83d06db87f4c026c991468866"
 
 /** The ttl and the timeout are long enough that nothing expires on a slow machine. */
 export const connect = (url: string, namespace = "billing"): Effect.Effect<Backend, unknown, Scope.Scope> => {
-  const options = `namespace=${namespace}&ttl=5m&operationTimeout=1m`
+  const options = `${namespace === "" ? "" : `namespace=${encodeURIComponent(namespace)}&`}ttl=5m&operationTimeout=1m`
   const layer = FromUrl.layer(Redacted.make(`${url}${url.includes("?") ? "&" : "?"}${options}`))
   return Effect.map(Layer.build(layer), Context.get(LockBackend))
 }

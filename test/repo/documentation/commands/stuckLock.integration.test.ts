@@ -4,12 +4,14 @@ import { Effect, type Scope } from "effect"
 import { hostname } from "node:os"
 import { run } from "../../../support/commandLine.ts"
 import { etcdServer } from "../../../support/servers/EtcdServer.ts"
+import { GcsServer } from "../../../support/servers/GcsServer.ts"
 import { mariadbServer } from "../../../support/servers/MariadbServer.ts"
 import { memcachedServer } from "../../../support/servers/MemcachedServer.ts"
 import { hasMysql, mysqlServer } from "../../../support/servers/MysqlServer.ts"
 import { postgresProgram, postgresServer } from "../../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../../support/servers/RedisServer.ts"
 import { canLock, connect, leaveStuck, ownerId } from "./locks.ts"
+import { locks, substitute } from "./storedNames.ts"
 import {
   blockWith,
   inlineCode,
@@ -35,6 +37,8 @@ interface Case {
   readonly isMissing: boolean
   /** Words that identify the page's block for this server. */
   readonly words: string
+  /** The start of the inline code that replaces the quoted name in that block. */
+  readonly storedName?: string
   readonly start: Effect.Effect<Server, unknown, Scope.Scope>
 }
 
@@ -51,7 +55,7 @@ const withMysqlTable = ({ port }: { readonly port: number }): Effect.Effect<Serv
 const redisCli = (port: number): Terminal => shellWith("redis-cli", "-p", String(port))
 
 const cases: Readonly<Record<string, Case>> = {
-  files: {
+  "file locks": {
     isMissing: false,
     words: "touch",
     start: Effect.map(temporaryFolder, (folder) => ({ url: `file://${folder}/locks`, paste: shell(`${folder}/locks`) }))
@@ -68,11 +72,10 @@ const cases: Readonly<Record<string, Case>> = {
       url: `redlock://${
         masters.map(({ port }) => `127.0.0.1:${port}`).join(",")
       }?restartGuard=false&perNodeTimeout=20s`,
-      paste: (text: string) => {
-        const renamed = text.replaceAll(/'.*'/g, `'${inlineCode(page, "effect-lock:redlock:")}'`)
-        return Effect.map(Effect.forEach(masters, ({ port }) => redisCli(port)(renamed)), (outputs) => outputs.join(""))
-      }
-    }))
+      paste: (text: string) =>
+        Effect.map(Effect.forEach(masters, ({ port }) => redisCli(port)(text)), (outputs) => outputs.join(""))
+    })),
+    storedName: "effect-lock:redlock:"
   },
   etcd: {
     isMissing: lacksAny("etcd", "etcdctl"),
@@ -123,24 +126,42 @@ const cases: Readonly<Record<string, Case>> = {
 }
 
 describe("the commands for a stuck lock", { concurrent: true }, () => {
-  for (const [name, { isMissing, start, words }] of Object.entries(cases)) {
+  for (const [name, { isMissing, start, storedName, words }] of Object.entries(cases)) {
     it.live.skipIf(isMissing)(
       `the commands show the holder and free the lock on ${name}`,
       () =>
         Effect.gen(function*() {
           const { paste, url } = yield* start
-          const backend = yield* connect(url)
-          yield* leaveStuck(backend)
-          const commands = blockWith(page, words)
+          const block = blockWith(page, words)
+          const example = storedName === undefined
+            ? block
+            : block.replaceAll(/'.*'/g, `'${inlineCode(page, storedName)}'`)
+          for (const lock of locks) {
+            const backend = yield* connect(url, lock.namespace)
+            yield* leaveStuck(backend, lock.key)
+            const commands = substitute(example, name, lock)
 
-          const shown = yield* paste(commands.split("\n")[0]!)
-          for (const fact of [ownerId, hostname(), String(process.pid)]) assert.include(shown, fact)
-          assert.isFalse(yield* canLock(backend))
+            const shown = yield* paste(commands.split("\n")[0]!)
+            for (const fact of [ownerId, hostname(), String(process.pid)]) assert.include(shown, fact, commands)
+            assert.isFalse(yield* canLock(backend, lock.key))
 
-          // Paste both lines together, because a SQL client forgives a missing semicolon at the end of its input.
-          yield* paste(commands)
-          assert.isTrue(yield* canLock(backend))
+            // Paste both lines together, because a SQL client forgives a missing semicolon at the end of its input.
+            yield* paste(commands)
+            assert.isTrue(yield* canLock(backend, lock.key), commands)
+          }
         })
     )
   }
+
+  it.live("the commands name the lock's object on a double of Cloud Storage", () =>
+    Effect.gen(function*() {
+      for (const lock of locks) {
+        const server = new GcsServer()
+        const url = `gs://locks?endpoint=${encodeURIComponent(yield* server.listen)}`
+        yield* leaveStuck(yield* connect(url, lock.namespace), lock.key)
+        const commands = substitute(blockWith(page, "gcloud storage"), "Cloud Storage", lock)
+        const names = commands.match(/(?<='gs:\/\/BUCKET\/).*(?=')/g)
+        assert.deepStrictEqual(names, [server.object.name, server.object.name])
+      }
+    }))
 })
