@@ -14,6 +14,7 @@ it("fromUrl says how to pass a client, and does not show it", async () => {
     const error = await failure(isFree(fromUrl(given as never)))
     assert.strictEqual(nameOf(error), "LockBackendError(Misconfigured)")
     assert.include(String(error), "fromLayer(RedisLock.layer({ client }))")
+    assert.include(String(error), "docs/promises.md#on-postgresql")
     assert.notInclude(String(error), "hunter2")
   }
 })

@@ -7,7 +7,7 @@ import { TestClock } from "effect/testing"
 import { WorkflowEngine } from "effect/workflow"
 import { blocksOf } from "../../support/pages/CodeBlock.ts"
 import { importSample } from "../../support/pages/importSample.ts"
-import { sectionOf } from "../../support/pages/pages.ts"
+import { read, sectionOf } from "../../support/pages/pages.ts"
 import { until } from "../../support/until.ts"
 
 interface Sample {
@@ -40,3 +40,12 @@ it.effect("the page's workflow holds its lock while it is suspended, survives an
         ])
       )
     )))
+
+it.effect("the page's first sample acquires, extends and releases its lock", () =>
+  Effect.gen(function*() {
+    const { deploy } = yield* importSample<{ readonly deploy: Effect.Effect<void, never, LockBackend> }>(
+      blocksOf("", read("docs/persistent.md"))[0]!.code
+    )
+    yield* deploy
+    assert.isEmpty(yield* Lock.inspect("production"))
+  }).pipe(Effect.provide(Memory.layer())))

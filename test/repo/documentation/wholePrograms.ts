@@ -4,7 +4,8 @@
  * - A program names its servers only by the variables below. The programs of a page share them, and run in the page's order.
  * - Its output must contain the text of its `// prints: …` comments, in order. A log line may have more around it.
  * - If it has a comment with `until Ctrl-C`, it gets SIGINT once it has printed all that. Otherwise it must exit with 0.
- * - If it opens async locks on `DATABASE_URL`, `effect-lock migrate` runs first, as its page says.
+ * - `LOCK_URL` is `DATABASE_URL` with the options that docs/promises.md gives for PostgreSQL.
+ * - If it opens async locks on `DATABASE_URL`, as released programs do, `effect-lock migrate` runs first.
  * - If it handles SIGTERM itself, it gets that signal once it has printed all that.
  */
 import { Effect, type Scope } from "effect"
@@ -23,6 +24,7 @@ import { memcachedServer } from "../../support/servers/MemcachedServer.ts"
 import { hasPostgres, postgresServer } from "../../support/servers/PostgresServer.ts"
 import { redisServer } from "../../support/servers/RedisServer.ts"
 import { freePort, isInstalled } from "../../support/servers/ServerProcess.ts"
+import { inlineCode } from "./commands/terminal.ts"
 
 type Environment = Readonly<Record<string, string>>
 
@@ -46,11 +48,15 @@ const servers: ReadonlyArray<Server> = [
   variable("EFFECT_LOCK_URL", isInstalled("redis-server"), redisUrl),
   variable("PORT", true, Effect.map(freePort, String)),
   variable("REDLOCK_NODES", isInstalled("redis-server"), Effect.map(Effect.replicateEffect(redisUrl, 3), String)),
-  variable(
-    "DATABASE_URL",
-    hasPostgres,
-    Effect.map(postgresServer(), ({ port }) => `postgres://postgres@127.0.0.1:${port}/postgres`)
-  ),
+  {
+    neededBy: /\b(DATABASE|LOCK)_URL\b/,
+    isInstalled: hasPostgres,
+    start: () =>
+      Effect.map(postgresServer(), ({ port }) => {
+        const DATABASE_URL = `postgres://postgres@127.0.0.1:${port}/postgres`
+        return { DATABASE_URL, LOCK_URL: `${DATABASE_URL}?${inlineCode("docs/promises.md", "table=")}` }
+      })
+  },
   variable(
     "MYSQL_URL",
     isInstalled("mariadbd"),
