@@ -1,10 +1,12 @@
-/** A logger that throws loses its lines, and nothing else. */
+/** A logger that throws loses a line's error, or at worst the line, and nothing else. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Logger, References, Schedule } from "effect"
+import { Cause, Effect, Fiber, Layer, Logger, References, Schedule } from "effect"
 import { Job, Leader, Lock, type LockBackend } from "effect-lock"
 import * as Memory from "effect-lock/layers/Memory"
 import { TestClock } from "effect/testing"
+import { logError, logWarning } from "../../../src/internal/contract/log.ts"
 import { Warned } from "../../../src/internal/contract/optionWarnings.ts"
+import * as JobLog from "../../../src/internal/job/log.ts"
 import { immediately } from "../../support/immediately.ts"
 import { backend, unreachable } from "../../support/stubBackend.ts"
 
@@ -24,7 +26,7 @@ const makeDisk = () => {
   return { disk, logging }
 }
 
-type Repeat = (work: Effect.Effect<void, string>) => Layer.Layer<never, unknown, LockBackend>
+type Repeat = (work: Effect.Effect<void, unknown>) => Layer.Layer<never, unknown, LockBackend>
 
 const repeats: Record<string, Repeat> = {
   "Job.layer": Job.layer("k", Job.every("10 seconds"), { atMostFor: "5 seconds" }),
@@ -32,7 +34,72 @@ const repeats: Record<string, Repeat> = {
   "Leader.layer": (work) => Leader.layer("k", () => Effect.delay(work, "2 seconds"))
 }
 
+/** A logger that writes errors and warnings with `JSON.stringify`. */
+const makeJsonLog = () => {
+  const lines: Array<string> = []
+  const logger = Logger.make(({ cause, fiber, logLevel, message }) => {
+    const key = fiber.getRef(References.CurrentLogAnnotations)["effect_lock.key"]
+    lines.push(JSON.stringify({ logLevel, key, message, cause }))
+  })
+  return { lines, logging: Layer.merge(Logger.layer([logger]), Layer.succeed(References.MinimumLogLevel, "Warn")) }
+}
+
+const withCycle = (error: object): object => Object.assign(error, { self: error })
+
+describe.each([
+  ["a bigint", { account: 42n, password: "hunter2" }],
+  ["a cycle", withCycle({ password: "hunter2" })]
+])("an error with %s, on which a JSON logger throws,", (_, error) => {
+  it.effect.each(Object.entries(repeats))(
+    "leaves one line for each failed run of %s",
+    ([, repeat]) =>
+      Effect.gen(function*() {
+        const { lines, logging } = makeJsonLog()
+        let runs = 0
+        // Only the first two runs fail with the error that the logger can't write.
+        const work = Effect.suspend(() => Effect.fail(++runs <= 2 ? error : { account: "A-42" }))
+        yield* Layer.build(repeat(work).pipe(Layer.provide(Memory.layer()), Layer.provide(logging)))
+        yield* TestClock.adjust("2 minutes")
+        const errors = lines.filter((line) => line.startsWith(`{"logLevel":"Error","key":"k"`))
+        assert.isAbove(runs, 2)
+        assert.lengthOf(errors, runs)
+        for (const line of errors.slice(0, 2)) assert.match(line, /failed.*the error is omitted/)
+        for (const line of errors.slice(2)) assert.include(line, `"account":"A-42"`)
+        assert.notInclude(lines.join(), "hunter2")
+      })
+  )
+
+  it.effect("is not quoted as the reason for a missed tick", () =>
+    Effect.gen(function*() {
+      const { lines, logging } = makeJsonLog()
+      const job: JobLog.JobLogger = { name: "k", log: (_, text, ...errors) => logError(text, ...errors) }
+      const why = { _tag: "Failure", cause: Cause.fail(error) } as const
+      yield* Effect.provide(JobLog.miss(job, { first: 0, last: 0, count: 1 }, why), logging)
+      assert.match(lines.join("\n"), /^[^\n]*failed, and may have missed its tick[^\n]*$/)
+      assert.notInclude(lines.join(), "hunter2")
+    }))
+
+  it.effect("is omitted if it follows the text as a plain value", () =>
+    Effect.gen(function*() {
+      const { lines, logging } = makeJsonLog()
+      yield* Effect.provide(logWarning("the work failed", error), logging)
+      assert.deepStrictEqual(
+        lines.map((line) => JSON.parse(line)).map(({ logLevel, message }) => [logLevel, ...message]),
+        [["Warn", "the work failed (the error is omitted, because a logger threw)"]]
+      )
+    }))
+})
+
 describe("a logger that keeps throwing", () => {
+  it.effect("is called twice for a line with an error, and once for any other", () =>
+    Effect.gen(function*() {
+      const { disk, logging } = makeDisk()
+      yield* Effect.provide(logError("the work failed", "an error"), logging)
+      assert.strictEqual(disk.dropped, 2)
+      yield* Effect.provide(logError("the work failed"), logging)
+      assert.strictEqual(disk.dropped, 3)
+    }))
+
   it.effect.each(Object.entries(repeats))("does not end %s", ([, repeat]) =>
     Effect.gen(function*() {
       const { disk, logging } = makeDisk()

@@ -11,6 +11,7 @@ import * as Schedule from "effect/Schedule"
 import { invalid, InvalidLockRequest } from "../../../LockError.ts"
 import { resolveDuration } from "../../../LockOptions.ts"
 import { refuseFields } from "../../contract/optionWarnings.ts"
+import { messageOf } from "../messageOf.ts"
 import { upToAYear } from "../options.ts"
 
 type Step<O, E, R> = (now: number, input: unknown) => Pull.Pull<[O, Duration.Duration], E, O, R>
@@ -148,9 +149,6 @@ export const dueTimesOf = <O, E, R>(
     if (times.isCalendar) return yield* recoverDstTick(times, now)
     return (yield* isRoundingCalendar(times, now)) ? yield* new DueTimes(schedule, true).from(now) : times
   })
-
-/** The message of a schedule's failure. */
-export const messageOf = (cause: Cause.Cause<unknown>): string => Cause.prettyErrors(cause)[0]?.message ?? "it failed"
 
 // -----------------------------------------------------------------------------
 // internal
