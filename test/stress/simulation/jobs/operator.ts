@@ -5,6 +5,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
+import { isTagged } from "effect/Predicate"
 import { OwnerIds } from "../../../../src/internal/lock/support/ownerId.ts"
 import { Process } from "../../../../src/testing/simulation/Process.ts"
 import { type Chance, chance } from "../../../../src/testing/simulation/World.ts"
@@ -17,7 +18,7 @@ const ttl = 30 * second
 const pauseLengths = [10, 100, 400, 900]
 /** A rerun is withdrawn within one of these many seconds, so that an instance sometimes begins it first. */
 const withdrawalDelays = [0, 5, 80]
-/** A command that dies has sent up to this many requests. A complete stop sends about eight. */
+/** A command that dies has sent up to this many requests. A complete stop sends about nine. */
 const maxRequests = 10
 
 export class Operator {
@@ -94,8 +95,9 @@ export class Operator {
     const client: Client = {
       hits: [],
       lastRecordWrite: -Infinity,
-      afterRequest: ({ ownerId = "" }) => {
-        const [, state, due = ""] = /^(\w+)-(\w+)-/.exec(ownerId) ?? []
+      afterRequest: ({ ownerId = "" }, reply) => {
+        // A refused attempt, such as the probe before each write, stores nothing and so excuses nothing.
+        const [, state, due = ""] = /^(\w+)-(\w+)-/.exec(isTagged(reply, "Held") ? "" : ownerId) ?? []
         const write = { tick: (parseInt(due, 36) - zero) / interval, at: world.now }
         if (command === "stop" && state === "once") history.stops.push(stop = write)
         if (command === "stop" && (state === "done" || state === "failed")) history.withdrawals.push(write)

@@ -63,7 +63,7 @@ export const serverOf = (history: History, backend: Backend, clock: Clock.Clock,
             }
             const reply = yield* call(request)
             notePause(history, request, reply)
-            yield* instance.afterRequest?.(request) ?? Effect.void
+            yield* instance.afterRequest?.(request, reply) ?? Effect.void
             yield* travel
             return chance() < lostReplies ? yield* failure("the reply is lost") : reply
           })
