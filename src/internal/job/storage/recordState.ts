@@ -143,10 +143,16 @@ export const Update = {
   requestRerun: ({ at, tick }: TickRecord): RecordUpdate => ({ fields: { state: "RerunRequested", tick, at } }),
   /** Restores the result from before `request`. That keeps only its time, so anything but a success becomes `Failed`. */
   withdrawRerun: (request: TickRecord): RecordUpdate => {
-    const { at, succeededAt, tick } = request
-    return { fields: { state: succeededAt === at ? "Succeeded" : "Failed", tick, at, starts: 1 }, expected: request }
+    const { at, tick } = request
+    return {
+      fields: { state: isRerunOfSuccess(request) ? "Succeeded" : "Failed", tick, at, starts: 1 },
+      expected: request
+    }
   }
 }
+
+/** Whether the tick had succeeded before `request` asked for its rerun. */
+export const isRerunOfSuccess = (request: TickRecord): boolean => request.succeededAt === request.at
 
 /** When a run last succeeded, if the record knows it. */
 export const lastSuccessOf = (record: TickRecord | undefined): number | undefined =>
