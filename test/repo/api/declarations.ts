@@ -82,7 +82,7 @@ const emit = (folder: string): void => {
   const run = (cwd: string, program: string, ...args: ReadonlyArray<string>) =>
     execFileSync(process.execPath, [path.join(root, "node_modules", program), ...args], { cwd, stdio: "pipe" })
   // The build checks the types, which would double the time here.
-  const options = ["--noCheck", "--emitDeclarationOnly", "--declarationMap", "false", "--outDir", folder]
+  const options = ["--noCheck", "--declarationMap", "false", "--outDir", folder]
   run(root, "typescript/bin/tsc", "-p", "tsconfig.build.json", ...options)
   // Before the layout, so that moving an internal file changes neither a name nor a line break.
   for (const file of globSync("**/*.d.ts", { cwd: folder }).map((file) => path.join(folder, file))) {

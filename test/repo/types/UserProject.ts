@@ -11,7 +11,7 @@ const tsc = (cwd: string, ...args: ReadonlyArray<string>) =>
 
 const writeDeclarations = (folder: string) =>
   process.env["EFFECT_LOCK_BUILT"] === undefined
-    ? tsc(root, "-p", "tsconfig.build.json", "--noCheck", "--emitDeclarationOnly", "--outDir", folder)
+    ? tsc(root, "-p", "tsconfig.build.json", "--noCheck", "--outDir", folder)
     : cpSync(path.join(root, "dist"), folder, { recursive: true, filter: (file) => !/\.(m?js|map)$/.test(file) })
 
 export class UserProject {
