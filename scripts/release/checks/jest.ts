@@ -1,6 +1,6 @@
 /**
- * The tests of docs/promises.md pass under Jest in a CommonJS project, with both set-ups that the page gives: on the
- * oldest Jest and Node that it names for each, and on the newest Jest 30.
+ * The tests of docs/promises.md pass under Jest in a CommonJS project, with that page's set-up and with that of
+ * docs/deploying.md: on the oldest Jest and Node that the manual names for each, and on the newest Jest 30.
  */
 import { readFileSync } from "node:fs"
 import * as path from "node:path"
@@ -8,14 +8,14 @@ import { blocksOf, isTest } from "../../../test/support/pages/CodeBlock.ts"
 import { type Complaints, projectWith, root } from "./project.ts"
 
 export const jest = async (): Promise<Complaints> => {
-  const blocks = blocksOf("docs/promises.md", readFileSync(path.join(root, "docs/promises.md"), "utf8"))
+  const blocks = blocksIn("docs/promises.md")
+  const deploying = blocksIn("docs/deploying.md")
   const complaints: Array<string> = []
-  const [manifest, config] = blocks.filter(({ info }) => info === "json").map(({ code }) => code)
-  const native = { "package.json": manifest! }
+  const native = { "package.json": blocks.find(({ info }) => info === "json")!.code }
   const transformed = {
     "package.json": JSON.stringify({ scripts: { test: "jest" } }),
-    "jest.config.json": config!,
-    "to-cjs.cjs": blocks.find(({ info }) => info === "js jest")!.code
+    "jest.config.json": deploying.find(({ info }) => info === "json")!.code,
+    "to-cjs.cjs": deploying.find(({ info }) => info === "js jest")!.code
   }
   const setUps = [
     { packages: ["jest@30.4", "node@24.9.0"], files: native },
@@ -32,6 +32,8 @@ export const jest = async (): Promise<Complaints> => {
   }
   return complaints
 }
+
+const blocksIn = (page: string) => blocksOf(page, readFileSync(path.join(root, page), "utf8"))
 
 const forJest = (code: string): string =>
   code.replace(/^import .* from "vitest"$/m, "")

@@ -8,12 +8,17 @@ import { immediately } from "../../support/immediately.ts"
 import { read } from "../../support/pages/pages.ts"
 import { unreachable } from "../../support/stubBackend.ts"
 
-const secondsOnPage = (pattern: RegExp) => Number(pattern.exec(read("docs/deploying.md"))?.[1])
-const withJob = secondsOnPage(/(\d+) seconds for the release/)
-const withoutJob = secondsOnPage(/(\d+) without jobs/)
-const perFurtherLock = secondsOnPage(/(\d+) seconds for each further lock/)
-const beyondTtl = secondsOnPage(/the `ttl` plus (\d+) seconds/)
-const perExpiredLock = secondsOnPage(/(\d+) seconds per remaining lock/)
+// The worst cases in seconds, as the doc comment of `awaitRelease` describes them, with the default `operationTimeout`.
+const withJob = 21
+const withoutJob = 11
+const perFurtherLock = 10
+const beyondTtl = 10
+const perExpiredLock = 5
+
+it("the page's allowance covers a running job, and a guard of two keys", () => {
+  const allowance = Number(/Allow (\d+) seconds/.exec(read("docs/deploying.md"))?.[1])
+  assert.isAtLeast(allowance, Math.max(withJob, withoutJob + perFurtherLock))
+})
 
 const asJob = <E, R>(work: Effect.Effect<void, E, R>) =>
   Job.schedule(work, "job", Job.every("1 minute"), { atMostFor: "1 hour" })
