@@ -40,7 +40,7 @@ export const virtualTime = {
  *   environment.
  * - `concurrent`: runs up to vitest's `maxConcurrency` laws at once. They share only the server and mostly wait.
  *   Default `false`.
- * - A law that does not apply is registered as a passing test with the reason in its name.
+ * - A law that does not apply is registered as a skipped test, with the reason in its name.
  *
  * @category running
  */
@@ -67,7 +67,7 @@ export const testLaws = <E>(
       const laws = options?.laws ?? BackendLaws.all
       for (const law of options?.concurrent ? [...laws.filter(isLong), ...laws.filter((law) => !isLong(law))] : laws) {
         const reason = law.inapplicable(built)
-        if (reason !== undefined) it(`${law.id} (not applicable: ${reason})`, () => {})
+        if (reason !== undefined) it.skip(`${law.id} (not applicable: ${reason})`, () => {})
         else {
           test(
             `${law.id}: ${law.claim}`,

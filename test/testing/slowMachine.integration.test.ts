@@ -81,7 +81,7 @@ const check = (subject: Subject, id: string, delay: Delay): { steps: number; fai
     Duration.toMillis(time) > 5 ? Effect.andThen(Effect.sleep(time), step) : Effect.sleep(time)
   const fiber = Effect.runForkWith(process.context)(Effect.scoped(Effect.flatMap(environment, (made) => {
     hasBegun = true
-    if (law.inapplicable(made) !== undefined) return Effect.void
+    assert.isUndefined(law.inapplicable(made))
     return Effect.provideService(law.check, BackendLaws.LawEnvironment, { ...made, pass })
   })))
   while (fiber.pollUnsafe() === undefined && world.now < 24 * 3_600_000 && !world.run(100)) continue
@@ -111,8 +111,20 @@ const subjects: ReadonlyArray<readonly [name: string, subject: Subject, count: n
   ["a store without ages", records(false), sized({ whole: 6, sample: 2 })]
 ]
 
-describe.each(subjects)("the laws on %s", (_, subject, count) => {
-  for (const { id } of subject(Effect.void).laws) {
+/** Returns the ids of the chosen laws that apply to the subject, and registers the others as skipped. */
+const applicable = (subject: Subject, isChosen = (_: BackendLaws.Law) => true): Promise<ReadonlyArray<string>> => {
+  const { environment, laws } = subject(Effect.void)
+  return Effect.runPromise(Effect.scoped(Effect.map(environment, (built) =>
+    laws.filter(isChosen).flatMap((law) => {
+      const reason = law.inapplicable(built)
+      if (reason === undefined) return [law.id]
+      it.skip(`${law.id} (not applicable: ${reason})`, () => {})
+      return []
+    }))))
+}
+
+describe.each(subjects)("the laws on %s", async (_, subject, count) => {
+  for (const id of await applicable(subject)) {
     it(`${id} passes after a stall at one of its steps, and with slow requests`, () => {
       const { failure, steps } = check(subject, id, () => Effect.void)
       assert.isUndefined(failure)
@@ -134,7 +146,7 @@ describe.each(subjects)("the laws on %s", (_, subject, count) => {
   }
 })
 
-describe("the laws on a machine that is too slow for their first run", () => {
+describe("the laws on a machine that is too slow for their first run", async () => {
   /** Memory, on which `change` spoils the requests for the first key. Each run of a law has other keys. */
   const spoiling =
     (change: (real: Service, isFirst: (key: string) => boolean) => Partial<Service>): Subject => (step) => {
@@ -157,7 +169,7 @@ describe("the laws on a machine that is too slow for their first run", () => {
         : real.tryAcquire(request),
     awaitTurn: (request) => isFirst(request.key) ? Effect.never : real.awaitTurn!(request)
   }))
-  const waiting = BackendLaws.all.map(({ id }) => id).filter((id) => /^(waiting|parts|status)\//.test(id))
+  const waiting = await applicable(queuesNobody, ({ id }) => /^(waiting|parts|status)\//.test(id))
   it.each(waiting)("%s passes if a slow refusal does not queue the waiter", (id) => {
     assert.isUndefined(check(queuesNobody, id, () => Effect.void).failure)
   })
@@ -198,11 +210,12 @@ describe("the laws on a machine that is too slow for their first run", () => {
   })
 })
 
-describe("the laws about leases under TestClock, where time passes only if a law lets it", () => {
+describe("the laws about leases under TestClock, where time passes only if a law lets it", async () => {
   const inVirtualTime = (step: Effect.Effect<void>) =>
     Effect.map(memory(step).environment, (environment) => ({ ...environment, ...virtualTime }))
 
-  for (const law of BackendLaws.leaseLaws) {
+  const ids = await applicable(memory, (law) => BackendLaws.leaseLaws.includes(law))
+  for (const law of BackendLaws.leaseLaws.filter(({ id }) => ids.includes(id))) {
     it.effect(`${law.id} passes if a short lease expires during one of its first requests`, () =>
       Effect.gen(function*() {
         for (let at = 1; at <= 4; at++) {
@@ -210,7 +223,6 @@ describe("the laws about leases under TestClock, where time passes only if a law
           const environment = yield* inVirtualTime(
             Effect.suspend(() => ++steps === at ? TestClock.adjust(2500) : Effect.void)
           )
-          if (law.inapplicable(environment) !== undefined) return
           yield* Effect.provideService(law.check, BackendLaws.LawEnvironment, environment)
         }
       }).pipe(Effect.provide(Logger.layer([]))))
