@@ -198,7 +198,8 @@ export const backends: ReadonlyArray<BackendUnderTest> = [
         root`DELETE FROM effect_lock`,
         root`INSERT INTO effect_lock SELECT * FROM backup`
       ))
-      const rewind = Effect.as(root`CREATE TABLE backup AS TABLE effect_lock`, Effect.asVoid(Effect.orDie(restore)))
+      const save = Effect.andThen(root`DROP TABLE IF EXISTS backup`, root`CREATE TABLE backup AS TABLE effect_lock`)
+      const rewind = Effect.as(save, Effect.asVoid(Effect.orDie(restore)))
       return { make, rewind: Effect.orDie(rewind) }
     }),
     ttl: Duration.seconds(1),

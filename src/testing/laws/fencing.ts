@@ -1,12 +1,13 @@
 /**
  * Laws about fencing tokens, which must grow strictly with each grant of a key.
  */
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import type { Law } from "../Law.ts"
+import type { Law, LawViolation } from "../Law.ts"
 import { law } from "./law.ts"
-import type { Check, Grant, Probe } from "./probe.ts"
+import { type Check, type Grant, isUnanswered, type Probe } from "./probe.ts"
 import * as needs from "./requirements.ts"
 
 export const fencing: ReadonlyArray<Law> = [
@@ -87,6 +88,8 @@ export const fencing: ReadonlyArray<Law> = [
         yield* probe.expectReleased(probe.first, grant)
       }
       yield* restore
+      // From here on, no step may be `Inconclusive`. A new run of the law would begin on the restored server, where a
+      // correct backend may refuse every lock.
       for (let round = 0; round < 6; round++) {
         const ownerId = yield* probe.freshOwnerId
         // After the restore, the backend may refuse or fail the attempt. Only a grant with an old token breaks the law.
@@ -99,7 +102,7 @@ export const fencing: ReadonlyArray<Law> = [
             "the server was restored"
           )
         }
-        yield* probe.release(probe.first, key, ownerId, Option.none())
+        yield* releaseAfterRestore(probe, key, ownerId)
       }
     },
     needs.rewind
@@ -115,6 +118,25 @@ export const fencing: ReadonlyArray<Law> = [
     needs.noTokens
   )
 ]
+
+const maxReleases = 5
+
+/** Releases an owner id, and repeats an unanswered request with twice the time limit, as a new run of the law would. */
+const releaseAfterRestore = Effect.fnUntraced(
+  function*(probe: Probe, key: string, ownerId: string): Effect.fn.Return<void, LawViolation> {
+    for (let sent = 1;; sent++) {
+      const budget = Duration.times(probe.environment.budget, 2 ** (sent - 1))
+      const request = { key, ownerId, handle: Option.none(), unanswered: true, budget }
+      const result = yield* Effect.result(probe.first.release(request))
+      if (result._tag === "Success") return
+      const error = result.failure
+      if (sent === maxReleases || !(isUnanswered(error) || error.isRetryable)) {
+        // The violation has no `cause`, because with one, an outage would make the law run again.
+        return yield* probe.fail("an answer from the restored server", error.message)
+      }
+    }
+  }
+)
 
 /** The token of a grant, or -1 if it has none. */
 export const tokenOf = (grant: Pick<Grant, "token">): bigint => Option.getOrElse(grant.token, () => -1n)

@@ -1,6 +1,6 @@
 /** A real etcd: one member, or a cluster of three. */
 import { Effect } from "effect"
-import { cpSync, renameSync } from "node:fs"
+import { cpSync, renameSync, rmSync } from "node:fs"
 import * as https from "node:https"
 import { freePort, type ServerProcess, serverProcess } from "./ServerProcess.ts"
 
@@ -80,7 +80,11 @@ export const keepEtcd = (server: EtcdServer): Effect.Effect<Effect.Effect<void>>
   const data = `${server.directory}/data`
   const whileStopped = (self: Effect.Effect<void>) => Effect.andThen(Effect.andThen(server.stop, self), server.start)
   return Effect.as(
-    whileStopped(Effect.sync(() => cpSync(data, `${data}-copy`, { recursive: true }))),
+    whileStopped(Effect.sync(() => {
+      // A law that runs again saves the state again.
+      rmSync(`${data}-copy`, { recursive: true, force: true })
+      cpSync(data, `${data}-copy`, { recursive: true })
+    })),
     whileStopped(Effect.sync(() => {
       renameSync(data, `${data}-lost`)
       renameSync(`${data}-copy`, data)
