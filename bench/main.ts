@@ -3,6 +3,7 @@
  *
  *   npm run bench                            everything; writes bench/results
  *   npm run bench -- --only redis,file       only these suites
+ *   npm run bench -- --only headline,cold    the README's figures and the cold starts, three times
  *   npm run bench -- --quick                 a short run; writes .tmp/bench
  *   npm run bench -- --tiny                  the shortest run, to try the benchmark itself
  *   npm run bench -- --table redis-waiters   only this table; writes .tmp/bench
@@ -44,6 +45,7 @@ const names = [
   "memcached",
   "postgres",
   "distance",
+  "headline",
   "fairness",
   "requests",
   "stores",
@@ -52,8 +54,8 @@ const names = [
   "cold"
 ]
 
-/** The distance does not affect these suites. */
-const local = ["memory", "file", "requests", "stores", "cost", "cold"]
+/** `--distance` does not affect these suites. */
+const local = ["memory", "file", "headline", "requests", "stores", "cost", "cold"]
 
 const options = flagsOf(import.meta.filename, {
   quick: { type: "boolean", default: false },

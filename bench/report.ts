@@ -1,8 +1,8 @@
 /** Results for people: Markdown beside the charts, and text for the terminal. */
 import { chart, format } from "./chart.ts"
-import type { Column, Conditions, Results, Row, Table } from "./harness/Table.ts"
+import { type Column, type Conditions, describeRoundTrip, type Results, type Row, type Table } from "./harness/Table.ts"
 import { noiseMark } from "./noise.ts"
-import { summary } from "./summary.ts"
+import { otherSummary, quotedSummary } from "./summary.ts"
 
 /** All charts, by file name. */
 export const charts = ({ tables }: Results): ReadonlyArray<readonly [file: string, svg: string]> =>
@@ -72,11 +72,15 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
   [
     "# Results",
     "",
-    "This table compares effect-lock, with default options, to the fastest peer. A ratio above 1 means that effect-lock is "
-    + "faster. Async code on Redis is always compared to redis-semaphore. The server is on the same machine, unless the "
-    + "row gives a round-trip time.",
+    "These tables compare effect-lock to the fastest peer, with default options unless the row names one. A ratio above "
+    + "1 means that effect-lock is faster. Async code on Redis is always compared to redis-semaphore. The server is on "
+    + "the same machine, unless the row gives a round-trip time. The first table has the rows of the project's README.",
     "",
-    markdownLines(summary(all.flatMap(({ tables }) => tables))),
+    markdownLines(quotedSummary(all.flatMap(({ tables }) => tables))),
+    "",
+    "The second table has the other shapes. Those whose ratio is too noisy appear only in their suites' tables.",
+    "",
+    markdownLines(otherSummary(all.flatMap(({ tables }) => tables))),
     "",
     "One lock means one acquisition and its release. If a process has several waiters, the count includes "
     + "hand-overs, which need no request. Without contention, the ratio compares alternating time slices. It is "
@@ -95,7 +99,7 @@ export const markdown = (all: ReadonlyArray<Results>): string =>
         "",
         `### ${table.title}`,
         "",
-        table.about,
+        table.roundTrip === undefined ? table.about : `${table.about} ${describeRoundTrip(table.roundTrip)}`,
         ...table.conditions === undefined ? [] : conditionLines(table.conditions),
         "",
         markdownTable(table),

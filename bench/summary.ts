@@ -1,39 +1,88 @@
-/** The table that opens the results: for each shape, effect-lock with its default options beside the best peer. */
+/** The tables that open the results: for each shape, effect-lock beside the best peer. */
 import { format } from "./chart.ts"
 import type { Row, Table } from "./harness/Table.ts"
+import { headlineId, quotedRows, quotedTable } from "./headline.ts"
 import { noiseMark } from "./noise.ts"
 
-/** The headings, and one line for each table that has a speed and a peer. */
-export const summary = (tables: ReadonlyArray<Table>): ReadonlyArray<ReadonlyArray<string>> => [
-  ["Shape", "effect-lock", "Best peer", "Its result", "Ratio", "Longest wait, ours / its"],
-  ...tables.flatMap((table) => {
-    const [ours, listening] = withDefaults.flatMap((name) => table.rows.filter((row) => row.name === name))
-    const [best] = table.rows.filter((row) => row.role === "peer" && (row.violations ?? 0) === 0 && speed(row) > 0)
-      .sort((a, b) => speed(b) - speed(a))
-    if (ours === undefined || best === undefined) return []
-    const line = (title: string, row: Row, peer: Row = best) => {
-      const ratio = speed(row) / speed(peer)
-      const verdict = (row.violations ?? 0) > 0 ? "VIOLATED" : format(ratio, 2) + noiseMark(ratio, row, peer)
-      return [title, result(row), peer.name, result(peer), verdict, longestWaits([row, peer])]
-    }
-    // Listening matters only where callers wait for each other.
-    const showsListening = listening !== undefined && median(listening, "longest") !== undefined
-    const fromAsyncCode = table.rows.find((row) => row.name === "effect-lock/promises" && speed(row) > 0)
-    const asyncPeer = table.rows.find((row) => row.name === "redis-semaphore")
-    return [
-      line(table.title, ours),
-      ...showsListening ? [line(`${table.title}, \`wakeUp: "listen"\``, listening)] : [],
-      ...fromAsyncCode === undefined ? [] : [line(`${table.title}, from async code`, fromAsyncCode, asyncPeer)]
-    ]
-  })
+type Line = ReadonlyArray<string>
+
+/** The headings, and the rows that the project's README quotes. A noisy ratio stays here, with its mark. */
+export const quotedSummary = (tables: ReadonlyArray<Table>): ReadonlyArray<Line> => [
+  ["Shape", ...headings],
+  ...quotedRows.flatMap(([id, name]) => comparison(quotedTable(tables, id), name)).map(lineOf)
 ]
+
+/** The headings, and the other shapes that have a speed and a peer, unless their ratio is too noisy. */
+export const otherSummary = (tables: ReadonlyArray<Table>): ReadonlyArray<Line> => [
+  ["Other shape", ...headings],
+  ...tables.filter(({ id }) => !repeatsAnother(id))
+    .flatMap((table) => Object.keys(suffixes).flatMap((name) => comparison(table, name)))
+    .filter(isWorthShowing)
+    .map(lineOf)
+]
+
+/** The fastest peer that never had two holders. */
+export const fastestPeer = (rows: ReadonlyArray<Row>): Row | undefined =>
+  rows.filter((row) => row.role === "peer" && !isViolated(row) && speed(row) > 0).sort((a, b) => speed(b) - speed(a))[0]
 
 // -----------------------------------------------------------------------------
 // internal
 // -----------------------------------------------------------------------------
 
-/** On PostgreSQL the default is to poll, and the contestant "effect-lock" listens. */
-const withDefaults = ["effect-lock, polls", "effect-lock"]
+const headings = ["effect-lock", "Best peer", "Its result", "Ratio", "Longest wait, ours / its"]
+
+/** The contestants that the summary shows, each with the text that it adds to the table's title. */
+const suffixes: Readonly<Record<string, string>> = {
+  "effect-lock": "",
+  "effect-lock, listening": ", `wakeUp: \"listen\"`",
+  "effect-lock, the README's schedule": ", the README's `schedule`",
+  "effect-lock/promises": ", from async code"
+}
+
+/** `file-peers` has the same workload as `file-sequential`, and pairs our slices with the peer's. */
+const repeatsAnother = (id: string): boolean => id === "file-sequential" || id.startsWith(headlineId(""))
+
+interface Comparison {
+  readonly table: Table
+  readonly ours: Row
+  readonly peer: Row
+}
+
+const comparison = (table: Table | undefined, name: string): ReadonlyArray<Comparison> => {
+  if (table === undefined) return []
+  const ours = table.rows.find((row) => row.name === name)
+  const asyncPeer = name === "effect-lock/promises"
+    ? table.rows.find((row) => row.name === "redis-semaphore")
+    : undefined
+  const peer = asyncPeer ?? fastestPeer(table.rows)
+  return ours === undefined || peer === undefined ? [] : [{ table, ours, peer }]
+}
+
+const isWorthShowing = ({ ours, peer, table }: Comparison): boolean => {
+  if (quotedRows.some(([id, name]) => id === table.id && name === ours.name)) return false
+  if (isViolated(ours)) return true
+  // Listening matters only where callers wait for each other.
+  if (ours.name === "effect-lock, listening" && median(ours, "longest") === undefined) return false
+  return noiseMark(speed(ours) / speed(peer), ours, peer) === ""
+}
+
+const lineOf = ({ ours, peer, table }: Comparison): Line => [
+  table.title + suffixes[ours.name],
+  result(ours),
+  peer.name,
+  result(peer),
+  verdict(ours, peer),
+  [ours, peer].flatMap((row) => median(row, "longest") ?? []).map(milliseconds).join(" / ")
+]
+
+const verdict = (ours: Row, peer: Row): string => {
+  if (isViolated(ours)) return "VIOLATED"
+  if (ours.status !== "measured") return ours.status
+  const ratio = speed(ours) / speed(peer)
+  return format(ratio, 2) + noiseMark(ratio, ours, peer)
+}
+
+const isViolated = (row: Row): boolean => (row.violations ?? 0) > 0
 
 const median = (row: Row, column: string): number | undefined => row.values[column]?.median
 
@@ -41,10 +90,10 @@ const median = (row: Row, column: string): number | undefined => row.values[colu
 const speed = (row: Row): number =>
   median(row, "ratio0") ?? median(row, "perSecond") ?? 1 / (median(row, "total") ?? Infinity)
 
-const result = (row: Row): string => {
-  const rate = median(row, "perSecond")
-  return rate === undefined ? `${format(median(row, "total")!, 0)} ms for all` : `${format(rate, 0)} locks/s`
-}
+const milliseconds = (value: number): string => `${format(value, value < 10 ? 1 : 0)} ms`
 
-const longestWaits = (rows: ReadonlyArray<Row>): string =>
-  rows.flatMap((row) => median(row, "longest") ?? []).map((millis) => `${format(millis, 0)} ms`).join(" / ")
+const result = (row: Row): string => {
+  const [rate, total] = [median(row, "perSecond"), median(row, "total")]
+  if (rate !== undefined) return `${format(rate, 0)} locks/s`
+  return total === undefined ? "" : `${milliseconds(total)} for all`
+}

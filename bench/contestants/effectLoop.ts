@@ -43,24 +43,28 @@ export const ours =
 export const oursWithPermits = <E>(layer: LayerOf<E>, options?: LockOptions) => (location: Location) =>
   ours(layer, (key, body) => Permits.make(key, location.permits ?? limit).withPermit(body), options)(location)
 
-/** The locks of `layer` with default options, and with each option that changes a lock's cost. */
-export const variants = <E>(layer: LayerOf<E>, isHandedOver: boolean): ReadonlyArray<Contestant> => [
-  { name: "effect-lock", role: "effect-lock", open: ours(layer, scoped) },
+/** The locks of `layer` with default options, and with each option that changes a lock's cost. `name` begins each name. */
+export const variants = <E>(
+  layer: LayerOf<E>,
+  isHandedOver: boolean,
+  name = "effect-lock"
+): ReadonlyArray<Contestant> => [
+  { name, role: "effect-lock", open: ours(layer, scoped) },
   {
-    name: isHandedOver ? "effect-lock, handOver: false" : "effect-lock, handOver: 250 ms",
+    name: isHandedOver ? `${name}, handOver: false` : `${name}, handOver: 250 ms`,
     role: "effect-lock",
     shapes: ["one process", "processes"],
     open: ours(layer, scoped, { handOver: isHandedOver ? false : 250 })
   },
   {
-    name: "effect-lock, awaitRelease: false",
+    name: `${name}, awaitRelease: false`,
     role: "effect-lock",
     shapes: ["one process", "processes"],
     open: ours(layer, scoped, { awaitRelease: false })
   },
   // Without `handOver: false`, a caller in a loop would take over its own lock, and send no request at all.
   {
-    name: "effect-lock, awaitRelease and handOver: false",
+    name: `${name}, awaitRelease and handOver: false`,
     role: "effect-lock",
     shapes: ["alone", "keys"],
     open: ours(layer, scoped, { awaitRelease: false, handOver: false })

@@ -1,6 +1,6 @@
 import { PgClient } from "@effect/sql-pg"
-import { Duration, Effect, Layer, Option, Redacted } from "effect"
-import { LockBackend, type LockOptions } from "effect-lock"
+import { Duration, Effect, Layer, Option, Redacted, Schedule } from "effect"
+import { fullJitter, LockBackend, type LockOptions } from "effect-lock"
 import * as SqlLock from "effect-lock/layers/Sql"
 import type { Contestant, Location } from "../harness/Contestant.ts"
 import { type Locked, ours, scoped, variants } from "./effectLoop.ts"
@@ -28,9 +28,18 @@ const atThePort: Locked<LockBackend> = (key, body) =>
     return taken
   })
 
+/** The schedule of the README's example. */
+const schedule = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")]).pipe(fullJitter)
+
 export const contestants: ReadonlyArray<Contestant> = [
-  ...variants(layer("listen"), true),
-  { name: "effect-lock, polls", role: "effect-lock", open: ours(layer("poll"), scoped) },
+  { name: "effect-lock", role: "effect-lock", open: ours(layer("poll"), scoped) },
+  ...variants(layer("listen"), true, "effect-lock, listening"),
+  {
+    name: "effect-lock, the README's schedule",
+    role: "effect-lock",
+    shapes: ["processes"],
+    open: ours(layer("poll"), scoped, { schedule })
+  },
   {
     name: "effect-lock, its backend alone",
     role: "effect-lock",

@@ -32,6 +32,8 @@ export interface Table {
   readonly title: string
   /** One or two sentences about what was done, and how often. */
   readonly about: string
+  /** The average milliseconds that a request and its reply spent in the relay, if the table has its own. */
+  readonly roundTrip?: number
   readonly columns: ReadonlyArray<Column>
   readonly rows: ReadonlyArray<Row>
   /** The columns that have a chart. */
@@ -70,6 +72,10 @@ export const toJson = (results: Results): string =>
     /^ {8}\{$[^]*?^ {8}\}/gm,
     (item) => `        ${JSON.stringify(JSON.parse(item))}`
   )
+
+/** A sentence for the description of a table. */
+export const describeRoundTrip = (milliseconds: number): string =>
+  `A round trip spent ${milliseconds.toFixed(2)} ms in the relay, on average.`
 
 /** Leaves out the measures that have no value. */
 export const values = (

@@ -27,6 +27,9 @@ export interface Part {
   readonly measure: () => Promise<Table>
 }
 
+/** The ids of some tables, each with the names of the contestants to measure in it. */
+export type Selection = ReadonlyMap<string, ReadonlySet<string>>
+
 /** The tables to measure. Empty means all. */
 export const onlyTables: Set<string> = new Set()
 

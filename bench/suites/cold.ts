@@ -9,6 +9,7 @@ import { temporaryFolder } from "../../src/cli/drill/temporaryFolder.ts"
 import { redisServer } from "../../test/support/servers/RedisServer.ts"
 import type { Role } from "../harness/Contestant.ts"
 import { type Bundle, bundler } from "../harness/esbuild.ts"
+import { medianOfThree } from "../harness/repeated.ts"
 import { measure } from "../harness/statistics.ts"
 import { type Row, type Table, values } from "../harness/Table.ts"
 import type { Suite } from "./Suite.ts"
@@ -134,5 +135,5 @@ export const cold: Suite = {
         charts: []
       }
       return [table]
-    })
+    }).pipe((run) => medianOfThree(run, log))
 }

@@ -30,6 +30,8 @@ interface Kind {
   /** How a waiter learns that the lock is free. */
   readonly waits: "in the server's queue" | "told, without a queue" | "polling"
   readonly module: string
+  /** The contestant whose variants are measured, if it is not "effect-lock". */
+  readonly contestant?: string
   readonly program?: string
   readonly location: Effect.Effect<Location, unknown, Scope.Scope>
 }
@@ -51,6 +53,7 @@ const kinds: ReadonlyArray<Kind> = [
     name: "PostgreSQL, listen",
     waits: "in the server's queue",
     module: "contestants/postgres.ts",
+    contestant: "effect-lock, listening",
     program: postgresProgram,
     location: Effect.map(postgresServer("fsync=on"), ({ port }) => ({
       url: `postgres://postgres@127.0.0.1:${port}/postgres`
@@ -87,10 +90,11 @@ const kinds: ReadonlyArray<Kind> = [
 ]
 
 /** The names of each backend's contestants for the two ways. One of them is its default. */
-const ways = [
-  { title: "one by one", names: ["effect-lock, handOver: false", "effect-lock"] },
-  { title: "handed over", names: ["effect-lock, handOver: 250 ms", "effect-lock"] }
-] as const
+const waysOf = ({ contestant = "effect-lock" }: Kind) =>
+  [
+    { title: "one by one", names: [`${contestant}, handOver: false`, contestant] },
+    { title: "handed over", names: [`${contestant}, handOver: 250 ms`, contestant] }
+  ] as const
 
 const find = (all: ReadonlyArray<Entry>, names: ReadonlyArray<string>): Entry => {
   const found = names.flatMap((name) => all.filter((entry) => entry.name === name))[0]
@@ -102,7 +106,7 @@ const beside = async (kind: Kind, location: Location, effort: Effort, log: (line
   const all = await entries(kind.module)
   const rows: Array<Row> = []
   let longestAlone = Number.NaN
-  for (const { names, title } of ways) {
+  for (const { names, title } of waysOf(kind)) {
     const { contestant, module, name } = find(all, names)
     const entry = { module, name, wanted: true, contestant: { ...contestant, name: `${kind.name}: ${title}` } }
     rows.push(

@@ -2,7 +2,7 @@ import { assert, it } from "@effect/vitest"
 import { exactly } from "../../bench/harness/statistics.ts"
 import type { Row, Table } from "../../bench/harness/Table.ts"
 import { text } from "../../bench/report.ts"
-import { summary } from "../../bench/summary.ts"
+import { otherSummary, quotedSummary } from "../../bench/summary.ts"
 
 const row = (name: string, role: Row["role"], ratio: number, rate: number): Row => ({
   name,
@@ -12,7 +12,7 @@ const row = (name: string, role: Row["role"], ratio: number, rate: number): Row 
 })
 
 const tableOf = (...rows: ReadonlyArray<Row>): Table => ({
-  id: "made-up",
+  id: "distance-redis-keys-1ms",
   title: "Made up",
   about: "",
   columns: [{ id: "ratio0", title: "× rival", unit: "", digits: 2, ratioTo: "rival" }],
@@ -27,6 +27,14 @@ it.each([
   [1.05, 1059, 1043, "1.05"]
 ])("the benchmark shows a ratio of %d for the rates %d and %d as \"%s\"", (ratio, ours, its, shown) => {
   const table = tableOf(row("effect-lock", "effect-lock", ratio, ours), row("rival", "peer", 1, its))
-  assert.strictEqual(summary([table])[1]?.[4], shown)
+  assert.strictEqual(quotedSummary([table])[1]?.[4], shown)
   assert.strictEqual(text(table, false).split("\n")[2]?.replace(/^effect-lock +/, ""), shown)
+})
+
+it("the summary of the other shapes leaves out a noisy ratio, but never a violation", () => {
+  const ratiosOf = (ours: Row) =>
+    otherSummary([{ ...tableOf(ours, row("rival", "peer", 1, 1000)), id: "made-up" }]).slice(1).map((line) => line[4])
+  assert.deepStrictEqual(ratiosOf(row("effect-lock", "effect-lock", 0.5, 500)), ["0.50"])
+  assert.deepStrictEqual(ratiosOf(row("effect-lock", "effect-lock", 0.8, 500)), [])
+  assert.deepStrictEqual(ratiosOf({ ...row("effect-lock", "effect-lock", 0.8, 500), violations: 1 }), ["VIOLATED"])
 })

@@ -1,0 +1,38 @@
+/** What the project's README quotes: the rows of its table, and the figures in its text. */
+import type { Table } from "./harness/Table.ts"
+
+/** One contestant in one table. */
+export type Quoted = readonly [table: string, contestant: string]
+
+/** The rows of the README's table, in its order. */
+export const quotedRows: ReadonlyArray<Quoted> = [
+  ["distance-redis-sequential-1ms", "effect-lock"],
+  ["distance-redis-keys-1ms", "effect-lock"],
+  ["distance-redis-keys-1ms", "effect-lock/promises"],
+  ["distance-redis-cold-1ms", "effect-lock"],
+  ["distance-redis-crowd-1ms", "effect-lock"],
+  ["distance-redis-replicas-1ms", "effect-lock"],
+  ["distance-redis-replicas-20ms", "effect-lock"],
+  ["distance-postgres-sequential-1ms", "effect-lock"],
+  ["distance-postgres-keys-1ms", "effect-lock"],
+  ["distance-postgres-crowd-1ms", "effect-lock"],
+  ["distance-postgres-crowd-1ms", "effect-lock, listening"],
+  ["distance-postgres-replicas-1ms", "effect-lock"],
+  ["distance-postgres-replicas-1ms", "effect-lock, the README's schedule"]
+]
+
+/** The further contestants whose figures the README's text gives. */
+export const quotedInText: ReadonlyArray<Quoted> = [
+  ["distance-redis-keys-1ms", "redis-semaphore"],
+  ["distance-redis-crowd-1ms", "effect-lock, handOver: false"],
+  ["distance-postgres-crowd-1ms", "effect-lock, listening, handOver: false"],
+  ["postgres-keys", "effect-lock"],
+  ["postgres-keys", "pg_advisory_lock on a pool"]
+]
+
+/** The id under which the suite `headline` saves its repetition of a table. */
+export const headlineId = (table: string): string => `headline-${table}`
+
+/** The repetition of a table by the suite `headline`, or the table's single run if that suite has not measured it. */
+export const quotedTable = (tables: ReadonlyArray<Table>, id: string): Table | undefined =>
+  tables.find((table) => table.id === headlineId(id)) ?? tables.find((table) => table.id === id)
