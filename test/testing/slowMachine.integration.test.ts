@@ -112,7 +112,10 @@ const subjects: ReadonlyArray<readonly [name: string, subject: Subject, count: n
 ]
 
 /** Returns the ids of the chosen laws that apply to the subject, and registers the others as skipped. */
-const applicable = (subject: Subject, isChosen = (_: BackendLaws.Law) => true): Promise<ReadonlyArray<string>> => {
+const applicable = (
+  subject: Subject,
+  isChosen: (law: BackendLaws.Law) => boolean = () => true
+): Promise<ReadonlyArray<string>> => {
   const { environment, laws } = subject(Effect.void)
   return Effect.runPromise(Effect.scoped(Effect.map(environment, (built) =>
     laws.filter(isChosen).flatMap((law) => {

@@ -7,6 +7,7 @@ import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync }
 import * as path from "node:path"
 import type { Comment, Declaration, Directive, Statement } from "oxc-parser"
 import { parseSync } from "oxc-parser"
+import { waitingOptions } from "../../../src/LockOptions.ts"
 import { subpaths } from "./subpaths.ts"
 
 const root = path.join(import.meta.dirname, "../../..")
@@ -78,6 +79,10 @@ export const signatures = (modules = declarations()): string =>
 // internal
 // -----------------------------------------------------------------------------
 
+/** Spells out a private type, so that the listing shows which options a public type omits. */
+const withWaitingOptions = (text: string): string =>
+  text.replace(/(?<=Omit<\w+, )WaitingOption\b/g, waitingOptions.map((name) => `"${name}"`).join(" | "))
+
 const emit = (folder: string): void => {
   const run = (cwd: string, program: string, ...args: ReadonlyArray<string>) =>
     execFileSync(process.execPath, [path.join(root, "node_modules", program), ...args], { cwd, stdio: "pipe" })
@@ -86,7 +91,7 @@ const emit = (folder: string): void => {
   run(root, "typescript/bin/tsc", "-p", "tsconfig.build.json", ...options)
   // Before the layout, so that moving an internal file changes neither a name nor a line break.
   for (const file of globSync("**/*.d.ts", { cwd: folder }).map((file) => path.join(folder, file))) {
-    writeFileSync(file, readFileSync(file, "utf8").replace(/import\("\.[^"]*"\)\./g, ""))
+    writeFileSync(file, withWaitingOptions(readFileSync(file, "utf8").replace(/import\("\.[^"]*"\)\./g, "")))
   }
   // For the width of a page.
   const config = JSON.parse(readFileSync(path.join(root, "dprint.json"), "utf8"))
